@@ -80,6 +80,9 @@ pub fn plan(policy: &Policy, method: &Method) -> Vec<(&'static str, String)> {
         text.push(("waits for", waits_for(policy, method)));
     }
     text.push(("alone if", alone_if(&method.plan)));
+    if let retired @ [_, ..] = policy.retired(&method.path) {
+        text.push(("retired", retired.join("; ")));
+    }
     let max_reply = show_size(method.max_reply_bytes as u64);
     let lacks = match &method.plan.reply().lacks[..] {
         [] => String::new(),

@@ -117,6 +117,7 @@ impl Judge<'_> {
             passes_reply_whole: false,
             roots: roots(&file),
             rivals: Rivals::default(),
+            retired: Vec::new(),
             ..before.cloned().unwrap_or_default()
         };
         let checked = if let Some(running) = &self.running {
@@ -133,6 +134,7 @@ impl Judge<'_> {
             }
             checked
         } else {
+            standing.retired = retired::remove(&mut file.clone(), descriptors);
             let checked = check(file, descriptors, embedded, found)?;
             standing.stop = unaccepted(&checked, standing.written.as_deref());
             Some(checked)

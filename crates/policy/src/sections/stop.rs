@@ -120,6 +120,8 @@ pub(crate) struct Standing {
     pub(crate) with_legacy_form: Option<DescriptorPool>,
     /// The renames that had to be undone for that, in words.
     pub(crate) renames: Vec<String>,
+    /// The request fields that a first load took out of the rule, in words.
+    pub(crate) retired: Vec<String>,
 }
 
 impl Policy {
@@ -161,6 +163,12 @@ impl Policy {
                     method.map_or(standing.is_enforced, |method| method.mode == Mode::Enforce);
                 is_enforced.then_some((&**path, standing.stop.as_ref()))
             })
+    }
+
+    /// What has become of the retired request fields that the rule of the method at `path` names.
+    pub(crate) fn retired(&self, path: &str) -> &[String] {
+        let standing = self.extensions().standings.get(path);
+        standing.map_or(&[], |standing| &standing.retired)
     }
 
     /// The stops of all rules, by their paths.
