@@ -2,7 +2,11 @@
 //!
 //! Each call measures its own latency, since its caller may leave long before its batch ends.
 
-use std::{collections::BTreeMap, sync::Arc, time::Instant};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, OnceLock},
+    time::Instant,
+};
 
 use prometheus::{
     Histogram, HistogramOpts, HistogramTimer, IntCounter, IntCounterVec, IntGauge, Registry,
@@ -38,6 +42,8 @@ pub struct MethodMetrics {
     shed: IntCounterVec,
     alone: IntCounterVec,
     alone_key: LastEvent,
+    /// Set once calls measure their own latency. In a program without a dispatcher, batches do.
+    times_calls: OnceLock<()>,
     mostly_unbatched: MostlyUnbatched,
     cancelled: IntCounter,
     expired: IntCounter,
@@ -139,6 +145,7 @@ impl Metrics {
             entries,
             shed,
             alone: vec(names::ENTRIES_ALONE, "reason")?,
+            times_calls: OnceLock::new(),
             alone_key: LastEvent::default(),
             mostly_unbatched: MostlyUnbatched::new(),
             failures: FailureLog::of(path),
@@ -356,6 +363,7 @@ impl MethodMetrics {
     /// Measures the latency of one call, until the timer is dropped.
     #[inline]
     pub(crate) fn time_call(&self) -> Option<HistogramTimer> {
+        self.times_calls.get_or_init(|| ());
         self.recorded.then(|| self.entry_seconds.start_timer())
     }
 
@@ -393,6 +401,9 @@ impl MethodMetrics {
         self.abandoned.inc_by(answering.abandoned as u64);
         let since_sent = answering.now.saturating_duration_since(answering.sent);
         self.batch_seconds.observe(since_sent.as_secs_f64());
+        if self.times_calls.get().is_none() {
+            observe_since(&self.entry_seconds, answering.arrivals, answering.now);
+        }
         self.committed.inc_by(u64::from(answering.committed));
         self.recent.on_answered(&self.path, answering);
     }
@@ -496,7 +507,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_batch_records_its_wait_and_its_time_upstream() {
+    fn an_entry_takes_as_long_as_it_waits_and_its_batch_is_under_way() {
         let metrics = Metrics::default();
         let method = metrics.method("/s.S/M").expect("it is new");
         let came = Instant::now();
@@ -528,6 +539,7 @@ mod tests {
         for sum in [
             "ferry_queue_seconds_sum{method=\"/s.S/M\"} 1\n",
             "ferry_batch_seconds_sum{method=\"/s.S/M\"} 2\n",
+            "ferry_entry_seconds_sum{method=\"/s.S/M\"} 3\n",
         ] {
             assert!(told.contains(sum), "{sum}{told}");
         }
