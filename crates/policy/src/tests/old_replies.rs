@@ -180,6 +180,18 @@ fn a_read_with_an_empty_part_is_resent() {
 }
 
 #[test]
+fn a_part_with_only_an_empty_record_is_a_placeholder() {
+    let fields = "message Own { Part item = 1; } Own result = 1; repeated Own results = 2;";
+    let reply = "results {item {}} results {item {id: 'b'}}";
+    for (read, expected) in [(true, Answer::Alone), (false, Answer::Unmatched)] {
+        let keys = format!("{LIFT}, read: {read}");
+        let rule = rule(fields, &keys, "legacy: result, match: {key: {.: item.id}}").unwrap();
+        let answers = rule.split(&OLD, reply);
+        assert_eq!(answers, [expected, rule.reply("result {item {id: 'b'}}")]);
+    }
+}
+
+#[test]
 fn a_wrong_field_is_refused() {
     for (keys, reply, expected) in [
         (LIFT, "legacy: reslt", "did you mean result"),

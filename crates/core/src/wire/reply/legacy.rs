@@ -8,7 +8,7 @@ use super::{
     split::{Failure, IfMissing, absent, unclear},
 };
 use crate::wire::{
-    encoding::put_record,
+    encoding::{WireType, put_record, records},
     plan::{Clue, LegacyReply, Matching, Missing, Plan, SplitError},
 };
 
@@ -22,25 +22,31 @@ impl Plan {
         missing: IfMissing,
         out: &mut BytesMut,
     ) -> Result<Result<(), Failure>, SplitError> {
-        match opened.failure(self, entry)? {
+        let has_failed = match opened.failure(self, entry)? {
             Some(Failure::Status(_))
-                if field.keeps_failures && opened.listed_failures(entry) == 0 => {}
+                if field.keeps_failures && opened.listed_failures(entry) == 0 =>
+            {
+                true
+            }
             Some(failure) => return Ok(Err(failure)),
-            None => {}
-        }
+            None => false,
+        };
         let element = match opened.owned(entry).as_ref() {
             Owned::Part(part) => Some(opened.parts[*part]),
             Owned::Nothing => None,
             Owned::Parts(_) | Owned::Unclear => return Ok(Err(unclear())),
         };
         let may_be_unset = missing == Ok(Some(Missing::Empty));
-        let element = match element {
+        let is_placeholder = element.is_some_and(|part| {
+            part.is_empty() || !may_be_unset && !has_failed && has_only_empty_messages(part)
+        });
+        if is_placeholder && self.rules.read && !may_be_unset {
             // A list cannot tell an empty answer from an absent one, but the old form can.
-            Some([]) if self.rules.read && !may_be_unset => return Ok(Err(Failure::Alone)),
-            Some([]) if self.rules.read || self.successes_have_keys(&opened.parts) => None,
-            element => element,
-        };
-        if let Some(element) = element {
+            return Ok(Err(Failure::Alone));
+        }
+        let is_absent =
+            is_placeholder && (self.rules.read || self.successes_have_keys(&opened.parts));
+        if let Some(element) = element.filter(|_| !is_absent) {
             let element = at_index(&self.rules.matching, element, 0);
             let (kind, _) = self.part_type();
             put_record(out, field.number, kind.wire(), &self.part_in(&element)?);
@@ -67,4 +73,11 @@ impl Plan {
                 .any(|clue| clue.identifies && is_repeated(clue)),
         }
     }
+}
+
+/// Whether `part` is like `{item: {}}`.
+fn has_only_empty_messages(part: &[u8]) -> bool {
+    records(part).all(|field| {
+        field.is_ok_and(|field| field.wire == WireType::Len && field.payload(part).is_empty())
+    })
 }
