@@ -16,11 +16,14 @@ const UNDONE: &str = "err error errors fail failed failure failures rejected rej
 const TIMES: &str = "time timestamp ts at date duration elapsed latency took unix \
     sec secs seconds ms millis milliseconds us usec micros microseconds ns nanos nanoseconds";
 /// The last words of positions in a log.
-const POSITIONS: &str =
-    "revision rev version epoch term index idx position offset lsn seq seqno sequence zxid";
+const POSITIONS: &str = "revision rev version epoch term lsn seq seqno sequence zxid";
+/// The last words of positions that may as well be in the batch, such as the `last_index` that was stored.
+const PLACES: &str = "index idx position offset";
+/// Words that put such a position into a log.
+const OF_LOG: &str = "applied base binlog commit committed journal log raft wal";
 /// Words by which a time or a position may say that work is left, as in `retry_after_ms`.
-const UNFINISHED: &str =
-    "retry backoff throttle throttled delay resume stop stopped truncated partial pending bad";
+const UNFINISHED: &str = "retry backoff throttle throttled delay resume stop stopped truncated partial pending bad \
+    expected next until wait";
 
 fn is_in(list: &str, word: &str) -> bool {
     list.split(' ').any(|known| known == word)
@@ -67,9 +70,11 @@ pub(crate) fn counted(name: &str, method: &str, list: &str) -> Option<Counted> {
 pub(crate) fn is_time_or_position(name: &str) -> bool {
     let mut words = words(name);
     words.pop_if(|last| last == "number");
-    words
-        .last()
-        .is_some_and(|last| is_in(TIMES, last) || is_in(POSITIONS, last))
+    let Some((last, rest)) = words.split_last() else {
+        return false;
+    };
+    let is_in_log = rest.is_empty() || rest.iter().any(|word| is_in(OF_LOG, word));
+    is_in(TIMES, last) || is_in(POSITIONS, last) || is_in(PLACES, last) && is_in_log
 }
 
 /// Whether a time or a position of this `name` may report a failure, as `failed_index` does.
