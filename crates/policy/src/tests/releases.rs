@@ -346,7 +346,11 @@ async fn releases_that_show_failures_differently_stop_a_rule_until_one_is_gone()
 }
 
 #[tokio::test]
-async fn a_renamed_status_or_a_further_failure_code_stops_nothing() {
+async fn a_renamed_status_or_a_further_code_or_text_stops_nothing() {
+    let status = [
+        "message Part {",
+        "enum Code { OK = 0; FAILED = 1; } message Status { Code code = 1; } message Part { Status status = 8;",
+    ];
     let code = [
         "message Part {",
         "enum Code { OK = 0; FAILED = 1; } message Part { Code code = 8;",
@@ -354,6 +358,7 @@ async fn a_renamed_status_or_a_further_failure_code_stops_nothing() {
     for edits in [
         [SUCCESS, ["bool success", "bool ok"]],
         [code, ["FAILED = 1;", "FAILED = 1; NOT_FOUND = 2;"]],
+        [status, ["code = 1;", "code = 1; string message = 2;"]],
     ] {
         for [first, second] in [[&edits[..1], &edits], [&edits, &edits[..1]]] {
             let proxy = Proxy::start(&[], first).await;

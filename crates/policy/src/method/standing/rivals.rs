@@ -71,7 +71,9 @@ fn reads_counts(own: &KnownFields, other: &KnownFields) -> bool {
 fn reads_status(own: &StatusRule, other: &StatusRule) -> bool {
     is_same_path(&own.at, &other.at)
         && pairwise(&own.codes, &other.codes, is_same_path)
-        && pairwise(own.message.as_slice(), other.message.as_slice(), is_same_path)
+        // A new text only explains a failure.
+        && (other.message.is_none()
+            || pairwise(own.message.as_slice(), other.message.as_slice(), is_same_path))
         && BTreeSet::from_iter(&own.ok) == BTreeSet::from_iter(&other.ok)
         && own.fails == other.fails
         && pairwise(&own.overruled_by, &other.overruled_by, |own, other| {
