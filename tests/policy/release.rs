@@ -16,6 +16,7 @@ use http_body_util::BodyExt as _;
 use hyper::{body::Incoming, server::conn::http2, service::service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use prost::Message as _;
+use tempfile::NamedTempFile;
 use tokio::net::TcpListener;
 use tonic::{Code, Status, body::Body};
 use tower::ServiceExt as _;
@@ -37,6 +38,11 @@ struct Replicas {
     requests: AtomicUsize,
     /// Whether the new release got the latest touch.
     was_new: AtomicBool,
+    /// Whether every other read of descriptors reaches the new release, on any connection.
+    balances_calls: AtomicBool,
+    reads: AtomicUsize,
+    /// Whether the next touch is answered with a count of 2.
+    counts_next: AtomicBool,
 }
 
 fn descriptor_set(is_new: bool) -> Vec<u8> {
@@ -95,13 +101,20 @@ impl Replicas {
             // The new release touches nothing, and a count of 0 has no bytes.
             self.was_new.store(is_new, SeqCst);
             request.collect().await.unwrap();
-            return Ok(upstream::reply(Some(&[][..]), &Status::ok("")).map(Body::new));
+            let reply: &[u8] = if self.counts_next.swap(false, SeqCst) {
+                &[8, 2]
+            } else {
+                &[]
+            };
+            return Ok(upstream::reply(Some(reply), &Status::ok("")).map(Body::new));
         }
         // Add and Put are only in the descriptors.
         let echoes = request.uri().path().ends_with("All");
         let is_mark = request.uri().path() == "/t.S/MarkAll";
         if request.uri().path() != "/t.S/Save" && !echoes {
-            let set = descriptor_set(is_new);
+            let is_picked =
+                self.balances_calls.load(SeqCst) && self.reads.fetch_add(1, SeqCst) % 2 == 1;
+            let set = descriptor_set(is_new || is_picked);
             let reflection = tonic_reflection::server::Builder::configure();
             let reflection = reflection
                 .register_encoded_file_descriptor_set(&set)
@@ -234,32 +247,56 @@ async fn a_legacy_write_has_an_unknown_outcome_if_the_releases_read_its_reply_di
     }
 }
 
+/// A proxy whose descriptor file has the count, and which merges touches in pairs.
+async fn counting_proxy(replicas: &Arc<Replicas>) -> (Sidecar, NamedTempFile) {
+    let file = NamedTempFile::with_suffix(".pb").unwrap();
+    std::fs::write(&file, descriptor_set(true)).unwrap();
+    let address = Arc::clone(replicas).serve().await;
+    let ferry = Sidecar::with_policy(&policies::newest(&format!(
+        "upstream: {{endpoints: [http://{address}], connections: {{max: 1}}}}\n\
+         descriptors: [{}]\n\
+         methods: [{{selector: t.S/Touch, call: t.S/TouchAll, batched_field: keys, \
+         window: {{max_entries: 2, linger: 10s}}}}]",
+        file.path().display()
+    )))
+    .await;
+    (ferry, file)
+}
+
+async fn touch_pair(line: &Line) -> Vec<Code> {
+    let touch = async |id| {
+        let answer = line.ask(grpc("/t.S/Touch"), framed(&[10, 1, id])).await;
+        answer.status().code()
+    };
+    join_all([touch(b'a'), touch(b'b')]).await
+}
+
 #[tokio::test]
 async fn a_reply_without_its_count_is_judged_by_the_release_that_sent_it() {
-    let file = tempfile::NamedTempFile::with_suffix(".pb").unwrap();
-    std::fs::write(&file, descriptor_set(true)).unwrap();
     for is_rolling in [false, true] {
         let replicas = Arc::new(Replicas::default());
         replicas.is_rolling.store(is_rolling, SeqCst);
-        let address = Arc::clone(&replicas).serve().await;
-        let ferry = Sidecar::with_policy(&policies::newest(&format!(
-            "upstream: {{endpoints: [http://{address}], connections: {{max: 1}}}}\n\
-             descriptors: [{}]\n\
-             methods: [{{selector: t.S/Touch, call: t.S/TouchAll, batched_field: keys, \
-             window: {{max_entries: 2, linger: 10s}}}}]",
-            file.path().display()
-        )))
-        .await;
+        let (ferry, _file) = counting_proxy(&replicas).await;
         let line = Line::open(ferry.address).await;
-        let touch = async |id| {
-            let answer = line.ask(grpc("/t.S/Touch"), framed(&[10, 1, id])).await;
-            answer.status().code()
-        };
-        let codes = join_all([touch(b'a'), touch(b'b')]).await;
+        let codes = touch_pair(&line).await;
         assert_eq!(replicas.was_new.load(SeqCst), is_rolling);
         let expected = if is_rolling { Code::Internal } else { Code::Ok };
         assert_eq!(codes, [expected; 2]);
         // After one wrong count, calls go to their own method.
-        assert_eq!(join_all([touch(b'a'), touch(b'b')]).await, [Code::Ok; 2]);
+        assert_eq!(touch_pair(&line).await, [Code::Ok; 2]);
+    }
+}
+
+#[tokio::test]
+async fn a_connection_that_has_counted_may_omit_the_count_only_after_a_whole_rollback() {
+    for (both_run, expected) in [(true, Code::Internal), (false, Code::Ok)] {
+        let replicas = Arc::new(Replicas::default());
+        let (ferry, _file) = counting_proxy(&replicas).await;
+        let line = Line::open(ferry.address).await;
+        assert_eq!(touch_pair(&line).await, [Code::Ok; 2]);
+        replicas.counts_next.store(true, SeqCst);
+        assert_eq!(touch_pair(&line).await, [Code::Ok; 2]);
+        replicas.balances_calls.store(both_run, SeqCst);
+        assert_eq!(touch_pair(&line).await, [expected; 2]);
     }
 }

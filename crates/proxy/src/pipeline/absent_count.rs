@@ -18,12 +18,18 @@ use crate::upstream::{Omission, Omitted, Origin, RemoteClient};
 /// The most time for reading the replica's descriptors. Callers wait for at most half of their own.
 const MAX_READ: Duration = Duration::from_secs(5);
 
-/// The count of successes that the `rules` check, if `reply` lacks it.
-pub(super) fn find<'a>(rules: &'a Rules, reply: &[u8]) -> Option<&'a Count> {
-    let mut counts = rules.known.counts.iter();
-    let count = counts.find(|count| !count.is_of_failures)?;
+/// The count of successes that the `rules` check.
+pub(super) fn of_successes(rules: &Rules) -> Option<&Count> {
+    rules
+        .known
+        .counts
+        .iter()
+        .find(|count| !count.is_of_failures)
+}
+
+pub(super) fn is_absent(count: &Count, reply: &[u8]) -> bool {
     let mut fields = records(reply).flatten();
-    (!fields.any(|field| field.number == count.at.steps[0].number)).then_some(count)
+    fields.all(|field| field.number != count.at.steps[0].number)
 }
 
 /// Adds that `count` to the `reply` from `origin`, unless the replica cannot be asked.

@@ -423,11 +423,15 @@ async fn send_once(
         && reply.failure.is_none()
     {
         response.body().origin.on_served(&method.path);
-        if let Some(count) = absent_count::find(method.plan.rules(), &reply.message) {
-            let replica = (client, response.body().origin.clone());
-            let completed =
-                absent_count::complete(&mut reply.message, count, delivery, replica, deadline);
-            Box::pin(completed).await;
+        if let Some(count) = absent_count::of_successes(method.plan.rules()) {
+            if absent_count::is_absent(count, &reply.message) {
+                let replica = (client, response.body().origin.clone());
+                let completed =
+                    absent_count::complete(&mut reply.message, count, delivery, replica, deadline);
+                Box::pin(completed).await;
+            } else if count.omits_zero {
+                response.body().origin.on_count(&method.path);
+            }
         }
     }
     let reply = match delivery.of(reply) {

@@ -2,8 +2,12 @@
 //!
 //! proto3 does not encode a 0, so the reply looks like that of a release without the field.
 
-use std::{collections::HashMap, time::Duration};
+use std::{
+    collections::{HashMap, HashSet},
+    time::Duration,
+};
 
+use ferry_layers::lock::lock;
 use ferry_policy::ReloadablePolicy;
 use http::HeaderMap;
 use tokio::{
@@ -14,7 +18,8 @@ use tokio::{
 
 use super::{Origin, RemoteClient};
 
-/// The number of reads that must all show the field. A balancer may pick a replica for each of them.
+/// The number of reads that must all lack a field that the same connection has sent. A balancer may pick a
+/// replica for each of them.
 const READS: usize = 8;
 /// How long an answer holds for its connection.
 const HOLDS_FOR: Duration = Duration::from_secs(10);
@@ -28,8 +33,26 @@ pub(crate) enum Omitted {
     Unknown,
 }
 
-/// One connection's latest answers, by the method's path and the field's number.
-pub(crate) type Answers = Mutex<HashMap<(String, u32), (Omitted, Instant)>>;
+/// What one connection has shown.
+#[derive(Debug, Default)]
+pub(crate) struct Answers {
+    /// By the method's path and the field's number.
+    latest: Mutex<HashMap<(String, u32), (Omitted, Instant)>>,
+    /// The paths of the methods whose replies have had the field since then.
+    outdated: std::sync::Mutex<HashSet<String>>,
+}
+
+impl Origin {
+    /// A reply of the method at `path` had its count, so this connection reaches a replica that counts.
+    pub(crate) fn on_count(&self, path: &str) {
+        if let Some(connection) = self.connection.upgrade() {
+            let mut outdated = lock(&connection.omitted.outdated);
+            if !outdated.contains(path) {
+                outdated.insert(path.to_owned());
+            }
+        }
+    }
+}
 
 /// A field that a reply from `origin` has left out.
 pub(crate) struct Omission {
@@ -51,22 +74,28 @@ impl Omission {
         let Some(connection) = self.origin.connection.upgrade() else {
             return Omitted::Unknown;
         };
-        let Ok(mut answers) = timeout_at(until, connection.omitted.lock()).await else {
+        let Ok(mut answers) = timeout_at(until, connection.omitted.latest.lock()).await else {
             return Omitted::Unknown;
         };
         let field = (self.path.clone(), self.number);
-        if let Some(&(answer, at)) = answers.get(&field)
+        let has_counted = lock(&connection.omitted.outdated).remove(&self.path);
+        if !has_counted
+            && let Some(&(answer, at)) = answers.get(&field)
             && (at.elapsed() < HOLDS_FOR || self.is_expected && answer == Omitted::NotReported)
         {
             return answer;
         }
-        let mut answer = Omitted::Unknown;
-        for _ in 0..READS {
+        let (mut answer, reads) = if has_counted {
+            (Omitted::Zero, READS)
+        } else {
+            (Omitted::Unknown, 1)
+        };
+        for _ in 0..reads {
             let Ok(Some(latest)) = timeout_at(until, self.read(client, headers)).await else {
                 break;
             };
             answer = latest;
-            if answer == Omitted::NotReported {
+            if answer == Omitted::Zero {
                 break;
             }
         }

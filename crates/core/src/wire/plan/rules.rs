@@ -217,6 +217,8 @@ pub struct Count {
     pub is_of_failures: bool,
     /// Its absence does not mean 0: the field is optional, or a running release lacks it.
     pub may_be_absent: bool,
+    /// A running release encodes no 0, since its field is not optional.
+    pub omits_zero: bool,
 }
 
 /// What may differ between a batched answer and a single one.

@@ -59,13 +59,18 @@ pub(super) fn resolve(
     }
     let root = Place::root(Kind::Message(reply));
     for (field, counted) in counts {
-        let mut releases = file.in_releases.iter();
-        let is_in_all = releases.all(|reply| reply.get_field(field.number()).is_some());
+        let releases = file.in_releases.iter();
+        let mut declared = Vec::from_iter(releases.map(|reply| reply.get_field(field.number())));
+        declared.push(Some(field.clone()));
         known.dropped.push(field.number());
         known.counts.push(Count {
             at: root.child(&field).path(),
             is_of_failures: counted == Counted::Failures,
-            may_be_absent: field.supports_presence() || !is_in_all,
+            may_be_absent: field.supports_presence() || declared.contains(&None),
+            omits_zero: declared
+                .iter()
+                .flatten()
+                .any(|own| !own.supports_presence()),
         });
     }
 }
