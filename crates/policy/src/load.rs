@@ -37,6 +37,8 @@ pub(crate) struct Reloading {
     pub(crate) in_force: Arc<Policy>,
     /// The descriptor sets of the upstream's other releases, during a rollout.
     pub(crate) other_sets: Vec<Arc<[u8]>>,
+    /// Whether one connection can reach several releases.
+    pub(crate) share_connections: bool,
 }
 
 /// The descriptor set that the upstream's server reflection has given, if any.
@@ -56,6 +58,7 @@ impl Reloading {
         Running {
             files,
             releases: decoded.chain([last_seen]).collect(),
+            share_connections: self.share_connections,
             standings: &self.in_force.extensions().standings,
             is_edited: *self.in_force.text != *yaml,
         }

@@ -28,6 +28,8 @@ pub(crate) struct Running<'a> {
     /// Those of the upstream's releases that still answer, in the order in which they appeared. There is at
     /// least one, and a rule must fit them all.
     pub(crate) releases: Vec<DescriptorPool>,
+    /// Whether one connection can reach several releases.
+    pub(crate) share_connections: bool,
     /// The rules in force, by their paths.
     pub(crate) standings: &'a BTreeMap<String, Standing>,
     /// Whether the text is another than that in force.
@@ -242,7 +244,9 @@ impl<'a> Rule<'a> {
             .filter(|pool| *pool != self.newest);
         standing.rivals = self.rivals(&fit.checked.0.plan, others.clone());
         standing.stop = others.find_map(|pool| self.fit(pool).err());
-        if standing.stop.is_none() && !standing.rivals.plans.is_empty() {
+        let is_disputed = !standing.rivals.plans.is_empty()
+            || self.running.share_connections && rivals::disagree_on_absence(&fit.checked.0.plan);
+        if standing.stop.is_none() && is_disputed {
             standing.stop = Some(Stop {
                 is_disputed: true,
                 ..Stop::default()

@@ -165,10 +165,14 @@ impl ReloadablePolicy {
             self.follow_rules().await;
         }
         let _turn = self.turn.lock().await;
-        let before = lock(&self.releases).identities();
+        let running = || {
+            let releases = lock(&self.releases);
+            (releases.identities(), releases.share_connections())
+        };
+        let before = running();
         self.change_releases(move |releases| releases.on_read(now, set, from, &open))
             .await;
-        if before == lock(&self.releases).identities() {
+        if before == running() {
             return;
         }
         tracing::info!("the upstream's descriptors were read, so the policy is loaded again");
@@ -251,6 +255,7 @@ impl ReloadablePolicy {
         source.reloading = Some(Reloading {
             in_force: self.policy(),
             other_sets,
+            share_connections: lock(&self.releases).share_connections(),
         });
         Ok(source)
     }

@@ -90,6 +90,11 @@ impl Release {
             sightings: BTreeMap::new(),
         }
     }
+
+    fn was_shown_by(&self, connection: u64) -> bool {
+        let mut sightings = self.sightings.values();
+        sightings.any(|sighting| sighting.connections.contains_key(&connection))
+    }
 }
 
 #[derive(Clone, Debug, Default)]
@@ -98,6 +103,8 @@ pub(super) struct Releases {
     running: Vec<Release>,
     /// What their identities cover.
     rules: Vec<Roots>,
+    /// Whether one connection has shown two of them, as behind a balancer that picks a replica for each call.
+    share_connections: bool,
 }
 
 impl Releases {
@@ -109,7 +116,7 @@ impl Releases {
         });
         Self {
             running: Vec::from_iter(first),
-            rules: Vec::new(),
+            ..Self::default()
         }
     }
 
@@ -169,6 +176,16 @@ impl Releases {
         {
             self.running.remove(silent);
         }
+        let shown_there = self.running.iter().filter(|release| {
+            from.connection
+                .is_some_and(|connection| release.was_shown_by(connection))
+        });
+        self.share_connections =
+            self.running.len() > 1 && (self.share_connections || shown_there.count() > 1);
+    }
+
+    pub(super) const fn share_connections(&self) -> bool {
+        self.share_connections
     }
 
     /// Adds that release if it is new.

@@ -19,6 +19,12 @@ pub(super) fn of(plan: &Plan, mut releases: Vec<Arc<Plan>>) -> Rivals {
     }
 }
 
+/// Whether a reply without a count means success from one release, and that all entries failed from another.
+pub(super) fn disagree_on_absence(plan: &Plan) -> bool {
+    let mut counts = plan.rules().known.counts.iter();
+    counts.any(|count| !count.is_of_failures && count.omits_zero && count.may_be_absent)
+}
+
 /// The level and the number of each field, in the messages whose unknown fields are withheld.
 fn known_fields(plan: &Plan) -> BTreeSet<(usize, u32)> {
     let known = &plan.rules().known;
