@@ -263,7 +263,11 @@ fn check(
     let mut files: Vec<_> = files.chain(token_file).collect();
     let of_files = Descriptors::open(&file.descriptors, folder, found);
     let mut descriptors = of_files.clone();
-    let mut judge = Judge::default();
+    let reloading = source.reloading.as_ref();
+    let mut judge = Judge {
+        in_force: reloading.map(|reloading| &reloading.in_force.extensions().standings),
+        ..Judge::default()
+    };
     // The imported files are known only after the descriptors have been read.
     files.extend(descriptors.imported.iter().map(|file| FileStamp::of(file)));
     let embedded = matches!(upstream, Some(Upstream::Embedded { .. }));
@@ -275,7 +279,6 @@ fn check(
             Some(set) => match Descriptors::decode_reflected(set) {
                 Ok(newest) => {
                     descriptors = of_files.with(newest.clone());
-                    let reloading = source.reloading.as_ref();
                     judge.running =
                         reloading.map(|reloading| reloading.running(yaml, &of_files, newest));
                     None

@@ -95,6 +95,8 @@ impl Running<'_> {
 #[derive(Debug, Default)]
 pub(crate) struct Judge<'a> {
     pub(crate) running: Option<Running<'a>>,
+    /// The rules in force, if this is a reload.
+    pub(crate) in_force: Option<&'a BTreeMap<String, Standing>>,
     pub(crate) standings: BTreeMap<String, Standing>,
     /// The enforced rules for which no plan could be made. Their calls still wait for the limit.
     pub(crate) limited: Vec<Limited>,
@@ -137,12 +139,25 @@ impl Judge<'_> {
             checked
         } else {
             standing.retired = retired::remove(&mut file.clone(), descriptors);
+            if let Some(what) = self.harmful_retirement(&path, &standing) {
+                return found.add(file.selector.at, format!("{}: {what}", file.path));
+            }
             let checked = check(file, descriptors, embedded, found)?;
             standing.stop = unaccepted(&checked, standing.written.as_deref());
             Some(checked)
         };
         self.standings.insert(path, standing);
         checked
+    }
+
+    /// A retired field that only the owner may take out of the rule. Either the rule in force still merges the
+    /// calls that set it, or legacy calls would lose it even at a replica that still stores it.
+    fn harmful_retirement<'s>(&self, path: &str, standing: &'s Standing) -> Option<&'s String> {
+        let in_force = self.in_force.and_then(|rules| rules.get(path));
+        standing.retired.iter().find(|field| {
+            standing.roots.legacy_form.is_some()
+                || in_force.is_some_and(|rule| !rule.retired.contains(field))
+        })
     }
 }
 

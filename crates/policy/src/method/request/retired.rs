@@ -1,7 +1,7 @@
 //! Keeps a rule valid after the service has retired a request field in both forms.
 //!
 //! A running proxy knows the field from the earlier descriptors, and goes on carrying it for old clients.
-//! Any other load takes the field out of the rule, so calls that still set it go unbatched.
+//! A reload of files is refused. A first load takes the field out of the rule, so calls that set it go unbatched.
 
 use ferry_layers::wire::FieldState;
 use prost::Message as _;
@@ -99,10 +99,15 @@ pub(crate) fn remove(file: &mut MethodFile, descriptors: &Descriptors) -> Vec<St
     form.discriminators.retain(applies);
     form.alone_if
         .retain(|(name, is)| applies(name) || *is != FieldState::Present);
+    let always_converts = file.lift.as_ref().is_some_and(|lift| lift.from.is_some());
+    let fate = if always_converts {
+        "lose it"
+    } else {
+        "go unbatched"
+    };
     let warning = |name: &String| {
         format!(
-            "neither form of the request has {name}, so calls that still set it go unbatched; remove it \
-             from the rule"
+            "neither form of the request has {name}, so calls that still set it {fate}; remove it from the rule"
         )
     };
     retired.iter().map(warning).collect()
