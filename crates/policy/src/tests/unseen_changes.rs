@@ -1,6 +1,6 @@
 //! Changes that no caller can see: retired request fields, and fields that only a batch's reply has.
 
-use std::{fs, sync::Arc};
+use std::{fs, path::Path, sync::Arc};
 
 use bytes::Bytes;
 use ferry_layers::wire::{
@@ -10,7 +10,7 @@ use ferry_layers::wire::{
 use prometheus::{IntCounterVec, IntGauge, Opts};
 use prost::Message as _;
 
-use crate::{AddressOverrides, Policy, ReloadablePolicy, Source, Vantage, warnings};
+use crate::{AddressOverrides, Policy, ReloadCause, ReloadablePolicy, Source, Vantage, warnings};
 
 const PROTO: &str = "syntax = 'proto3'; package t;
     import 'google/protobuf/timestamp.proto';
@@ -53,27 +53,41 @@ fn load(proto: &str, keys: &str) -> Result<Policy, String> {
 
 /// The same in a proxy that has read these `releases`; `None` if its rule is stopped.
 async fn running(releases: &[&str], keys: &str) -> Option<Arc<Policy>> {
+    let reads = Vec::from_iter(releases.iter().copied().zip(0..));
+    after_reads(&reads, keys).await
+}
+
+/// The same after these `reads`, each of a release on a connection.
+async fn after_reads(reads: &[(&str, u64)], keys: &str) -> Option<Arc<Policy>> {
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(&file, POLICY.replace("KEYS", keys)).unwrap();
-    let source = Source::new(file.path().into(), AddressOverrides::default());
-    let metrics = (
-        IntCounterVec::new(Opts::new("reloads", "reloads"), &["result"]).unwrap(),
-        IntGauge::new("refused", "refused").unwrap(),
-    );
-    let live = ReloadablePolicy::new(
-        source.read().unwrap(),
-        Some(source),
-        Box::new(|_| Ok(())),
-        metrics,
-    );
+    let live = proxy(file.path());
     let now = tokio::time::Instant::now().into_std();
-    for release in releases {
-        live.reflect(now, descriptor_set(release), Vantage::default(), Vec::new())
+    let open = Vec::from_iter(reads.iter().map(|(_, connection)| Vantage {
+        address: None,
+        connection: Some(*connection),
+    }));
+    for ((release, _), from) in reads.iter().zip(&open) {
+        live.reflect(now, descriptor_set(release), from.clone(), open.clone())
             .await;
     }
     let policy = live.policy();
     let merges = policy.stops().next().is_none();
     merges.then_some(policy)
+}
+
+fn proxy(policy: &Path) -> ReloadablePolicy {
+    let source = Source::new(policy.into(), AddressOverrides::default());
+    let metrics = (
+        IntCounterVec::new(Opts::new("reloads", "reloads"), &["result"]).unwrap(),
+        IntGauge::new("refused", "refused").unwrap(),
+    );
+    ReloadablePolicy::new(
+        source.read().unwrap(),
+        Some(source),
+        Box::new(|_| Ok(())),
+        metrics,
+    )
 }
 
 fn merges(policy: &Policy, call: &'static [u8]) -> bool {
@@ -180,6 +194,20 @@ async fn a_count_may_be_absent_only_while_a_release_lacks_it() {
 }
 
 #[tokio::test]
+async fn a_new_count_stops_a_rule_if_a_balancer_hides_who_left_it_out() {
+    for (field, keys, merges) in [
+        ("int32 touched = 1", "", false),
+        ("int32 touched = 1", "reply: {drop: [touched]}", true),
+        ("optional int32 touched = 1", "", true),
+        ("int32 failed = 1", "", true),
+    ] {
+        let new = with_reply(field);
+        let policy = after_reads(&[(PROTO, 0), (&new, 1), (PROTO, 1)], keys).await;
+        assert_eq!(policy.is_some(), merges, "{field} {keys}");
+    }
+}
+
+#[tokio::test]
 async fn a_rule_stops_while_its_plan_would_misread_another_releases_count() {
     let old = with_reply("int32 failed = 1");
     for new in ["int32 took_ms = 2", "int32 touched = 1"] {
@@ -251,6 +279,47 @@ async fn a_running_rule_still_carries_a_retired_field() {
         let policy = running(&[PROTO, &next, &later], "").await.expect(old);
         assert!(merges(&policy, CALL_WITH_ZONE), "{old}");
     }
+}
+
+#[tokio::test]
+async fn a_reload_of_files_does_not_take_a_retired_field_from_a_running_rule() {
+    let folder = tempfile::tempdir().unwrap();
+    let [policy, proto] = ["policy.yaml", "t.proto"].map(|name| folder.path().join(name));
+    let text = POLICY
+        .replace("reflection", "[t.proto]")
+        .replace("KEYS", "");
+    fs::write(&policy, &text).unwrap();
+    fs::write(&proto, PROTO).unwrap();
+    let live = proxy(&policy);
+    fs::write(&proto, PROTO.replace(ZONE, "")).unwrap();
+    assert!(!live.reload(ReloadCause::Signal).await.accepted);
+    assert!(live.refusal()[0].contains("has zone"));
+    assert!(merges(&live.policy(), CALL_WITH_ZONE));
+
+    assert!(proxy(&policy).reload(ReloadCause::Signal).await.accepted);
+    fs::write(&policy, text.replace(", zone: zone", "")).unwrap();
+    assert!(live.reload(ReloadCause::Signal).await.accepted);
+}
+
+#[test]
+fn a_fresh_load_does_not_drop_a_retired_field_from_legacy_calls() {
+    let proto = PROTO.replace(
+        "service S",
+        "message Old { string id = 7; string zone = 2; } service S",
+    );
+    let policy = "{version: 2, upstream: '127.0.0.1:1', descriptors: reflection, methods: [{selector: t.S/Batch, \
+                  batched_field: sessions, lift: {from: Old, fields: {id: id, zone: zone}}}]}";
+    let load = |proto: &str| {
+        Source::new("policy.yaml".into(), AddressOverrides::default())
+            .with_reflected(Some(descriptor_set(proto)))
+            .load(policy)
+    };
+    load(&proto).unwrap();
+    let error = load(&proto.replace(ZONE, "")).unwrap_err().to_string();
+    assert!(
+        error.contains("has zone") && error.contains("lose it"),
+        "{error}"
+    );
 }
 
 #[test]
