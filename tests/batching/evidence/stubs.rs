@@ -78,8 +78,12 @@ async fn a_stub_fails_the_first_batches_and_one_trial() {
     for lone_call in ["unchanged", "batched"] {
         let server = replica(true).await;
         let ferry = in_front_of(&[&server], lone_call).await;
-        until_suspended(&server, &ferry).await;
-        ferry.until_said("set mode: off").await;
+        // Merging is also suspended before the trial, which needs further calls.
+        until("the trial has failed", async || {
+            until_suspended(&server, &ferry).await;
+            ferry.said().contains("set mode: off")
+        })
+        .await;
         server.take_seen();
         for _ in 0..3 {
             let seen = server.same(&ferry, "Create", &keys("k", 40)).await;
