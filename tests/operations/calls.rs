@@ -84,6 +84,30 @@ async fn a_call_and_its_latency_end_when_its_caller_leaves() {
 }
 
 #[tokio::test]
+async fn a_cancelled_call_without_a_deadline_adds_no_forwarded_latency() {
+    let upstream = Upstream::holding().await;
+    let served = Served::before(upstream.address).await;
+    let line = served.line().await;
+    let call = line
+        .send(with(CREATE, UNBATCHED), old_form("a", b"s"))
+        .await;
+    upstream.until_batches(1).await;
+    let (_, metrics) = admin::fetch(served.admin(), "/metrics").await.unwrap();
+    let at_zero = format!(
+        r#"{}{{code="cancelled",method="{CREATE}"}} 0"#,
+        names::CALLS
+    );
+    assert!(metrics.contains(&at_zero), "{metrics}");
+    call.reset();
+    until("the call is counted", async || {
+        calls(&served, CREATE, "cancelled").await == 1.0
+    })
+    .await;
+    let measured = admin::metric(served.admin(), "ferry_forwarded_seconds_count", "").await;
+    assert_eq!(measured, 0.0);
+}
+
+#[tokio::test]
 async fn a_failed_batch_is_listed_with_its_status() {
     let upstream = Upstream::answering().await;
     let served = Served::before(upstream.address).await;
