@@ -38,9 +38,6 @@ struct Replicas {
     requests: AtomicUsize,
     /// Whether the new release got the latest touch.
     was_new: AtomicBool,
-    /// Whether every other read of descriptors reaches the new release, on any connection.
-    balances_calls: AtomicBool,
-    reads: AtomicUsize,
     /// Whether the next touch is answered with a count of 2.
     counts_next: AtomicBool,
 }
@@ -112,9 +109,7 @@ impl Replicas {
         let echoes = request.uri().path().ends_with("All");
         let is_mark = request.uri().path() == "/t.S/MarkAll";
         if request.uri().path() != "/t.S/Save" && !echoes {
-            let is_picked =
-                self.balances_calls.load(SeqCst) && self.reads.fetch_add(1, SeqCst) % 2 == 1;
-            let set = descriptor_set(is_new || is_picked);
+            let set = descriptor_set(is_new);
             let reflection = tonic_reflection::server::Builder::configure();
             let reflection = reflection
                 .register_encoded_file_descriptor_set(&set)
@@ -288,15 +283,13 @@ async fn a_reply_without_its_count_is_judged_by_the_release_that_sent_it() {
 }
 
 #[tokio::test]
-async fn a_connection_that_has_counted_may_omit_the_count_only_after_a_whole_rollback() {
-    for (both_run, expected) in [(true, Code::Internal), (false, Code::Ok)] {
-        let replicas = Arc::new(Replicas::default());
-        let (ferry, _file) = counting_proxy(&replicas).await;
-        let line = Line::open(ferry.address).await;
-        assert_eq!(touch_pair(&line).await, [Code::Ok; 2]);
-        replicas.counts_next.store(true, SeqCst);
-        assert_eq!(touch_pair(&line).await, [Code::Ok; 2]);
-        replicas.balances_calls.store(both_run, SeqCst);
-        assert_eq!(touch_pair(&line).await, [expected; 2]);
-    }
+async fn an_absent_count_is_zero_on_a_connection_that_has_sent_one() {
+    // As behind a balancer, reflection shows the old release while a new replica answers one batch.
+    let replicas = Arc::new(Replicas::default());
+    let (ferry, _file) = counting_proxy(&replicas).await;
+    let line = Line::open(ferry.address).await;
+    assert_eq!(touch_pair(&line).await, [Code::Ok; 2]);
+    replicas.counts_next.store(true, SeqCst);
+    assert_eq!(touch_pair(&line).await, [Code::Ok; 2]);
+    assert_eq!(touch_pair(&line).await, [Code::Internal; 2]);
 }

@@ -52,6 +52,7 @@ pub(super) async fn complete(
         path: String::from(&*delivery.method.path),
         number,
         is_expected: count.may_be_absent,
+        omits_zero: count.omits_zero,
     };
     let (client, headers) = (client.clone(), knowledge.subject.reflection_headers.clone());
     // Later batches use the answer too, so these callers' deadline must not cut it short.

@@ -18,9 +18,6 @@ use tokio::{
 
 use super::{Origin, RemoteClient};
 
-/// The number of reads that must all lack a field that the same connection has sent. A balancer may pick a
-/// replica for each of them.
-const READS: usize = 8;
 /// How long an answer holds for its connection.
 const HOLDS_FOR: Duration = Duration::from_secs(10);
 
@@ -38,17 +35,17 @@ pub(crate) enum Omitted {
 pub(crate) struct Answers {
     /// By the method's path and the field's number.
     latest: Mutex<HashMap<(String, u32), (Omitted, Instant)>>,
-    /// The paths of the methods whose replies have had the field since then.
-    outdated: std::sync::Mutex<HashSet<String>>,
+    /// The paths of the methods whose replies have had their count.
+    counted: std::sync::Mutex<HashSet<String>>,
 }
 
 impl Origin {
     /// A reply of the method at `path` had its count, so this connection reaches a replica that counts.
     pub(crate) fn on_count(&self, path: &str) {
         if let Some(connection) = self.connection.upgrade() {
-            let mut outdated = lock(&connection.omitted.outdated);
-            if !outdated.contains(path) {
-                outdated.insert(path.to_owned());
+            let mut counted = lock(&connection.omitted.counted);
+            if !counted.contains(path) {
+                counted.insert(path.to_owned());
             }
         }
     }
@@ -61,6 +58,8 @@ pub(crate) struct Omission {
     pub(crate) number: u32,
     /// Whether a known release does not report it. An answer that says the same then does not expire.
     pub(crate) is_expected: bool,
+    /// Whether a known release encodes no 0 for it.
+    pub(crate) omits_zero: bool,
 }
 
 impl Omission {
@@ -74,31 +73,21 @@ impl Omission {
         let Some(connection) = self.origin.connection.upgrade() else {
             return Omitted::Unknown;
         };
+        // A balancer may pick a replica for each request, so no read could show that none of them counts.
+        if self.omits_zero && lock(&connection.omitted.counted).contains(&self.path) {
+            return Omitted::Zero;
+        }
         let Ok(mut answers) = timeout_at(until, connection.omitted.latest.lock()).await else {
             return Omitted::Unknown;
         };
         let field = (self.path.clone(), self.number);
-        let has_counted = lock(&connection.omitted.outdated).remove(&self.path);
-        if !has_counted
-            && let Some(&(answer, at)) = answers.get(&field)
+        if let Some(&(answer, at)) = answers.get(&field)
             && (at.elapsed() < HOLDS_FOR || self.is_expected && answer == Omitted::NotReported)
         {
             return answer;
         }
-        let (mut answer, reads) = if has_counted {
-            (Omitted::Zero, READS)
-        } else {
-            (Omitted::Unknown, 1)
-        };
-        for _ in 0..reads {
-            let Ok(Some(latest)) = timeout_at(until, self.read(client, headers)).await else {
-                break;
-            };
-            answer = latest;
-            if answer == Omitted::Zero {
-                break;
-            }
-        }
+        let read = timeout_at(until, self.read(client, headers)).await;
+        let answer = read.ok().flatten().unwrap_or(Omitted::Unknown);
         answers.insert(field, (answer, Instant::now()));
         answer
     }
