@@ -135,6 +135,7 @@ fn times_and_log_positions_are_stripped() {
         ("int32 took_ms", "\x08\x07"),
         ("uint64 raftIndex", "\x08\x07"),
         ("sint64 sequence_number", "\x08\x07"),
+        ("int64 offset", "\x08\x07"),
         ("float elapsed", "\x0d1234"),
         ("google.protobuf.Timestamp committed", "\x0a\x02\x08\x07"),
     ] {
@@ -225,6 +226,7 @@ fn only_the_owner_drops_a_field_that_may_report_a_failure() {
         "int32 code",
         "int32 error",
         "int32 failed_index",
+        "int32 index",
         "int32 next_index",
         "int32 last_index",
         "int64 processed_offset",

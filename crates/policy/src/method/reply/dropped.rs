@@ -98,6 +98,12 @@ fn is_time_or_position(field: &FieldDescriptor) -> bool {
                 message.full_name(),
                 "google.protobuf.Timestamp" | "google.protobuf.Duration"
             ),
-            _ => loader::is_time_or_position(field.name()),
+            kind => {
+                let has_64_bits = matches!(
+                    kind,
+                    Kind::Int64 | Kind::Uint64 | Kind::Sint64 | Kind::Fixed64 | Kind::Sfixed64
+                );
+                loader::is_time_or_position(field.name(), has_64_bits)
+            }
         }
 }

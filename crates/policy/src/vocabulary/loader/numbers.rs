@@ -67,13 +67,13 @@ pub(crate) fn counted(name: &str, method: &str, list: &str) -> Option<Counted> {
 }
 
 /// Whether a number of this `name` is a time or a position in a log.
-pub(crate) fn is_time_or_position(name: &str) -> bool {
+pub(crate) fn is_time_or_position(name: &str, has_64_bits: bool) -> bool {
     let mut words = words(name);
     words.pop_if(|last| last == "number");
     let Some((last, rest)) = words.split_last() else {
         return false;
     };
-    let is_in_log = rest.is_empty() || rest.iter().any(|word| is_in(OF_LOG, word));
+    let is_in_log = rest.is_empty() && has_64_bits || rest.iter().any(|word| is_in(OF_LOG, word));
     is_in(TIMES, last) || is_in(POSITIONS, last) || is_in(PLACES, last) && is_in_log
 }
 
