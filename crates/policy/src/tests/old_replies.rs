@@ -185,9 +185,15 @@ fn a_part_with_only_an_empty_record_is_a_placeholder() {
     let reply = "results {item {}} results {item {id: 'b'}}";
     for (read, expected) in [(true, Answer::Alone), (false, Answer::Unmatched)] {
         let keys = format!("{LIFT}, read: {read}");
-        let rule = rule(fields, &keys, "legacy: result, match: {key: {.: item.id}}").unwrap();
-        let answers = rule.split(&OLD, reply);
-        assert_eq!(answers, [expected, rule.reply("result {item {id: 'b'}}")]);
+        for matching in [
+            "legacy: result",
+            "legacy: result, match: {key: {.: item.id}}",
+        ] {
+            let rule = rule(fields, &keys, matching).unwrap();
+            let answers = rule.split(&OLD, reply);
+            assert_eq!(answers[0], expected, "{matching}");
+            assert_eq!(answers[1], rule.reply("result {item {id: 'b'}}"));
+        }
     }
 }
 

@@ -65,12 +65,13 @@ impl Plan {
                 matches!(clue.key.part.find(part), Ok(Some(_))) && self.failures_in(part) == 0
             })
         };
+        let is_in_record = |clue: &Clue| clue.key.part.steps.len() > 1;
         match &self.rules.matching {
             Matching::Key(_) => true,
             Matching::Index(_) => false,
             Matching::Position(clues) => clues
                 .iter()
-                .any(|clue| clue.identifies && is_repeated(clue)),
+                .any(|clue| (clue.identifies || is_in_record(clue)) && is_repeated(clue)),
         }
     }
 }
