@@ -35,7 +35,7 @@ impl fmt::Display for Stop {
         if self.is_disputed {
             return f.write_str(
                 "the upstream's running releases disagree on what shows a failure in the batch's reply. \
-                 Finish the rollout, or roll it back",
+                 Finish the rollout, or roll it back. If they differ only in a harmless count, list it under reply.drop",
             );
         }
         if self.is_refuted() {

@@ -107,7 +107,8 @@ pub(crate) fn remove(file: &mut MethodFile, descriptors: &Descriptors) -> Vec<St
     };
     let warning = |name: &String| {
         format!(
-            "neither form of the request has {name}, so calls that still set it {fate}; remove it from the rule"
+            "neither form of the request has {name}, so calls that still set it {fate}; remove it from the rule \
+             once no client sets it"
         )
     };
     retired.iter().map(warning).collect()
