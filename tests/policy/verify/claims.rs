@@ -464,6 +464,8 @@ const GUESSED_KEY: &str = "match: {key: {.: id}, inferred: true}, missing: alone
 enum Miss {
     Omitted,
     Empty,
+    EmptyRecord,
+    /// A record with a value, which ferry cannot tell from an answer.
     Placeholder,
     Status,
 }
@@ -484,7 +486,8 @@ reply: {{subresponse_field: results, legacy: result, {reply}}}"
             _ if exists(id) => Some(json!({"id": id, "item": {"text": format!("about {id}")}})),
             Miss::Omitted => None,
             Miss::Empty => Some(json!({})),
-            Miss::Placeholder => Some(json!({"item": {}})),
+            Miss::EmptyRecord => Some(json!({"item": {}})),
+            Miss::Placeholder => Some(json!({"item": {"text": "unknown"}})),
             Miss::Status => Some(json!({"id": id, "status": {"code": Code::NotFound as i32}})),
         };
         if let Some(listed) = asked["ids"].as_array() {
@@ -532,6 +535,8 @@ async fn an_old_read_keeps_its_failure_in_the_reply_only_if_the_server_does() {
         (Miss::Status, Old::FailsWithStatus, false),
         (Miss::Omitted, Old::FailsWithStatus, false),
         (Miss::Empty, Old::FailsWithStatus, false),
+        (Miss::EmptyRecord, Old::FailsWithStatus, false),
+        (Miss::EmptyRecord, Old::NeverFails, false),
         (Miss::Placeholder, Old::NeverFails, false),
     ] {
         let (rule, out) = verify_items(miss, old, GUESSED_KEY).await;
