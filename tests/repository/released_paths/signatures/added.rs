@@ -1,7 +1,7 @@
 //! The items that the releases 1a4f3e68 and 79242617 added, in the notation of the parent module.
 //!
-//! With them, the lists also cover the releases 1712c2e0, 760e0fb8, 00a74c69 and 0986ff6d: every
-//! item that those added is `#[doc(hidden)]`.
+//! With them, the lists also cover the releases 1712c2e0, 760e0fb8, 00a74c69, 0986ff6d and 03eec9a8:
+//! every item that those added is `#[doc(hidden)]`.
 
 use std::ops::RangeInclusive;
 
