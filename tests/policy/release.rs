@@ -51,6 +51,11 @@ fn descriptor_set(is_new: bool) -> Vec<u8> {
     let zone = if is_new { "string zone = 2;" } else { "" };
     let success = if is_new { "bool success = 2;" } else { "" };
     let touched = if is_new { "int32 touched = 1;" } else { "" };
+    let counts = if is_new {
+        "int32 received = 1; int32 saved = 2;"
+    } else {
+        ""
+    };
     let folder = tempfile::tempdir().unwrap();
     let proto = format!(
         "syntax = 'proto3'; package t; message Key {{ string id = 1; }} \
@@ -59,9 +64,10 @@ fn descriptor_set(is_new: bool) -> Vec<u8> {
          message Row {{ string id = 1; {zone} }} message Item {{ string id = 1; }} \
          message Part {{ string id = 1; {zone} }} message Items {{ repeated Part keys = 1; }} \
          message Mark {{ string id = 1; {success} }} message Marks {{ repeated Mark keys = 1; }} \
-         message Done {{}} message AllDone {{ {touched} }} \
+         message Done {{}} message AllDone {{ {touched} }} message Counts {{ {counts} }} \
          service S {{ rpc Save(Keys) returns (Saved); rpc MarkAll(Keys) returns (Marks); \
            rpc Touch(Key) returns (Done); rpc TouchAll(Keys) returns (AllDone); \
+           rpc TouchCounted(Keys) returns (Counts); \
            rpc Add(Key) returns (Row); rpc AddAll(Keys) returns (Keys); \
            rpc Put(Key) returns (Item); rpc PutAll(Keys) returns (Items); }}"
     );
@@ -97,8 +103,9 @@ impl Replicas {
         if request.uri().path().starts_with("/t.S/Touch") {
             // The new release touches nothing, and a count of 0 has no bytes.
             self.was_new.store(is_new, SeqCst);
+            let counts_received = is_new && request.uri().path().ends_with("Counted");
             request.collect().await.unwrap();
-            let reply: &[u8] = if self.counts_next.swap(false, SeqCst) {
+            let reply: &[u8] = if counts_received || self.counts_next.swap(false, SeqCst) {
                 &[8, 2]
             } else {
                 &[]
@@ -243,14 +250,14 @@ async fn a_legacy_write_has_an_unknown_outcome_if_the_releases_read_its_reply_di
 }
 
 /// A proxy whose descriptor file has the count, and which merges touches in pairs.
-async fn counting_proxy(replicas: &Arc<Replicas>) -> (Sidecar, NamedTempFile) {
+async fn counting_proxy(replicas: &Arc<Replicas>, call: &str) -> (Sidecar, NamedTempFile) {
     let file = NamedTempFile::with_suffix(".pb").unwrap();
     std::fs::write(&file, descriptor_set(true)).unwrap();
     let address = Arc::clone(replicas).serve().await;
     let ferry = Sidecar::with_policy(&policies::newest(&format!(
         "upstream: {{endpoints: [http://{address}], connections: {{max: 1}}}}\n\
          descriptors: [{}]\n\
-         methods: [{{selector: t.S/Touch, call: t.S/TouchAll, batched_field: keys, \
+         methods: [{{selector: t.S/Touch, call: t.S/{call}, batched_field: keys, \
          window: {{max_entries: 2, linger: 10s}}}}]",
         file.path().display()
     )))
@@ -268,15 +275,20 @@ async fn touch_pair(line: &Line) -> Vec<Code> {
 
 #[tokio::test]
 async fn a_reply_without_its_count_is_judged_by_the_release_that_sent_it() {
-    for is_rolling in [false, true] {
+    // The reply of TouchCounted has two counts, of which the new release sends only `received`.
+    let calls = ["TouchAll", "TouchCounted"];
+    for (call, is_rolling) in calls
+        .into_iter()
+        .flat_map(|call| [(call, false), (call, true)])
+    {
         let replicas = Arc::new(Replicas::default());
         replicas.is_rolling.store(is_rolling, SeqCst);
-        let (ferry, _file) = counting_proxy(&replicas).await;
+        let (ferry, _file) = counting_proxy(&replicas, call).await;
         let line = Line::open(ferry.address).await;
         let codes = touch_pair(&line).await;
         assert_eq!(replicas.was_new.load(SeqCst), is_rolling);
         let expected = if is_rolling { Code::Internal } else { Code::Ok };
-        assert_eq!(codes, [expected; 2]);
+        assert_eq!(codes, [expected; 2], "{call}");
         // After one wrong count, calls go to their own method.
         assert_eq!(touch_pair(&line).await, [Code::Ok; 2]);
     }
@@ -286,7 +298,7 @@ async fn a_reply_without_its_count_is_judged_by_the_release_that_sent_it() {
 async fn an_absent_count_is_zero_on_a_connection_that_has_sent_one() {
     // As behind a balancer, reflection shows the old release while a new replica answers one batch.
     let replicas = Arc::new(Replicas::default());
-    let (ferry, _file) = counting_proxy(&replicas).await;
+    let (ferry, _file) = counting_proxy(&replicas, "TouchAll").await;
     let line = Line::open(ferry.address).await;
     assert_eq!(touch_pair(&line).await, [Code::Ok; 2]);
     replicas.counts_next.store(true, SeqCst);

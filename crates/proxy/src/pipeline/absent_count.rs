@@ -1,14 +1,11 @@
-//! Completes a batch's reply that lacks its count of successes, so that it is judged by its own release.
+//! Completes a batch's reply that lacks a count of entries or successes, so that it is judged by its own release.
 //!
 //! Either every entry has failed, or the replica does not count. Callers never get the count.
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use ferry_layers::wire::{
-    WireType, records,
-    rules::{Count, Rules},
-};
+use ferry_layers::wire::{WireType, records, rules::Count};
 use prost::encoding::{fixed32, fixed64, uint32};
 use tokio::time::{Instant, timeout};
 
@@ -18,22 +15,26 @@ use crate::upstream::{Omission, Omitted, Origin, RemoteClient};
 /// The most time for reading the replica's descriptors. Callers wait for at most half of their own.
 const MAX_READ: Duration = Duration::from_secs(5);
 
-/// The count of successes that the `rules` check.
-pub(super) fn of_successes(rules: &Rules) -> Option<&Count> {
-    rules
-        .known
-        .counts
-        .iter()
-        .find(|count| !count.is_of_failures)
-}
-
-pub(super) fn is_absent(count: &Count, reply: &[u8]) -> bool {
-    let mut fields = records(reply).flatten();
-    fields.all(|field| field.number != count.at.steps[0].number)
-}
-
-/// Adds that `count` to the `reply` from `origin`, unless the replica cannot be asked.
+/// Adds each count that the `reply` from `origin` lacks. A release may have any of them without the others.
 pub(super) async fn complete(
+    reply: &mut Bytes,
+    delivery: Delivery<'_>,
+    (client, origin): (&RemoteClient, &Origin),
+    deadline: Option<Instant>,
+) {
+    let counts = &delivery.method.plan.rules().known.counts;
+    for count in counts.iter().filter(|count| !count.is_of_failures) {
+        let number = count.at.steps[0].number;
+        if records(reply).flatten().all(|field| field.number != number) {
+            add(reply, count, delivery, (client, origin.clone()), deadline).await;
+        } else if count.omits_zero {
+            origin.on_count(&delivery.method.path, number);
+        }
+    }
+}
+
+/// Adds one `count` to the `reply`, unless the replica cannot be asked.
+async fn add(
     reply: &mut Bytes,
     count: &Count,
     delivery: Delivery<'_>,

@@ -423,15 +423,11 @@ async fn send_once(
         && reply.failure.is_none()
     {
         response.body().origin.on_served(&method.path);
-        if let Some(count) = absent_count::of_successes(method.plan.rules()) {
-            if absent_count::is_absent(count, &reply.message) {
-                let replica = (client, response.body().origin.clone());
-                let completed =
-                    absent_count::complete(&mut reply.message, count, delivery, replica, deadline);
-                Box::pin(completed).await;
-            } else if count.omits_zero {
-                response.body().origin.on_count(&method.path);
-            }
+        if !method.plan.rules().known.counts.is_empty() {
+            let origin = response.body().origin.clone();
+            let completed =
+                absent_count::complete(&mut reply.message, delivery, (client, &origin), deadline);
+            Box::pin(completed).await;
         }
     }
     let reply = match delivery.of(reply) {

@@ -35,18 +35,15 @@ pub(crate) enum Omitted {
 pub(crate) struct Answers {
     /// By the method's path and the field's number.
     latest: Mutex<HashMap<(String, u32), (Omitted, Instant)>>,
-    /// The paths of the methods whose replies have had their count.
-    counted: std::sync::Mutex<HashSet<String>>,
+    /// The counts that replies have had, each by the method's path and the field's number.
+    counted: std::sync::Mutex<HashSet<(String, u32)>>,
 }
 
 impl Origin {
-    /// A reply of the method at `path` had its count, so this connection reaches a replica that counts.
-    pub(crate) fn on_count(&self, path: &str) {
+    /// A reply of the method at `path` had the count `number`, so this connection reaches a replica that has it.
+    pub(crate) fn on_count(&self, path: &str, number: u32) {
         if let Some(connection) = self.connection.upgrade() {
-            let mut counted = lock(&connection.omitted.counted);
-            if !counted.contains(path) {
-                counted.insert(path.to_owned());
-            }
+            lock(&connection.omitted.counted).insert((path.to_owned(), number));
         }
     }
 }
@@ -73,14 +70,14 @@ impl Omission {
         let Some(connection) = self.origin.connection.upgrade() else {
             return Omitted::Unknown;
         };
+        let field = (self.path.clone(), self.number);
         // A balancer may pick a replica for each request, so no read could show that none of them counts.
-        if self.omits_zero && lock(&connection.omitted.counted).contains(&self.path) {
+        if self.omits_zero && lock(&connection.omitted.counted).contains(&field) {
             return Omitted::Zero;
         }
         let Ok(mut answers) = timeout_at(until, connection.omitted.latest.lock()).await else {
             return Omitted::Unknown;
         };
-        let field = (self.path.clone(), self.number);
         if let Some(&(answer, at)) = answers.get(&field)
             && (at.elapsed() < HOLDS_FOR || self.is_expected && answer == Omitted::NotReported)
         {
