@@ -278,6 +278,13 @@ pub(crate) struct StatusFile {
     pub(crate) key: Option<At<String>>,
 }
 
+impl StatusFile {
+    /// Whether the policy says that its numbers are those of gRPC.
+    pub(crate) fn has_grpc_codes(&self) -> bool {
+        self.otherwise.iter().any(|name| name.value == "same")
+    }
+}
+
 /// One of `reply.errors`.
 #[derive(Clone, Debug)]
 pub(crate) struct ErrorFile {

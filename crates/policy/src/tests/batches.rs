@@ -76,6 +76,16 @@ impl Batched {
         self.one(&Vec::from_iter(&pieces), &mut |_| vec![reply.to_owned()])
     }
 
+    /// Like `split`, for `calls` of a form that the method's request does not have.
+    pub(super) fn split_encoded(&self, calls: &[&[u8]], reply: &str) -> Vec<Answer> {
+        let piece = |call: &&[u8]| match self.method.plan.scan(&Bytes::copy_from_slice(call)) {
+            Ok(Scan::Merge(piece)) => piece,
+            _ => panic!("the call does not merge"),
+        };
+        let pieces = Vec::from_iter(calls.iter().map(piece));
+        self.one(&Vec::from_iter(&pieces), &mut |_| vec![reply.to_owned()])
+    }
+
     pub(super) fn new(method: Method) -> Self {
         Self::in_pool(method, &POOL)
     }

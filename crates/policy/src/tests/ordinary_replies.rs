@@ -87,6 +87,60 @@ fn a_listed_failure_needs_no_code() {
 }
 
 #[test]
+fn a_listed_failure_fails_an_old_client_whatever_the_list_is_called() {
+    let rule = |kind: &str, list: &str, status: &str| {
+        let proto = format!(
+            "service S {{ rpc Put(Keys) returns (Reply); }}
+             message Key {{ string id = 1; }} message Old {{ string id = 1; }}
+             message Keys {{ repeated Key keys = 2; }}
+             enum Reason {{ OVER_QUOTA = 0; STALE = 1; }}
+             message Part {{ string id = 1; {kind} reason = 2; }}
+             message Reply {{ repeated Part {list} = 1; }}"
+        );
+        let keys = format!(
+            "selector: t.S/Put, batched_field: keys, lift: {{from: Old, fields: {{id: id}}}}, reply: \
+             {{subresponse_field: {list}, match: {{key: {{id: id}}}}, status_field: ., status: {{code: reason, {status}}}}}"
+        );
+        let rule = Batched::of_proto(&proto, &keys).unwrap();
+        let old_calls = [b"\x0a\x01a", b"\x0a\x01b"].map(|call| &call[..]);
+        let answers = rule.split_encoded(&old_calls, &format!("{list} {{id: 'b'}}"));
+        let warns = rule
+            .method
+            .plan
+            .rules()
+            .warnings
+            .concat()
+            .contains("ok: [0]");
+        (
+            answers
+                .iter()
+                .map(|it| matches!(it, Answer::Reply(_)))
+                .collect::<Vec<_>>(),
+            warns,
+        )
+    };
+    for list in ["failures", "skipped", "results"] {
+        assert_eq!(
+            rule("Reason", list, ""),
+            (vec![true, false], false),
+            "{list}"
+        );
+        assert_eq!(
+            rule("int32", list, ""),
+            (vec![true, false], list != "failures"),
+            "{list}"
+        );
+    }
+    for status in ["ok: [0]", "else: same"] {
+        assert_eq!(
+            rule("int32", "results", status),
+            (vec![true, true], false),
+            "{status}"
+        );
+    }
+}
+
+#[test]
 fn a_read_may_list_only_its_failures() {
     let keys = "read: true, reply: {subresponse_field: results, match: {index: index}, missing: empty, \
                 status_field: ., status: {code: [status_code]}}";

@@ -63,12 +63,11 @@ pub(super) fn written(
     let place = parts.part.resolve(name, &at, found)?;
     let is_part = place == parts.part;
     let is_text = place.kind == Kind::String;
-    let has_grpc_codes = status.otherwise.iter().any(|name| name.value == "same");
     let candidate = Candidate {
         place: &place,
         name: match status.code.first() {
             _ if is_part => &parts.name.value,
-            Some(code) if is_text && has_grpc_codes => &code.value,
+            Some(code) if is_text && status.has_grpc_codes() => &code.value,
             _ => place.name(),
         },
         only_if_failed: is_part,
@@ -80,13 +79,25 @@ pub(super) fn written(
     if is_part
         && rule.fails == Fails::IfPresent
         && let Some(code) = status.code.first()
-        && !lists_only_failures(file, &candidate)
     {
-        rule.fails = Fails::ByCode;
-        reads_text = true;
-        // Such an enum has no value that is named as a success.
-        if place.resolve(code, &at, found)?.kind.as_enum().is_some() {
-            rule.ok.retain(|code| *code == 0);
+        let code = place.resolve(code, &at, found)?;
+        if !lists_only_failures(file, &candidate) {
+            rule.fails = Fails::ByCode;
+            reads_text = true;
+            // Such an enum has no value that is named as a success.
+            if code.kind.as_enum().is_some() {
+                rule.ok.retain(|code| *code == 0);
+            }
+        } else if file.lift.is_some()
+            && file.form.reply.missing.is_none()
+            && !candidate.is_error()
+            && may_be_unset(&code)
+        {
+            rules.warnings.push(format!(
+                "every element of {} fails its call, even with code 0; if only failed entries are \
+                 listed, add under reply: missing: empty. Otherwise add under reply.status: ok: [0]",
+                parts.name.value
+            ));
         }
     }
     let own = parts.part.steps.len();
@@ -128,15 +139,26 @@ fn lists_only_failures(file: &MethodFile, part: &Candidate<'_>) -> bool {
         .iter()
         .any(|by| matches!(by.value, MatchFile::Position));
     let holds_answer = reply.unwrap.is_some() || reply.wrap.is_some();
-    let may_be_omitted = reply
-        .missing
-        .iter()
-        .any(|rule| rule.value == Missing::Empty);
+    let may_be_omitted = match &reply.missing {
+        Some(missing) => missing.value == Missing::Empty,
+        // Callers of the batch's own method get a reply without their part. Among gRPC's codes, 0 is OK.
+        None => {
+            file.form.call.is_none()
+                && reply.legacy.is_none()
+                && !reply.status_type.has_grpc_codes()
+        }
+    };
     if may_be_omitted {
         part.is_error() || !(holds_answer || is_by_position)
     } else {
         part.is_error() && !is_by_position
     }
+}
+
+/// Whether a `code` of 0 may mean that nothing is set, and not a reason for a failure.
+fn may_be_unset(code: &Place) -> bool {
+    let zero = code.kind.as_enum().and_then(|codes| codes.get_value(0));
+    zero.is_none_or(|zero| loader::is_unset(zero.name()))
 }
 
 /// The list, other than that of the parts, that `name` leads to from their `holder` or else from
