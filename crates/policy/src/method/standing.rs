@@ -6,10 +6,7 @@
 
 mod rivals;
 
-use std::{
-    collections::{BTreeMap, HashMap},
-    sync::Arc,
-};
+use std::collections::{BTreeMap, HashMap};
 
 use ferry_layers::wire::Plan;
 use prost_reflect::{DescriptorPool, Kind, MessageDescriptor, MethodDescriptor};
@@ -364,6 +361,11 @@ impl<'a> Rule<'a> {
             .iter()
             .filter_map(batch_reply)
             .collect();
+        let reply = &mut file.form.reply;
+        let errors = reply.errors.iter_mut().map(|error| &mut error.status);
+        for status in errors.chain([&mut reply.status_type]) {
+            status.releases.clone_from(&self.running.releases);
+        }
         let mut found = Found::default();
         let checked = check(file, &descriptors, false, &mut found);
         found.finish("", checked).map_err(|all| {
@@ -413,7 +415,7 @@ impl<'a> Rule<'a> {
     }
 
     /// A plan that finds the failures in the replies of this release, even if the rule does not fit it.
-    fn reader_of(&self, pool: &DescriptorPool) -> Option<Arc<Plan>> {
+    fn reader_of(&self, pool: &DescriptorPool) -> Option<rivals::Reader> {
         let plan_of = |file: &MethodFile| {
             let lenient = Rule {
                 file,
@@ -423,7 +425,21 @@ impl<'a> Rule<'a> {
                 earlier: self.earlier.clone(),
                 with_legacy_form: self.with_legacy_form.clone(),
             };
-            Some(lenient.fit(pool).ok()?.checked.0.plan)
+            let Fit {
+                checked: (method, _),
+                pool,
+                ..
+            } = lenient.fit(pool).ok()?;
+            let target = self
+                .running
+                .files
+                .with(pool)
+                .method(&method.target[1..])
+                .ok()?;
+            Some(rivals::Reader {
+                plan: method.plan,
+                reply: target.output(),
+            })
         };
         let mut file = self.unmerged();
         plan_of(self.file).or_else(|| plan_of(&file)).or_else(|| {

@@ -1,7 +1,7 @@
 //! The `reply` key: how a reply is split and matched with its entries, and where it reports errors.
 
 use ferry_layers::wire::{Expected, rules::Missing};
-use prost_reflect::MessageDescriptor;
+use prost_reflect::{DescriptorPool, MessageDescriptor};
 
 use super::{
     columns::{self, ColumnsFile},
@@ -276,6 +276,8 @@ pub(crate) struct StatusFile {
     pub(crate) otherwise: Option<At<String>>,
     pub(crate) index: Option<At<String>>,
     pub(crate) key: Option<At<String>>,
+    /// The releases that a running proxy knows. A code's name may be in only some of them.
+    pub(crate) releases: Vec<DescriptorPool>,
 }
 
 impl StatusFile {

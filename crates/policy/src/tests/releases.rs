@@ -370,6 +370,68 @@ async fn a_renamed_status_or_a_further_code_or_text_stops_nothing() {
 }
 
 #[tokio::test]
+async fn a_further_success_value_stops_nothing() {
+    let values = "enum Outcome { CREATED = 0; UPDATED = 1; FAILED = 2; }";
+    let added = ["FAILED = 2;", "FAILED = 2; UNCHANGED = 3;"];
+    let leaked = |text: String| &*text.leak();
+    for (holder, field, keys) in [
+        ("Part", "Outcome status", ""),
+        ("Part", "Outcome status", "status_field: status, "),
+        (
+            "Parts",
+            "repeated Outcome statuses",
+            "status_field: statuses, ",
+        ),
+        ("Parts", "Outcome status", "errors: [{field: status}], "),
+    ] {
+        let status = [
+            leaked(format!("message {holder} {{")),
+            leaked(format!("{values} message {holder} {{ {field} = 8;")),
+        ];
+        let policy = ["reply: {", leaked(format!("reply: {{{keys}"))];
+        let edits = [status, added];
+        for [first, second] in [[&edits[..1], &edits], [&edits, &edits[..1]]] {
+            let proxy = Proxy::start(&[policy], first).await;
+            proxy.reads(second).await;
+            assert!(proxy.live.expects_release());
+            assert!(proxy.stopped().is_empty(), "{field}, {keys}");
+            assert!(proxy.live.policy().rivals(GET).unwrap().plans.is_empty());
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_rule_may_name_a_success_value_that_only_one_release_has() {
+    let status = [
+        "message Part {",
+        "enum Code { V0 = 0; V1 = 1; } message Part { Code code = 8;",
+    ];
+    let named = |ok| {
+        [
+            "reply: {",
+            &*format!("reply: {{status_field: code, status: {{ok: {ok}}}, ").leak(),
+        ]
+    };
+    let proxy = Proxy::start(&[named("[V0]")], &[status]).await;
+    proxy.reads(&[status, ["V1 = 1;", "V1 = 1; V2 = 2;"]]).await;
+    assert!(proxy.accepts(&[named("[V0, V2]")]).await);
+    assert!(proxy.stopped().is_empty());
+}
+
+#[tokio::test]
+async fn a_value_whose_meaning_changes_stops_a_rule() {
+    let status = [
+        "message Part {",
+        "enum Code { OK = 0; FAILED = 1; } message Part { Code code = 8;",
+    ];
+    let proxy = Proxy::start(&[], &[status]).await;
+    proxy
+        .reads(&[status, ["FAILED = 1;", "CREATED = 1; FAILED = 2;"]])
+        .await;
+    assert_eq!(proxy.stopped(), [GET]);
+}
+
+#[tokio::test]
 async fn a_release_without_the_named_status_has_its_own_verdict() {
     let named = ["reply: {", "reply: {status_field: success, "];
     let proxy = Proxy::start(&[named], &[SUCCESS]).await;

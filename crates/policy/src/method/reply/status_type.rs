@@ -179,7 +179,7 @@ impl Candidate<'_> {
             at: holder.path(),
             details: (is_standard && has_details(self.place)).then_some(3),
             ok: match &file.ok {
-                Some(ok) => numbers(ok, &code, &format!("{at}.ok"), found)?,
+                Some(ok) => numbers(ok, &code, file, &format!("{at}.ok"), found)?,
                 None if is_standard => vec![0],
                 None => code.first().map_or_else(Vec::new, |c| self.successes(c)),
             },
@@ -194,7 +194,7 @@ impl Candidate<'_> {
         };
         for (own, name) in &file.codes {
             let at = format!("{at}.codes");
-            let own = numbers(std::slice::from_ref(own), &code, &at, found)?;
+            let own = numbers(std::slice::from_ref(own), &code, file, &at, found)?;
             rule.mapped.push((own[0], status(name, &at, found)?));
         }
         if file.otherwise.is_none() && !is_standard {
@@ -389,9 +389,23 @@ fn status(name: &At<String>, at: &str, found: &mut Found) -> Option<i32> {
 }
 
 /// The numbers of codes that are written as numbers, or as names of the enums among `code`.
-fn numbers(names: &[At<String>], code: &[Place], at: &str, found: &mut Found) -> Option<Vec<i64>> {
+fn numbers(
+    names: &[At<String>],
+    code: &[Place],
+    file: &StatusFile,
+    at: &str,
+    found: &mut Found,
+) -> Option<Vec<i64>> {
     let number = |name: &At<String>| {
+        let in_releases = |own: &EnumDescriptor| {
+            let mut releases = file.releases.iter();
+            releases.find_map(|pool| {
+                pool.get_enum_by_name(own.full_name())?
+                    .get_value_by_name(&name.value)
+            })
+        };
         let named = enums(code).find_map(|own| own.get_value_by_name(&name.value));
+        let named = named.or_else(|| enums(code).find_map(in_releases));
         let number = named.map(|value| value.number().into());
         let what = "must be a number, or a name of the code's enum";
         (number.or_else(|| name.value.parse().ok())).or_else(|| name.fault(at, what, found))
@@ -399,10 +413,11 @@ fn numbers(names: &[At<String>], code: &[Place], at: &str, found: &mut Found) ->
     names.iter().map(number).collect()
 }
 
-/// The same for the codes of a status at `place` that is read by `rule`.
+/// The numbers of the `codes` of a status at `place`, by their `names`.
 pub(super) fn numbers_of(
     names: &[At<String>],
     (place, codes): (&Place, &[Path]),
+    file: &StatusFile,
     at: &str,
     found: &mut Found,
 ) -> Option<Vec<i64>> {
@@ -412,5 +427,5 @@ pub(super) fn numbers_of(
         .filter(|f| codes.iter().any(|c| c.name == f.name()))
         .collect();
     code.push(root);
-    numbers(names, &code, at, found)
+    numbers(names, &code, file, at, found)
 }

@@ -217,6 +217,7 @@ pub(super) fn errors(
                 Some(numbers_of(
                     &codes.value,
                     (&place, &status.codes),
+                    &error.status,
                     &at,
                     found,
                 )?)

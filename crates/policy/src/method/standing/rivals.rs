@@ -4,17 +4,53 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use ferry_layers::wire::{
     Plan,
-    rules::{KnownFields, Matching, Path, StatusList, StatusRule, Summary},
+    rules::{KnownFields, Matching, Path, StatusList, StatusRule, Stream, Summary},
 };
+use prost_reflect::{Kind, MessageDescriptor};
 
 use crate::sections::Rivals;
 
+/// The plan that reads one release's replies, and the type of those replies.
+pub(super) struct Reader {
+    pub(super) plan: Arc<Plan>,
+    pub(super) reply: MessageDescriptor,
+}
+
+/// The type of a value in the other release's reply, if that release declares it.
+#[derive(Clone)]
+struct Declared(Option<Kind>);
+
+impl Declared {
+    fn field(&self, number: u32) -> Self {
+        let message = self.0.as_ref().and_then(Kind::as_message);
+        Self(message.and_then(|message| Some(message.get_field(number)?.kind())))
+    }
+
+    fn at<'p>(&self, paths: impl IntoIterator<Item = &'p Path>) -> Self {
+        let steps = paths.into_iter().flat_map(|path| &path.steps);
+        steps.fold(self.clone(), |outer, step| outer.field(step.number))
+    }
+
+    /// Whether both lists of success values say the same of each value that this code can have.
+    fn agrees(&self, own: &[i64], other: &[i64]) -> bool {
+        let can_send = |value: &i64| match &self.0 {
+            Some(Kind::Enum(codes)) => codes
+                .values()
+                .any(|code| i64::from(code.number()) == *value),
+            _ => true,
+        };
+        let [own, other] =
+            [own, other].map(|ok| BTreeSet::from_iter(ok.iter().copied().filter(can_send)));
+        own == other
+    }
+}
+
 /// How the plans of the running `releases` differ from the `plan` in force.
-pub(super) fn of(plan: &Plan, mut releases: Vec<Arc<Plan>>) -> Rivals {
-    let sent = BTreeSet::from_iter(releases.iter().flat_map(|other| known_fields(other)));
+pub(super) fn of(plan: &Plan, mut releases: Vec<Reader>) -> Rivals {
+    let sent = BTreeSet::from_iter(releases.iter().flat_map(|other| known_fields(&other.plan)));
     releases.retain(|other| !reads_failures_of(plan, other));
     Rivals {
-        plans: releases,
+        plans: releases.into_iter().map(|other| other.plan).collect(),
         unknown_fields: &sent - &known_fields(plan),
     }
 }
@@ -41,21 +77,39 @@ fn known_fields(plan: &Plan) -> BTreeSet<(usize, u32)> {
 }
 
 /// Whether `plan` finds the same failures in the `other` release's replies as that release's own plan.
-fn reads_failures_of(plan: &Plan, other: &Plan) -> bool {
+fn reads_failures_of(plan: &Plan, Reader { plan: other, reply }: &Reader) -> bool {
     let (rules, others) = (plan.rules(), other.rules());
+    let reply = Declared(Some(Kind::Message(reply.clone())));
+    let holder = reply.at(&others.parts_holder);
+    let element = match &other.reply().split {
+        Some(split) if others.stream != Some(Stream::Parts) => holder.field(split.subresponse),
+        _ => reply.clone(),
+    };
+    let reads_parts = |own: &[StatusRule], other: &[StatusRule]| {
+        pairwise(own, other, |own, other| reads_status(own, other, &element))
+    };
     let is_visible = |summary: &&Summary| summary.fails_calls || summary.in_own_reply.is_some();
     let [summaries, other_summaries] =
         [rules, others].map(|rules| Vec::from_iter(rules.summaries.iter().filter(is_visible)));
-    pairwise(&rules.statuses, &others.statuses, reads_status)
+    reads_parts(&rules.statuses, &others.statuses)
         && reads_counts(&rules.known, &others.known)
-        && pairwise(&rules.status_lists, &others.status_lists, reads_list)
+        && pairwise(&rules.status_lists, &others.status_lists, |own, other| {
+            let holder = other
+                .holder
+                .as_ref()
+                .map_or_else(|| holder.clone(), |path| reply.at([path]));
+            reads_list(own, other, &holder.field(other.number))
+        })
         && pairwise(&rules.errors, &others.errors, |own, other| {
-            own.is_copied == other.is_copied && reads_status(&own.status, &other.status)
+            own.is_copied == other.is_copied && reads_status(&own.status, &other.status, &reply)
         })
         && pairwise(&summaries, &other_summaries, |own, other| {
-            reads_summary(own, other)
+            own.is_count == other.is_count
+                && own.fails_calls == other.fails_calls
+                && reads_status(&own.error.status, &other.error.status, &reply)
+                && reads_parts(&own.refusals, &other.refusals)
         })
-        && (summaries.is_empty() || pairwise(&rules.part_errors, &others.part_errors, reads_status))
+        && (summaries.is_empty() || reads_parts(&rules.part_errors, &others.part_errors))
         && pairwise(
             &plan.reply().require,
             &other.reply().require,
@@ -74,23 +128,24 @@ fn reads_counts(own: &KnownFields, other: &KnownFields) -> bool {
     sent.all(|&number| counted(own, number) == counted(other, number))
 }
 
-fn reads_status(own: &StatusRule, other: &StatusRule) -> bool {
+/// `root` is the value at which the paths of both rules begin.
+fn reads_status(own: &StatusRule, other: &StatusRule, root: &Declared) -> bool {
     is_same_path(&own.at, &other.at)
         && pairwise(&own.codes, &other.codes, is_same_path)
         // A new text only explains a failure.
         && (other.message.is_none()
             || pairwise(own.message.as_slice(), other.message.as_slice(), is_same_path))
-        && BTreeSet::from_iter(&own.ok) == BTreeSet::from_iter(&other.ok)
+        && other.codes.iter().all(|code| root.at([&other.at, code]).agrees(&own.ok, &other.ok))
         && own.fails == other.fails
         && pairwise(&own.overruled_by, &other.overruled_by, |own, other| {
-            is_same_path(&own.at, &other.at) && own.ok == other.ok
+            is_same_path(&own.at, &other.at) && root.at([&other.at]).agrees(&own.ok, &other.ok)
         })
         // A further code for a failure does no harm, since the other release never sends it.
         && other.mapped.iter().all(|code| own.mapped.contains(code))
         && own.otherwise == other.otherwise
 }
 
-fn reads_list(own: &StatusList, other: &StatusList) -> bool {
+fn reads_list(own: &StatusList, other: &StatusList, element: &Declared) -> bool {
     let is_matched_alike = match (&own.matching, &other.matching) {
         (Matching::Position(_), Matching::Position(_)) => true,
         (Matching::Index(own), Matching::Index(other)) => is_same_path(own, other),
@@ -102,14 +157,7 @@ fn reads_list(own: &StatusList, other: &StatusList) -> bool {
     is_matched_alike
         && own.number == other.number
         && pairwise(own.holder.as_slice(), other.holder.as_slice(), is_same_path)
-        && reads_status(&own.status, &other.status)
-}
-
-fn reads_summary(own: &Summary, other: &Summary) -> bool {
-    own.is_count == other.is_count
-        && own.fails_calls == other.fails_calls
-        && reads_status(&own.error.status, &other.error.status)
-        && pairwise(&own.refusals, &other.refusals, reads_status)
+        && reads_status(&own.status, &other.status, element)
 }
 
 fn is_same_path(own: &Path, other: &Path) -> bool {
