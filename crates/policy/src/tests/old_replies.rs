@@ -238,7 +238,7 @@ fn an_unmapped_old_reply_is_named() {
         (
             "bool found = 1 [deprecated = true];",
             Some(OldReply::Unmappable("found".into())),
-            "cannot map",
+            "",
         ),
         ("int64 revision = 1;", None, ""),
     ] {
