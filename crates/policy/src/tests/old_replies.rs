@@ -253,3 +253,23 @@ fn an_unmapped_old_reply_is_named() {
         assert!(rules.warnings.concat().contains(advice), "{field}");
     }
 }
+
+#[test]
+fn a_deprecated_field_warns_only_if_a_part_has_its_like() {
+    for (fields, keys, warns) in [
+        ("string served_by = 1", "", false),
+        (
+            "Part result = 3; string served_by = 1",
+            "legacy: result",
+            false,
+        ),
+        ("Part answer = 1", "", true),
+        ("Status outcome = 1", "", true),
+        ("int32 index = 1", "", true),
+    ] {
+        let reply = format!("{fields} [deprecated = true]; repeated Part results = 2;");
+        let rule = rule(&reply, LIFT, &format!("match: position, {keys}")).unwrap();
+        let warnings = rule.method.plan.rules().warnings.concat();
+        assert_eq!(warnings.contains("old clients"), warns, "{fields}");
+    }
+}

@@ -5,7 +5,7 @@ use prost_reflect::FieldDescriptor;
 
 use super::{named, parts::Splitting};
 use crate::{
-    method::descriptors::{alike, kind, single, type_name},
+    method::descriptors::{Place, alike, kind, single, type_name},
     vocabulary::{Likeness, Name, loader},
     yaml::{At, Found},
 };
@@ -88,8 +88,11 @@ impl Splitting<'_> {
         old.retain(|field| {
             ![mapped, Some(self.parts.number)].contains(&Some(field.number()))
                 && !self.is_checked(field)
-                && self.seems_old(field)
+                && (is_deprecated(field) || self.seems_old(field))
         });
+        // A deprecation alone says too little for a warning: the field may be about anything.
+        let is_evident = old.iter().any(|field| self.seems_old(field));
+        old.retain(|field| !is_evident || self.seems_old(field));
         let is_converted = self.whole.lift.iter().any(|lift| lift.from.is_some());
         let names = Vec::from_iter(old.iter().map(FieldDescriptor::name)).join(", ");
         let (old_reply, remedy) = match &old[..] {
@@ -104,20 +107,22 @@ impl Splitting<'_> {
             ),
         };
         rules.old_reply = Some(old_reply);
-        if self.whole.lift.is_some() {
+        if is_evident && self.whole.lift.is_some() {
             rules.warnings.push(format!(
                 "old clients may read their answer in {names}, which a batch does not fill; {remedy}"
             ));
         }
     }
 
-    /// Whether `field` is deprecated, is the singular of the list, or is one of a part's fields that the
-    /// reply repeats.
+    /// Whether `field` is the singular of the list, or repeats what a part has.
     fn seems_old(&self, field: &FieldDescriptor) -> bool {
-        let options = field.field_descriptor_proto().options.as_ref();
         let list = self.parts.name.value.rsplit('.').next().unwrap_or_default();
         let is_singular = Name::of(field.name()).likeness(&Name::of(list)) == Likeness::Same;
-        options.is_some_and(|options| options.deprecated())
+        let part = &self.parts.part;
+        let is_in_part = |own: &Place| {
+            own.kind == field.kind() && (own.message().is_some() || own.name() == field.name())
+        };
+        is_deprecated(field) && (is_in_part(part) || part.children().iter().any(is_in_part))
             || is_singular && self.takes_part(field)
             || self.is_of_flat_part(field)
     }
@@ -146,4 +151,9 @@ impl Splitting<'_> {
         let results = Vec::from_iter(fields.filter(is_result));
         results.iter().any(|own| own.name() == field.name()) && results.iter().all(is_repeated)
     }
+}
+
+fn is_deprecated(field: &FieldDescriptor) -> bool {
+    let options = field.field_descriptor_proto().options.as_ref();
+    options.is_some_and(|options| options.deprecated())
 }
