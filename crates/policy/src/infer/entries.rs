@@ -5,8 +5,8 @@ use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 use super::{
     draft::Draft,
     fields::{
-        by_name, can_hold_entries, fits, has_no_side_effects, holds_keys, is_call_id, name, names,
-        selector, singles, wrapped_list,
+        by_name, can_hold_entries, fits, has_no_side_effects, has_other_default, holds_keys,
+        is_call_id, name, names, selector, singles, wrapped_list,
     },
     legacy::Legacy,
 };
@@ -35,6 +35,8 @@ pub(super) struct Entries {
     pub(super) is_evident: bool,
     /// The reply's field in which callers of a legacy form expect their part.
     pub(super) old_result: Option<FieldDescriptor>,
+    /// The request's field that becomes an entry, if the list's name says that it holds something else.
+    pub(super) unrelated: Option<FieldDescriptor>,
 }
 
 impl Entries {
@@ -50,6 +52,7 @@ impl Entries {
             conditions: Vec::new(),
             is_evident: true,
             old_result: None,
+            unrelated: None,
         }
     }
 
@@ -95,8 +98,21 @@ impl Entries {
         let mut entries = match entries.with_request(&request) {
             Ok(entries) => entries,
             Err(_) if !is_named => return Ok(None),
-            Err(entries) => entries.lifted(&request, list, &shared, likeness)?,
+            Err(entries) => entries.lifted(single, list, &shared, likeness)?,
         };
+        let element = list.kind().as_message().cloned();
+        let unshared = request.fields().filter(|field| {
+            let holders = [&target].into_iter().chain(&element);
+            let mut namesakes = holders.filter_map(|holder| holder.get_field_by_name(field.name()));
+            namesakes.any(|other| has_other_default(field, &other))
+        });
+        if let fields @ [_, ..] = &Vec::from_iter(unshared)[..] {
+            entries.draft = entries.draft.doubt(format!(
+                "{} has another default in {}, so a call that leaves it out may get another answer",
+                names(fields),
+                batch.name()
+            ));
+        }
         if !shared.is_empty() {
             let comment = "Only calls that agree in these fields share a batch.";
             entries.draft = entries
@@ -141,14 +157,15 @@ impl Entries {
         Ok(self)
     }
 
-    /// For an element that is made of fields of the `request`, or is one of them.
+    /// For an element that is made of fields of the request of `single`, or is one of them.
     fn lifted(
         mut self,
-        request: &MessageDescriptor,
+        single: &MethodDescriptor,
         list: &FieldDescriptor,
         shared: &[FieldDescriptor],
         likeness: Likeness,
     ) -> Result<Self, String> {
+        let request = single.input();
         let mut rest: Vec<_> = request.fields().filter(|it| !shared.contains(it)).collect();
         let is_message = self.kind.as_message().is_some();
         let is_only = rest.len() == 1 && likeness == Likeness::Same;
@@ -159,6 +176,9 @@ impl Entries {
         let mut elements = rest.iter().filter(is_element).cloned();
         let (lifted, pairs) = match (elements.next(), elements.next(), self.kind.as_message()) {
             (Some(whole), None, _) => {
+                if !is_message && !name(list).repeats(&[name(&whole), Name::of(single.name())]) {
+                    self.unrelated = Some(whole.clone());
+                }
                 self.names.push(name(&whole));
                 self.path = format!("{}.", whole.name());
                 let pairs = format!("{{{}: {}}}", whole.name(), list.name());

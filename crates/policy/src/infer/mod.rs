@@ -29,6 +29,7 @@ mod tests;
 
 use std::{cmp::Reverse, path::Path};
 
+use ferry_layers::wire::rules::{Matching, Rules};
 use prost_reflect::{FieldDescriptor, Kind, MethodDescriptor};
 
 use self::{
@@ -292,6 +293,15 @@ fn first_accepted(
         let checked = |draft: &Draft| load_enforced(single, draft, descriptors);
         match checked(&draft) {
             Ok(loaded) => {
+                if let Some(field) = &entries.unrelated
+                    && !is_matched_by_key(loaded.plan.rules())
+                {
+                    draft = draft.doubt(format!(
+                        "{} may be a filter and no list of {}, and no key in the reply would show that",
+                        entries.list.name(),
+                        field.name()
+                    ));
+                }
                 let keyed = sorting::keyed(&draft, loaded.plan.rules(), single, entries);
                 let draft = match keyed.filter(|keyed| checked(keyed).is_ok()) {
                     Some(keyed) => keyed,
@@ -316,6 +326,14 @@ fn first_accepted(
     };
     let best = accepted.into_iter().min_by_key(|it| it.draft.doubts.len());
     best.ok_or_else(|| refusal.unwrap_or_else(unmatched))
+}
+
+fn is_matched_by_key(rules: &Rules) -> bool {
+    match &rules.matching {
+        Matching::Key(_) => true,
+        Matching::Index(_) => false,
+        Matching::Position(clues) => clues.iter().any(|clue| clue.identifies),
+    }
 }
 
 /// Checks that `draft` could be enforced for `method`.

@@ -32,7 +32,7 @@ use crate::{
     yaml::{At, Found},
 };
 pub use descriptors::Descriptors;
-pub(crate) use descriptors::{is_of_edition, unlike};
+pub(crate) use descriptors::{fields::own_default, is_of_edition, unlike};
 pub use reply::reported::ReplyErrors;
 pub(crate) use standing::{Judge, Running};
 

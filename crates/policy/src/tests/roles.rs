@@ -248,3 +248,63 @@ fn an_unset_option_that_stops_the_batch_is_a_doubt() {
         );
     }
 }
+
+#[test]
+fn an_id_goes_into_an_unrelated_list_only_if_a_key_can_refute_that() {
+    for (list, record, is_doubted) in [
+        ("status", "string title = 1;", true),
+        ("owner_ids", "string title = 1;", true),
+        ("ids", "string title = 1;", false),
+        ("meeting_id_list", "string title = 1;", false),
+        ("keys", "string id = 1;", false),
+    ] {
+        let types = format!(
+            "message In {{ repeated string {list} = 1; }} message Meeting {{ {record} }}
+             message Out {{ repeated Meeting meetings = 1; }}"
+        );
+        let methods = "rpc GetMeeting(Id) returns (Meeting); rpc GetMeetings(In) returns (Out);";
+        let drafted = inferred(methods, &types, true);
+        assert!(
+            drafted.methods[0].contains(&format!("{{id: {list}}}")),
+            "{list}"
+        );
+        assert_eq!(
+            drafted.methods[0].contains("mode: observe"),
+            is_doubted,
+            "{list}"
+        );
+        assert_eq!(drafted.methods[0].contains("filter"), is_doubted, "{list}");
+    }
+}
+
+#[test]
+fn a_default_that_differs_between_the_forms_is_a_doubt() {
+    for (in_single, in_batch, in_entry, is_doubted) in [
+        ("[default = true]", "optional bool body = 2;", "", true),
+        ("", "optional bool body = 2 [default = true];", "", true),
+        ("[default = true]", "", "optional bool body = 2;", true),
+        (
+            "[default = true]",
+            "optional bool body = 2 [default = true];",
+            "",
+            false,
+        ),
+    ] {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("s.proto");
+        let proto = format!(
+            "syntax = 'proto2'; package s;
+             service S {{ rpc GetRow(One) returns (Row); rpc BatchGetRows(Many) returns (Rows); }}
+             message One {{ required string id = 1; optional bool body = 2 {in_single}; }}
+             message Entry {{ required string id = 1; {in_entry} }}
+             message Many {{ repeated Entry entries = 1; {in_batch} }}
+             message Row {{ required string id = 1; }} message Rows {{ repeated Row rows = 1; }}"
+        );
+        std::fs::write(&file, proto).unwrap();
+        let drafted = crate::infer(&crate::Descriptors::of(&[file], None).unwrap(), true);
+        let rule = &drafted.methods[0];
+        assert!(rule.contains("call: s.S/BatchGetRows"), "{rule}");
+        assert_eq!(rule.contains("mode: observe"), is_doubted, "{rule}");
+        assert_eq!(rule.contains("another default"), is_doubted, "{rule}");
+    }
+}

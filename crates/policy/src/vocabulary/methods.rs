@@ -131,6 +131,12 @@ impl Name {
         words.filter_map(move |(i, word)| (!is_mark(i, word)).then_some(word))
     }
 
+    /// Whether each word of a list's name is in one of the `others`, as `book_ids` is in `id` and `GetBook`.
+    pub(crate) fn repeats(&self, others: &[Self]) -> bool {
+        self.subject()
+            .all(|word| others.iter().any(|other| other.has(&[word])))
+    }
+
     pub(crate) fn has_batch_word(&self) -> bool {
         self.subject().count() < self.0.len()
     }
