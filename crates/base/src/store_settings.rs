@@ -19,7 +19,7 @@ pub enum Pipeline {
 /// Which threads the groups' cores run on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Runtime {
-    /// Those of the runtime that opens the groups.
+    /// The threads of the runtime that opens the groups.
     #[default]
     Shared,
     /// One thread of its own for each group.

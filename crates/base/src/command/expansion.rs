@@ -33,7 +33,7 @@ pub struct Expansion {
 }
 
 impl Expansion {
-    /// That of a `message` of this `kind`, as far as it parses.
+    /// Measures the expansion of a `message` of this `kind`, as far as it parses.
     pub fn of(kind: Kind, message: &[u8]) -> Self {
         let mut found = Self::default();
         if kind != Kind::SaveOffsetData {

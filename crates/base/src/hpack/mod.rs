@@ -197,7 +197,8 @@ impl Decoder {
         self.block.iter().map(|coded| self.decoded(coded))
     }
 
-    /// Those of them that may be odd, if no earlier block has put an odd one into the table.
+    /// The fields of the last block whose value the peer may have newly chosen. It skips references
+    /// to the dynamic table, which an earlier block has shown, and to values of the static table.
     pub fn new_fields(&self) -> impl Iterator<Item = Decoded<'_>> {
         let new = self.block.iter().filter(|coded| coded.is_new);
         new.map(|coded| self.decoded(coded))

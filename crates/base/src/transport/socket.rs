@@ -302,8 +302,8 @@ impl InheritedSockets {
         }
     }
 
-    /// The same, for callers that need the TCP socket itself. They also get its address, with
-    /// the port that the system chose for port 0.
+    /// Listens on a TCP `address`, with the socket that was handed over for it if there is one.
+    /// Returns the socket and its address, with the port that the system chose for port 0.
     pub async fn tcp(
         &mut self,
         address: SocketAddr,

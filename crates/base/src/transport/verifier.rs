@@ -132,7 +132,7 @@ fn advised(fields: &X509Certificate<'_>, error: Error, is_trusted: bool) -> Erro
     advice(what, format!("make a new one with `{NEW_CERTIFICATE}`"))
 }
 
-/// The same for an `error` in the signature that the key of `leaf` has made.
+/// Replaces a signature `error` with its cause and remedy if the RSA key of `leaf` is too short.
 fn of_signature(leaf: &CertificateDer<'_>, error: Error) -> Error {
     let is_short = |fields: X509Certificate<'_>| matches!(fields.public_key().parsed(), Ok(PublicKey::RSA(key)) if key.key_size() < 2_048);
     match parse(leaf).is_some_and(is_short) {
