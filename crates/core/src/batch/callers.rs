@@ -68,7 +68,7 @@ impl Callers {
         self.answer_from(0, parts);
     }
 
-    /// The same for the callers from the place `first` on.
+    /// Like `answer`, but `parts` go to the callers from index `first` on.
     #[doc(hidden)]
     pub fn answer_from<P, E>(&self, first: usize, parts: &[Outcome<P, E>])
     where

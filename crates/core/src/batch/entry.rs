@@ -362,13 +362,14 @@ pub trait Coalesce<Req>: Send + Sync + 'static {
         u32::MAX
     }
 
-    /// The same for a request that has `waited` for its batch.
+    /// Like `max_entries`, given how long the request has `waited` for its batch.
     #[doc(hidden)]
     fn max_entries_after(&self, request: &Req, _waited: Duration) -> u32 {
         self.max_entries(request)
     }
 
-    /// The same for the batch's bytes.
+    /// The most bytes of a batch that begins with this request. Unlike the window's own bound,
+    /// which applies too, it may change while requests wait. By default there is none.
     fn max_bytes(&self, _request: &Req) -> usize {
         usize::MAX
     }

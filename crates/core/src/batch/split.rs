@@ -45,7 +45,7 @@ impl<T: Send, E> Split<E> for Vec<T> {
     }
 }
 
-/// The same answer for every caller.
+/// An answer of which every caller gets a copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Replicate<T>(
     /// What each caller gets.

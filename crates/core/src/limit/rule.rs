@@ -192,7 +192,7 @@ pub trait Rule: Send + fmt::Debug {
         None
     }
 
-    /// The same, to report to it.
+    /// Mutable access to the rule as one that paces windows, to report events to it.
     #[doc(hidden)]
     fn as_pacing_mut(&mut self) -> Option<&mut dyn PacingRule> {
         None

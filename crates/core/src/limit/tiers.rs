@@ -47,7 +47,7 @@ pub struct PartitionId {
 }
 
 impl PartitionId {
-    /// That of no method's windows.
+    /// The id for batches that come from no method's window.
     pub(crate) const APART: Self = Self::new(u16::MAX as u64, 0);
 
     pub(crate) const fn new(method: u64, partition: u64) -> Self {

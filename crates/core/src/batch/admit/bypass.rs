@@ -21,9 +21,9 @@ pub(crate) struct Bypass {
 
 #[derive(Debug, Default)]
 struct Partitions {
-    /// Those with a call that has skipped, and has not ended.
+    /// The partitions with a call that has skipped its window and is still in flight.
     skipping: HashSet<u64>,
-    /// Those whose calls all have one key, so that any number may skip.
+    /// The partitions whose calls all have one key, so that any number may skip.
     hot: Vec<PartitionId>,
 }
 

@@ -379,7 +379,8 @@ impl Queue {
         self.admit_amount(kind, amount, slack, enters, bounds)
     }
 
-    /// The same for an entry of any flow. Flows take turns, so it is judged by what its own holds.
+    /// Like `admit`, for an entry of any flow. Flows take turns, so the entry is judged by what its
+    /// own flow has queued.
     #[inline]
     pub(crate) fn admit_amount(
         &self,
@@ -555,7 +556,8 @@ impl Queue {
         self.time_for(self.shared.batches.load(Ordering::Relaxed))
     }
 
-    /// The same for this number of `parts` of batches.
+    /// The least time in which `parts` can leave, at one full batch per spacing. A full batch has
+    /// `FULL` parts.
     fn time_for(&self, parts: u64) -> Duration {
         let spacing = self.shared.spacing.load(Ordering::Relaxed);
         Duration::from_nanos((parts / FULL).saturating_mul(spacing))

@@ -133,7 +133,7 @@ impl<K: Clone + Eq + Hash> Shadow<K> {
         Self::with_limit(rules, limit.unwrap_or_default(), &[], now)
     }
 
-    /// The same under any `limit`, with settings for its `kinds`.
+    /// Like `new`, but models any `limit`, with settings for its `kinds`.
     #[doc(hidden)]
     #[must_use]
     pub fn with_limit(

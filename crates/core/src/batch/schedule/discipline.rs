@@ -25,7 +25,7 @@ pub(super) enum Discipline {
     Lingering(Lingering),
 }
 
-/// That of a class whose rule has not been asked yet, or of a service without a limit.
+/// The discipline of a class whose rule has not been asked yet, or of a service without a limit.
 impl Default for Discipline {
     fn default() -> Self {
         Self::Lingering(Lingering::default())

@@ -73,10 +73,10 @@ impl Pace {
         self.spacing.map(Duration::from_secs_f64)
     }
 
-    /// The same for callers who have to wait for a permit while `in_flight` batches are on
-    /// their way. If fewer were in flight until now, this is the latency divided by
-    /// `in_flight`, by Little's law. `None` after the first batch alone, which tells nothing
-    /// about the next.
+    /// The time between two finished batches that callers can expect if they wait for a permit
+    /// behind `in_flight` batches. If fewer were in flight until now, this is the latency divided
+    /// by `in_flight`, by Little's law. `None` until two batches have finished, since the first
+    /// says nothing about the next.
     #[must_use]
     pub fn spacing_of(&self, in_flight: u32) -> Option<Duration> {
         if self.known < 2 {

@@ -132,7 +132,7 @@ fn front(methods: [Method; 2], permits: u32) -> Front {
     })
 }
 
-/// The same; `takes` says of each batch how long it takes.
+/// Two methods behind a fixed limit of `permits`. `takes` returns the latency of each batch.
 fn front_of(
     methods: [Method; 2],
     permits: u32,
@@ -146,7 +146,7 @@ fn front_of(
     limited(methods, limit, takes)
 }
 
-/// The same behind any limit.
+/// Two methods behind `limit`. `takes` returns the latency of each batch.
 fn limited(
     methods: [Method; 2],
     limit: LimitSettings,

@@ -61,7 +61,7 @@ impl Constraints {
 pub(crate) struct BatchBounds {
     /// The entries that a batch may have whatever the rule says.
     pub(crate) max_entries: u32,
-    /// The same within the rule's bound.
+    /// The entries of a full batch: `max_entries`, capped by the rule's bound.
     pub(crate) full_entries: u32,
     /// The entries of this batch, which are fewer if it is one of several that leave together.
     pub(crate) entries: Bound<u32>,

@@ -7,7 +7,8 @@ use crate::limit::{Pacing, Rule as _};
 
 /// The unloaded latencies before its deadline at which a call has to leave.
 const LEAD_OF_UNLOADED: f64 = 1.15;
-/// It does so only after this number of flat replies. The first is flat even behind a fleet's queue.
+/// The flat replies needed before calls leave ahead of their deadline by `LEAD_OF_UNLOADED`. The
+/// first reply is flat even behind a fleet's queue.
 const FLAT_REPLIES_FOR_LEAD: u32 = 2;
 /// Full batches exceed the limit by at most this number to do so.
 const URGENT_ABOVE_LIMIT: usize = 4;

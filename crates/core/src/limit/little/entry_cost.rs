@@ -18,8 +18,9 @@ const EARLY_SCOUTS: u32 = 3;
 const OUTLASTED_OF_CALL: f64 = 0.25;
 /// A batch bounds the cost of an entry if it has at least this number of further calls.
 const BOUND_CALLS: f64 = 2.0;
-/// That bound has this margin for scatter, and rises by the second factor with each slower batch.
+/// The margin for scatter in the bound on an entry's cost.
 const BOUND_MARGIN: f64 = 1.3;
+/// The bound rises by this factor with each slower batch.
 const BOUND_RISE: f64 = 1.02;
 /// The bound says little of a batch that is larger by this factor: scatter hides the cost of a few entries.
 const BOUND_REACH: u32 = 2;

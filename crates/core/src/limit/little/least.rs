@@ -26,7 +26,8 @@ mod slowdown;
 
 /// A shortcut takes less than this fraction of the least latency. Scatter covers smaller differences.
 const SHORTCUT_OF_LEAST: f64 = 0.25;
-/// The same for an error. Leaving one out hides no quicker server, so the margin is smaller.
+/// An error is a shortcut if it takes less than this fraction of the least latency. Ignoring an
+/// error cannot hide a quicker server, so the margin is smaller than for a success.
 const REJECTION_OF_LEAST: f64 = 0.75;
 /// A latency is far above another beyond this multiple, plus the noise of timers. After a rise by that much,
 /// the quicker one is well within the bound for shortcuts.

@@ -38,7 +38,7 @@ pub(super) struct Slowdown {
     /// The mean number of requests in flight, as of the last success.
     in_flight: f64,
     last_success: Option<Instant>,
-    /// That number when replies last showed no queue.
+    /// The value of `in_flight` when replies last showed no queue.
     carried: f64,
     streak: Option<Streak>,
 }
