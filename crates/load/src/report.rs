@@ -97,7 +97,7 @@ impl Report {
         self.table_of(["create-session", ""], "sessions")
     }
 
-    /// The same under this `header`, with rates in this `unit`.
+    /// The figures as a table under this `header`, with rates in this `unit`.
     pub fn table_of(&self, header: [&str; 2], unit: &str) -> Table {
         let (mean, peak) = (format!("mean {unit}/s"), format!("peak {unit}/s"));
         let mut table = Table::new();
