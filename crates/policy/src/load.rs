@@ -78,13 +78,13 @@ impl Source {
         }
     }
 
-    /// The same with these `endpoints` in the place of the file's upstream, unless there are none.
+    /// Replaces the file's upstream with `endpoints`, unless the list is empty.
     #[doc(hidden)]
     pub fn with_endpoints(self, endpoints: Vec<String>) -> Self {
         Self { endpoints, ..self }
     }
 
-    /// The same with the descriptor `set` that the upstream's server reflection has given.
+    /// Sets the descriptor `set` that the upstream's server reflection returned.
     #[doc(hidden)]
     pub fn with_reflected(self, set: Option<Arc<[u8]>>) -> Self {
         Self {

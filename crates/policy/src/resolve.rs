@@ -19,7 +19,7 @@ use crate::sections::{Defaults, Health, Limited, Method, Mode, Policy, Upstream,
 pub struct Resolved<'a> {
     /// The policy itself, for the settings that are its public fields.
     pub policy: &'a Policy,
-    /// Those of its version.
+    /// The defaults of the policy's version.
     pub defaults: Defaults,
     /// The other settings of its upstream.
     pub upstream: &'a UpstreamSpec,
@@ -31,7 +31,7 @@ pub struct Resolved<'a> {
     pub routes: Routes,
     /// The methods under `methods`, in their order.
     pub methods: Vec<MethodState>,
-    /// Those under `limited`.
+    /// The methods under `limited`.
     pub limited: &'a [Limited],
 }
 

@@ -266,8 +266,7 @@ impl ReloadablePolicy {
         self.source.as_ref().map(Source::path)
     }
 
-    /// The same as a reload, for a policy that was refused. It is reported again only if the result has
-    /// changed.
+    /// Reloads a policy that was refused. The result is reported only if it has changed.
     async fn retry_refused(&self) {
         let _turn = self.turn.lock().await;
         if !self.was_refused() {

@@ -14,7 +14,8 @@ use crate::sections::Roots;
 
 /// How long reads must miss a release at an address, once the connections that showed it have closed.
 const GONE_IF_CLOSED: Duration = Duration::from_secs(20);
-/// The same if they are open and show another. A canary may get only a small share of their calls.
+/// How long reads must miss a release at an address, while the connections that showed it are open
+/// and show another. A canary may get only a small share of their calls.
 const GONE_IF_OPEN: Duration = Duration::from_secs(90);
 /// How long they may miss it there before ferry searches for it.
 const SEARCH_AFTER: Duration = Duration::from_secs(20);

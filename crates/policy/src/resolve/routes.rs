@@ -50,7 +50,8 @@ pub struct RouteSpec {
     pub is_stepwise: bool,
     /// A lost connection gives UNAVAILABLE, on which clients call again.
     pub idempotent: bool,
-    /// It does so for any other method too, marked so that no ferry repeats the call.
+    /// A lost connection gives UNAVAILABLE even if the method is not idempotent, marked so that no
+    /// ferry repeats the call.
     pub reports_lost: bool,
     /// ferry repeats a forwarded call after UNAVAILABLE.
     pub is_repeated: bool,

@@ -56,9 +56,9 @@ const MAX_SPREAD: usize = 16;
 /// What [`Connections`] has no field for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pooling {
-    /// So many connections are kept, and share the calls.
+    /// The least number of connections that are kept open and share the calls.
     pub min: usize,
-    /// Up to so many do, if as many clients keep them busy.
+    /// The most connections that share the calls, if as many clients keep them busy.
     pub spread: usize,
     /// A connection is replaced after this time.
     pub max_age: Option<Duration>,

@@ -17,7 +17,7 @@ use crate::yaml::units;
 /// replace either, so each has a copy.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Extensions {
-    /// Those of its `version`.
+    /// The defaults of the policy's `version`.
     pub(crate) defaults: Defaults,
     pub(crate) upstream: UpstreamSpec,
     /// By the path of each method under `methods`.
@@ -108,7 +108,7 @@ impl Policy {
         self
     }
 
-    /// The same policy without the tests and breakers that keep calls from merging.
+    /// Disables the tests and breakers that keep calls from merging.
     #[doc(hidden)]
     pub fn always_merging(mut self) -> Self {
         self.metadata.extensions = self.extensions().clone();
@@ -117,7 +117,7 @@ impl Policy {
         self
     }
 
-    /// The same policy, under which no call is merged or queued, and no admin address is opened.
+    /// Changes the policy so that no call is merged or queued, and no admin address is opened.
     #[doc(hidden)]
     pub fn only_forwarding(mut self) -> Self {
         self.metadata.extensions = self.extensions().clone();

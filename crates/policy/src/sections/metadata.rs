@@ -132,7 +132,8 @@ const BUILT_IN: [(&str, Role); 33] = [
     ("x-forwarded-proto", Role::Own),
     ("x-request-id", Role::Id),
 ];
-/// The same from version 2 on. Baggage, such as `uberctx-*`, is the application's and stays identity.
+/// The headers that policies from version 2 on know in addition to `BUILT_IN`. Baggage, such as
+/// `uberctx-*`, is the application's and stays identity.
 const MORE_BUILT_IN: [(&str, Role); 44] = [
     // Conventions, and Envoy's.
     ("correlation-id", Role::Id),
@@ -191,7 +192,7 @@ const MORE_BUILT_IN: [(&str, Role); 44] = [
 pub enum Role {
     /// Its value is equal within a batch, which carries it.
     Identity,
-    /// The same, apart from members that only trace.
+    /// Its value is equal within a batch, apart from members that only trace. The batch carries it.
     Baggage,
     /// A call that has it goes alone.
     Alone,
@@ -201,7 +202,8 @@ pub enum Role {
     Ignored,
     /// A batch of one call carries it.
     Own,
-    /// The same, and it names the call in the access log. A shared batch carries an id of its own.
+    /// A batch of one call carries it, and it names the call in the access log. A shared batch
+    /// carries an id of its own.
     Id,
     /// A shared batch carries it too, from the caller whose trace it continues.
     Trace,
@@ -243,7 +245,7 @@ impl MetadataRules {
         Self::with_roles(identity, ignore, &[], other)
     }
 
-    /// The same with `more` keys, unless those lists have them.
+    /// Like `new`, with `more` built-in headers. `identity` and `ignore` take precedence over them.
     fn with_roles<S: AsRef<str>>(
         identity: &[S],
         ignore: &[S],
@@ -288,7 +290,7 @@ impl MetadataRules {
         self.role(name).class()
     }
 
-    /// The same in full.
+    /// The role of the lower-case header `name`, which is more detailed than what `classify` returns.
     #[doc(hidden)]
     pub fn role(&self, name: &str) -> Role {
         if let Some(role) = self.named.get(name) {

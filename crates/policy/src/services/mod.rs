@@ -31,7 +31,8 @@ enum Subject {
     Values(Values, Layout),
     /// The store must not refuse them, since that would fail a whole batch.
     Offsets,
-    /// The same, where the policy also leaves the length of their names unbounded.
+    /// The store must not refuse them for a long name, which the policy leaves unbounded, or for
+    /// offsets that expand too much.
     Names(Names),
     /// A model keeps state between the calls of a sequence.
     Sequence,

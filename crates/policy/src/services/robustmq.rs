@@ -38,7 +38,7 @@ impl Values {
 }
 
 enum Type {
-    /// So many bytes, all values of which are valid.
+    /// A number of this many bytes. Every value is valid.
     Number(usize),
     Bool,
     /// One of three variants without data.

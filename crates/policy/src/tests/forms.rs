@@ -163,7 +163,7 @@ fn shop(method: &str, keys: &str) -> Result<Policy, String> {
     load_shop(&folder, method, keys)
 }
 
-/// The same, next to the `shop.proto` in `folder`.
+/// The policy for a method of the `shop.proto` in `folder`, with these keys.
 fn load_shop(folder: &TempDir, method: &str, keys: &str) -> Result<Policy, String> {
     let yaml = format!(
         "version: 1\nupstream: {{endpoints: [http://127.0.0.1:1]}}\ndescriptors: [shop.proto]\n\

@@ -120,7 +120,7 @@ impl Proxy {
         self.live.reflect(self.now.get(), set, from, open).await;
     }
 
-    /// The same for half a minute.
+    /// Repeats `reads_on` for half a minute.
     async fn keeps_reading(&self, service: &[Edit], open: &[Link]) {
         for _ in 0..4 {
             self.reads_on(service, open).await;

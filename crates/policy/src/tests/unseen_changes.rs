@@ -51,13 +51,13 @@ fn load(proto: &str, keys: &str) -> Result<Policy, String> {
         .map_err(|faults| faults.to_string())
 }
 
-/// The same in a proxy that has read these `releases`; `None` if its rule is stopped.
+/// The policy with these `keys` in a proxy that has read these `releases`; `None` if its rule is stopped.
 async fn running(releases: &[&str], keys: &str) -> Option<Arc<Policy>> {
     let reads = Vec::from_iter(releases.iter().copied().zip(0..));
     after_reads(&reads, keys).await
 }
 
-/// The same after these `reads`, each of a release on a connection.
+/// Like `running`, but each of the `reads` names a release and the connection that showed it.
 async fn after_reads(reads: &[(&str, u64)], keys: &str) -> Option<Arc<Policy>> {
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(&file, POLICY.replace("KEYS", keys)).unwrap();

@@ -10,7 +10,7 @@ const BATCH: [&str; 10] = [
 const FILLERS: [&str; 12] = [
     "by", "id", "key", "name", "strict", "alpha", "beta", "v", "request", "item", "entry", "record",
 ];
-/// Verbs that do the same. Those of the first four rows add, read, remove and change records.
+/// Rows of synonymous verbs, which add, read, remove and change records.
 const VERBS: [&[&str]; 4] = [
     &["create", "add", "insert", "new"],
     &["get", "lookup", "look", "fetch", "read", "find", "retrieve"],

@@ -58,7 +58,7 @@ impl Section<'_> {
         self.size_capped(key, u64::MAX, found)
     }
 
-    /// The same, with a default of at most `cap`.
+    /// Reads a number of bytes; the default, capped at `cap`, if it is absent or invalid.
     pub(crate) fn size_capped(&self, key: &str, cap: u64, found: &mut Found) -> usize {
         let Takes::Size(least, most) = self.asks(key, |_| true).takes else {
             panic!("{key}: is not declared as a size");
@@ -84,7 +84,8 @@ impl Section<'_> {
         self.duration_with(key, LEAVE_OUT, found)
     }
 
-    /// The same, with the `remedy` for a value that is too short.
+    /// Reads a duration; the default if it is absent or invalid. The error for a value that is too
+    /// short advises `remedy`.
     pub(crate) fn duration_with(&self, key: &str, remedy: &str, found: &mut Found) -> Duration {
         let default = self.keys.key(key).default_by(units::duration);
         self.bounded_duration(key, remedy, found).unwrap_or(default)

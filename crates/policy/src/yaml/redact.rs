@@ -8,7 +8,7 @@ use super::Position;
 
 /// A shorter text may occur in an error by chance.
 const MIN_DISTINCT_BYTES: usize = 6;
-/// So may a shorter word in lower case.
+/// A lower-case word that is shorter than this may occur in an error by chance.
 const MIN_DISTINCT_WORD_BYTES: usize = 12;
 
 /// The texts that errors must not show.

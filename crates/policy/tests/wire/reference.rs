@@ -57,7 +57,7 @@ fn hostile() -> impl Strategy<Value = Vec<u8>> {
     hostile_edits(request())
 }
 
-/// The same for messages of any kind.
+/// Messages from `valid` with a few bytes changed, cut off or put in, and pure noise.
 pub(super) fn hostile_edits(
     valid: impl Strategy<Value = Vec<u8>>,
 ) -> impl Strategy<Value = Vec<u8>> {

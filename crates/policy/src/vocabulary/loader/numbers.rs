@@ -9,7 +9,7 @@ const COUNTING: &str =
 const DONE: &str = "ok success successes successful succeeded accepted acked acknowledged added affected \
     appended applied committed completed created deleted done enqueued handled ingested inserted \
     persisted processed published removed saved sent stored updated upserted written";
-/// The same for one that did not.
+/// What has happened to an entry that did not succeed.
 const UNDONE: &str = "err error errors fail failed failure failures rejected rejections unprocessed \
     refused denied invalid dropped skipped ignored missing conflict conflicts duplicate duplicates";
 /// The last words of times.

@@ -156,7 +156,7 @@ pub(crate) fn code_fields() -> Vec<&'static str> {
     [&CODE_NAMES[..], &SUCCESS_WORDS[..3]].concat()
 }
 
-/// The same for its text.
+/// The fields that may hold a status's text.
 pub(crate) fn text_fields() -> &'static [&'static str] {
     &TEXT_NAMES
 }
