@@ -84,7 +84,7 @@ pub fn routes_of_endpoints(readiness: Readiness, endpoints: Endpoints) -> Routes
     HealthService::new(readiness, Known::ToEndpoints(endpoints)).routes()
 }
 
-/// The same, and each `Check` asks the endpoints of the `upstream`.
+/// Serves the health of any service. Each `Check` asks the endpoints of the `upstream`.
 #[doc(hidden)]
 pub fn routes_of_upstream(
     readiness: Readiness,

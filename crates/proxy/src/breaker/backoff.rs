@@ -24,7 +24,8 @@ const RESPITE: Duration = Duration::from_secs(30);
 const BETWEEN_TRIALS: Duration = Duration::from_secs(30);
 /// Under overload it is at most one part in this number of the suspension. A trial then risks one call, while many are shed.
 const OVERLOADED_SHARE: u32 = 60;
-/// That time if single calls get UNIMPLEMENTED too. A trial then fails only a call that would fail anyway.
+/// The time until a stub's next trial if single calls get UNIMPLEMENTED too. A trial then fails
+/// only a call that would fail anyway.
 const DISPUTED_LENGTH: Duration = Duration::from_secs(1);
 
 /// Batches also fail in an outage. Only a single call that succeeds between two of them blames merging.

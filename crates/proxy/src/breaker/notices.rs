@@ -9,8 +9,9 @@ use ferry_layers::{clock::now, lock::lock};
 
 use super::evidence::quoted;
 
-/// The same finding is logged again after this time, and at most so many others within it.
+/// The least time before a finding is logged again.
 const LOG_AGAIN: Duration = Duration::from_secs(60);
+/// The most findings that are logged within `LOG_AGAIN`.
 const MAX_LOGGED: usize = 8;
 
 #[derive(Debug)]

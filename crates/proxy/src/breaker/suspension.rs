@@ -6,8 +6,11 @@ use tonic::Code;
 
 use super::{event::Answer, evidence::Evidence, terms::Exit};
 
-/// Merging was not why batches failed if this many single calls fail too, and at least one in this many.
+/// Merging was not why batches failed once this many unbatched calls have failed too, if they also
+/// reach the share that `SINGLES_PER_FAILURE` sets.
 const FAILED_SINGLES: u64 = 3;
+/// At least one in this many unbatched calls must have failed to show an outage.
+const SINGLES_PER_FAILURE: u64 = 3;
 /// The number of denied single calls that shows that a denial was not about the batch method.
 const DENIED_SINGLES: u64 = 3;
 /// Bisecting large batches takes more requests than single calls once one call in this number fails.
@@ -55,7 +58,7 @@ impl Suspension {
         self.failed += u64::from(counts);
         match self.exit() {
             Exit::Outage if self.holds(now) => {
-                self.failed >= FAILED_SINGLES && self.failed * FAILED_SINGLES >= self.singles
+                self.failed >= FAILED_SINGLES && self.failed * SINGLES_PER_FAILURE >= self.singles
             }
             Exit::Access if matches!(answer, Answer::Denied(_)) => {
                 self.denied = self.denied.map(|count| count + 1);

@@ -27,7 +27,8 @@ pub(crate) enum Trigger {
     Conflict,
     /// Recovery takes more calls than merging saves.
     Cost,
-    /// The same, because one failing call makes the upstream refuse its whole batch.
+    /// Bisection takes more calls than merging saves, because one failing call makes the upstream
+    /// refuse its whole batch.
     Bisection,
     Audit,
     Guess,

@@ -54,7 +54,7 @@ impl BarrierRule {
         }
     }
 
-    /// The same for reads, which may overtake each other.
+    /// Lets the method's calls overtake each other, as reads may.
     #[doc(hidden)]
     #[must_use]
     pub fn for_reads(self) -> Self {
@@ -134,7 +134,7 @@ impl EarlierCalls {
         self.wait(deadline).await
     }
 
-    /// The same, but the call keeps its place in the line until this is dropped.
+    /// Like `finished`, but the call keeps its place in the line until `self` is dropped.
     pub(crate) async fn wait(&mut self, deadline: Option<Instant>) -> bool {
         let all = async {
             for end in &mut self.ends {

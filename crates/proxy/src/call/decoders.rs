@@ -22,7 +22,7 @@ use tokio::{
 /// How many threads may wait for a place: half of tokio's.
 const THREADS: usize = 256;
 
-/// Those of this process. There is one place for each processor, since whoever decodes holds up
+/// The decoders of this process. There is one place for each processor, since each decoder holds up
 /// to a whole message in memory.
 pub(crate) static DECODERS: LazyLock<Decoders> =
     LazyLock::new(|| Decoders::new(available_parallelism().map_or(1, NonZero::get), THREADS));

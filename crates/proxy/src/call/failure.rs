@@ -31,13 +31,13 @@ pub(crate) enum Cause {
     /// a probe got the same, it was a read, or the policy says so.
     #[error("the server lacks the batch method")]
     NoBatchMethod,
-    /// The same from the caller's own method, which gave this status.
+    /// The server lacks the caller's own method, which returned this UNIMPLEMENTED status.
     #[error("the server lacks the caller's own method")]
     NoOwnMethod(Status),
     /// An OK reply reports it for one entry, with this number.
     #[error("the status of one entry")]
     Entry(i32),
-    /// The same in a shared read, where it may be a neighbour's.
+    /// An OK reply to a shared read reports this code for one entry, but it may be another entry's.
     #[error("the status of one entry, which no single call has confirmed")]
     Unconfirmed(i32),
     /// An OK reply reports that some entries made the whole batch fail.
@@ -67,7 +67,8 @@ pub(crate) enum Cause {
     /// The connection was lost after the call was sent, and after these headers of its reply, if any.
     #[error("the connection was lost")]
     Lost(Option<ReplyMetadata>),
-    /// The same happened to a proxy between ferry and the service, which answered with this.
+    /// A proxy between ferry and the service lost its connection after the call was sent, and
+    /// answered with this metadata.
     #[error("a proxy lost the call")]
     LostBeyond(Option<ReplyMetadata>),
 }
@@ -104,7 +105,7 @@ impl<'a> Failure<'a> {
         Self { status, cause }
     }
 
-    /// That of one caller, if its `error` has a status.
+    /// The failure of one caller, if its `error` has a status.
     pub(crate) fn of_part(error: &'a BatchError<Status>) -> Option<Self> {
         match error {
             BatchError::Upstream(status) | BatchError::Own(status) => Some(Self::of(status)),

@@ -144,8 +144,8 @@ pub(crate) fn fingerprint(scope: Scope, plan: &Plan, piece: &Piece) -> u64 {
 pub struct Identity {
     /// The headers that the upstream is sent.
     pub headers: HeaderMap,
-    /// The same metadata in a canonical form: two keys are equal exactly when the
-    /// metadata is, whatever order the headers came in.
+    /// The identity in a canonical form: two keys are equal exactly when the metadata is, whatever
+    /// order the headers came in.
     pub key: Bytes,
 }
 

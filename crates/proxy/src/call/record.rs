@@ -97,7 +97,7 @@ impl CallRecords {
         ))
     }
 
-    /// The same for a call that has a `record` for its batch.
+    /// Like `start`, but extends the `record` that the call already has for its batch.
     pub(crate) fn start_with(
         &self,
         arrived: Instant,
@@ -243,12 +243,12 @@ impl CallRecord {
         self.metadata.get_or_init(|| Arc::clone(metadata));
     }
 
-    /// That metadata, if the reply had any.
+    /// The metadata of the reply to the call's batch, if it had any.
     pub(crate) fn metadata(&self) -> Option<&ReplyMetadata> {
         self.metadata.get().map(|metadata| &**metadata)
     }
 
-    /// The same record, for a call that has a line in the access log if `is_logged`.
+    /// Sets whether the call has a line in the access log, and its id there.
     pub(crate) fn logged(mut self, is_logged: bool, log_id: Option<LogId>) -> Self {
         if let Some(asked) = &mut self.asked {
             asked.is_logged = is_logged;

@@ -12,7 +12,7 @@ use super::failure::{Cause, is_from_upstream};
 /// The messages that go to the callers of a batch.
 #[derive(Clone, Debug)]
 pub enum BatchReply {
-    /// The same message for all of them.
+    /// One message that every caller gets.
     Same(Bytes),
     /// One message or error for each call, in the batch's order.
     Each(Vec<Result<Bytes, BatchError<Status>>>),

@@ -26,8 +26,9 @@ use tonic::{Status, body::Body};
 use self::resume::{Prefix, resume};
 use crate::memory::{self, Charge, Reading};
 
-/// The reader of a stream stops sharing it if it falls this far behind, or the second while memory is short.
+/// The most that a reader may lag before it stops sharing the reply.
 const MAX_LAG_BYTES: usize = 256 << 20;
+/// The most that the reader of a stream may lag under memory pressure.
 const SHORT_LAG_BYTES: usize = 1 << 20;
 const ENCODING: &str = "grpc-encoding";
 

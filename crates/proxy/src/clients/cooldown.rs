@@ -14,7 +14,7 @@ use std::{
 /// How long after a cut: no more than ten connections a second for a client that keeps one open,
 /// and far less than the second that gRPC's own clients wait after a connection that failed.
 pub(super) const PAUSE: Duration = Duration::from_millis(100);
-/// So many cuts are remembered at most, since each new connection is compared with all of them.
+/// The most cuts that are remembered. Each new connection is compared with all of them.
 const CUTS: usize = 256;
 
 /// Where a client calls from; `None` for a Unix socket, whose clients cannot be told apart.

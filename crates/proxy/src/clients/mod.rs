@@ -226,7 +226,7 @@ impl ClientConnection {
         Clients::of_a_test().admit("a client".into(), Arc::new(guards))
     }
 
-    /// The same, with the sender that begins its drain.
+    /// The one client of a test, and the sender that begins its drain.
     #[cfg(test)]
     pub(crate) fn before_a_drain() -> (watch::Sender<bool>, Arc<Self>) {
         let (drain, begins) = watch::channel(false);
@@ -411,7 +411,8 @@ impl ClientConnection {
         self.is_over(bound, |usage| &usage.unfinished_bytes)
     }
 
-    /// The same, where most of those bytes are unread answers: another call would add to them.
+    /// Whether `exceeds_byte_share` holds, and most of this connection's bytes are unread answers.
+    /// Another call would add to them.
     pub(super) fn exceeds_unread_share(&self) -> bool {
         let held = self.usage.unfinished_bytes.load(Relaxed);
         self.exceeds_byte_share() && self.unread.load(Relaxed) > held / 2

@@ -42,7 +42,7 @@ impl StreamTable {
         (1 + REMEMBERED.1).saturating_mul(max_streams as usize)
     }
 
-    /// So many streams are `in_use` now, and ferry has reset so many since the beginning.
+    /// Records the number of streams `in_use` now, and the total of ferry's `resets` so far.
     pub(crate) fn observe(&mut self, in_use: usize, resets: usize) {
         (self.in_use, self.resets[2]) = (in_use, resets);
         let remembered = resets.wrapping_sub(self.resets[0]);

@@ -98,7 +98,7 @@ impl Inbox {
         has_news
     }
 
-    /// The same for a reader that is not reading now. What waits for it counts as `unread`.
+    /// Like `fill`, for a reader that is not reading now. Its buffered data counts as `unread`.
     pub(crate) fn park(&mut self, cx: &mut Context<'_>, unread: &Unread) -> bool {
         let has_news = self.fill(cx);
         if let Some(backlog) = &mut self.backlog {

@@ -22,7 +22,7 @@ pub(super) struct Progress {
 }
 
 impl Standing {
-    /// That of a method which has no guess, or no longer one.
+    /// The standing of a method that has no guess, or no longer has one.
     pub(super) const PROVEN: Self = Self {
         max_entries: Some(u32::MAX),
         is_proven: true,

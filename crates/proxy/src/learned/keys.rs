@@ -97,8 +97,9 @@ impl GuessedKeys {
         }
     }
 
-    /// The same for the `reply` of the caller's own method. So a resent read settles its dispute, and fixed
-    /// batching merges its first burst of writes. Only the batch method can confirm an inferred key.
+    /// Tests the keys against the `reply` of the caller's own method. This lets a resent read
+    /// settle its dispute, and fixed batching merge its first burst of writes. Only the batch
+    /// method can confirm an inferred key.
     pub(crate) fn test_own(&self, piece: &Piece, reply: &[u8]) {
         let plan = &self.subject.plan;
         if self.subject.guess == Some(Guess::Clues)

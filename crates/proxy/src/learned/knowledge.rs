@@ -51,7 +51,7 @@ impl Knowledge {
         }
     }
 
-    /// That of its guess, for a batch whose first call has `waited`.
+    /// The standing of the method's guess, for a batch whose first call has `waited`.
     pub(super) fn standing(&self, waited: Duration) -> Standing {
         match (&self.keys, &self.rows) {
             (Some(keys), _) => keys.standing(waited),

@@ -43,8 +43,9 @@ pub(super) struct Model {
 }
 
 impl Model {
-    /// Whether the caller is to ask for the configuration, and report the answer.
-    pub(super) const fn takes_config(&mut self) -> bool {
+    /// Returns true if the configuration is unknown and nobody is requesting it. The caller must
+    /// then request it, and pass the answer to `on_config`.
+    pub(super) const fn claim_config_request(&mut self) -> bool {
         self.max_rows.is_none() && !std::mem::replace(&mut self.is_asking, true)
     }
 
@@ -63,7 +64,8 @@ impl Model {
         gives_up
     }
 
-    /// This `version` answered this `input` with rows of this `shape`; `None` if not with one for each.
+    /// Records that this `version` answered this `input` with rows of this `shape`. `shape` is
+    /// `None` if the reply lacks one output row for each input row.
     pub(super) fn on_rows(&mut self, input: u64, version: u64, shape: Option<u64>) -> Rows {
         let is_new = !self.versions.contains(&version);
         if is_new {

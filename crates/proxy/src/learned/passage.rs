@@ -15,11 +15,11 @@ pub(crate) enum Passage {
     Usual,
     /// In the batch form, so that its reply tests a guess.
     Test,
-    /// The same, and it also shows whether the batch method is implemented.
+    /// In the batch form, so that its reply tests a guess and shows whether the batch method is implemented.
     Trial,
     /// As the caller's own call.
     Unchanged,
-    /// The same, because it may not merge.
+    /// As the caller's own call, because merging is suspended or the rule is stopped.
     Suspended(Trigger),
 }
 

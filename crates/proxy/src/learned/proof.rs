@@ -3,7 +3,8 @@
 use super::guesses::Progress;
 use crate::breaker::Evidence;
 
-/// So many agreeing replies in a row prove a guess. Each refutation doubles that, up to the second.
+/// The consecutive agreeing replies that prove a guess. Each refutation doubles the number
+/// required, up to `MAX_REPLIES`.
 const REPLIES: u32 = 32;
 const MAX_REPLIES: u32 = 1_024;
 

@@ -21,7 +21,7 @@ use crate::breaker::{Breaker, Event, Evidence, Scope, Trigger};
 pub(crate) struct ModelRows {
     subject: Arc<Subject>,
     breaker: Arc<Breaker>,
-    /// Otherwise it stands for all models beyond the bound, and never gets a configuration.
+    /// False if this stands for all models beyond the bound. It then never gets a configuration.
     is_one_model: bool,
     state: Mutex<State>,
 }
@@ -95,9 +95,11 @@ impl ModelRows {
         }
     }
 
-    /// Whether the caller is to ask for the model's configuration, and report the answer.
-    pub(crate) fn takes_config(&self) -> bool {
-        self.is_one_model && !self.breaker.suspends_all() && lock(&self.state).model.takes_config()
+    /// Returns true if the caller must request the model's configuration, and report the answer.
+    pub(crate) fn claim_config_request(&self) -> bool {
+        self.is_one_model
+            && !self.breaker.suspends_all()
+            && lock(&self.state).model.claim_config_request()
     }
 
     pub(crate) fn on_config(&self, answer: ConfigAnswer) {

@@ -86,7 +86,7 @@ pub(super) struct Trials {
     is_inferred: bool,
     /// Tests since the start, or since the latest dispute.
     tests: u32,
-    /// Those of all tests that had a part.
+    /// The number of tests whose reply had a part.
     answered: u32,
     /// The fields by which a shared reply seemed reordered, until tests have decided.
     disputed: Fields,

@@ -22,7 +22,7 @@ pub(super) fn ask_once(client: &RemoteClient, call: &Call) {
     if !knowledge
         .rows
         .as_ref()
-        .is_some_and(|rows| rows.takes_config())
+        .is_some_and(|rows| rows.claim_config_request())
     {
         return;
     }

@@ -16,7 +16,7 @@ use crate::{
 pub struct Pruned {
     /// The places of the calls whose callers have stayed.
     places: Vec<usize>,
-    /// Those calls, as a batch.
+    /// The calls whose callers have stayed, as a batch.
     pub calls: Batch<Call>,
 }
 

@@ -53,7 +53,7 @@ pub(super) enum Unread {
     /// It is that of an equal read, and is not awaited. Its response still has the headers and the rest.
     Unfinished(Unfinished),
     Broken(Status),
-    /// The same, after this metadata had come.
+    /// The reply broke off with this status after this metadata had arrived.
     Cut(Status, Box<ReplyMetadata>),
 }
 

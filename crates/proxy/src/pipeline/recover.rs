@@ -55,7 +55,7 @@ pub(super) enum Effect {
 pub(super) enum Recovery {
     /// The callers get the status.
     Answer,
-    /// The same calls are sent again after this time.
+    /// The calls are resent together after this delay.
     Retry(Duration),
     Bisect,
     /// A few reads are sent apart, to see whether the status is about their keys.

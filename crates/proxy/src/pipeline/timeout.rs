@@ -120,8 +120,8 @@ pub(crate) fn unanswered() -> Status {
     )
 }
 
-/// The same for callers who have time left. Some clients (etcd's for Go) would take DEADLINE_EXCEEDED
-/// as leave to make the call again, although it may have taken effect.
+/// The status of an unanswered batch for callers who have time left. It is UNKNOWN, since some
+/// clients (etcd's for Go) retry DEADLINE_EXCEEDED and could apply a write twice.
 pub(crate) fn given_up() -> Status {
     Status::unknown(unanswered().message())
 }

@@ -40,7 +40,7 @@ use crate::{call::ByStatus, pipeline::Partition, upstream::RemoteClient};
 #[derive(Clone, Debug)]
 pub struct Admission {
     limit: LimitLayer<ByStatus>,
-    /// That of the batched calls, whose counts the tickets share.
+    /// The queue of the batched calls, whose counts the tickets share.
     queue: Arc<Queue>,
     methods: Arc<Methods>,
     tickets: Batcher<Ticket, Methods, (), Status>,

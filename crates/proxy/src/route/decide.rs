@@ -55,7 +55,7 @@ impl Reason {
 pub(crate) enum Windows {
     /// Calls find company there.
     InUse,
-    /// Those of its method find none, and the upstream can be reached.
+    /// The method's calls find no others to merge with, and the upstream can be reached.
     Idle,
 }
 

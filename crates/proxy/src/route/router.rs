@@ -101,7 +101,8 @@ impl Router {
         Self { admission, ..self }
     }
 
-    /// The same: calls that skip the windows take their permits there too.
+    /// Has calls that skip the windows take their permits from `admission`, if there is one. It is
+    /// equivalent to `limiting`.
     pub fn passing(self, admission: Option<Admission>) -> Self {
         self.limiting(admission)
     }

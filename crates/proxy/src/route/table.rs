@@ -24,9 +24,9 @@ pub(crate) struct MethodRoute {
     /// Where they take permits, and its place among the limited methods.
     pub(crate) admission: Option<Admission>,
     pub(super) limited: Option<usize>,
-    /// The same for the distinct calls of an equal read.
+    /// Its index in `admission` as an equal read, for the distinct calls of that read.
     pub(super) distinct: Option<usize>,
-    /// That of the single calls which take a permit.
+    /// The recent latency of the single calls that take a permit.
     pub(super) usual_time: Arc<UsualTime>,
     /// Whether its calls may merge now, and what audits them if they are observed.
     pub(crate) knowledge: Option<Arc<MethodKnowledge>>,

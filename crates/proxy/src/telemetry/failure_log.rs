@@ -43,7 +43,8 @@ impl FailureLog {
         }
     }
 
-    /// So many `entries` have failed. `told` is what their callers were told.
+    /// Logs that this number of `entries` failed, or counts them if a failure was logged lately.
+    /// `told` returns the error that their callers got.
     pub(super) fn on_failed(&self, kind: Kind, entries: u32, told: impl FnOnce() -> String) {
         let mut held = lock(&self.held);
         if let Some(held) = &mut *held {

@@ -307,8 +307,8 @@ fn seconds() -> prometheus::Result<Vec<f64>> {
     exponential_buckets(50e-6, std::f64::consts::SQRT_2, 37)
 }
 
-/// So many buckets, from `first` up, each twice the one before. The last must hold the largest
-/// batch that a policy may allow: 100,000 entries, 256 MiB.
+/// This number of `buckets`, from `first` up, each twice the one before. The last must hold the
+/// largest batch that a policy may allow: 100,000 entries, 256 MiB.
 pub(super) fn sizes(first: f64, buckets: usize) -> prometheus::Result<Vec<f64>> {
     exponential_buckets(first, 2.0, buckets)
 }
@@ -325,7 +325,7 @@ impl MethodMetrics {
         self.on_unbatched(reason, entries, None);
     }
 
-    /// The same. A warning advises what can help under the method's `plan`.
+    /// Counts unbatched entries by their `reason`. If it warns, the advice fits the method's `plan`.
     pub(crate) fn on_unbatched(&self, reason: &str, entries: u32, plan: Option<&Plan>) {
         let alone = self.alone.with_label_values(&[reason]);
         alone.inc_by(u64::from(entries));

@@ -183,7 +183,7 @@ impl Recent {
         all.map(|listed| listed.batch).collect()
     }
 
-    /// The same, with their statuses.
+    /// The batches that are kept, with their statuses, newest first.
     #[doc(hidden)]
     #[must_use]
     pub fn listed(&self, now: Instant) -> Vec<ListedBatch> {

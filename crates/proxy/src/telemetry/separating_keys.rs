@@ -18,7 +18,7 @@ use ferry_policy::{
 use http::HeaderMap;
 use serde::Serialize;
 
-/// So many calls are all looked at, and after them one in [`SAMPLED_ONE_IN`].
+/// The number of initial calls that are all inspected. After them, one in [`SAMPLED_ONE_IN`] is.
 const FIRST_CALLS: u32 = 1_024;
 const SAMPLED_ONE_IN: u32 = 64;
 /// Callers choose the names, so their number and length are bounded.

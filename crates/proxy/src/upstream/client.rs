@@ -89,7 +89,7 @@ impl RemoteClient {
         Self::through(None, endpoints, tls, connections)
     }
 
-    /// The same, for endpoints behind a `proxy`.
+    /// Like `new`, but connects through `proxy` if there is one.
     #[doc(hidden)]
     pub fn through(
         proxy: Option<EgressProxy>,
@@ -100,10 +100,10 @@ impl RemoteClient {
         Self::pooled(proxy, endpoints, tls, connections, Pooling::default())
     }
 
-    /// The same, with the rest of the policy's `connections`.
+    /// Like `through`, with the `pooling` settings from the policy's `connections`.
     ///
     /// # Errors
-    /// The same.
+    /// If an endpoint is of `https` and the TLS files cannot be used.
     #[doc(hidden)]
     pub fn pooled(
         proxy: Option<EgressProxy>,
@@ -290,9 +290,9 @@ impl RemoteClient {
         self.send_as(request, deadline, |_, _| Ok(()), |_| false)
     }
 
-    /// The same, but `before_send` is called each time there is a connection for the
-    /// request. It decides whether the request is still to be sent, and with which
-    /// body, because that may have changed while the request waited for a connection.
+    /// Like `send`, but calls `before_send` each time there is a connection for the request. It
+    /// decides whether the request is still to be sent, and with which body, because that may have
+    /// changed while the request waited for a connection.
     ///
     /// `goes_on` is whether an answer only says that the request belongs elsewhere, where it
     /// is then sent.

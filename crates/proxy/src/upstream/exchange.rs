@@ -48,7 +48,7 @@ impl RemoteClient {
             .await
     }
 
-    /// The same on the connection of `origin`, while that takes calls.
+    /// Like `exchange`, but uses the connection of `origin` while that takes calls.
     pub(super) async fn exchange_with(
         &self,
         origin: Option<&Origin>,

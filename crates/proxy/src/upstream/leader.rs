@@ -127,7 +127,7 @@ impl LeaderTracker {
         }
     }
 
-    /// The same for a batch.
+    /// Like `pick`, for a batch.
     pub(crate) fn pick_for_batch(&self, method: &str) -> LeaderCall {
         LeaderCall {
             activity: Activity::Batches,
@@ -217,7 +217,7 @@ impl LeaderCall {
             }
             return answer;
         }
-        // Even if ferry stood still, the answer has had its moment by now.
+        // The deadline has passed, even allowing for a pause of this process.
         stall_guard.stall_deadline = Some(Instant::now());
         drop(stall_guard);
         answer.await

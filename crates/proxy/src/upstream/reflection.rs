@@ -69,10 +69,11 @@ impl RemoteClient {
         Ok(self.reflect_services(headers).await?.0)
     }
 
-    /// The same, and the names of those services. Their files may describe others too.
+    /// The descriptor set of all services that the upstream lists, and the names of those services.
+    /// Their files may describe others too.
     ///
     /// # Errors
-    /// The same.
+    /// If the upstream cannot be reached, has no reflection, or describes no service.
     #[doc(hidden)]
     pub async fn reflect_services(
         &self,

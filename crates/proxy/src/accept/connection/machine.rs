@@ -29,7 +29,7 @@ use crate::{
 /// The first receive window of a connection: large enough that a burst of small calls never waits
 /// for a WINDOW_UPDATE. Where there are many connections, each newcomer's is smaller.
 const CONNECTION_WINDOW: (u32, u32) = (1 << 20, 8 << 20);
-/// So many uploads have to stand still before the other calls of their connection do.
+/// The number of stalled uploads that fill a connection's window and so block its other calls.
 const UPLOADS: u32 = 8;
 /// How many calls a client may make and reset before ferry has looked at them; past it, the
 /// HTTP/2 machine closes the connection. This is more than can arrive in one turn

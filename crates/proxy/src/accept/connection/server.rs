@@ -94,7 +94,7 @@ impl Server {
         Self::with_http1(listener, tls, guards, refusals, answer, Arc::new(|| false))
     }
 
-    /// The same, but `answer` also gets the requests of HTTP/1 connections that begin while
+    /// Like `on`, but `answer` also gets the requests of HTTP/1 connections that begin while
     /// `speaks_http1` holds.
     pub fn with_http1<F, Fut>(
         listener: Listener,
@@ -146,7 +146,7 @@ impl Server {
         self.drain_until(tokio::time::sleep(patience)).await
     }
 
-    /// The same, with as long as it takes until `over`.
+    /// Like `drain`, but closes the remaining connections when `over` completes.
     pub async fn drain_until(self, over: impl Future<Output = ()>) -> usize {
         let (begun, mut closed) = (Instant::now(), 0);
         let (mut over, mut serving) = (pin!(over.fuse()), Some(self));

@@ -28,7 +28,7 @@ use crate::http2::frames::{
 const PING: u64 = 4;
 /// What a SETTINGS frame costs: it is applied to every open stream.
 const SETTINGS_COST: u64 = 10 * PING;
-/// So many bytes written to the client earn one unit. The answer to a PING (17 bytes) must not
+/// The bytes written to the client that earn it one unit. The answer to a PING (17 bytes) must not
 /// pay for the PING; a message with its trailers must.
 const PAID_BY: u64 = 16;
 /// What each DATA frame that a client gets earns beside that, however small it is. Clients in Go
@@ -150,7 +150,7 @@ struct RecentStreams {
     last: u32,
     /// The highest number when the current slice of time began.
     slice: u32,
-    /// The same for the slice before it.
+    /// The highest stream number when the previous slice of time began.
     before: u32,
     began: Option<Instant>,
 }

@@ -45,7 +45,8 @@ impl Kept {
         }
     }
 
-    /// Those of a call that is refused. They are not cached, since equal calls may wait for long.
+    /// Parses the headers of a call that is refused. They are not cached, since equal calls may
+    /// wait for long.
     pub(super) fn headers(&self) -> HeaderMap {
         self.head.parse().headers
     }

@@ -96,7 +96,7 @@ impl Observer {
         Self::with_limit(methods, rules, metadata, limit, &kinds, kept)
     }
 
-    /// The same under any `limit`, with the settings of each method in `kinds`.
+    /// Like `start`, but models any `limit`, with the settings of each method in `kinds`.
     #[doc(hidden)]
     #[must_use]
     pub fn with_limit(

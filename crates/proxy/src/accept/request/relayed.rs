@@ -47,7 +47,7 @@ pub(super) fn success(
     answer(metadata, [Some(message), None], to)
 }
 
-/// The same without a copy of the `message`, which other callers get too.
+/// Like `success`, but does not copy the `message`, which other callers get too.
 pub(super) fn shared(
     message: Bytes,
     metadata: Option<&ReplyMetadata>,

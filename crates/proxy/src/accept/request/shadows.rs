@@ -47,7 +47,7 @@ pub(super) enum ShadowEvent {
 enum Model {
     /// The policy as it is.
     Present,
-    /// The same with `window.close: fixed`.
+    /// The policy with `window.close: fixed`.
     Lingering,
     /// This method has one batch in flight for as long as a call takes now. By Little's law, a batch
     /// then gathers all calls that are in flight at once.

@@ -62,7 +62,7 @@ pub struct Tap {
 pub struct Exchange {
     /// Its method.
     pub path: String,
-    /// Those of its request.
+    /// The headers of its request.
     pub headers: HeaderMap,
     /// The upstream's status.
     pub status: Status,
@@ -82,7 +82,7 @@ impl Exchange {
         )
     }
 
-    /// The same for its reply.
+    /// The message of its reply, unless that is too large or cannot be decompressed.
     pub fn reply(&self) -> Option<Bytes> {
         message(
             &Bytes::copy_from_slice(self.reply.bytes()),

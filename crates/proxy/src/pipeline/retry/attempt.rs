@@ -97,7 +97,7 @@ impl<S: Below> Recovering<S> {
         Some(Attempt { answer, calls })
     }
 
-    /// The same once the budget allows it, which counts it under `reason`.
+    /// Like `send`, but first waits for the retry budget, which counts the attempt under `reason`.
     pub(super) async fn send_when_allowed(&self, reason: &str, share: &Share) -> Option<Attempt> {
         if share.remains().is_zero() {
             return None;

@@ -41,7 +41,7 @@ impl<S: Below> Recovering<S> {
         }
     }
 
-    /// So many `calls` get this `failure` of their batch.
+    /// Records that this number of `calls` get the `failure` of their batch.
     pub(super) fn book_failure(&self, failure: Failure<'_>, calls: usize) {
         let Some(knowledge) = self.batch.requests[0].knowledge() else {
             return;

@@ -31,7 +31,7 @@ fn answered() -> impl Fn(Came) + Clone {
     answered_by("the upstream")
 }
 
-/// The same, with the upstream's name in the head.
+/// Like `answered`, with the upstream's `name` in the header `BY`.
 fn answered_by(name: &'static str) -> impl Fn(Came) + Clone {
     let open = Arc::<Mutex<Vec<_>>>::default();
     move |(request, mut respond)| {

@@ -167,7 +167,7 @@ impl AddressSet {
         pools.find_map(|pool| Some((Arc::clone(pool), pool.connection()?)))
     }
 
-    /// The same, waiting for a connection on any pool if need be.
+    /// A pool with a connection for one call of `method`. Waits for one on any pool if need be.
     ///
     /// # Errors
     /// Why there is none on the pool tried last, once no pool is left that might get

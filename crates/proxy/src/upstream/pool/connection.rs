@@ -121,7 +121,7 @@ impl ConnectionState {
 /// The calls under way on all connections of a pool.
 #[derive(Debug, Default)]
 pub(crate) struct CallCount {
-    /// Those of them that have no answer yet.
+    /// The calls that have no answer yet.
     pub(super) unanswered: RecentCalls,
     /// Notified when a call has ended, for a call that waits for room.
     pub(super) freed: Notify,
@@ -323,7 +323,7 @@ impl Connection {
         (before < self.streams()).then(|| (self.calls.clone(), carried))
     }
 
-    /// The same for a call that no other connection may take, and that waits in this one if it is full.
+    /// Like `take`, for a call that must use this connection. If it is full, the call waits inside it.
     pub(crate) fn take_or_queue(&self, pool: &Arc<CallCount>) -> (SendRequest<Bytes>, CallGuard) {
         (self.calls.clone(), self.carry(pool).1)
     }

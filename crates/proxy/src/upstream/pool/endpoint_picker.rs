@@ -163,7 +163,7 @@ impl EndpointPicker {
         }
     }
 
-    /// Those of all addresses.
+    /// The connection pools of all addresses.
     pub(crate) fn pools(&self) -> Vec<Arc<ConnectionPool>> {
         self.address_sets
             .iter()
@@ -196,8 +196,8 @@ impl EndpointPicker {
         }
     }
 
-    /// Does the same for `method`, because `at` knows no leader for it. Nothing changes if
-    /// the method has moved elsewhere already.
+    /// Moves `method` from `at`, which knows no leader for it, to the next endpoint that can be
+    /// reached. Nothing changes if the method has moved elsewhere already.
     pub(crate) fn fail_over_method(&self, method: &str, at: usize) {
         let next = self.after(at);
         let mut methods = self.methods();
@@ -301,7 +301,7 @@ impl EndpointPicker {
         (PickedEndpoint { pool, picker, at }, connection)
     }
 
-    /// The same, waiting for a connection if need be.
+    /// An endpoint and a connection for one call of `method`. Waits for a connection if need be.
     ///
     /// # Errors
     /// Why there is none, once no endpoint is left that might get one.

@@ -7,8 +7,8 @@
 //! one for each method.
 //!
 //! A method moves alone in two cases, which both show that the groups differ: another
-//! method was served by a leader at that endpoint just now, or this one only returns to
-//! the endpoint from which another method's news had taken it. If the groups do not
+//! method was served by a leader at that endpoint just now, or this method is moving back
+//! after another method's leader hint or failover moved it. If the groups do not
 //! differ after all, the other methods learn of their leader with their next calls.
 
 use std::time::Duration;
@@ -61,17 +61,18 @@ impl MethodEndpoints {
         let from = self.at(method);
         let shortly = |led| Duration::from_millis(now.saturating_sub(led)) < RECENT;
         let mut with_it = self.known.iter().filter(|known| known.at == from);
-        let parts = with_it.any(|known| match *known.method == *method {
+        let moves_alone = with_it.any(|known| match *known.method == *method {
             true => known.from == Some(to),
             false => known.led.is_some_and(shortly),
         });
-        match parts {
+        match moves_alone {
             true => self.remember(method, to, None),
             false => self.fail_over(from, to),
         }
     }
 
-    /// Does the same because an answer named `to` as the leader of `method`.
+    /// Records that an answer named `to` as the leader of `method`, and moves the method there with
+    /// `move_method`.
     pub(super) fn set_leader(&mut self, method: &str, to: usize, now: u64) {
         if self.at(method) != to {
             self.move_method(method, to, now);
