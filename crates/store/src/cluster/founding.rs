@@ -28,7 +28,7 @@ use crate::{
 
 /// Pause before another attempt while other nodes are not ready yet.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
-/// The same when somebody has to mend something first.
+/// Pause before another attempt after an error that an operator has to fix.
 const FAULT_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// How many heartbeats a founder without other members listens for a cluster that it belonged to.
 const LISTEN_HEARTBEATS: u32 = 20;

@@ -49,7 +49,8 @@ impl Divergence {
         self.admit(&append.vote, named.chain(sent))
     }
 
-    /// The same for any message of a `leader` whose log has these `entries`.
+    /// Refuses any message of a `leader` whose log `entries` contradict a committed entry, and all
+    /// messages after it.
     pub(crate) fn admit(
         &self,
         leader: &Vote,

@@ -23,7 +23,7 @@ pub(super) struct LeaderLoss {
     /// The node that openraft names as the leader, but that leads nobody as far as this
     /// node can tell.
     lost_leader: Option<u64>,
-    /// The same from the last poll alone. After this node itself stood still, its first
+    /// The leader that seemed lost in the last poll alone. After a pause of this node, its first
     /// poll finds every node silent, and only the next one finds those that really are.
     suspected: Option<u64>,
     /// Polls since this node was last seen to lead, while callers may be waiting for it.

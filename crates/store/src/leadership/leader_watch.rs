@@ -174,7 +174,7 @@ impl LeaderWatch {
         }
     }
 
-    /// The same, judged only by this node's own log and the heartbeats.
+    /// The node that leads the group, judged only by this node's own log and the heartbeats.
     fn leader_in_touch(&self) -> Result<u64, LeaderError> {
         let metrics = self.0.raft.metrics();
         let now = metrics.borrow_watched();

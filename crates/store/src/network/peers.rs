@@ -102,7 +102,7 @@ impl Peers {
         })))
     }
 
-    /// Those of a standalone node, which calls nobody.
+    /// The peers of a standalone node, which calls nobody.
     pub(crate) fn none(cluster: &str, node: u64, timing: Timing) -> Self {
         let identity = Arc::new(PeerIdentity::blank(cluster, node));
         let own = ([0, 0, 0, 0], 0).into();

@@ -82,7 +82,7 @@ async fn founder(home: &Path) -> Member {
     founder_of(GroupSettings::new(home)).await
 }
 
-/// The same, with the given settings.
+/// The only node of a cluster with these settings, once it leads its groups.
 pub(crate) async fn founder_of(groups: GroupSettings) -> Member {
     let founder = started(groups, 1, BTreeMap::from([(1, NOWHERE.to_owned())])).await;
     soon(|| founder.groups().is_ready()).await;
@@ -104,7 +104,7 @@ pub(crate) async fn add(founder: &Member, newcomer: &Member) {
     service(founder).add(add).await.unwrap();
 }
 
-/// The same for node 2, which is then made a voter.
+/// Adds `newcomer`, which must be node 2, to the cluster of `founder`, and makes it a voter.
 async fn add_voter(founder: &Member, newcomer: &Member) {
     add(founder, newcomer).await;
     let promote = Request::new(PromoteRequest { node: 2 });

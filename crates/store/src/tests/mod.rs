@@ -123,7 +123,7 @@ pub(crate) async fn open(path: &Path) -> Group {
     open_with(path, |_| {}).await
 }
 
-/// The same; `change` may alter the settings.
+/// Opens the only group at `path`, after `change` has altered the default settings.
 async fn open_with(path: &Path, change: impl FnOnce(&mut GroupSettings)) -> Group {
     let mut settings = GroupSettings::new(path);
     change(&mut settings);

@@ -25,8 +25,9 @@ impl Groups {
             .all(|group| group.0.proposals.is_pipelined())
     }
 
-    /// The same for each member, learners included; `None` for one that does not say. It is empty
-    /// while this node is not ready, since its list of members may then be out of date.
+    /// Whether waiting proposals share a sync at each member, learners included; `None` for one
+    /// that does not say. It is empty while this node is not ready, since its list of members may
+    /// then be out of date.
     #[doc(hidden)]
     pub async fn pipelined_members(&self) -> Vec<Option<bool>> {
         let Some(route) = self.at(0).leader_route() else {
