@@ -380,7 +380,7 @@ impl Stack {
         self.finish_until(tokio::time::sleep(patience)).await
     }
 
-    /// The same, with as long as it takes until `over`.
+    /// Like `finish`, but closes what is left when `over` completes.
     pub(crate) async fn finish_until(self, over: impl Future<Output = ()>) -> DrainReport {
         self.readiness.drain();
         let over = futures_util::FutureExt::shared(over);

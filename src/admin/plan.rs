@@ -74,7 +74,7 @@ fn as_map<S: Serializer>(plan: &[(&'static str, String)], to: S) -> Result<S::Ok
 }
 
 impl MethodPlan {
-    /// The same in words, one item a line.
+    /// The method's plan as text, one item a line.
     fn text(&self) -> String {
         let mut text = format!("{}\n", self.method);
         let mut line = |name: &str, what: &str| {

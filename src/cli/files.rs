@@ -42,7 +42,7 @@ pub(super) struct Files {
 }
 
 impl Files {
-    /// That `policy`, with the default samples.
+    /// The flags for this `policy`, with the default samples.
     pub(super) fn of(policy: &Path) -> Self {
         Self {
             policy: Some(policy.to_owned()),

@@ -240,7 +240,7 @@ fn serve(run: impl Future<Output = Result<ExitCode>>) -> Result<ExitCode> {
     serve_logging(None, run)
 }
 
-/// The same with the log `filter` of a flag, which outranks FERRY_LOG.
+/// Runs a server, with its log on stderr. The log `filter` of a flag overrides FERRY_LOG.
 fn serve_logging(
     filter: Option<String>,
     run: impl Future<Output = Result<ExitCode>>,

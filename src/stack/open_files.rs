@@ -47,8 +47,8 @@ pub(super) fn fit_to_limit(files: usize, guards: &Guards) -> Guards {
     }
 }
 
-/// The same for a given `limit`. `RESERVED` descriptors are set aside first, but never more than
-/// half of the limit.
+/// Lowers `max_connections` in `guards` to fit this `limit` of open files. `RESERVED` descriptors
+/// are set aside first, but never more than half of the limit.
 fn fit_to(limit: u64, files: usize, guards: &Guards) -> Guards {
     let limit = usize::try_from(limit).unwrap_or(usize::MAX);
     let left = (limit - RESERVED.min(limit / 2)) / files.max(1);

@@ -65,7 +65,7 @@ impl Readiness {
         embedded::obstacle(groups)
     }
 
-    /// The same in the terms of the health service.
+    /// The readiness of the process, as the health service reports it.
     pub(super) fn serving_state(&self) -> ServingState {
         if self.draining.load(Ordering::Relaxed) {
             return ServingState::Draining;

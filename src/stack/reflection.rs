@@ -16,8 +16,9 @@ use tokio::time::{Instant, sleep};
 const RETRY_EVERY: Duration = Duration::from_secs(1);
 /// How often the descriptors are read again. Until then, calls with new fields are not batched.
 const REFRESH_EVERY: Duration = Duration::from_secs(60);
-/// The same while a rule is stopped or a rollout is under way. It is also the longest gap between the reads
-/// that new connections cause: that gap doubles, so that a fleet whose connections churn asks seldom.
+/// How often the descriptors are read while a rule is stopped or a rollout is under way. It is also
+/// the longest gap between the reads that new connections cause: that gap doubles, so that a fleet
+/// whose connections churn asks seldom.
 const HURRIED_EVERY: Duration = Duration::from_secs(10);
 /// How long ferry searches for the release that has sent an unknown field. Unless that release is known,
 /// its rollback cannot end the suspension.

@@ -32,7 +32,7 @@ pub(super) enum Entrance {
     Ferry,
     /// [`SIDECARS`] sidecars in front of the node.
     Fleet,
-    /// The same, with a gateway between them and the node.
+    /// [`SIDECARS`] sidecars, with a gateway between them and the node.
     TwoTiers,
 }
 

@@ -24,7 +24,7 @@ pub(super) enum Commits {
     Pipelined,
     /// One serial node with one group.
     LoneSerial,
-    /// The same, but too far away for one permit.
+    /// One serial node with one group, but too far away for one permit.
     DistantSerial,
     /// Any other store with a serial member. One permit would hold up a failover, or the other groups.
     SomeSerial,
