@@ -14,7 +14,8 @@ mod http2 {
     pub mod frames;
 }
 
-/// The same for the decoder, which the filter knows as `ferry_base::hpack`.
+/// The HPACK decoder, included by path so that the fuzzer need not build its crate. The filter
+/// knows it as `ferry_base::hpack`.
 #[allow(dead_code)]
 #[path = "../../crates/base/src/hpack/mod.rs"]
 mod hpack;

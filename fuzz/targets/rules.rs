@@ -138,7 +138,7 @@ fn entries() -> Shape {
     }
 }
 
-/// The same entries, made of single calls of another method.
+/// The shape of `entries`, with entries made of single calls of another method.
 fn lifted() -> Shape {
     let mut shape = entries();
     shape.messages[0].fields.clear();

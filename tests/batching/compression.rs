@@ -42,7 +42,8 @@ enum Server {
     Words,
     /// It applies a request, and then fails with such words.
     FailsAfterWork,
-    /// The same, and it lists no encoding but identity, as a proxy in front of such a server may.
+    /// Like `FailsAfterWork`, and it lists no encoding but identity, as a proxy in front of such a
+    /// server may.
     ListsAfterWork,
 }
 

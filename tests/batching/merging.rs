@@ -70,7 +70,7 @@ async fn gathered(calls: &[(&str, &[(&str, &str)])]) -> Vec<Seen> {
     gathered_before(&upstream, &served, heads.collect()).await
 }
 
-/// The same for calls with these heads.
+/// Like `gathered`, for calls with these heads, sent through `served` to `upstream`.
 async fn gathered_before(
     upstream: &Upstream,
     served: &Served,

@@ -21,7 +21,7 @@ use crate::support::{
 /// it may grow to twice of what passes before the caller's is full.
 const HELD_MAX: usize = 8 << 20;
 
-/// So many looks in a row must see the same value before it counts as standing still.
+/// The number of consecutive polls that must see one value before it counts as settled.
 const STILL: usize = 50;
 
 /// Waits until `counted` no longer moves, and returns it.

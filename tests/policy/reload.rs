@@ -56,7 +56,7 @@ impl PolicyFile {
         format!("{file}    window: {{{window}}}\n")
     }
 
-    /// The same, with the token of the admin address in the file `token` beside the policy.
+    /// The policy with this `window`, and with the token of the admin address in the file `token` beside it.
     fn with_token(&self, window: &str) -> String {
         let admin = "admin: {address: 127.0.0.1:0";
         let yaml = self.with_window(window);

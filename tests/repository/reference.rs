@@ -89,7 +89,7 @@ fn in_source(path: &str, pattern: &str) -> BTreeSet<String> {
     found.map(|found| found[1].to_owned()).collect()
 }
 
-/// The same in all crates.
+/// The first group of each match of `pattern` in the production code of all crates.
 fn in_workspace(pattern: &str) -> BTreeSet<String> {
     &in_source("src", pattern) | &in_source("crates", pattern)
 }

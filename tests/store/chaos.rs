@@ -60,8 +60,8 @@ impl Stage {
         Self::set_with("snapshot_log_bytes: 1MiB\n", Vec::new()).await
     }
 
-    /// The same with other settings, and with nodes that have `variables` in their
-    /// environment until they are started again.
+    /// Starts the nodes with these `settings`, a sidecar and a load. The nodes have `variables` in
+    /// their environment until they are started again.
     async fn set_with(settings: &str, variables: Vec<(String, String)>) -> Self {
         let mut nodes = Nodes::new();
         nodes.hasty = true;

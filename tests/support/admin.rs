@@ -19,7 +19,7 @@ pub(crate) async fn post(address: SocketAddr, path: &str, text: &str) -> (u16, S
     answer.expect("admin answers")
 }
 
-/// The same with more headers, each a line with its line end.
+/// Status code and body of `POST path` without a body. Each of the `headers` is a line with its line end.
 pub(crate) async fn post_with(address: SocketAddr, path: &str, headers: &str) -> (u16, String) {
     let answer = ask(address, "POST", path, headers, "").await;
     answer.expect("admin answers")

@@ -35,7 +35,7 @@ impl Authority {
         self.sign_for(name, vec!["localhost".to_owned()]);
     }
 
-    /// The same for a host with these names and addresses.
+    /// Signs a certificate for a `host` with these names and addresses, and writes `NAME.pem` and `NAME.key`.
     pub(crate) fn sign_for(&self, name: &str, host: Vec<String>) {
         let params = CertificateParams::new(host).expect("names and addresses");
         let key = KeyPair::generate().expect("randomness");

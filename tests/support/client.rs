@@ -99,8 +99,8 @@ impl Line {
         assert_eq!(status.code(), Code::Ok, "{client_id}: {status}");
     }
 
-    /// The same, repeated until it is acknowledged: when a machine stands still, a cluster may
-    /// have no leader for a moment.
+    /// Creates one session, and retries until it is acknowledged: when a machine stands still, a
+    /// cluster may have no leader for a moment.
     pub(crate) async fn create_soon(&self, client_id: &str, session: &[u8]) {
         until("a write is acknowledged", async || {
             let answer = self.ask(grpc(CREATE), old_form(client_id, session)).await;
@@ -115,8 +115,8 @@ impl Line {
         listed.unwrap_or_else(|status| panic!("{status}"))
     }
 
-    /// The same for a call with such metadata, repeated until it is answered: when a
-    /// machine stands still, a cluster may have no leader for a moment.
+    /// Like `list`, with this `metadata`, and retries until it is answered: when a machine stands
+    /// still, a cluster may have no leader for a moment.
     pub(crate) async fn list_soon(&self, metadata: &[(&str, &str)], client_id: &str) -> Vec<Bytes> {
         let mut listed = Err(Status::unknown("nothing was asked"));
         until("a read is answered", async || {
@@ -269,7 +269,7 @@ pub(crate) fn grpc(path: &str) -> Request<()> {
     with(path, &[])
 }
 
-/// The same with metadata.
+/// The head of a well-formed gRPC call with this `metadata`.
 pub(crate) fn with(path: &str, metadata: &[(&str, &str)]) -> Request<()> {
     let head = request::Builder::new()
         .method("POST")

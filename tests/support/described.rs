@@ -34,7 +34,7 @@ pub(crate) async fn serve(
     serve_with(pool, service, Code::Internal, answer).await
 }
 
-/// The same, with `if_cut_short` as the status of a request that ends without a whole message.
+/// Like `serve`, with `if_cut_short` as the status of a request that ends without a whole message.
 pub(crate) async fn serve_with(
     pool: &DescriptorPool,
     service: &str,

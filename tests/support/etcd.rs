@@ -83,7 +83,7 @@ impl Etcd {
         self.sidecar_with(&[]).await
     }
 
-    /// The same, with some texts of the policy replaced; each must occur in it once.
+    /// Like `sidecar`, with some texts of the policy replaced; each must occur in it once.
     pub(crate) async fn sidecar_with(&self, changes: &[(&str, &str)]) -> Sidecar {
         let path = crate::support::root().join(POLICY);
         let mut policy = std::fs::read_to_string(path).expect("the policy is shipped");

@@ -34,8 +34,7 @@ pub(crate) enum Rule {
     /// They arrive at a megabyte a second. Little is under way, and the rest waits at the
     /// sender. Holds only for connections that are made from then on.
     Narrow,
-    /// So few arrive that a load on this link takes minutes, while a heartbeat still
-    /// arrives in time.
+    /// They arrive so slowly that a load on this link takes minutes, while a heartbeat still arrives in time.
     Trickle,
 }
 
@@ -63,7 +62,7 @@ impl Faults {
         });
     }
 
-    /// The same for both directions between a node and each of the others.
+    /// Sets `rule` for both directions between `node` and each of the `others`.
     pub(crate) fn around(&self, node: u64, others: &[u64], rule: Rule) {
         for other in others {
             self.set(node, *other, rule);

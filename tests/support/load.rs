@@ -48,7 +48,8 @@ impl Loading {
         Self::paced(target, prefix, None)
     }
 
-    /// The same. With a `rate`, so many calls begin each second, whatever became of those before.
+    /// Like `start`. With a `rate`, that many calls begin each second, whether or not earlier ones
+    /// were answered.
     pub(crate) fn paced(target: SocketAddr, prefix: &str, rate: Option<NonZeroU32>) -> Self {
         let plan = LoadPlan {
             target,
@@ -115,7 +116,7 @@ impl Loaded {
         self.missing_with(&[], line).await
     }
 
-    /// The same, with such metadata on the reads.
+    /// Like `missing`, with this `metadata` on the reads.
     pub(crate) async fn missing_with(&self, metadata: &[(&str, &str)], line: &Line) -> Vec<String> {
         let listed = line.list_soon(metadata, "").await;
         let listed: HashSet<_> = listed.into_iter().collect();

@@ -100,7 +100,7 @@ impl Nodes {
         nodes
     }
 
-    /// The same, with `hasty`.
+    /// Three nodes that have found each other, with the short elections of `hasty`.
     pub(crate) async fn three_hasty() -> Self {
         let mut nodes = Self::new();
         nodes.hasty = true;
@@ -273,7 +273,7 @@ impl Nodes {
         self.policy_like(include_str!("../../policies/cluster.yaml"), members)
     }
 
-    /// The same for that file as another release has `shipped` it.
+    /// Like `policy`, from the policies/cluster.yaml that another release has `shipped`.
     pub(crate) fn policy_like(&self, shipped: &str, members: [u64; 3]) -> String {
         let mut policy = shipped.replace("127.0.0.1:1229", "127.0.0.1:0");
         for (place, node) in members.iter().enumerate() {
@@ -344,7 +344,7 @@ impl Nodes {
         serde_json::from_slice(&output.stdout).unwrap_or_default()
     }
 
-    /// The same, but the node must answer.
+    /// How the `asked` node sees the cluster. Panics if it does not answer.
     pub(crate) async fn status(&self, asked: u64) -> Value {
         let output = self.cluster(asked, &["status", "--output", "json"]).await;
         serde_json::from_str(&Self::done(&output)).expect("JSON was asked for")

@@ -46,7 +46,7 @@ impl Sidecar {
         Self::start_again(home).await
     }
 
-    /// The same, in a directory in which a sidecar has run before.
+    /// Like `start`, in a directory in which a sidecar may have run before.
     pub(crate) async fn start_again(home: TempDir) -> Self {
         let root = crate::support::root();
         Self::run(home, &root.join("policies/embedded.yaml")).await

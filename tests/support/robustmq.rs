@@ -47,7 +47,7 @@ struct State {
     elsewhere: [Option<String>; 3],
     /// Whether each group's core has ended, so that every write fails from now on.
     halted: [bool; 3],
-    /// Those that it took while it led the metadata group. No others keep a broker registered.
+    /// The heartbeats that it took while it led the metadata group. No others keep a broker registered.
     heartbeats: usize,
     /// It takes calls and answers none.
     is_frozen: bool,

@@ -42,12 +42,12 @@ impl Served {
         Self::embedded_with("").await
     }
 
-    /// The same with more keys in the policy's `embedded`, such as `, groups: 4`.
+    /// Over an embedded store with `more` keys in the policy's `embedded`, such as `, groups: 4`.
     pub(crate) async fn embedded_with(more: &str) -> Self {
         Self::embedded_by(more, |_| {}).await
     }
 
-    /// The same; `change` may alter the policy in the end.
+    /// Like `embedded_with`, and `change` may alter the loaded policy.
     pub(crate) async fn embedded_by(more: &str, change: impl FnOnce(&mut Policy)) -> Self {
         let home = tempfile::tempdir().expect("a temporary directory can be made");
         let data_dir = home.path().join("ferry-data");
@@ -143,7 +143,7 @@ impl Served {
         Self::of_file_by(path, |policy| policy).await
     }
 
-    /// The same, after a `change` that no file can ask for.
+    /// Like `of_file`, after a `change` to the policy that no file can ask for.
     pub(crate) async fn of_file_by(path: &Path, change: fn(Policy) -> Policy) -> Self {
         let source = Source::new(path.to_owned(), AddressOverrides::default());
         let policy = change(source.read().unwrap_or_else(|faults| panic!("{faults}")));

@@ -92,7 +92,7 @@ impl Upstream {
         Self::start(0).await
     }
 
-    /// The same, at an address that the test has already told others.
+    /// Answers every batch as it comes, at an address that the test has already given to others.
     pub(crate) async fn answering_at(address: SocketAddr) -> Self {
         Self::start_at(address, ALL, WINDOW).await
     }

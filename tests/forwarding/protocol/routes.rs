@@ -106,7 +106,7 @@ impl Path {
         Sidecar::start(to, keys).await
     }
 
-    /// The same, in the state in which calls take this path.
+    /// Starts ferry in front of `echo`, and brings it into the state in which calls take this path.
     async fn ready(self, echo: &Echo, upstream: &str) -> Sidecar {
         let ferry = self.ferry(echo.address, upstream, "50s").await;
         let line = ferry.line().await;

@@ -25,7 +25,7 @@ use crate::support::{client::messages, described::compiled, root, upstream};
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Reflection {
     V1,
-    /// And it wants this `authorization`.
+    /// Version v1alpha, which requires this `authorization`.
     V1Alpha(&'static str),
     None,
 }

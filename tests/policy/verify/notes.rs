@@ -27,15 +27,16 @@ pub(crate) enum Quirk {
     Sorts,
     /// The server chooses the ids, and a create returns nothing else.
     AssignsIds,
-    /// The same, and those ids come in reverse.
+    /// Like `AssignsIds`, and the ids come in reverse order.
     AssignsReversedIds,
     /// A refused batch keeps the entries before the bad one.
     KeepsEarlier,
-    /// It does so only once it has applied five entries.
+    /// Like `KeepsEarlier`, but only once the batch has applied five entries.
     CommitsChunks,
     /// A create replaces a note that exists.
     Upserts,
-    /// The same, and a batch is no transaction: it checks all ids and texts, and then applies each entry.
+    /// Like `Upserts`, and a batch is no transaction: it checks all ids and texts, and then applies
+    /// each entry.
     ChecksThenUpserts,
     /// A batch of creates also checks first that all ids are new.
     ChecksThenCreates,

@@ -88,7 +88,7 @@ async fn add(nodes: &mut Nodes, node: u64, asked: u64) {
 pub(super) enum Procedure {
     /// Remove, empty, add, promote.
     Replace,
-    /// The same, but the node is killed while it catches up, and restarts cut off from the others.
+    /// Like `Replace`, but the node is killed while it catches up, and restarts cut off from the others.
     ReplaceAndCrash,
     /// The other two nodes are removed, and later added with empty directories.
     ShrinkAndGrow,
