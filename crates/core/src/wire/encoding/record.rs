@@ -201,7 +201,8 @@ pub(crate) fn varint(buf: &[u8], at: usize, start: usize) -> Result<(u64, usize)
     bounded::<MAX_VALUE>(buf, at, start)
 }
 
-/// The same for at most `MOST` bytes, which only long varints are checked for.
+/// Reads a varint of at most `MOST` bytes at `at`, and returns it with the offset after it. Only
+/// long varints are checked against that bound.
 #[inline(always)]
 fn bounded<const MOST: usize>(
     buf: &[u8],
@@ -363,7 +364,7 @@ fn put_varint(out: &mut impl BufMut, mut value: u64) {
 pub enum Kind {
     /// An integer of variable length, with 64 bits.
     Varint,
-    /// The same with 32 bits, or an enumeration. Decoders cut off any further bits.
+    /// A varint with 32 bits, or an enumeration. Decoders cut off any further bits.
     Varint32,
     /// A boolean: any number but 0 is true.
     Flag,

@@ -96,7 +96,7 @@ pub enum ScanError {
 }
 
 impl ScanError {
-    /// The same error, with its path seen from the message that holds `parent`.
+    /// Prefixes the error's field path with `parent`, and with `index` if that field is a list.
     #[cold]
     pub(crate) fn under(mut self, parent: &str, index: Option<u32>) -> Self {
         if let Self::WireType { field, .. }

@@ -73,7 +73,8 @@ pub(super) enum Takes {
     Entries,
     /// It is an entry of another method as a whole.
     Whole,
-    /// The same, and some of its fields are shared with that method's request.
+    /// The whole request is an entry of another method, and some of its fields are shared with that
+    /// method's request.
     WholeAndShared,
     /// Some of its fields make an entry of another method.
     Fields,
@@ -125,7 +126,7 @@ impl Plan {
     /// [`Plan::new`] for a method that has further `rules`.
     ///
     /// # Errors
-    /// The same.
+    /// If parts of the shape contradict each other.
     #[doc(hidden)]
     pub fn with_rules(shape: Shape, mut rules: Rules) -> Result<Self, PlanError> {
         let mut fingerprint = DefaultHasher::new();

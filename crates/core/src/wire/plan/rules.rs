@@ -40,7 +40,7 @@ pub struct Rules {
     pub takes_both_forms: bool,
     /// A field that only names a call.
     pub call_id: Option<CallId>,
-    /// The same, if it lies in another message or in a oneof.
+    /// A field that only names a call, and lies in a nested message or in a oneof.
     pub nested_call_id: Option<NestedCallId>,
     /// The message of another method's request that holds the entries and the shared fields, unless
     /// that request itself does.
@@ -97,13 +97,13 @@ pub struct Rules {
     pub has_default_bound: bool,
     /// A request that cannot be read is forwarded, and not refused.
     pub forwards_unreadable: bool,
-    /// So is one that is larger than the method's bound.
+    /// A request that is larger than the method's bound is forwarded, and not refused.
     pub forwards_oversized: bool,
     /// The method saves offsets, of which ferry's store refuses calls that expand too much.
     pub saves_offsets: bool,
     /// The callers' own method, if batches go to another.
     pub own_path: Option<String>,
-    /// The same, if a batch of one call is always sent there unchanged.
+    /// The callers' own method, if a batch of one call is always sent there unchanged.
     pub lone_path: Option<String>,
     /// What `ferry check` warns of.
     pub warnings: Vec<String>,
@@ -204,7 +204,7 @@ pub struct KnownFields {
     pub is_copy_retyped: bool,
     /// The top-level fields that are removed from such a copy.
     pub dropped: Vec<u32>,
-    /// Those of them that count entries.
+    /// The dropped fields that count entries.
     pub counts: Vec<Count>,
 }
 
@@ -376,7 +376,7 @@ pub enum Fails {
     ByCode,
     /// It is a text with a word such as "error".
     ByWords,
-    /// The same, or with the word "declined".
+    /// It is a text with a word such as "error", or with the word "declined".
     ByOutcome,
     /// It is not empty, and its text is none such as "OK".
     IfFilled,

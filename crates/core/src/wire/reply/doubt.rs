@@ -31,7 +31,8 @@ pub enum Doubt {
         "a reply has field {0}, which the descriptors lack and callers would not get; update them"
     )]
     UnknownField(u32),
-    /// The same, and every caller would get the elements of all entries.
+    /// A shared reply has a list that the descriptors lack, so every caller would get the elements
+    /// of all entries.
     #[error(
         "a shared reply has a list in field {0}, which the descriptors lack and which may hold other \
          callers' values; update them"

@@ -149,7 +149,8 @@ fn unclear<'a>(fields: impl IntoIterator<Item = &'a Guessed<'a>>) -> Fit {
     Fit::Unclear(fields.into_iter().map(|field| field.place).collect())
 }
 
-/// The same for an inferred key, which has `paired` the entries with their parts as a named one would.
+/// How parts fit their entries by an inferred key, which has `paired` them as a named key would. A
+/// reordering is unclear until that key is trusted.
 pub(super) fn fit_inferred(trust: Trust, paired: Paired) -> Fit {
     let in_place = |(entry, owned): (usize, &Owned)| *owned == Owned::Part(entry);
     if trust.keys.has(0) || paired.owned.iter().enumerate().all(in_place) {

@@ -36,8 +36,8 @@ pub enum Echo {
     Same,
 }
 
-/// That for each guessed field; `None` if either side lacks it.
-/// It is empty if the call has no part.
+/// The `Echo` of each guessed field; `None` if either side lacks the field. It is empty if the call
+/// has no part.
 pub type Echoes = Vec<Option<Echo>>;
 
 #[doc(hidden)]
@@ -89,7 +89,8 @@ impl Plan {
         Some(self.echoes_in(&parts, piece))
     }
 
-    /// The same for the `reply` of the caller's own method; `None` unless that is a part.
+    /// Which guessed fields of `piece` the `reply` of the caller's own method repeats; `None`
+    /// unless that reply has the type of a part.
     pub fn own_echoes(&self, reply: &[u8], piece: &Piece) -> Option<Echoes> {
         let is_part = self.rules.own_reply_is_part;
         is_part.then(|| self.echoes_in(&[reply], piece))

@@ -115,7 +115,7 @@ impl Plan {
     /// reply `is_whole`, the lack of a part means nothing: its stream broke off.
     ///
     /// # Errors
-    /// The same.
+    /// As for `split`.
     #[doc(hidden)]
     pub fn divide(
         &self,
@@ -127,10 +127,10 @@ impl Plan {
         self.examine(reply, pieces, is_whole, trust, &mut Findings::default())
     }
 
-    /// The same with this `trust` in guessed keys, and notes its `findings`.
+    /// Like `divide`, with this `trust` in guessed keys. Records what the reply shows in `findings`.
     ///
     /// # Errors
-    /// The same.
+    /// As for `split`.
     #[doc(hidden)]
     pub fn examine(
         &self,

@@ -54,7 +54,8 @@ impl Element {
 pub(crate) enum Node<'a> {
     /// A whole record that does not depend on the rows.
     Same(&'a [u8]),
-    /// The same for an entry of a map.
+    /// The whole record of a map's entry, which does not depend on the rows. Map entries may come
+    /// in any order.
     MapEntry(&'a [u8]),
     CallId(u32, &'a [u8]),
     Count(u32),

@@ -52,7 +52,7 @@ struct Tally {
     held: u64,
     /// The values of the current entry that the plan wants remembered.
     slots: [Span; SLOTS],
-    /// The same for the first entry.
+    /// The values of the first entry that the plan wants remembered.
     first: [Span; SLOTS],
     keys: Keys,
 }
@@ -84,10 +84,10 @@ impl Plan {
         self.scan_with(message, self.of_program.get_or_init(|| Learned::new(self)))
     }
 
-    /// The same with what has been `learned` of the method. The reply to the piece adds to that.
+    /// Like `scan`, using what has been `learned` of the method. The reply to the piece adds to that.
     ///
     /// # Errors
-    /// The same.
+    /// If the bytes are not a message of the request's type, or hold a value that the plan refuses.
     #[doc(hidden)]
     pub fn scan_with(&self, message: &Bytes, learned: &Arc<Learned>) -> Result<Scan, ScanError> {
         match &self.rules.nested_call_id {

@@ -18,8 +18,8 @@ pub(crate) fn tree<'a>(
     bounded_tree(layout, message, rows, usize::MAX).ok()
 }
 
-/// The same, but stops at `max_parts` fields and dimensions, which take far more memory in the tree
-/// than on the wire. A list of values is one part.
+/// Like `tree`, but stops at `max_parts` fields and dimensions, which take far more memory in the
+/// tree than on the wire. A list of values is one part.
 pub(super) fn bounded_tree<'a>(
     layout: &Layout,
     message: &'a [u8],

@@ -382,7 +382,7 @@ fn note(tally: &mut Tally, other: (u32, usize, usize)) {
     }
 }
 
-/// The same error, with its path seen from the request.
+/// Prefixes the field path in `refusal` with `path`, so that it starts at the request.
 #[cold]
 fn seen_from_request(refusal: Refusal, path: &str) -> Refusal {
     match path.strip_suffix('.') {
