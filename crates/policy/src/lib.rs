@@ -55,8 +55,8 @@ pub use {
     resolve::routes::{Fallback, Merge, RouteSpec, Routes, Target},
     resolve::{MethodState, Resolved},
     sections::{
-        Compression, Defaults, Layout, Limited, Pooling, Rivals, Role, Stop, UpstreamSpec,
-        application_baggage, default_audit,
+        Compression, Defaults, FieldRole, Layout, Limited, Pooling, ReplyField, Rivals, Role,
+        RoleSource, Stop, UpstreamSpec, application_baggage, default_audit,
     },
     services::{Check, OnFailure, kserve},
     tiers::Tiers,

@@ -14,9 +14,7 @@ mod standing;
 use std::sync::Arc;
 
 use ferry_base::command::Kind as Write;
-use ferry_layers::wire::{
-    Condition, FieldState, KeyUse, Plan, ReplyShape, Require, Shape, rules::Rules,
-};
+use ferry_layers::wire::{Condition, FieldState, KeyUse, Plan, Require, Shape};
 use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 
 use self::{
@@ -28,7 +26,7 @@ use self::{
     },
 };
 use crate::{
-    sections::{Method, MethodFile},
+    sections::{Method, MethodFile, ReplyField},
     yaml::{At, Found},
 };
 pub use descriptors::Descriptors;
@@ -36,8 +34,12 @@ pub(crate) use descriptors::{fields::own_default, is_of_edition, unlike};
 pub use reply::reported::ReplyErrors;
 pub(crate) use standing::{Judge, Running};
 
-/// A method, and the types of its keys.
-type Checked = (Method, Vec<Kind>);
+/// A method that has passed its checks.
+struct Checked {
+    method: Method,
+    key_types: Vec<Kind>,
+    reply_fields: Vec<ReplyField>,
+}
 
 /// The embedded group keeps a key's length in 16 bits, as MQTT does.
 const MAX_KEY: usize = 65_535;
@@ -59,7 +61,10 @@ pub(crate) fn check_all(
             break; // as in `Section::open`: finding the nearest name takes time
         }
         let (at, path) = (file.selector.at, file.path.clone());
-        let Some((method, key)) = judge.check(file, descriptors, embedded, found) else {
+        let Some(Checked {
+            method, key_types, ..
+        }) = judge.check(file, descriptors, embedded, found)
+        else {
             continue;
         };
         match methods.iter().any(|held| held.path == method.path) {
@@ -72,7 +77,7 @@ pub(crate) fn check_all(
             }
             false => {
                 methods.push(method);
-                keys.push(key);
+                keys.push(key_types);
             }
         }
     }
@@ -94,10 +99,11 @@ fn check(
         return None;
     }
     if file.merges_equal {
-        return Some((
-            equal::check(file, descriptors, embedded, found)?,
-            Vec::new(),
-        ));
+        return Some(Checked {
+            method: equal::check(file, descriptors, embedded, found)?,
+            key_types: Vec::new(),
+            reply_fields: Vec::new(),
+        });
     }
     let method = match descriptors.method(&selector.value) {
         Ok(method) => method,
@@ -134,7 +140,7 @@ fn check(
         let what = "the embedded group answers only the batch form; leave the key out";
         return name.fault(format_args!("{}.reply.legacy", file.path), what, found);
     }
-    let plan = plan(&file, &method, &form, (descriptors, write), warnings, found)?;
+    let (plan, reply_fields) = plan(&file, &method, &form, (descriptors, write), warnings, found)?;
     let key_types = barrier::key_types(&file, &form);
     let is_split = file.form.reply.is_passed_whole
         || plan.reply().split.is_some()
@@ -156,7 +162,11 @@ fn check(
         max_message_bytes: file.bounds.max_message_bytes,
         max_reply_bytes: file.form.reply.max_bytes(is_split),
     };
-    Some((method, key_types))
+    Some(Checked {
+        method,
+        key_types,
+        reply_fields,
+    })
 }
 
 /// Resolves the names in `file` into the plan for `method`. `write` is the method's write to
@@ -168,7 +178,7 @@ fn plan(
     (descriptors, write): (&Descriptors, Option<Write>),
     warnings: Vec<String>,
     found: &mut Found,
-) -> Option<Plan> {
+) -> Option<(Plan, Vec<ReplyField>)> {
     let whole = form.whole();
     let (request, entry) = (method.input(), whole.as_ref().unwrap_or(&form.entry));
     if let Some(write) = write.filter(|write| write.batched_field() != form.batched.number()) {
@@ -227,17 +237,7 @@ fn plan(
         .call
         .as_ref()
         .map_or(file.selector.at, |call| call.at);
-    let reply = if file.form.reply.is_passed_whole {
-        let rules = Rules {
-            read: file.form.read.is_some(),
-            keeps_equal: true,
-            has_default_bound: file.form.reply.max_bytes.is_none(),
-            ..Rules::default()
-        };
-        Some((ReplyShape::default(), rules))
-    } else {
-        reply::check(file, at, method, form, found)
-    };
+    let reply = reply::check(file, at, method, form, found);
     let use_of_keys = key_use(file, found);
     let bounds = max_field_bytes(file, entry, found);
     let (keys, required) = (scalar(keys?, file, found)?, required?);
@@ -312,7 +312,11 @@ fn plan(
         is: FieldState::Present,
     });
     alone_if.extend(condition.filter(|condition| !alone_if.contains(condition)));
-    let (mut reply, mut rules) = reply?;
+    let reply::Reply {
+        shape: mut reply,
+        mut rules,
+        fields: reply_fields,
+    } = reply?;
     rules.warnings.extend(warnings);
     rules.entry_numbers = Place::root(form.batched.kind()).number_wire();
     rules.lifts_element = lifts_element;
@@ -358,7 +362,7 @@ fn plan(
         reply,
     };
     match Plan::with_rules(shape, rules) {
-        Ok(plan) => Some(plan),
+        Ok(plan) => Some((plan, reply_fields)),
         Err(why) => {
             let (key, name) = form::blame(file, &why);
             found.add(name.at, format!("{}.{key}: {why}", file.path))

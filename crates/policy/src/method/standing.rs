@@ -143,6 +143,10 @@ impl Judge<'_> {
             standing.stop = unaccepted(&checked, standing.written.as_deref());
             Some(checked)
         };
+        standing.reply_fields = checked
+            .iter()
+            .flat_map(|checked| checked.reply_fields.clone())
+            .collect();
         self.standings.insert(path, standing);
         checked
     }
@@ -168,7 +172,7 @@ fn roots(file: &MethodFile) -> Roots {
 }
 
 /// The stop for the fields that callers would lose beside the `accepted` ones. `None` accepts all.
-fn unaccepted((method, _): &Checked, accepted: Option<&[String]>) -> Option<Stop> {
+fn unaccepted(Checked { method, .. }: &Checked, accepted: Option<&[String]>) -> Option<Stop> {
     let accepted = accepted?;
     let lacks = &method.plan.reply().lacks;
     let fields = Vec::from_iter(
@@ -218,7 +222,7 @@ impl<'a> Rule<'a> {
             // An edit may drop a field that the service already had. That is the owner's choice.
             let by_edit = rule
                 .as_earlier()
-                .map(|(method, _)| method.plan.reply().lacks.clone());
+                .map(|checked| checked.method.plan.reply().lacks.clone());
             rule.accepted = Some([standing.lacked.clone(), by_edit.unwrap_or_default()].concat());
         }
         rule
@@ -243,7 +247,7 @@ impl<'a> Rule<'a> {
                 }
                 standing.stop = Some(stop);
                 let checked = self.for_single_calls(standing)?;
-                standing.rivals = self.rivals(&checked.0.plan, self.running.releases.iter());
+                standing.rivals = self.rivals(&checked.method.plan, self.running.releases.iter());
                 return Some(checked);
             }
         };
@@ -254,10 +258,11 @@ impl<'a> Rule<'a> {
             .releases
             .iter()
             .filter(|pool| *pool != self.newest);
-        standing.rivals = self.rivals(&fit.checked.0.plan, others.clone());
+        standing.rivals = self.rivals(&fit.checked.method.plan, others.clone());
         standing.stop = others.find_map(|pool| self.fit(pool).err());
         let is_disputed = !standing.rivals.plans.is_empty()
-            || self.running.share_connections && rivals::disagree_on_absence(&fit.checked.0.plan);
+            || self.running.share_connections
+                && rivals::disagree_on_absence(&fit.checked.method.plan);
         if standing.stop.is_none() && is_disputed {
             standing.stop = Some(Stop {
                 is_disputed: true,
@@ -276,7 +281,7 @@ impl<'a> Rule<'a> {
         }
         standing
             .lacked
-            .extend_from_slice(&fit.checked.0.plan.reply().lacks);
+            .extend_from_slice(&fit.checked.method.plan.reply().lacks);
         standing.lacked.sort_unstable();
         standing.lacked.dedup();
         standing.fitted = Some(fit.pool);
@@ -426,7 +431,7 @@ impl<'a> Rule<'a> {
                 with_legacy_form: self.with_legacy_form.clone(),
             };
             let Fit {
-                checked: (method, _),
+                checked: Checked { method, .. },
                 pool,
                 ..
             } = lenient.fit(pool).ok()?;

@@ -122,6 +122,8 @@ pub(crate) struct Standing {
     pub(crate) renames: Vec<String>,
     /// The request fields that a first load took out of the rule, in words.
     pub(crate) retired: Vec<String>,
+    /// What its plan takes the fields of a batch's reply for.
+    pub(crate) reply_fields: Vec<super::ReplyField>,
 }
 
 impl Policy {
@@ -143,6 +145,13 @@ impl Policy {
     pub fn converts_replies(&self, path: &str) -> bool {
         let standing = self.extensions().standings.get(path);
         standing.is_none_or(|standing| !standing.passes_reply_whole)
+    }
+
+    /// What the rule of the method at `path` takes the fields of a batch's reply for.
+    #[doc(hidden)]
+    pub fn reply_fields(&self, path: &str) -> &[super::ReplyField] {
+        let standing = self.extensions().standings.get(path);
+        standing.map_or(&[], |standing| &standing.reply_fields)
     }
 
     /// `reply.lacks` of the method at `path`, if that is written.

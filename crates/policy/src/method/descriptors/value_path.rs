@@ -58,6 +58,11 @@ impl Place {
         siblings
     }
 
+    /// Whether it is `outer`, or lies inside it.
+    pub(crate) fn is_within(&self, outer: &Self) -> bool {
+        self.steps.starts_with(&outer.steps)
+    }
+
     /// The name of its field; empty for the element itself.
     pub(crate) fn name(&self) -> &str {
         self.steps.last().map_or("", FieldDescriptor::name)

@@ -1,52 +1,64 @@
 //! Decides which fields ferry removes from a batch's reply that callers get as another type.
 
-use ferry_layers::wire::rules::{Count, KnownFields};
+use ferry_layers::wire::rules::Count;
 use prost_reflect::{FieldDescriptor, Kind, MethodDescriptor};
 
-use super::fit::Fit;
+use super::{
+    fit::Fit,
+    table::{Role, Rows},
+};
 use crate::{
     method::{
         descriptors::{Place, is_choice, same, single},
         request::form::Form,
     },
-    sections::ReplyFile,
+    sections::{ReplyFile, RoleSource},
     vocabulary::loader::{self, Counted},
 };
 
-/// Adds to `known` the fields under `reply.drop`, and the times, log positions and counts that the reply
-/// of `method` has no field for.
-pub(super) fn resolve(
+/// Adds the fields under `reply.drop`, and the times, log positions and counts that the reply of `method`
+/// has no field for. Returns their numbers.
+pub(super) fn classify(
     file: &ReplyFile,
     method: &MethodDescriptor,
     form: &Form,
-    known: &mut KnownFields,
-) {
+    rows: &mut Rows,
+) -> Vec<u32> {
     let (reply, own) = (form.target.output(), method.output());
     if same(&reply, &own) {
-        return;
+        return Vec::new();
     }
+    let root = Place::root(Kind::Message(reply.clone()));
     // An unknown name is no error: the policy has to fit the releases before the field, too.
     let written = file.drop.iter().filter_map(|name| {
         let named = reply.get_field_by_name(&name.value);
         named.map_or_else(|| name.value.parse().ok(), |field| Some(field.number()))
     });
-    known.dropped.extend(written.filter(|number| {
+    let mut removed = Vec::from_iter(written.filter(|number| {
         let field = reply.get_field(*number);
         field.is_none_or(|field| Fit::number(&field, &own) != Some(*number))
     }));
 
     let mut counts = Vec::new();
     for field in reply.fields() {
-        if known.dropped.contains(&field.number())
-            || own.get_field_by_name(field.name()).is_some()
-            || !single(&field)
-            || is_choice(&field)
-        {
+        if removed.contains(&field.number()) {
+            rows.add(root.child(&field), Role::Dropped, RoleSource::Policy);
+            continue;
+        }
+        if own.get_field_by_name(field.name()).is_some() || !single(&field) || is_choice(&field) {
             continue;
         }
         match loader::counted(field.name(), method.name(), form.batched.name()) {
             Some(counted) if can_count(&field.kind()) => counts.push((field, counted)),
-            _ if is_time_or_position(&field) => known.dropped.push(field.number()),
+            _ if is_time_or_position(&field) => {
+                let source = if field.kind().as_message().is_some() {
+                    RoleSource::StandardType
+                } else {
+                    RoleSource::Name
+                };
+                removed.push(field.number());
+                rows.add(root.child(&field), Role::Dropped, source);
+            }
             _ => {}
         }
     }
@@ -57,13 +69,11 @@ pub(super) fn resolve(
     if of_successes.count() > 1 {
         counts.retain(|(_, counted)| *counted != Counted::Successes);
     }
-    let root = Place::root(Kind::Message(reply));
     for (field, counted) in counts {
         let releases = file.in_releases.iter();
         let mut declared = Vec::from_iter(releases.map(|reply| reply.get_field(field.number())));
         declared.push(Some(field.clone()));
-        known.dropped.push(field.number());
-        known.counts.push(Count {
+        let count = Count {
             at: root.child(&field).path(),
             is_of_failures: counted == Counted::Failures,
             may_be_absent: field.supports_presence() || declared.contains(&None),
@@ -71,8 +81,12 @@ pub(super) fn resolve(
                 .iter()
                 .flatten()
                 .any(|own| !own.supports_presence()),
-        });
+        };
+        removed.push(field.number());
+        rows.add(root.child(&field), Role::Count(count), RoleSource::Name);
+        rows.add(root.child(&field), Role::Dropped, RoleSource::Name);
     }
+    removed
 }
 
 /// Whether `kind` is an integer that is not in zigzag encoding, which plans do not decode.

@@ -2,13 +2,19 @@
 
 use ferry_layers::wire::{
     Fill,
-    rules::{ErrorRule, Fails, Path, Rules, StatusRule, Summary},
+    rules::{ErrorRule, Fails, Path, StatusRule, Summary},
 };
 use prost_reflect::FieldDescriptor;
 
-use super::{list_in, status_type::partial_codes, statuses, summary};
+use super::{
+    lists::list_in,
+    status_type::partial_codes,
+    statuses, summary,
+    table::{Role, Rows},
+};
 use crate::{
     method::descriptors::{Place, single},
+    sections::RoleSource,
     vocabulary::loader::{self, is_failure_name},
 };
 
@@ -19,8 +25,10 @@ const MAX_FIELDS: usize = 1024;
 pub(super) struct Envelope<'a> {
     pub(super) reply: &'a Place,
     pub(super) holder: &'a Place,
-    /// Callers get every field of the reply.
+    pub(super) is_read: bool,
+    /// Callers get every field of the reply, apart from the `removed` ones.
     pub(super) is_copied: bool,
+    pub(super) removed: &'a [u32],
     /// The policy allows lists among those fields.
     pub(super) copies_lists: bool,
     /// Where a part may show that its entry was turned down.
@@ -75,6 +83,9 @@ impl Envelope<'_> {
     /// Where a caller's reply has the value at `place`, if it does.
     fn in_own_reply(&self, place: &Place) -> Option<Path> {
         let mut path = place.path();
+        if self.removed.contains(&path.steps.first()?.number) {
+            return None;
+        }
         if !self.is_copied {
             let outer = self.below_holder(place).first()?;
             let fill = self
@@ -96,9 +107,8 @@ impl Envelope<'_> {
         self.gives(place) && (self.copies_lists || !has_list)
     }
 
-    /// Adds rules or warnings for the statuses in one of the [`fields`](Self::fields). The field
-    /// itself needs none if it `is_required`.
-    pub(super) fn guess(&self, field: &Place, is_required: bool, rules: &mut Rules) {
+    /// Adds what looks like a status in one of the [`fields`](Self::fields).
+    pub(super) fn guess(&self, field: &Place, rows: &mut Rows) {
         let mut statuses: Vec<Place> = Vec::new();
         for place in with_descendants(field) {
             // A status in any other message may be the state of some resource.
@@ -115,18 +125,18 @@ impl Envelope<'_> {
                     && is_sum
                     && let Some(error) = statuses::guess_error(&place)
                 {
-                    self.add_summary(&place, summary::of(&place, error), rules);
+                    self.add_summary(&place, summary::of(&place, error), rows);
                 }
                 continue;
             }
-            let is_status = if has_rule(&place, rules) {
+            let is_status = if rows.has_at(&place, Role::is_outer_status) {
                 true
-            } else if is_required && place == *field {
+            } else if rows.has_at(&place, |role| matches!(role, Role::Required(_))) {
                 false
             } else if is_list(&place) {
-                self.guess_list(&place, is_of_call, rules)
+                self.guess_list(&place, is_of_call, rows)
             } else {
-                self.guess_error(&place, is_of_call, rules)
+                self.guess_error(&place, is_of_call, rows)
             };
             if is_status {
                 statuses.push(place);
@@ -135,7 +145,7 @@ impl Envelope<'_> {
     }
 
     /// Returns whether `place` looks like a list of statuses.
-    fn guess_list(&self, place: &Place, is_of_call: bool, rules: &mut Rules) -> bool {
+    fn guess_list(&self, place: &Place, is_of_call: bool, rows: &mut Rows) -> bool {
         let Some(mut list) = statuses::guess_list(place, self.holder) else {
             return false;
         };
@@ -144,84 +154,107 @@ impl Envelope<'_> {
         if list.holder.is_none() || is_of_call && is_named {
             if list.holder.is_some() && !self.gives(place) {
                 let Some(status) = statuses::cautious_list(&list, place, self.holder) else {
-                    statuses::note_unread(list.name, rules);
+                    rows.add(place.clone(), Role::Suspect, RoleSource::Name);
                     return true;
                 };
                 list.status = status;
             }
-            statuses::note(true, &list.name, rules);
-            rules.status_lists.push(list);
+            rows.add(
+                place.clone(),
+                Role::StatusList(list),
+                statuses::guessed(place),
+            );
         } else if is_named || !self.gives(place) {
-            statuses::note_unread(list.name, rules);
+            rows.add(place.clone(), Role::Suspect, RoleSource::Name);
         }
         true
     }
 
     /// Returns whether `place` looks like an error of the whole batch.
-    fn guess_error(&self, place: &Place, is_of_call: bool, rules: &mut Rules) -> bool {
+    fn guess_error(&self, place: &Place, is_of_call: bool, rows: &mut Rows) -> bool {
         let Some(mut error) = statuses::guess_error(place) else {
             return false;
         };
-        let has_statuses = !rules.statuses.is_empty()
-            || rules.status_lists.iter().any(|list| list.holder.is_none());
-        if is_of_call && summary::is_one(place) && self.guess_summary(place, &error, rules) {
+        let has_statuses = rows.has_part_statuses()
+            || rows.has(|role| matches!(role, Role::StatusList(list) if list.holder.is_none()));
+        if is_of_call && summary::may_be_summary(place) && self.guess_summary(place, &error, rows) {
             return true;
         }
         let is_given = self.gives(place);
         let partial = place.kind.as_enum().map(partial_codes).unwrap_or_default();
         if is_of_call && let Some(error) = summary::of_partial_codes(place, &error) {
-            self.add_summary(place, summary::of(place, error), rules);
+            self.add_summary(place, summary::of(place, error), rows);
         }
         if has_statuses && summary::is_flag_or_count(place) {
             return true;
         }
         if has_statuses || !is_of_call {
             if !is_given {
-                statuses::note_unread(error.name, rules);
+                rows.add(place.clone(), Role::Suspect, RoleSource::Name);
             }
             return true;
         }
         // Callers read such a field themselves. ferry needs it only where it explains an absent
         // holder, or where a header would carry one read's error to the others.
-        let is_needed = !self.holder.steps.is_empty() || rules.read && place.steps.len() > 1;
+        let is_needed = !self.holder.steps.is_empty() || self.is_read && place.steps.len() > 1;
         if !is_given || is_needed {
             let is_copied = self.copies(place);
             if !is_given && place.steps.len() > 1 && error.status.fails == Fails::ByCode {
                 let Some(status) = statuses::in_field(place).cautious_guess() else {
-                    statuses::note_unread(error.name, rules);
+                    rows.add(place.clone(), Role::Suspect, RoleSource::Name);
                     return true;
                 };
                 error.status = status;
             }
             error.status.ok.extend(partial);
-            statuses::note(true, &error.name, rules);
-            rules.errors.push(ErrorRule { is_copied, ..error });
+            let role = Role::BatchError(ErrorRule { is_copied, ..error });
+            rows.add(place.clone(), role, statuses::guessed(place));
         }
         true
     }
 
     /// Reads the `error` at `place` as a summary, and returns whether it does.
-    fn guess_summary(&self, place: &Place, error: &ErrorRule, rules: &mut Rules) -> bool {
+    fn guess_summary(&self, place: &Place, error: &ErrorRule, rows: &mut Rows) -> bool {
         let mut summary = summary::of(place, error.clone());
         let is_given = self.gives(place);
         if summary::is_success_flag(place, error) {
             let is_unclear = !is_given && place.steps.len() > 1;
-            if is_unclear || is_given && !rules.has_entry_errors() {
+            if is_unclear || is_given && !rows.has_entry_statuses() && !rows.has_shown_errors() {
                 return false;
             }
             summary.fails_calls = !is_given;
         }
-        let has_statuses = !rules.statuses.is_empty() || !rules.status_lists.is_empty();
-        statuses::note(!is_given && !has_statuses, &error.name, rules);
-        self.add_summary(place, summary, rules);
+        let is_only_sign = !is_given && !rows.has_entry_statuses();
+        let summary = self.completed(place, summary, rows);
+        rows.add(
+            place.clone(),
+            Role::Summary {
+                summary,
+                is_only_sign,
+            },
+            RoleSource::Name,
+        );
         true
     }
 
-    fn add_summary(&self, place: &Place, mut summary: Summary, rules: &mut Rules) {
+    /// Adds a `summary` that lies in a status, or is some of its codes.
+    fn add_summary(&self, place: &Place, summary: Summary, rows: &mut Rows) {
+        let summary = self.completed(place, summary, rows);
+        rows.add(
+            place.clone(),
+            Role::Summary {
+                summary,
+                is_only_sign: false,
+            },
+            RoleSource::Name,
+        );
+    }
+
+    /// The `summary` at `place`, with what callers get of it.
+    fn completed(&self, place: &Place, mut summary: Summary, rows: &Rows) -> Summary {
         // A status for each entry outweighs a guess, and a writer that gets the field can judge it.
-        let has_statuses = !rules.statuses.is_empty() || !rules.status_lists.is_empty();
-        let is_judged = self.gives(place) && !rules.read && self.holder.steps.is_empty();
-        summary.fails_calls &= !has_statuses && !is_judged;
+        let is_judged = self.gives(place) && !self.is_read && self.holder.steps.is_empty();
+        summary.fails_calls &= !rows.has_entry_statuses() && !is_judged;
         // A count inside a message of statistics may count results, such as declined payments.
         let is_nested = !self
             .holder
@@ -232,19 +265,8 @@ impl Envelope<'_> {
         }
         summary.error.is_copied = self.copies(place);
         summary.in_own_reply = self.in_own_reply(place);
-        rules.summaries.push(summary);
+        summary
     }
-}
-
-/// Whether `rules` read `place` as an error, a summary or a list of statuses.
-pub(super) fn has_rule(place: &Place, rules: &Rules) -> bool {
-    let name = place.path().name;
-    rules.errors.iter().any(|error| error.name == name)
-        || rules
-            .summaries
-            .iter()
-            .any(|summary| summary.error.name == name)
-        || rules.status_lists.iter().any(|list| list.name == name)
 }
 
 pub(super) fn is_list(place: &Place) -> bool {
@@ -275,19 +297,4 @@ pub(super) fn with_descendants(field: &Place) -> Vec<Place> {
         next += 1;
     }
     all
-}
-
-/// The messages of a stream are read as one, in which a later member of a oneof must not hide
-/// earlier parts or errors.
-pub(super) fn ignore_oneofs(rules: &mut Rules) {
-    let summaries = rules.summaries.iter_mut().map(|summary| &mut summary.error);
-    let statuses = rules
-        .errors
-        .iter_mut()
-        .chain(summaries)
-        .map(|error| &mut error.status);
-    let errors = statuses.flat_map(|status| status.codes.iter_mut().chain([&mut status.at]));
-    for path in errors.chain(&mut rules.parts_holder).chain(&mut rules.more) {
-        path.steps.iter_mut().for_each(|step| step.rivals.clear());
-    }
 }

@@ -1,23 +1,28 @@
 //! Resolves `reply.legacy`, and finds the fields of a reply that only old clients seem to read.
 
-use ferry_layers::wire::rules::{LegacyReply, OldReply, Rules};
+use ferry_layers::wire::rules::LegacyReply;
 use prost_reflect::FieldDescriptor;
 
-use super::{named, parts::Splitting};
+use super::{
+    named,
+    parts::Splitting,
+    table::{Role, Rows},
+};
 use crate::{
     method::descriptors::{Place, alike, kind, single, type_name},
+    sections::RoleSource,
     vocabulary::{Likeness, Name, loader},
     yaml::{At, Found},
 };
 
 impl Splitting<'_> {
-    /// Resolves the field `name`. The `rules` must already have the written statuses.
-    pub(super) fn legacy_reply(
+    /// Resolves the field `name`. The `rows` must already have the written statuses.
+    pub(super) fn add_legacy_part(
         &self,
         name: &At<String>,
-        rules: &Rules,
+        rows: &mut Rows,
         found: &mut Found,
-    ) -> Option<LegacyReply> {
+    ) -> Option<()> {
         let file = &self.whole.form.reply;
         let path = format!("{}.reply.legacy", self.whole.path);
         if let Some(why) = self.has_no_legacy_callers() {
@@ -37,18 +42,30 @@ impl Splitting<'_> {
             return name.fault(path, what, found);
         }
         if let Some(at) = file.keeps_failures
-            && !(rules.status_lists.is_empty() && file.status_type.codes.is_empty())
+            && (rows.has(|role| matches!(role, Role::StatusList(_)))
+                || !file.status_type.codes.is_empty())
         {
             let what = "OK: leaves every failure in the caller's part, so it cannot be combined with codes \
                         or a list of statuses";
             return found.add(at, format!("{}.reply.status.else: {what}", self.whole.path));
         }
         let is_status = loader::is_status(field.name()) || loader::is_failure_name(field.name());
-        Some(LegacyReply {
+        let legacy = LegacyReply {
             number: field.number(),
             name: field.name().into(),
             keeps_failures: file.keeps_failures.is_some() || is_status && file.status.is_none(),
-        })
+        };
+        let source = if legacy.keeps_failures && file.keeps_failures.is_none() {
+            RoleSource::PolicyAndName
+        } else {
+            RoleSource::Policy
+        };
+        rows.add(
+            self.parts.holder.child(&field),
+            Role::LegacyPart(legacy),
+            source,
+        );
+        Some(())
     }
 
     /// Why the rule has no callers that the key could serve; `None` if it has.
@@ -81,36 +98,32 @@ impl Splitting<'_> {
             .any(|written| written.value == name)
     }
 
-    /// Notes a field that old clients seem to read and that no batch fills. Warns if their calls merge.
-    pub(super) fn note_old_reply(&self, rules: &mut Rules) {
-        let mapped = rules.legacy_reply.as_ref().map(|field| field.number);
+    /// Adds the fields that old clients seem to read, and that no batch fills.
+    pub(super) fn add_old_answers(&self, rows: &mut Rows) {
+        let holder = &self.parts.holder;
+        let is_legacy_part = |role: &Role| matches!(role, Role::LegacyPart(_));
         let mut old = Vec::from_iter(self.reply.fields());
         old.retain(|field| {
-            ![mapped, Some(self.parts.number)].contains(&Some(field.number()))
+            field.number() != self.parts.number
+                && !rows.has_at(&holder.child(field), is_legacy_part)
                 && !self.is_checked(field)
                 && (is_deprecated(field) || self.seems_old(field))
         });
-        // A deprecation alone says too little for a warning: the field may be about anything.
         let is_evident = old.iter().any(|field| self.seems_old(field));
         old.retain(|field| !is_evident || self.seems_old(field));
         let is_converted = self.whole.lift.iter().any(|lift| lift.from.is_some());
-        let names = Vec::from_iter(old.iter().map(FieldDescriptor::name)).join(", ");
-        let (old_reply, remedy) = match &old[..] {
-            [] => return,
-            [field] if self.takes_part(field) && mapped.is_none() && !is_converted => (
-                OldReply::Singular(names.clone()),
-                format!("add under reply: legacy: {names}"),
-            ),
-            _ => (
-                OldReply::Unmappable(names.clone()),
-                "ferry cannot map that reply, so remove lift if they do".into(),
-            ),
-        };
-        rules.old_reply = Some(old_reply);
-        if is_evident && self.whole.lift.is_some() {
-            rules.warnings.push(format!(
-                "old clients may read their answer in {names}, which a batch does not fill; {remedy}"
-            ));
+        let is_mappable = matches!(&old[..], [field] if self.takes_part(field))
+            && !rows.has(is_legacy_part)
+            && !is_converted;
+        for field in old {
+            rows.add(
+                holder.child(&field),
+                Role::OldAnswer {
+                    is_mappable,
+                    is_evident,
+                },
+                RoleSource::Name,
+            );
         }
     }
 

@@ -3,23 +3,37 @@
 
 use ferry_layers::wire::{
     WireType,
-    rules::{Clue, KeyPair, Matching, Rules},
+    rules::{Clue, KeyPair, Matching},
 };
 use prost_reflect::Kind;
 
-use super::parts::Parts;
+use super::{
+    parts::Parts,
+    table::{Role, Rows},
+};
 use crate::{
     method::{
         descriptors::{Place, type_name},
         request::form::Form,
     },
-    sections::{MatchFile, MethodFile},
+    sections::{MatchFile, MethodFile, RoleSource},
     vocabulary::loader::is_key_name,
     yaml::{At, Found},
 };
 
 /// The most common fields that are compared in each reply.
 const MAX_CLUES: usize = 8;
+
+/// How parts are matched with entries.
+#[derive(Default)]
+pub(super) struct Pairing {
+    pub(super) matching: Matching,
+    pub(super) is_inferred: bool,
+    pub(super) is_in_order: bool,
+    pub(super) generated_id: Option<(u32, WireType)>,
+    /// They go by position, although neither the policy nor a key says that this is right.
+    pub(super) is_unverified: bool,
+}
 
 /// The entries of a method, and the parts of its replies.
 pub(super) struct Sides<'a> {
@@ -48,11 +62,13 @@ impl<'a> Sides<'a> {
         self.element.message().is_none()
     }
 
-    /// Sets how `rules` match parts with entries.
-    pub(super) fn resolve(&self, rules: &mut Rules, found: &mut Found) -> Option<()> {
+    /// Resolves how parts are matched with entries, and adds the fields by which they are.
+    pub(super) fn resolve(&self, rows: &mut Rows, found: &mut Found) -> Option<Pairing> {
         let at = format!("{}.reply.match", self.file.path);
         let written = self.file.form.reply.matching.as_ref();
-        rules.matching = match written.map(|written| (&written.value, written.at)) {
+        let mut pairing = Pairing::default();
+        let mut keys = Vec::new();
+        pairing.matching = match written.map(|written| (&written.value, written.at)) {
             Some((MatchFile::Position, place)) if self.parts.is_map() => {
                 let what = "position: a map has no order; leave match out, or name its key";
                 return found.add(place, format!("{at}: {what}"));
@@ -60,6 +76,7 @@ impl<'a> Sides<'a> {
             Some((MatchFile::Position, _)) => Matching::Position(Vec::new()),
             Some((MatchFile::Index(name), _)) => {
                 let index = self.in_part(name, &format!("{at}.index"), found)?;
+                keys.push(index.clone());
                 Matching::Index(index_of(&index, name, &format!("{at}.index"), found)?)
             }
             Some((
@@ -70,12 +87,13 @@ impl<'a> Sides<'a> {
                 },
                 _,
             )) => {
-                rules.is_inferred = *is_inferred;
-                rules.is_in_order = *is_in_order;
+                pairing.is_inferred = *is_inferred;
+                pairing.is_in_order = *is_in_order;
                 let at = format!("{at}.key");
                 let pairs = pairs.iter().map(|(entry, part)| {
                     let one = self.entry.resolve(entry, &at, found);
                     let other = self.in_part(part, &at, found);
+                    keys.extend(other.clone());
                     key_pair((&one?, entry), (&other?, part), &at, found)
                 });
                 let pairs: Vec<_> = pairs.collect();
@@ -85,32 +103,30 @@ impl<'a> Sides<'a> {
                 let at = format!("{at}.id");
                 let (one, id) = self.generated(entry, &at, found)?;
                 let other = self.in_part(part, &at, found)?;
-                rules.generated_id = Some(id);
+                keys.push(other.clone());
+                pairing.generated_id = Some(id);
                 Matching::Key(vec![key_pair((&one, entry), (&other, part), &at, found)?])
             }
             None if self.parts.is_map() => {
-                rules.is_inferred = true;
+                pairing.is_inferred = true;
+                keys.extend(self.parts.element.children().into_iter().next());
                 Matching::Key(vec![self.map_key(&at, found)?])
             }
             None => {
                 let clues = self.clues();
-                if !clues.iter().any(|clue| clue.identifies) {
-                    rules.warnings.push(format!(
-                        "parts go to callers by position, and ferry cannot verify that, since an \
-                         element of {} repeats no key of its entry; name the key, index or id with \
-                         reply.match. If the service promises the order, add under reply: \
-                         match: position",
-                        if self.parts.name.value == "." {
-                            "the stream"
-                        } else {
-                            &self.parts.name.value
-                        }
-                    ));
-                }
+                pairing.is_unverified = !clues.iter().any(|clue| clue.identifies);
                 Matching::Position(clues)
             }
         };
-        Some(())
+        let source = if pairing.is_inferred {
+            RoleSource::Name
+        } else {
+            RoleSource::Policy
+        };
+        for key in keys {
+            rows.add(self.parts.locate(&key), Role::Key, source);
+        }
+        Some(pairing)
     }
 
     /// The entry's side of the key that `reply.match` names.
@@ -328,16 +344,4 @@ pub(super) fn key_pair(
             entry_name.fault(at, what, found)
         }
     }
-}
-
-/// The numbers of the part's own fields that `matching` reads.
-pub(super) fn read_fields(matching: &Matching, is_map: bool) -> Vec<u32> {
-    let paths = match matching {
-        Matching::Position(_) => Vec::new(),
-        Matching::Index(index) => vec![index],
-        Matching::Key(pairs) => pairs.iter().map(|pair| &pair.part).collect(),
-    };
-    let own = paths.into_iter();
-    let own = own.filter_map(|path| path.steps.get(usize::from(is_map)));
-    own.map(|step| step.number).collect()
 }

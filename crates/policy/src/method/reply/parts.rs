@@ -1,24 +1,20 @@
-//! Resolves `reply.subresponse_field`: the list, map or stream of parts, and how a part becomes
-//! its caller's reply.
+//! Resolves `reply.subresponse_field`: the list, map or stream of parts, and the fields of a part.
 
-use ferry_layers::wire::{
-    Fill, SplitShape, StatusShape,
-    rules::{Missing, OldReply, Path, Rules, Stream},
-};
+use ferry_layers::wire::rules::Stream;
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 
 use super::{
-    fit::Fit,
-    matching::{Sides, read_fields},
-    named, no_list_for_all, none_of, statuses,
+    lists::no_list_for_all,
+    matching::Sides,
+    named, none_of, statuses, summary,
+    table::{Conversion, Role, Rows, Split},
 };
 use crate::{
     method::{
-        descriptors::{Place, alike, fields, kind, single, type_name},
+        descriptors::{Place, fields, single},
         request::form::Form,
     },
-    sections::{MethodFile, ReplyFile},
-    vocabulary::Name,
+    sections::{MethodFile, ReplyFile, RoleSource},
     yaml::{At, Found},
 };
 
@@ -32,7 +28,9 @@ pub(super) struct Parts {
     pub(super) element: Place,
     /// The part: the element, or its value if the list is a map.
     pub(super) part: Place,
-    stream: Option<Stream>,
+    pub(super) stream: Option<Stream>,
+    /// Their list, from the reply. It is the reply itself if each message of a stream is a part.
+    pub(super) list: Place,
 }
 
 impl Parts {
@@ -51,6 +49,7 @@ impl Parts {
                 holder: element.clone(),
                 number: Stream::PARTS,
                 part: element.clone(),
+                list: element.clone(),
                 element,
                 stream: Some(Stream::Parts),
             });
@@ -74,6 +73,7 @@ impl Parts {
         let value = element.children().pop().filter(|_| list.is_map());
         Some(Self {
             name: name.clone(),
+            list: holder.child(&list),
             holder,
             number: list.number(),
             part: value.unwrap_or_else(|| element.clone()),
@@ -85,9 +85,30 @@ impl Parts {
     pub(super) fn is_map(&self) -> bool {
         self.part != self.element
     }
+
+    pub(super) fn fields(&self) -> Vec<FieldDescriptor> {
+        self.part
+            .message()
+            .into_iter()
+            .flat_map(MessageDescriptor::fields)
+            .collect()
+    }
+
+    /// The way from the reply to what lies at `place` in an element of the list.
+    pub(super) fn locate(&self, place: &Place) -> Place {
+        place
+            .steps
+            .iter()
+            .fold(self.list.clone(), |to, step| to.child(step))
+    }
+
+    /// The way from the reply to this `field` of a part.
+    pub(super) fn field(&self, field: &FieldDescriptor) -> Place {
+        self.locate(&self.part.child(field))
+    }
 }
 
-const NO_PARTS: &str = "must be a repeated message, one for each entry";
+pub(super) const NO_PARTS: &str = "must be a repeated message, one for each entry";
 
 /// A reply that is split into parts.
 pub(super) struct Splitting<'a> {
@@ -99,328 +120,134 @@ pub(super) struct Splitting<'a> {
 }
 
 impl Splitting<'_> {
-    fn file(&self) -> &ReplyFile {
+    pub(super) const fn file(&self) -> &ReplyFile {
         &self.whole.form.reply
     }
 
-    /// Adds to `rules`. Returns the shape, the fields that callers of `method` do not get, and
-    /// the fields of a part that nobody reads.
-    pub(super) fn check(
-        &self,
+    /// Adds the parts and their fields. Also returns the fields that callers of `method` do not get.
+    pub(super) fn classify(
+        self,
         method: &MethodDescriptor,
-        rules: &mut Rules,
+        rows: &mut Rows,
         found: &mut Found,
-    ) -> Option<(SplitShape, Vec<String>, Vec<String>)> {
+    ) -> Option<(Split, Vec<String>)> {
         let (path, file, parts) = (&*self.whole.path, self.file(), &self.parts);
-        (rules.is_map, rules.stream) = (parts.is_map(), parts.stream);
-        rules.part_numbers = parts.part.number_wire();
         let has_own_fields = parts.stream != Some(Stream::Parts);
         if !has_own_fields {
             let what = "is about fields beside the parts, and this stream has only parts";
             none_of(&["fill", "require", "errors"], (path, file), what, found)?;
         }
+        rows.add(parts.list.clone(), Role::Parts, RoleSource::Policy);
         let sides = Sides::of(self.whole, self.form, parts);
-        let matched = sides.resolve(rules, found);
+        let pairing = sides.resolve(rows, found);
         let reply = Some(self.reply).filter(|_| has_own_fields);
-        let mut read = statuses::written(self.whole, (reply, parts), &sides, rules, found)?;
-        matched?;
-        let mut split = SplitShape {
-            subresponse: parts.number,
-            name: parts.name.value.clone(),
-            status: standard_status(rules),
-            ..SplitShape::default()
-        };
+        let listing = statuses::written(self.whole, (reply, parts), &sides, rows, found)?;
+        let pairing = pairing?;
         if let Some(name) = &file.legacy {
-            rules.legacy_reply = Some(self.legacy_reply(name, rules, found)?);
+            self.add_legacy_part(name, rows, found)?;
         }
-        let has_status = file.status.is_some();
-        let fields = parts.part.message().into_iter().flat_map(|p| p.fields());
-        let fields: Vec<_> = fields.filter(|f| !read.contains(&f.number())).collect();
-        if self.form.wrap.is_none() {
+        let mut needs_part = false;
+        let (conversion, lacks) = if self.form.wrap.is_some() {
+            self.convert(method, rows, found)?
+        } else {
             let what = "is for batches that call another method: without call, each caller gets \
                         the reply with its own sub-responses; leave it out";
             none_of(&["unwrap", "wrap", "fill"], (path, file), what, found)?;
-            self.note_old_reply(rules);
-            let remedy = &match &rules.old_reply {
-                Some(OldReply::Singular(name)) if self.whole.lift.is_some() => {
-                    format!(
-                        "if old clients read their answer in {name}, add under reply: legacy: {name}"
-                    )
+            self.add_old_answers(rows);
+            self.no_other_lists(rows, found)?;
+            let has_statuses = file.status.is_some()
+                || parts
+                    .fields()
+                    .iter()
+                    .any(|field| statuses::is_one(parts, field));
+            needs_part = has_statuses && file.matching.is_none() && !parts.is_map();
+            self.guess_statuses(rows);
+            self.pass_on_all(rows);
+            (Conversion::default(), Vec::new())
+        };
+        let split = Split {
+            parts: self.parts,
+            pairing,
+            needs_part,
+            is_listing_unclear: listing == statuses::Listing::Unclear,
+            conversion,
+        };
+        summary::add_shown_errors(&split, rows);
+        Some((split, lacks))
+    }
+
+    /// Adds that callers get every field of their part.
+    pub(super) fn pass_on_all(&self, rows: &mut Rows) {
+        let parts = &self.parts;
+        for field in parts.fields() {
+            rows.add(parts.field(&field), Role::PassedOn, RoleSource::Descriptors);
+        }
+    }
+
+    /// Refuses the lists of which each caller of the batch's own method would get every element.
+    fn no_other_lists(&self, rows: &Rows, found: &mut Found) -> Option<()> {
+        let (file, parts) = (self.file(), &self.parts);
+        let at = (&*self.whole.path, parts.name.at);
+        let mut remedy = "write replicate: true beside subresponse_field if that is right; else \
+                          ferry cannot split this reply"
+            .to_owned();
+        let mut divided = vec![parts.number];
+        for row in rows.iter() {
+            match &row.role {
+                Role::StatusList(list) if list.holder.is_none() => divided.push(list.number),
+                Role::LegacyPart(field) => divided.push(field.number),
+                Role::OldAnswer {
+                    is_mappable: true, ..
+                } if self.whole.lift.is_some() => {
+                    remedy = format!(
+                        "if old clients read their answer in {0}, add under reply: legacy: {0}",
+                        row.place.name()
+                    );
                 }
-                _ => "write replicate: true beside subresponse_field if that is right; else \
-                      ferry cannot split this reply"
-                    .to_owned(),
-            };
-            let beside = rules
-                .status_lists
-                .iter()
-                .filter(|list| list.holder.is_none());
-            let lists = beside.map(|list| list.number);
-            let legacy_field = rules.legacy_reply.as_ref().map(|field| field.number);
-            let lists: Vec<_> = lists.chain([parts.number]).chain(legacy_field).collect();
-            no_list_for_all(
-                (path, parts.name.at),
-                file,
-                self.reply,
-                &lists,
-                remedy,
-                found,
-            )?;
-            for step in &parts.holder.steps {
-                // The members of its oneof go to no caller.
-                let rivals = Place::root(step.kind())
-                    .child(step)
-                    .path()
-                    .steps
-                    .remove(0)
-                    .rivals;
-                let own = [&rivals[..], &[step.number()]].concat();
-                let at = (path, parts.name.at);
-                no_list_for_all(at, file, step.parent_message(), &own, remedy, found)?;
+                _ => {}
             }
-            // Where each part has a status, a caller would take the lack of one for a success.
-            let has_statuses = has_status || fields.iter().any(|f| statuses::is_one(parts, f));
-            if has_statuses && file.matching.is_none() && !parts.is_map() {
-                rules.missing.get_or_insert(Missing::Unmatched);
-            }
-            // The caller of an older message does not look for a status in the parts.
-            let is_older = self.whole.lift.iter().any(|lift| lift.from.is_some())
-                || rules.legacy_reply.iter().any(|field| !field.keeps_failures);
-            let has_old_field = rules.legacy_reply.is_some();
-            for field in fields.iter().filter(|_| is_older) {
+        }
+        no_list_for_all(at, file, self.reply, &divided, &remedy, found)?;
+        for step in &parts.holder.steps {
+            // The members of its oneof go to no caller.
+            let rivals = Place::root(step.kind())
+                .child(step)
+                .path()
+                .steps
+                .remove(0)
+                .rivals;
+            let own = [&rivals[..], &[step.number()]].concat();
+            no_list_for_all(at, file, step.parent_message(), &own, &remedy, found)?;
+        }
+        Some(())
+    }
+
+    /// Adds the fields that look like statuses, in the parts of the callers' own method.
+    fn guess_statuses(&self, rows: &mut Rows) {
+        let parts = &self.parts;
+        let has_status = self.file().status.is_some();
+        let mut fields = parts.fields();
+        fields.retain(|field| !rows.has_written_status(&parts.field(field)));
+        // The caller of an older message does not look for a status in the parts.
+        let has_old_field = rows.has(|role| matches!(role, Role::LegacyPart(_)));
+        let is_older = self.whole.lift.iter().any(|lift| lift.from.is_some())
+            || rows.has(|role| matches!(role, Role::LegacyPart(field) if !field.keeps_failures));
+        if is_older {
+            for field in &fields {
                 // A server may clear `success` and leave the code unset.
                 if !has_status || has_old_field && field.kind() == Kind::Bool {
-                    statuses::guess_in_part(parts, field, rules);
+                    statuses::guess_in_part(parts, field, rows);
                 }
             }
-            let is_write = self.whole.form.read.is_none();
-            if is_older && has_old_field && is_write && rules.statuses.is_empty() {
-                rules.statuses = super::summary::refused_writes(parts);
-                if !rules.statuses.is_empty() {
-                    let guess = "an old client's call fails if its part looks refused; confirm that with \
-                                 reply.status_field, or set reply.status.else: OK if the server answers it with OK";
-                    rules.warnings.push(guess.to_owned());
-                }
-            }
-            if rules.statuses.is_empty() {
-                let passed = fields.iter().filter_map(|it| statuses::passed(parts, it));
-                rules.passed_statuses.extend(passed);
-            }
-            return Some((split, Vec::new(), Vec::new()));
         }
-        let numbers = |of: &MessageDescriptor| of.fields().map(|field| field.number()).collect();
-        rules.known.reply = reply.map(numbers);
-        if let (Some(name), None) = (&file.wrap, &file.unwrap) {
-            let lacks = self.wrap(name, &parts.part.kind, method, rules, found)?;
-            return self.filled(split, (lacks, Vec::new()), method, found);
+        let is_write = self.whole.form.read.is_none();
+        if is_older && has_old_field && is_write && !rows.has_part_statuses() {
+            summary::add_refused_writes(parts, rows);
         }
-        let Some(element) = parts.part.message() else {
-            let at = format_args!("{path}.reply.subresponse_field");
-            let reply = method.output();
-            let remedy = match reply.fields().find(|field| self.takes_part(field)) {
-                Some(field) => format!(
-                    "if callers read a part as {0}, add under reply: wrap: {0}",
-                    field.name()
-                ),
-                None => format!(
-                    "{} has no field for one {}",
-                    reply.name(),
-                    type_name(&parts.part.kind)
-                ),
-            };
-            return parts.name.fault(at, format!("{NO_PARTS}; {remedy}"), found);
-        };
-        read.extend(read_fields(&rules.matching, parts.is_map()));
-        let (unwrap, part) = self.part(element, found)?;
-        let mut unread = Vec::new();
-        let reply = method.output();
-        rules.own_reply_is_part = *element == reply && !parts.is_map();
-        let own = unwrap.as_ref().and_then(|(own, _)| element.get_field(*own));
-        let is_given = |field: &FieldDescriptor| match &own {
-            Some(own) => field == own,
-            None => Fit::number(field, &reply).is_some(),
-        };
-        // A part that is found by a key may have more than a direct call gets, such as that key.
-        if own.is_some() || file.matching.is_some() && fields.iter().any(is_given) {
-            // The other members of its oneof are no danger: a part with one of them is an error.
-            let choice = own.as_ref().and_then(FieldDescriptor::containing_oneof);
-            for field in fields.iter().filter(|field| !is_given(field)) {
-                let is_other_choice = choice.is_some() && field.containing_oneof() == choice;
-                if !read.contains(&field.number())
-                    && !statuses::guess_in_part(parts, field, rules)
-                    && !is_other_choice
-                {
-                    unread.push(format!("{}[].{}", split.name, field.name()));
-                    if !has_status {
-                        statuses::note_within(parts, field, rules);
-                    }
-                }
-                read.push(field.number());
-            }
-        }
-        if own.is_some() {
-            // They are beside the caller's reply, not in it.
-            read.clear();
-        }
-        rules.known.element = unwrap.as_ref().map(|_| numbers(element));
-        split.unwrap = unwrap;
-        if let Some(name) = &file.wrap {
-            let lacks = self.wrap(name, &Kind::Message(part), method, rules, found)?;
-            return self.filled(split, (lacks, unread), method, found);
-        }
-        let Fit { renumber, lacks } = match Fit::of(&part, &reply, &read) {
-            Ok(fit) => fit,
-            Err(why) => {
-                let at = file.unwrap.as_ref().unwrap_or(&parts.name).at;
-                let what = format!(
-                    "is {}, and callers of {} get {}: {}",
-                    part.full_name(),
-                    method.name(),
-                    reply.full_name(),
-                    Fit::remedy(&part, &reply, &why, file)
-                );
-                return found.add(at, format!("{path}.reply: a part {what}"));
-            }
-        };
-        rules.known.part = renumber.as_ref().map(|_| numbers(&part));
-        split.renumber = renumber;
-        self.filled(split, (lacks, unread), method, found)
-    }
-
-    /// Resolves `reply.fill`, after which callers of `method` lack fewer fields.
-    fn filled(
-        &self,
-        mut split: SplitShape,
-        (mut lacks, unread): (Vec<String>, Vec<String>),
-        method: &MethodDescriptor,
-        found: &mut Found,
-    ) -> Option<(SplitShape, Vec<String>, Vec<String>)> {
-        let fill = self.file().fill.iter();
-        let fill: Vec<_> = fill
-            .map(|(from, to)| self.fill(&method.output(), from, to, found))
-            .collect();
-        split.fill = fill.into_iter().collect::<Option<_>>()?;
-        lacks.retain(|name| split.fill.iter().all(|fill| fill.to_name != *name));
-        Some((split, lacks, unread))
-    }
-
-    /// The pairs by which `reply.fill` could supply fields that the callers' `own` reply `lacks`.
-    pub(super) fn fillable(
-        &self,
-        lacks: &[String],
-        own: &MessageDescriptor,
-    ) -> Vec<(String, String)> {
-        if self.parts.stream == Some(Stream::Parts) {
-            return Vec::new();
-        }
-        let pair = |name: &String| {
-            let inner = own.get_field_by_name(name).filter(single)?;
-            // That two fields are flags or numbers does not relate them.
-            let is_related = |outer: &FieldDescriptor| match inner.kind() {
-                Kind::Message(_) | Kind::Enum(_) => true,
-                Kind::Bool => outer.name() == name,
-                _ => Name::of(outer.name()).shares_word_with(&Name::of(name)),
-            };
-            let sources = self
-                .reply
-                .fields()
-                .filter(|outer| alike(outer, &inner) && is_related(outer));
-            let outer = sources.min_by_key(|outer| outer.name() != name)?;
-            Some((outer.name().to_owned(), name.clone()))
-        };
-        lacks.iter().filter_map(pair).collect()
-    }
-
-    /// Resolves `reply.wrap`, the field `name` for parts of this `kind`. Returns the other fields.
-    fn wrap(
-        &self,
-        name: &At<String>,
-        part: &Kind,
-        method: &MethodDescriptor,
-        rules: &mut Rules,
-        found: &mut Found,
-    ) -> Option<Vec<String>> {
-        let (path, reply) = (format!("{}.reply.wrap", self.whole.path), method.output());
-        let field = named(&reply, name, &path, found)?;
-        if !single(&field) || type_name(&field.kind()) != type_name(part) {
-            let what = format!("is {}: must be one {}", kind(&field), type_name(part));
-            return name.fault(path, what, found);
-        }
-        rules.part_field = Some((field.number(), field.name().into()));
-        let others = reply.fields().filter(|other| *other != field);
-        Some(others.map(|other| other.name().to_owned()).collect())
-    }
-
-    /// The part of a sub-response that is the caller's reply, and its type.
-    #[allow(clippy::type_complexity)]
-    fn part(
-        &self,
-        element: &MessageDescriptor,
-        found: &mut Found,
-    ) -> Option<(Option<(u32, String)>, MessageDescriptor)> {
-        let Some(name) = &self.file().unwrap else {
-            return Some((None, element.clone()));
-        };
-        let path = format!("{}.reply.unwrap", self.whole.path);
-        let meant = || fields::meant(element, &name.value).filter(single);
-        let inner = named(element, name, &path, found).or_else(meant)?;
-        match inner.kind() {
-            Kind::Message(part) if single(&inner) => {
-                Some((Some((inner.number(), inner.name().into())), part))
-            }
-            _ => {
-                let what =
-                    "must be a single message and not a list, since it is one caller's reply";
-                name.fault(path, what, found)
+        if !rows.has_part_statuses() {
+            for field in &fields {
+                statuses::add_passed(parts, field, rows);
             }
         }
     }
-
-    fn fill(
-        &self,
-        part: &MessageDescriptor,
-        from: &At<String>,
-        to: &At<String>,
-        found: &mut Found,
-    ) -> Option<Fill> {
-        let path = format!("{}.reply.fill.{}", self.whole.path, from.value);
-        let (outer, inner) = (
-            named(self.reply, from, &path, found),
-            named(part, to, &path, found),
-        );
-        let (outer, inner) = (outer?, inner?);
-        if !single(&outer) || !single(&inner) || !alike(&outer, &inner) {
-            let what = format!(
-                "is {}, {} is {}: both must be single values of the same type",
-                kind(&outer),
-                to.value,
-                kind(&inner)
-            );
-            return found.add(to.at, format!("{path}: {what}"));
-        }
-        Some(Fill {
-            from: outer.number(),
-            from_name: outer.name().into(),
-            to: inner.number(),
-            to_name: inner.name().into(),
-            message: matches!(outer.kind(), Kind::Message(_)),
-        })
-    }
-}
-
-/// The status of a part as a [`SplitShape`] has it, if it is like `google.rpc.Status`.
-fn standard_status(rules: &Rules) -> Option<StatusShape> {
-    let only = |path: &Path| match &path.steps[..] {
-        [step] => Some(step.number),
-        _ => None,
-    };
-    let rule = rules.statuses.first()?;
-    let is_standard = rule.otherwise.is_none() && rule.mapped.is_empty() && rule.ok == [0];
-    let [code] = &rule.codes[..] else { return None };
-    Some(StatusShape {
-        field: only(&rule.at).filter(|_| is_standard)?,
-        code: only(code)?,
-        message: only(rule.message.as_ref()?)?,
-        details: rule.details,
-    })
 }

@@ -1,13 +1,16 @@
 //! Finds the fields by which a reply may say that it lacks some parts only for now.
 
-use ferry_layers::wire::rules::{Rules, ValueType};
+use ferry_layers::wire::rules::ValueType;
 use prost_reflect::Kind;
 
-use super::envelope::{is_list, with_descendants};
-use crate::{method::descriptors::Place, sections::ReplyFile, vocabulary::loader};
+use super::{
+    envelope::{is_list, with_descendants},
+    table::{Role, Rows},
+};
+use crate::{method::descriptors::Place, sections::RoleSource, vocabulary::loader};
 
-/// Adds to `rules` those in `outer`, a field of the reply or of a message around its parts.
-pub(super) fn add_signs(outer: &Place, file: &ReplyFile, rules: &mut Rules) {
+/// Adds those in `outer`, a field of the reply or of a message around its parts.
+pub(super) fn add_signs(outer: &Place, is_read: bool, rows: &mut Rows) {
     for place in with_descendants(outer) {
         let Some((field, around)) = place.steps.split_last() else {
             continue;
@@ -16,21 +19,21 @@ pub(super) fn add_signs(outer: &Place, file: &ReplyFile, rules: &mut Rules) {
         if field.is_packed() {
             path.value = ValueType::Bytes;
         }
-        let is_status = file
-            .errors
-            .iter()
-            .any(|error| error.field.value == path.name)
-            || rules.status_lists.iter().any(|list| list.name == path.name);
+        let is_status = rows.iter().any(|row| {
+            let is_written_error =
+                matches!(row.role, Role::BatchError(_)) && row.source.is_written();
+            row.place == place && (is_written_error || matches!(row.role, Role::StatusList(_)))
+        });
         // Such as `header.rate_limit.remaining`.
         let mut deeper = around.iter().skip(outer.steps.len());
         if is_status || deeper.any(|step| loader::is_about_quota(step.name())) {
             continue;
         }
         if loader::announces_more(field.name()) {
-            rules.more.push(path);
-        } else if rules.read && place == *outer && !is_harmless(&place) {
+            rows.add(place, Role::More(path), RoleSource::Name);
+        } else if is_read && place == *outer && !is_harmless(&place) {
             // The reply to a write may list only failures, and so never be complete.
-            rules.unexplained.push(path);
+            rows.add(place, Role::Unexplained(path), RoleSource::Name);
         }
     }
 }

@@ -48,7 +48,7 @@ impl Candidate<'_> {
         looks_like_one.then(|| self.rule(&unwritten, &mut Found::default()))?
     }
 
-    /// The same for an error of the whole batch, whose text is also overruled by a code of 0.
+    /// Like `guess`, for an error of the whole batch, whose text is also overruled by a code of 0.
     pub(super) fn guess_of_batch(&self) -> Option<StatusRule> {
         let mut rule = self.guess()?;
         if rule.fails == Fails::IfFilled {
@@ -309,6 +309,11 @@ fn is_standard(place: &Place) -> bool {
         kind => kind == Kind::Int32,
     });
     has_code && kind("message") == Some(Kind::String)
+}
+
+/// Whether it is `google.rpc.Status`, or a copy of that type.
+pub(super) fn is_rpc_status(place: &Place) -> bool {
+    is_standard(place) && has_details(place)
 }
 
 /// Whether clients can decode it as `google.rpc.Status`, as they do with details.

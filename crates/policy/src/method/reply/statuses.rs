@@ -2,7 +2,7 @@
 //! field that looks like a status and that no caller would get otherwise.
 
 use ferry_layers::wire::rules::{
-    ErrorRule, Fails, Matching, Missing, Rules, StatusList, StatusRule, ValueType,
+    ErrorRule, Fails, Matching, Missing, StatusList, StatusRule, ValueType,
 };
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 
@@ -10,25 +10,52 @@ use super::{
     envelope::{Envelope, is_list, with_descendants},
     matching::{Sides, index_of, key_pair},
     parts::Parts,
-    status_type::{Candidate, numbers_of},
+    status_type::{Candidate, is_rpc_status, numbers_of},
+    table::{Role, Rows},
 };
 use crate::{
     method::descriptors::{Place, fields, single},
-    sections::{MatchFile, MethodFile, StatusFile},
+    sections::{MatchFile, MethodFile, RoleSource, StatusFile},
     vocabulary::loader,
     yaml::{At, Found},
 };
 
 const NO_STATUS: &str = "has no code or text by which a failure shows; describe it under status";
 
-/// Adds the rule for `reply.status_field`. Returns the numbers of the part's fields that it reads.
+/// Whether the policy shows if the parts are failures only.
+#[derive(PartialEq, Eq)]
+pub(super) enum Listing {
+    Clear,
+    /// ferry takes them for failures, although a part with code 0 could be a success.
+    Unclear,
+}
+
+/// How ferry knows the meaning of the status at `place`, which the policy does not name.
+pub(super) fn guessed(place: &Place) -> RoleSource {
+    if is_rpc_status(place) {
+        RoleSource::StandardType
+    } else {
+        RoleSource::Name
+    }
+}
+
+/// How ferry knows the meaning of the status at `place`, which the policy names and describes by `file`.
+fn written_source(place: &Place, file: &StatusFile) -> RoleSource {
+    if file.ok.is_some() || is_rpc_status(place) {
+        RoleSource::Policy
+    } else {
+        RoleSource::PolicyAndName
+    }
+}
+
+/// Adds the status under `reply.status_field`.
 pub(super) fn written(
     file: &MethodFile,
     (reply, parts): (Option<&MessageDescriptor>, &Parts),
     sides: &Sides<'_>,
-    rules: &mut Rules,
+    rows: &mut Rows,
     found: &mut Found,
-) -> Option<Vec<u32>> {
+) -> Option<Listing> {
     let (at, status) = (
         format!("{}.reply.status_field", file.path),
         &file.form.reply.status_type,
@@ -39,7 +66,7 @@ pub(super) fn written(
             Some(place) if file.form.reply.keeps_failures.is_none() => {
                 found.add(place.at, format!("{}: {what}", place.value))
             }
-            _ => Some(Vec::new()),
+            _ => Some(Listing::Clear),
         };
     };
     let first = name.value.split('.').next().unwrap_or_default();
@@ -53,14 +80,32 @@ pub(super) fn written(
         let matching = listed.matching(status, sides, found)?;
         let rule = listed.candidate(&matching).rule(status, found);
         let rule = rule.or_else(|| name.fault(&at, NO_STATUS, found))?;
-        rules.status_lists.push(listed.with(matching, rule));
-        return Some(Vec::new());
+        let source = written_source(&listed.status, status);
+        rows.add(
+            list.clone(),
+            Role::StatusList(listed.with(matching, rule)),
+            source,
+        );
+        return Some(Listing::Clear);
     }
     if let Some(key) = status.index.as_ref().or(status.key.as_ref()) {
         let what = "is for a list of statuses beside the parts; for the parts, use match";
         return key.fault(format_args!("{}.reply.status", file.path), what, found);
     }
-    let place = parts.part.resolve(name, &at, found)?;
+    written_in_part(file, (name, &at), parts, rows, found)
+}
+
+/// Adds the status that has this `name` in a part. `at` is the setting's path.
+fn written_in_part(
+    file: &MethodFile,
+    (name, at): (&At<String>, &str),
+    parts: &Parts,
+    rows: &mut Rows,
+    found: &mut Found,
+) -> Option<Listing> {
+    let status = &file.form.reply.status_type;
+    let place = parts.part.resolve(name, at, found)?;
+    let mut listing = Listing::Clear;
     let is_part = place == parts.part;
     let is_text = place.kind == Kind::String;
     let candidate = Candidate {
@@ -73,14 +118,14 @@ pub(super) fn written(
         only_if_failed: is_part,
     };
     let rule = candidate.rule(status, found);
-    let mut rule = rule.or_else(|| name.fault(&at, NO_STATUS, found))?;
+    let mut rule = rule.or_else(|| name.fault(at, NO_STATUS, found))?;
     // Where `status_field` names a code, that alone decides.
     let mut reads_text = is_text;
     if is_part
         && rule.fails == Fails::IfPresent
         && let Some(code) = status.code.first()
     {
-        let code = place.resolve(code, &at, found)?;
+        let code = place.resolve(code, at, found)?;
         if !lists_only_failures(file, &candidate) {
             rule.fails = Fails::ByCode;
             reads_text = true;
@@ -93,42 +138,48 @@ pub(super) fn written(
             && !candidate.is_error()
             && may_be_unset(&code)
         {
-            rules.warnings.push(format!(
-                "every element of {} fails its call, even with code 0; if only failed entries are \
-                 listed, add under reply: missing: empty. Otherwise add under reply.status: ok: [0]",
-                parts.name.value
-            ));
+            listing = Listing::Unclear;
         }
     }
-    let own = parts.part.steps.len();
-    let mut read: Vec<u32> = match place.steps.get(own) {
-        Some(field) => vec![field.number()],
-        None => (parts.part.message().iter().flat_map(|part| part.fields()))
-            .map(|field| field.number())
-            .collect(),
-    };
-    if rule.at.steps.len() == own {
-        let text = rule.message.iter().filter_map(|text| text.steps.first());
-        let codes = rule.codes.iter().filter_map(|code| code.steps.first());
-        read.extend(
-            text.chain(codes.filter(|_| is_text))
-                .map(|step| step.number),
+    let is_beside_fields = rule.at.steps.len() == parts.part.steps.len();
+    let mut details = parts.fields();
+    if !is_part {
+        let codes = if is_text { &rule.codes[..] } else { &[] };
+        let steps = Vec::from_iter(
+            rule.message
+                .iter()
+                .chain(codes)
+                .filter_map(|path| path.steps.first()),
+        );
+        details.retain(|field| {
+            is_beside_fields && steps.iter().any(|step| step.number == field.number())
+        });
+    }
+    let may_lack_code = is_beside_fields && rule.fails == Fails::ByCode && status.ok.is_none();
+    let source = written_source(&place, status);
+    rows.add(parts.locate(&place), Role::Status(rule.clone()), source);
+    if reads_text
+        && may_lack_code
+        && let Some((text, by_text)) = by_error_text(parts, &rule)
+    {
+        rows.add(
+            parts.field(&text),
+            Role::ErrorText(by_text),
+            RoleSource::Name,
         );
     }
-    let may_lack_code =
-        rule.at.steps.len() == own && rule.fails == Fails::ByCode && status.ok.is_none();
-    let by_text = by_error_text(parts, &rule).filter(|_| reads_text && may_lack_code);
-    rules.statuses.push(rule);
-    rules.statuses.extend(by_text);
-    Some(read)
+    for field in details {
+        rows.add(parts.field(&field), Role::StatusDetail, source);
+    }
+    Some(listing)
 }
 
-/// The rule for a part whose server has set its error text, but left the code at 0.
-fn by_error_text(parts: &Parts, by_code: &StatusRule) -> Option<StatusRule> {
+/// The error text of a part, and the rule for a server that has set it but left the code at 0.
+fn by_error_text(parts: &Parts, by_code: &StatusRule) -> Option<(FieldDescriptor, StatusRule)> {
     let text = by_code.message.as_ref()?.steps.first()?;
     let field = parts.part.message()?.get_field(text.number)?;
     let rule = in_field(&parts.part.child(&field)).guess_of_batch()?;
-    (rule.fails == Fails::IfFilled).then_some(rule)
+    (rule.fails == Fails::IfFilled).then_some((field, rule))
 }
 
 /// Whether only the entries that failed have a `part`, which is then a failure whatever its code.
@@ -176,18 +227,19 @@ fn list_named(name: &At<String>, holder: &MessageDescriptor, parts: &Parts) -> O
     })
 }
 
-/// Adds the rules of `reply.errors`.
+/// Adds the fields under `reply.errors`.
 pub(super) fn errors(
     file: &MethodFile,
     envelope: &Envelope<'_>,
-    rules: &mut Rules,
+    rows: &mut Rows,
     found: &mut Found,
 ) -> Option<()> {
     for (i, error) in file.form.reply.errors.iter().enumerate() {
         let at = format!("{}.reply.errors[{i}]", file.path);
         let key = format!("{at}.field");
         let steps = fields::path(envelope.reply.message()?, &error.field, &key, found)?;
-        let must_be_absent = error.status.ok.as_ref().is_some_and(Vec::is_empty) && rules.read;
+        let must_be_absent =
+            error.status.ok.as_ref().is_some_and(Vec::is_empty) && envelope.is_read;
         if !steps
             .iter()
             .rev()
@@ -207,7 +259,7 @@ pub(super) fn errors(
         };
         let status = status.or_else(|| error.field.fault(&at, NO_STATUS, found))?;
         let bisect = match &error.bisect {
-            Some(bisect) if !file.rejections.is_atomic && !rules.read => {
+            Some(bisect) if !file.rejections.is_atomic && !envelope.is_read => {
                 let what = "must have on_error.atomic: true, which confirms that the upstream \
                             applies nothing of such a batch";
                 return found.add(bisect.at, format!("{at}.bisect: {what}"));
@@ -224,13 +276,15 @@ pub(super) fn errors(
             }
             None => None,
         };
-        rules.errors.push(ErrorRule {
+        let rule = ErrorRule {
             name: error.field.value.clone(),
             numbers: fields::numbers(&steps),
             is_copied: envelope.gives(&place),
             status,
             bisect,
-        });
+        };
+        let source = written_source(&place, &error.status);
+        rows.add(place, Role::BatchError(rule), source);
     }
     Some(())
 }
@@ -250,38 +304,49 @@ fn if_present(place: &Place) -> StatusRule {
 
 /// Whether the part's `field` looks like a status.
 pub(super) fn is_one(parts: &Parts, field: &FieldDescriptor) -> bool {
-    guess_in_part(parts, field, &mut Rules::default())
+    guess_in_part(parts, field, &mut Rows::default())
 }
 
-/// The rule for a `field` that callers get in their parts, if it looks like an error. A plain value
-/// such as `status` may just as well be a record's state.
-pub(super) fn passed(parts: &Parts, field: &FieldDescriptor) -> Option<StatusRule> {
+/// Adds a `field` that callers get in their parts, if it looks like an error. A plain value such as
+/// `status` may just as well be a record's state.
+pub(super) fn add_passed(parts: &Parts, field: &FieldDescriptor, rows: &mut Rows) {
     let place = parts.part.child(field);
     let candidate = in_field(&place);
     let is_error = place.message().is_some() || single(field) && candidate.is_error();
-    (is_error && !field.is_group()).then(|| candidate.guess())?
+    if is_error
+        && !field.is_group()
+        && let Some(rule) = candidate.guess()
+    {
+        rows.add(parts.field(field), Role::PassedError(rule), guessed(&place));
+    }
 }
 
-/// Reads the part's `field` as a status if it looks like one, and says whether it does.
-pub(super) fn guess_in_part(parts: &Parts, field: &FieldDescriptor, rules: &mut Rules) -> bool {
+/// Adds the part's `field` as a status if it looks like one, and returns whether it does.
+pub(super) fn guess_in_part(parts: &Parts, field: &FieldDescriptor, rows: &mut Rows) -> bool {
     // A list of errors is a failure as soon as it has an element, like a message in two halves.
     let place = parts.part.child(field);
     let is_readable = !field.is_group() && (single(field) || place.message().is_some());
-    let rule = in_field(&place).guess().filter(|_| is_readable);
-    note(
-        rule.is_some(),
-        &format!("{}[].{}", parts.name.value, field.name()),
-        rules,
-    );
-    rules.statuses.extend(rule.clone());
-    rule.is_some()
+    let (true, Some(rule)) = (is_readable, in_field(&place).guess()) else {
+        return false;
+    };
+    rows.add(parts.field(field), Role::Status(rule), guessed(&place));
+    true
 }
 
-/// Warns of a status within the part's `field`, which no caller gets.
-pub(super) fn note_within(parts: &Parts, field: &FieldDescriptor, rules: &mut Rules) {
-    let inner = with_descendants(&Place::root(parts.part.kind.clone()).child(field));
-    if let Some(error) = inner.iter().find_map(guess_error) {
-        note_unread(format!("{}[].{}", parts.name.value, error.name), rules);
+/// Adds the first value that looks like a status within a part's field at `outer`, which no caller gets.
+pub(super) fn suspect_within(outer: &Place, rows: &mut Rows) {
+    let Some(field) = outer.steps.last() else {
+        return;
+    };
+    let in_part = Place::root(Kind::Message(field.parent_message().clone())).child(field);
+    if let Some(inner) = with_descendants(&in_part)
+        .iter()
+        .find(|inner| guess_error(inner).is_some())
+    {
+        let place = inner.steps[1..]
+            .iter()
+            .fold(outer.clone(), |to, step| to.child(step));
+        rows.add(place, Role::Suspect, RoleSource::Name);
     }
 }
 
@@ -316,24 +381,6 @@ pub(super) fn cautious_list(
     Listed::of(place, parts_holder)?
         .candidate(&list.matching)
         .cautious_guess()
-}
-
-/// Warns of a field that looks like a status, but is too ambiguous to fail calls by.
-pub(super) fn note_unread(name: String, rules: &mut Rules) {
-    rules.warnings.push(format!(
-        "{name} may report a failure, and ferry does not read it, so a failed call could get OK; \
-         name it under reply.errors or reply.status_field, with the codes that are ok"
-    ));
-    rules.unread_errors.push(name);
-}
-
-pub(super) fn note(is_status: bool, name: &str, rules: &mut Rules) {
-    if is_status {
-        rules.warnings.push(format!(
-            "{name} looks like a status, and the policy does not name it; ferry reads it by the \
-             names of its fields and codes: confirm that with reply.status_field or reply.errors"
-        ));
-    }
 }
 
 pub(super) fn in_field(place: &Place) -> Candidate<'_> {

@@ -1,11 +1,17 @@
 //! Finds the flags and counts that sum up the failures of single entries, and where parts report those.
 
-use ferry_layers::wire::rules::{ErrorRule, Fails, Rules, StatusRule, Summary};
+use ferry_layers::wire::rules::{ErrorRule, Fails, StatusRule, Summary};
 use prost_reflect::{FieldDescriptor, Kind};
 
-use super::{parts::Parts, status_type::partial_codes, statuses};
+use super::{
+    parts::Parts,
+    status_type::partial_codes,
+    statuses,
+    table::{Role, Rows, Split},
+};
 use crate::{
     method::descriptors::{Place, single},
+    sections::RoleSource,
     vocabulary::{
         Name, is_outcome,
         loader::{self, is_failure_name},
@@ -21,20 +27,21 @@ pub(super) fn is_flag_or_count(place: &Place) -> bool {
     (place.kind == Kind::Bool || is_count(place)) && statuses::guess_error(place).is_some()
 }
 
-fn is_about_some(place: &Place) -> bool {
+fn counts_partial_failures(place: &Place) -> bool {
     is_flag_or_count(place) && (is_count(place) || loader::is_flag_about_some(place.name()))
 }
 
 /// Whether the error at `place` may be about only some of the entries.
-pub(super) fn is_one(place: &Place) -> bool {
+pub(super) fn may_be_summary(place: &Place) -> bool {
     match &place.kind {
         // The text beside a flag or a count describes the same failures.
         Kind::String => {
             loader::is_text_about_some(place.name())
-                || is_failure_name(place.name()) && place.siblings().iter().any(is_about_some)
+                || is_failure_name(place.name())
+                    && place.siblings().iter().any(counts_partial_failures)
         }
         Kind::Message(_) => loader::is_message_about_some(place.name()),
-        _ => is_about_some(place),
+        _ => counts_partial_failures(place),
     }
 }
 
@@ -71,13 +78,12 @@ pub(super) fn of_partial_codes(place: &Place, error: &ErrorRule) -> Option<Error
 }
 
 /// Where a part may show its caller that its entry was turned down, although that is no error.
-pub(super) fn refusals(parts: &Parts, unwrap: Option<u32>) -> Vec<StatusRule> {
-    let fields = given(parts, unwrap).children();
-    fields.iter().filter_map(refusal).collect()
+pub(super) fn refusals(split: &Split) -> Vec<StatusRule> {
+    given(split).children().iter().filter_map(refusal).collect()
 }
 
-/// The same as statuses, for old clients, whose own call may end with an error instead.
-pub(super) fn refused_writes(parts: &Parts) -> Vec<StatusRule> {
+/// Adds the values by which a part seems to show a refused write. An old client's own call may end with an error instead.
+pub(super) fn add_refused_writes(parts: &Parts, rows: &mut Rows) {
     let unapplied = |field: &Place| {
         let is_flag = field.kind == Kind::Bool && loader::is_applied_flag(field.name());
         is_flag.then(|| StatusRule {
@@ -89,12 +95,16 @@ pub(super) fn refused_writes(parts: &Parts) -> Vec<StatusRule> {
     let mut fields = parts.part.children();
     // A retry that the server has recognised is stored.
     fields.retain(|field| !field.name().contains("duplicate"));
-    let mut rules = Vec::from_iter(fields.iter().filter_map(refusal));
-    rules.extend(fields.iter().filter_map(unapplied));
-    for rule in &mut rules {
+    let refused = fields
+        .iter()
+        .filter_map(|field| Some((field, refusal(field)?)));
+    let unapplied = fields
+        .iter()
+        .filter_map(|field| Some((field, unapplied(field)?)));
+    for (field, mut rule) in refused.chain(unapplied) {
         rule.otherwise = Some(tonic::Code::Unknown.into());
+        rows.add(parts.locate(field), Role::Refusal(rule), RoleSource::Name);
     }
-    rules
 }
 
 fn refusal(field: &Place) -> Option<StatusRule> {
@@ -125,27 +135,39 @@ fn refusal(field: &Place) -> Option<StatusRule> {
     }
 }
 
-/// What callers get of a part. `unwrap` is that field, if they do not get all.
-fn given(parts: &Parts, unwrap: Option<u32>) -> Place {
-    let inner = unwrap.and_then(|number| parts.part.message()?.get_field(number));
+/// What callers get of a part.
+fn given(
+    Split {
+        parts, conversion, ..
+    }: &Split,
+) -> Place {
+    let unwrap = conversion.unwrap.as_ref();
+    let inner = unwrap.and_then(|(number, _)| parts.part.message()?.get_field(*number));
     inner.map_or_else(|| parts.part.clone(), |field| parts.part.child(&field))
 }
 
-/// Where a part may show its caller that it failed.
-pub(super) fn part_errors(parts: &Parts, unwrap: Option<u32>, rules: &Rules) -> Vec<StatusRule> {
-    let given = given(parts, unwrap);
+/// Adds the fields by which a part may show its caller that it failed.
+pub(super) fn add_shown_errors(split: &Split, rows: &mut Rows) {
+    let (given, parts) = (given(split), &split.parts);
     let fields = given.message().into_iter().flat_map(|own| own.fields());
     let is_readable =
         |field: &FieldDescriptor| single(field) || field.kind().as_message().is_some();
-    let places = fields.filter(|field| !field.is_group() && is_readable(field));
-    let guesses = places.filter_map(|field| statuses::in_field(&given.child(&field)).guess());
-    let mut errors: Vec<_> = guesses.collect();
+    for field in fields.filter(|field| !field.is_group() && is_readable(field)) {
+        let place = given.child(&field);
+        if let Some(rule) = statuses::in_field(&place).guess() {
+            rows.add(
+                parts.locate(&place),
+                Role::ShownError(rule),
+                statuses::guessed(&place),
+            );
+        }
+    }
     let list = parts.name.value.rsplit('.').next().unwrap_or_default();
-    if errors.is_empty() && rules.statuses.is_empty() && is_failure_name(list) {
-        errors.push(StatusRule {
+    if !rows.has_shown_errors() && !rows.has_part_statuses() && is_failure_name(list) {
+        let rule = StatusRule {
             fails: Fails::IfPresent,
             ..StatusRule::default()
-        });
+        };
+        rows.add(parts.list.clone(), Role::ShownError(rule), RoleSource::Name);
     }
-    errors
 }

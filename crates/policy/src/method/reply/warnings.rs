@@ -1,0 +1,128 @@
+//! Derives from the table of a reply what `ferry check` and the proxy warn of.
+
+use ferry_base::command::Kind as Write;
+use ferry_layers::wire::rules::OldReply;
+
+use super::{
+    compile::old_reply,
+    envelope::is_list,
+    table::{Role, Row, Split, Table},
+};
+use crate::sections::MethodFile;
+
+pub(super) fn of(table: &Table, file: &MethodFile) -> Vec<String> {
+    let mut warnings = Vec::from_iter(table.layout.split.iter().flat_map(of_parts));
+    warnings.extend(of_old_answers(table, file));
+    warnings.extend(table.rows.iter().filter_map(|row| of_guess(table, row)));
+    // Several fields may show a refusal.
+    warnings.dedup();
+    if table.layout.split.is_none() {
+        for row in table.shared().filter(|row| is_list(&row.place)) {
+            warnings.push(format!(
+                "every caller gets all of {0}; if that has a result for each entry, add under reply: \
+                 subresponse_field: {0}",
+                table.label(&row.place)
+            ));
+        }
+    }
+    warnings.extend(of_shared_errors(table, file));
+    warnings
+}
+
+fn of_parts(split: &Split) -> Vec<String> {
+    let name = &split.parts.name.value;
+    let mut warnings = Vec::new();
+    if split.pairing.is_unverified {
+        let list = if name == "." { "the stream" } else { name };
+        warnings.push(format!(
+            "parts go to callers by position, and ferry cannot verify that, since an element of {list} \
+             repeats no key of its entry; name the key, index or id with reply.match. If the service \
+             promises the order, add under reply: match: position"
+        ));
+    }
+    if split.is_listing_unclear {
+        warnings.push(format!(
+            "every element of {name} fails its call, even with code 0; if only failed entries are \
+             listed, add under reply: missing: empty. Otherwise add under reply.status: ok: [0]"
+        ));
+    }
+    warnings
+}
+
+/// A deprecation alone says too little for a warning: the field may be about anything.
+fn of_old_answers(table: &Table, file: &MethodFile) -> Option<String> {
+    let is_evident = table.rows.has(|role| {
+        matches!(
+            role,
+            Role::OldAnswer {
+                is_evident: true,
+                ..
+            }
+        )
+    });
+    if !is_evident || file.lift.is_none() {
+        return None;
+    }
+    let (names, remedy) = match old_reply(table)? {
+        OldReply::Singular(name) => (name.clone(), format!("add under reply: legacy: {name}")),
+        OldReply::Unmappable(names) => (
+            names,
+            "ferry cannot map that reply, so remove lift if they do".into(),
+        ),
+    };
+    Some(format!(
+        "old clients may read their answer in {names}, which a batch does not fill; {remedy}"
+    ))
+}
+
+/// The warning for a `row` that may report failures, and that the policy does not name.
+fn of_guess(table: &Table, row: &Row) -> Option<String> {
+    if row.source.is_written() {
+        return None;
+    }
+    let name = table.label(&row.place);
+    Some(match row.role {
+        Role::Status(_)
+        | Role::StatusList(_)
+        | Role::BatchError(_)
+        | Role::Summary {
+            is_only_sign: true, ..
+        } => format!(
+            "{name} looks like a status, and the policy does not name it; ferry reads it by the \
+             names of its fields and codes: confirm that with reply.status_field or reply.errors"
+        ),
+        Role::Suspect => format!(
+            "{name} may report a failure, and ferry does not read it, so a failed call could get OK; \
+             name it under reply.errors or reply.status_field, with the codes that are ok"
+        ),
+        Role::Refusal(_) => {
+            "an old client's call fails if its part looks refused; confirm that with \
+             reply.status_field, or set reply.status.else: OK if the server answers it with OK"
+                .to_owned()
+        }
+        _ => return None,
+    })
+}
+
+/// Warns if one caller's mistake can fail the others: a batch method without statuses for single
+/// entries rejects the whole batch.
+fn of_shared_errors(Table { rows, .. }: &Table, file: &MethodFile) -> Option<String> {
+    let isolates = file.form.read.is_some()
+        || rows.has_entry_statuses()
+        || !(file.on_error.bisect.is_empty() && file.rejections.bisect_codes.is_empty())
+        || rows.has(|role| matches!(role, Role::BatchError(error) if error.bisect.is_some()));
+    // Callers of a list get their parts' own errors, and OTLP reports rejected items inside an OK reply.
+    // The writes of ferry's store have a warning of their own, in `services`.
+    let list_isolates = rows.has(|role| matches!(role, Role::ShownError(_) | Role::PartialSuccess))
+        || Write::of_selector(&file.selector.value).is_some();
+    if isolates || file.form.call.is_none() && list_isolates {
+        return None;
+    }
+    let call = file.form.call.as_ref().unwrap_or(&file.selector);
+    Some(format!(
+        "if {} rejects a batch because of one call, all calls of that batch fail; for a read, \
+         set read: true. For a write that then applies nothing, add: \
+         on_error: {{atomic: true, bisect: [INVALID_ARGUMENT, ABORTED]}}",
+        call.value
+    ))
+}
