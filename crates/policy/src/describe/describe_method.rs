@@ -10,7 +10,7 @@ use ferry_layers::{
 };
 use tonic::Code;
 
-use super::describe_reply;
+use super::{describe_fields, describe_reply};
 use crate::{
     sections::{Method, Mode, OnError, Policy, Upstream, name},
     vocabulary::may_name_call,
@@ -90,6 +90,7 @@ pub fn plan(policy: &Policy, method: &Method) -> Vec<(&'static str, String)> {
     };
     let replies = format!("{}{lacks}; at most {max_reply} a batch", reply(method));
     text.push(("reply", replies));
+    text.extend(describe_fields::lines(policy.reply_fields(&method.path)));
     text.extend(describe_reply::lines(method));
     if let unread @ [_, ..] = &method.plan.reply().unread[..] {
         let what = "no caller gets this; if it reports failures, name it under reply.status_field \

@@ -1,5 +1,6 @@
 //! Describes a policy in words, so that a person can check that it does what was meant.
 
+mod describe_fields;
 mod describe_method;
 mod describe_node;
 mod describe_reply;

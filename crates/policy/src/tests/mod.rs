@@ -7,6 +7,7 @@ mod conditions;
 mod editions;
 mod envelopes;
 mod faults;
+mod field_roles;
 mod forms;
 mod guessed_errors;
 mod hostile;
