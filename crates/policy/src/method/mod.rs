@@ -4,6 +4,7 @@
 
 pub(crate) mod broadcast;
 mod descriptors;
+mod embedded;
 mod equal;
 mod inherit;
 pub(crate) mod limited;
@@ -14,7 +15,7 @@ mod standing;
 use std::sync::Arc;
 
 use ferry_base::command::Kind as Write;
-use ferry_layers::wire::{Condition, FieldState, KeyUse, Plan, Require, Shape};
+use ferry_layers::wire::{KeyUse, Lift, Plan, Require, Shape, rules::Rules};
 use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 
 use self::{
@@ -40,9 +41,6 @@ struct Checked {
     key_types: Vec<Kind>,
     reply_fields: Vec<ReplyField>,
 }
-
-/// The embedded group keeps a key's length in 16 bits, as MQTT does.
-const MAX_KEY: usize = 65_535;
 
 /// Checks every method, and returns those without a fault.
 pub(crate) fn check_all(
@@ -181,16 +179,7 @@ fn plan(
 ) -> Option<(Plan, Vec<ReplyField>)> {
     let whole = form.whole();
     let (request, entry) = (method.input(), whole.as_ref().unwrap_or(&form.entry));
-    if let Some(write) = write.filter(|write| write.batched_field() != form.batched.number()) {
-        let At { value: name, at } = &file.batched_field;
-        let what = format!(
-            "{}.batched_field: {name}: is field {}; the embedded group reads entries from field {}",
-            file.path,
-            form.batched.number(),
-            write.batched_field()
-        );
-        return found.add(*at, what);
-    }
+    embedded::check_list(write, file, form, found)?;
     form.has_fields(file, found)?;
     // The embedded groups take only the batch form, and shard a single form by its top-level fields.
     let lifts_element = write.is_none() && form.lifts_element(file);
@@ -266,13 +255,8 @@ fn plan(
         });
     }
     let (mut entry_type, wrap) = form.entry_type(&mut types, request_type, lift.is_some())?;
-    // With `call`, the caller's own method refuses a call without its required fields.
-    let lifted = lift.iter().filter(|_| form.wrap.is_some());
-    for field in lifted.flat_map(|lift| &lift.fields) {
-        let own = request.get_field(field.from);
-        if own.is_some_and(|own| own.cardinality() == Cardinality::Required) {
-            types.field_mut(entry_type, field.to)?.require = Require::Present;
-        }
+    if let (Some(lift), Some(_)) = (&lift, &form.wrap) {
+        keep_required(lift, &request, &mut types, entry_type)?;
     }
     // The scan sees a whole entry as the one field of a message around it.
     let around_entry = whole.as_ref().map(|_| form.batched.number());
@@ -291,27 +275,11 @@ fn plan(
     for (number, bound) in bounds? {
         types.field_mut(entry_type, number)?.max_len = Some(bound);
     }
-    // Whatever the policy says: a record without a name, or with one that is too long, would be
-    // written and could not be read.
     if let Some(write) = write {
-        // A bound on the message that holds a key bounds the key.
-        let keys = keys.iter().filter_map(|steps| steps.first());
-        let keys = keys.map(FieldDescriptor::number);
-        for key in keys.chain(write.names().iter().chain(write.group_key()).copied()) {
-            let field = types.field_mut(entry_type, key)?;
-            field.max_len = Some(field.max_len.map_or(MAX_KEY, |bound| bound.min(MAX_KEY)));
-            if write.names().contains(&key) {
-                field.require = Require::Filled;
-            }
-        }
+        embedded::bound_names(write, &keys, &mut types, entry_type)?;
+        alone_if
+            .extend(embedded::condition(write).filter(|condition| !alone_if.contains(condition)));
     }
-    // Whatever the policy says: if a conditional write were merged, its condition would be
-    // judged together with calls that have none.
-    let condition = write.and_then(Write::condition).map(|path| Condition {
-        path: path.to_vec(),
-        is: FieldState::Present,
-    });
-    alone_if.extend(condition.filter(|condition| !alone_if.contains(condition)));
     let reply::Reply {
         shape: mut reply,
         mut rules,
@@ -332,13 +300,7 @@ fn plan(
         types.forget(request_type, |number| number == id.request);
     }
     alone_if.extend(columns::guard(form, &mut rules));
-    // A check that the policy declares must not be passed by a call that it cannot read.
-    let has_checks = !required.is_empty() || !file.form.max_field_bytes.is_empty();
-    rules.forwards_unreadable = write.is_none() && !has_checks;
-    rules.forwards_oversized = rules.forwards_unreadable && !file.bounds.has_max_message_bytes;
-    rules.saves_offsets = file.selector.value == Write::SaveOffsetData.selector();
-    rules.lone_path = (file.form.unwraps_lone).then(|| format!("/{}", file.selector.value));
-    rules.own_path = (form.target != *method).then(|| format!("/{}", file.selector.value));
+    set_exits(file, form.target != *method, write, &mut rules);
     let entry_key = if !is_own_key {
         let path = |steps: &Vec<_>| [around_entry.as_slice(), &fields::numbers(steps)].concat();
         keys.iter().map(path).collect()
@@ -368,6 +330,33 @@ fn plan(
             found.add(name.at, format!("{}.{key}: {why}", file.path))
         }
     }
+}
+
+/// With `call`, the caller's own method refuses a `request` without its required fields.
+fn keep_required(
+    lift: &Lift,
+    request: &MessageDescriptor,
+    types: &mut Types,
+    entry_type: usize,
+) -> Option<()> {
+    for field in &lift.fields {
+        let own = request.get_field(field.from);
+        if own.is_some_and(|own| own.cardinality() == Cardinality::Required) {
+            types.field_mut(entry_type, field.to)?.require = Require::Present;
+        }
+    }
+    Some(())
+}
+
+/// Sets which calls may leave unbatched, and by which path.
+fn set_exits(file: &MethodFile, calls_another: bool, write: Option<Write>, rules: &mut Rules) {
+    // A check that the policy declares must not be passed by a call that it cannot read.
+    let has_checks = !file.require.is_empty() || !file.form.max_field_bytes.is_empty();
+    rules.forwards_unreadable = write.is_none() && !has_checks;
+    rules.forwards_oversized = rules.forwards_unreadable && !file.bounds.has_max_message_bytes;
+    rules.saves_offsets = file.selector.value == Write::SaveOffsetData.selector();
+    rules.lone_path = (file.form.unwraps_lone).then(|| format!("/{}", file.selector.value));
+    rules.own_path = calls_another.then(|| format!("/{}", file.selector.value));
 }
 
 /// What the keys are used for. If each may occur only once in a batch, the method must have
