@@ -47,6 +47,7 @@ fn role(field: &ReplyField) -> String {
         FieldRole::StatusDetail => return "belongs to that status".into(),
         FieldRole::Alternative => return "fails its entry if set".into(),
         FieldRole::BatchError => "error of the whole batch",
+        FieldRole::NoFailure => "reports no failure",
         FieldRole::Required => "required",
         FieldRole::Key => "key",
         FieldRole::Summary => "sums up failures",

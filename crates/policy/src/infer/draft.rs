@@ -39,6 +39,8 @@ pub(super) enum InShort {
 pub(super) enum Doubt {
     /// A guess that samples can test.
     Testable(String),
+    /// A question that `ferry verify` puts to the owner.
+    ForVerify(String),
     /// A question that only a person can answer.
     ForOwner(String),
 }
@@ -46,12 +48,15 @@ pub(super) enum Doubt {
 impl Doubt {
     /// How the text of [`Self::Testable`] ends.
     pub(super) const TESTED_BY_VERIFY: &str = "(`ferry verify` compares both forms)";
+    /// How the text of [`Self::ForVerify`] ends.
+    pub(super) const ASKED_BY_VERIFY: &str = "(`ferry verify` asks about that)";
 }
 
 impl fmt::Display for Doubt {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Testable(guess) => write!(f, "{guess} {}", Self::TESTED_BY_VERIFY),
+            Self::ForVerify(question) => write!(f, "{question} {}", Self::ASKED_BY_VERIFY),
             Self::ForOwner(question) => f.write_str(question),
         }
     }
@@ -86,6 +91,14 @@ impl Draft {
     pub(super) fn doubt(mut self, text: impl Into<String>) -> Self {
         self.doubts.push(Doubt::ForOwner(text.into()));
         self
+    }
+
+    /// How many of its doubts speak for another draft.
+    pub(super) fn weakness(&self) -> usize {
+        let doubts = self.doubts.iter();
+        doubts
+            .filter(|doubt| !matches!(doubt, Doubt::ForVerify(_)))
+            .count()
     }
 
     /// Marks a read, which the descriptors declare or only its name suggests.

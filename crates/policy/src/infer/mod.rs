@@ -27,9 +27,12 @@ mod sorting;
 #[cfg(test)]
 mod tests;
 
-use std::{cmp::Reverse, path::Path};
+use std::{cmp::Reverse, path::Path, sync::Arc};
 
-use ferry_layers::wire::rules::{Matching, Rules};
+use ferry_layers::wire::{
+    Plan,
+    rules::{Matching, Rules},
+};
 use prost_reflect::{FieldDescriptor, Kind, MethodDescriptor};
 
 use self::{
@@ -50,7 +53,7 @@ pub use self::{
 };
 use crate::{
     method::{self, Descriptors},
-    sections::{File, Method, Mode},
+    sections::{File, Mode},
     vocabulary::{Likeness, Name, Verb, is_infrastructure},
     yaml::{Found, tree},
 };
@@ -60,6 +63,13 @@ const NO_BATCH_FORM: &str = "no list field and no batch method";
 const STREAM: &str = "streaming";
 const BY_POSITION: &str =
     "Parts go by position. Only `ferry verify` can confirm that the server keeps their order.";
+
+/// What the loader makes of a draft.
+struct Loaded {
+    plan: Arc<Plan>,
+    /// The fields of a write's reply that nobody would read.
+    overlooked: Vec<String>,
+}
 
 /// A method that is left out.
 struct Skipped {
@@ -139,9 +149,8 @@ fn best(
             Err(why) => reasons.push(format!("init cannot map it to {}: {why}", batch.name())),
         }
     }
-    twins.sort_by_key(|(likeness, _, it)| {
-        (it.draft.doubts.len(), Reverse(*likeness), it.notes.len())
-    });
+    twins
+        .sort_by_key(|(likeness, _, it)| (it.draft.weakness(), Reverse(*likeness), it.notes.len()));
     let mut twins = twins.into_iter();
     if let Some((_, _, mut accepted)) = twins.next() {
         let others: Vec<_> = twins.map(|(_, batch, _)| batch.name().to_owned()).collect();
@@ -324,7 +333,7 @@ fn first_accepted(
         true => "nothing in the reply says which entry a part belongs to".into(),
         false => "nothing says that the items of its list are independent calls".into(),
     };
-    let best = accepted.into_iter().min_by_key(|it| it.draft.doubts.len());
+    let best = accepted.into_iter().min_by_key(|it| it.draft.weakness());
     best.ok_or_else(|| refusal.unwrap_or_else(unmatched))
 }
 
@@ -341,39 +350,46 @@ fn load_enforced(
     method: &MethodDescriptor,
     draft: &Draft,
     descriptors: &Descriptors,
-) -> Result<Method, String> {
+) -> Result<Loaded, String> {
     let mut rule = DraftedRule::observed(method, draft.clone(), Vec::new());
     rule.mode = Mode::Enforce;
     load(&rule, descriptors)
 }
 
 /// Checks a `rule` as it would be printed.
-fn load(rule: &DraftedRule, descriptors: &Descriptors) -> Result<Method, String> {
+fn load(rule: &DraftedRule, descriptors: &Descriptors) -> Result<Loaded, String> {
     let item = rule.yaml(Style::Explained);
     let yaml = format!("version: 1\nupstream: {{embedded: {{}}}}\nmethods:\n{item}");
     let root = tree::parse(&yaml).map_err(|fault| fault.what)?;
     let mut found = Found::default();
     let file = File::read(&root, Path::new(""), &mut found);
-    let methods = file.map(|file| {
-        method::check_all(
-            file.methods,
-            descriptors,
-            false,
-            &mut method::Judge::default(),
-            &mut found,
-        )
-    });
+    let mut judge = method::Judge::default();
+    let methods = file
+        .map(|file| method::check_all(file.methods, descriptors, false, &mut judge, &mut found));
     let method = found.finish("", methods.and_then(|mut all| all.pop()));
-    method.map_err(|all| {
-        let first = all.faults.first().map_or("", |fault| &fault.what);
-        first.trim_start_matches("methods[0].").to_owned()
-    })
+    let fields = judge
+        .standings
+        .into_values()
+        .flat_map(|standing| standing.reply_fields);
+    let overlooked = fields
+        .filter(|field| field.is_overlooked)
+        .map(|field| field.path)
+        .collect();
+    method
+        .map(|method| Loaded {
+            plan: method.plan,
+            overlooked,
+        })
+        .map_err(|all| {
+            let first = all.faults.first().map_or("", |fault| &fault.what);
+            first.trim_start_matches("methods[0].").to_owned()
+        })
 }
 
 /// Adds to a `draft` what the loader has found out about it.
 fn reviewed(
     mut draft: Draft,
-    loaded: &Method,
+    loaded: &Loaded,
     single: &MethodDescriptor,
     batch: &MethodDescriptor,
 ) -> DraftedRule {
@@ -381,6 +397,12 @@ fn reviewed(
     let list = draft.value_of("batched_field").unwrap_or_default();
     let doubts = roles::doubts(single, batch, list, plan);
     draft.doubts.extend(doubts.into_iter().map(Doubt::ForOwner));
+    if !loaded.overlooked.is_empty() {
+        let fields = loaded.overlooked.join(", ");
+        draft.doubts.push(Doubt::ForVerify(format!(
+            "a batch may report a refused write in {fields}, which no caller would get"
+        )));
+    }
     if Unaccounted::may_grow(single, plan) {
         let lost = Unaccounted::lost(plan);
         let mut accepted = plan.reply().lacks.clone();

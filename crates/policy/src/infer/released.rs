@@ -66,9 +66,9 @@ pub fn draft_samples_with(
 ) -> String {
     let mut doubtful = inferred.doubtful.clone();
     doubtful.retain(|(_, doubts)| {
-        !doubts
-            .split("; ")
-            .all(|doubt| doubt.ends_with(Doubt::TESTED_BY_VERIFY))
+        !doubts.split("; ").all(|doubt| {
+            doubt.ends_with(Doubt::TESTED_BY_VERIFY) || doubt.ends_with(Doubt::ASKED_BY_VERIFY)
+        })
     });
     let unpaired = inferred.unpaired.iter().map(|(selector, _)| &**selector);
     samples::draft(policy, descriptors, &doubtful, unpaired)

@@ -74,6 +74,14 @@ pub(super) static REPLY: Keys = Keys::new(&[
             "Fields of a batch reply without parts that the caller's reply does not have, by name or \
              number. ferry removes them, and ignores their values unless errors or require names them.",
         ),
+    key("no_failure", Texts)
+        .unset("none; ferry guesses from names which fields report failures")
+        .example("[results.job.state, served_by]")
+        .help(
+            "Fields of the batch reply that report no failure, each by its dotted path from the reply, \
+             through the list of parts. ferry does not interpret them or anything inside them, and \
+             callers still get them.",
+        ),
     key("status_field", Text).example("status").help(
         "The status of a single entry: a field of its part, a dot for the part itself, or a list \
          of the reply, by its dotted path.",
@@ -83,7 +91,8 @@ pub(super) static REPLY: Keys = Keys::new(&[
         .help("How to read status_field, if it is not like google.rpc.Status."),
     key("errors", Maps(&ERROR))
         .example("[{field: region_error}]")
-        .help("Fields by which a reply with status OK reports an error of the whole batch."),
+        .help("Fields by which a reply with status OK reports an error of the whole batch. A field inside the \
+ parts reports the error of its own entry."),
     key("columns", Map(&columns::REPLY_COLUMNS))
         .example("{count: [insert_cnt]}")
         .help("Where the reply to a request with columns has its rows."),
@@ -148,7 +157,7 @@ static ERROR: Keys = Keys::new(&[
     key("field", Text)
         .required("name the reply's field with the error")
         .example("region_error")
-        .help("The reply's field that reports an error of the whole batch, by its dotted path."),
+        .help("The reply's field that reports the error, by its dotted path."),
     CODE,
     MESSAGE,
     OK,
@@ -173,11 +182,11 @@ const MESSAGE: Key = key("message", Text)
     .help("The status's field that holds its text.");
 
 const OK: Key = key("ok", Codes)
-    .unset("inferred from the code's type")
+    .unset("guessed from names; for an integer code, 0, 200, 201, 202 and 204")
     .example("[0, 200]")
     .help(
-        "The service's codes that mean success, as numbers or names of an enum. Under the \
-         errors of a read, [] means that the field must be absent, whatever its type.",
+        "The service's codes that mean success, as numbers or names of an enum; true is 1. \
+         [] means that the field must be absent or empty.",
     );
 
 const CODES: Key = key("codes", Pairs)
@@ -218,6 +227,7 @@ pub(crate) struct ReplyFile {
     pub(crate) fill: Vec<(At<String>, At<String>)>,
     pub(crate) lacks: Option<Vec<String>>,
     pub(crate) drop: Vec<At<String>>,
+    pub(crate) no_failure: Option<Vec<At<String>>>,
     /// The batch method's reply in each release that a running proxy knows.
     pub(crate) in_releases: Vec<MessageDescriptor>,
     /// The rule is stopped, and its other keys here do not apply.
@@ -281,6 +291,11 @@ pub(crate) struct StatusFile {
 }
 
 impl StatusFile {
+    /// Whether the policy says that no value means success.
+    pub(crate) fn must_be_absent(&self) -> bool {
+        self.ok.as_ref().is_some_and(Vec::is_empty)
+    }
+
     /// Whether the policy says that its numbers are those of gRPC.
     pub(crate) fn has_grpc_codes(&self) -> bool {
         self.otherwise.iter().any(|name| name.value == "same")
@@ -326,6 +341,7 @@ pub(super) fn read(method: &Section<'_>, found: &mut Found) -> ReplyFile {
             .texts("lacks", found)
             .map(|names| names.into_iter().map(|name| name.value).collect()),
         drop: reply.codes("drop", found).unwrap_or_default(),
+        no_failure: reply.texts("no_failure", found),
         in_releases: Vec::new(),
         is_passed_whole: false,
         status: reply.text("status_field", found),

@@ -12,6 +12,12 @@ pub struct ReplyField {
     pub source: RoleSource,
     /// Whether callers get it.
     pub is_passed_on: bool,
+    /// Whether the policy or a standard type says what each of its values means, and all that lies inside it.
+    pub is_accounted_for: bool,
+    /// Whether it is a write's field that neither ferry nor a caller reads, and that nothing accounts for.
+    pub is_overlooked: bool,
+    /// The path of the status whose failures its value decides, if it does.
+    pub decides: Option<String>,
 }
 
 /// What a field of a reply is taken for. Of several roles, the first in this list is shown.
@@ -36,6 +42,8 @@ pub enum FieldRole {
     CallId,
     /// Old clients get their part in it.
     LegacyPart,
+    /// The policy says that it reports no failure.
+    NoFailure,
     /// A flag or a count that sums up the failures of entries.
     Summary,
     /// A number of entries, which must show that all have succeeded.

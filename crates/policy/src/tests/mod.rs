@@ -15,6 +15,7 @@ mod inferred;
 mod inherited;
 mod legacy;
 mod loads;
+mod no_failure;
 mod numbers;
 mod old_replies;
 mod ordinary_replies;

@@ -11,7 +11,7 @@ use super::{
     envelope::Envelope,
     fit::Fit,
     lists::no_list_for_all,
-    named, none_of,
+    named, no_failure, none_of,
     parts::{Parts, Splitting},
     silence, statuses, summary,
     table::{Layout, Role, Rows, Split, Table},
@@ -49,6 +49,8 @@ impl Subject<'_> {
         let mut rows = Rows::default();
         let required = self.required(&mut rows, found);
         let mut layout = Layout {
+            unknown_fields: no_failure::classify(self.whole, &self.root(), &mut rows),
+            reply: self.root(),
             name: reply.full_name().into(),
             is_copied: is_same || file.subresponse.is_none(),
             is_retyped: false,
@@ -78,7 +80,9 @@ impl Subject<'_> {
         self.check_lacks(&layout.lacks, found)?;
         required?;
         self.outside_parts(&mut layout, &mut rows, found)?;
-        Some(Table { layout, rows })
+        let table = Table { layout, rows };
+        no_failure::check(self.whole, &table, found)?;
+        Some(table)
     }
 
     /// Adds the fields under `reply.require`.
@@ -238,7 +242,13 @@ impl Subject<'_> {
             refusals: &refusals,
             filled: split.map_or(&[], |split| &split.conversion.fill),
         };
-        statuses::errors(self.whole, &envelope, rows, found)?;
+        statuses::errors(
+            self.whole,
+            &envelope,
+            split.map(|split| &split.parts),
+            rows,
+            found,
+        )?;
         let mut fields = match split.map(|split| &split.parts) {
             Some(parts) if parts.stream == Some(Stream::Parts) => Vec::new(),
             parts => envelope.fields(parts.map(|parts| parts.number)),

@@ -84,6 +84,7 @@ fn add_row(table: &Table, row: &Row, rules: &mut Rules) {
         | Role::Columns
         | Role::PassedOn
         | Role::Dropped
+        | Role::NoFailure
         | Role::Key
         | Role::CallId
         | Role::OldAnswer { .. }

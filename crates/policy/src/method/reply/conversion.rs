@@ -145,7 +145,9 @@ impl Splitting<'_> {
                 }
             }
             // The other fields are beside an unwrapped reply, not in it.
-            if unwrapped.is_none() && (is_extra || rows.reads_in_part(&place)) {
+            if unwrapped.is_none()
+                && (is_extra || rows.reads_in_part(&place) || rows.reports_no_failure(&place))
+            {
                 spared.push(field.number());
             }
             rows.add_delivery(place, is_given(&field), RoleSource::Descriptors);

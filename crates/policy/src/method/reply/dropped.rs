@@ -34,6 +34,10 @@ pub(super) fn classify(
         let named = reply.get_field_by_name(&name.value);
         named.map_or_else(|| name.value.parse().ok(), |field| Some(field.number()))
     });
+    let harmless = reply
+        .fields()
+        .filter(|field| rows.reports_no_failure(&root.child(field)));
+    let written = written.chain(harmless.map(|field| field.number()));
     let mut removed = Vec::from_iter(written.filter(|number| {
         let field = reply.get_field(*number);
         field.is_none_or(|field| Fit::number(&field, &own) != Some(*number))

@@ -111,6 +111,9 @@ impl Envelope<'_> {
     pub(super) fn guess(&self, field: &Place, rows: &mut Rows) {
         let mut statuses: Vec<Place> = Vec::new();
         for place in with_descendants(field) {
+            if rows.is_explained(&place) && !rows.has_at(&place, Role::is_outer_status) {
+                continue;
+            }
             // A status in any other message may be the state of some resource.
             let around = &place.steps[field.steps.len() - 1..place.steps.len() - 1];
             let is_of_call = loader::is_error_of_call(place.name())
@@ -276,7 +279,7 @@ pub(super) fn is_list(place: &Place) -> bool {
         .is_some_and(|field| field.is_list() || field.is_map())
 }
 
-fn fields_of(place: &Place) -> Vec<Place> {
+pub(super) fn fields_of(place: &Place) -> Vec<Place> {
     let fields = place.message().into_iter().flat_map(|own| own.fields());
     fields.map(|field| place.child(&field)).collect()
 }

@@ -53,7 +53,8 @@ impl Splitting<'_> {
         let legacy = LegacyReply {
             number: field.number(),
             name: field.name().into(),
-            keeps_failures: file.keeps_failures.is_some() || is_status && file.status.is_none(),
+            keeps_failures: file.keeps_failures.is_some()
+                || is_status && !rows.has_entry_statuses(),
         };
         let source = if legacy.keeps_failures && file.keeps_failures.is_none() {
             RoleSource::PolicyAndName

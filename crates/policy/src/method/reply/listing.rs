@@ -1,28 +1,87 @@
 //! Reduces the table of a reply to one line for each field, for `ferry check -v` and `ferry verify`.
 
-use super::table::{Role, Row, Table};
+use std::collections::BTreeMap;
+
+use super::{
+    accounts::{accounted_by, deciding, overlooked, text},
+    table::{Role, Row, Table},
+};
 use crate::{
-    method::descriptors::Place,
-    sections::{FieldRole, ReplyField},
+    method::descriptors::{Place, fields},
+    sections::{FieldRole, MethodFile, ReplyField, RoleSource},
 };
 
-pub(super) fn of(table: &Table) -> Vec<ReplyField> {
-    let mut rows = Vec::from_iter(table.rows.iter());
-    // In the order of the descriptors, and each field's weightiest role first.
-    rows.sort_by_cached_key(|row| {
-        (
-            Vec::from_iter(row.place.steps.iter().map(|step| step.number())),
-            role_of(row),
-        )
-    });
-    rows.dedup_by(|later, first| later.place == first.place);
-    let field = |row: &&Row| ReplyField {
-        path: row.place.path().name,
-        role: role_of(row),
-        source: row.source,
-        is_passed_on: is_passed_on(table, &row.place),
+/// The lines so far, in the order of the field numbers.
+struct Lines<'a> {
+    table: &'a Table,
+    by_numbers: BTreeMap<Vec<u32>, ReplyField>,
+}
+
+impl Lines<'_> {
+    /// The line of the field at `place`. It gets this `role`, unless it has a weightier one.
+    fn with_role(&mut self, place: &Place, role: FieldRole, source: RoleSource) -> &mut ReplyField {
+        let line = self
+            .by_numbers
+            .entry(fields::numbers(&place.steps))
+            .or_insert_with(|| ReplyField {
+                path: place.path().name,
+                role,
+                source,
+                is_passed_on: is_passed_on(self.table, place),
+                is_accounted_for: false,
+                is_overlooked: false,
+                decides: None,
+            });
+        if role < line.role {
+            line.role = role;
+            line.source = source;
+        }
+        line
+    }
+}
+
+pub(super) fn of(table: &Table, file: &MethodFile) -> Vec<ReplyField> {
+    let mut lines = Lines {
+        table,
+        by_numbers: BTreeMap::new(),
     };
-    rows.iter().map(field).collect()
+    for row in table.rows.iter() {
+        lines.with_role(&row.place, role_of(row), row.source);
+    }
+    for row in table.rows.iter() {
+        let accounted = accounted_by(table, row);
+        // The fields of a status that is accounted for as a whole need no lines of their own.
+        let is_inner = |place: &Place| {
+            accounted
+                .iter()
+                .any(|outer| outer != place && place.is_within(outer))
+        };
+        let detail = |place: &Place| {
+            if *place == row.place {
+                role_of(row)
+            } else {
+                FieldRole::StatusDetail
+            }
+        };
+        for place in deciding(table, row).iter().filter(|place| !is_inner(place)) {
+            let line = lines.with_role(place, detail(place), row.source);
+            line.decides.get_or_insert_with(|| row.place.path().name);
+        }
+        for place in text(table, row).iter().filter(|place| !is_inner(place)) {
+            lines.with_role(place, detail(place), row.source);
+        }
+        for place in accounted.iter().filter(|place| !is_inner(place)) {
+            lines
+                .with_role(place, detail(place), row.source)
+                .is_accounted_for = true;
+        }
+    }
+    for place in overlooked(table, file) {
+        lines
+            .with_role(&place, FieldRole::Dropped, RoleSource::Descriptors)
+            .is_overlooked = true;
+    }
+    lines.by_numbers.into_values().collect()
 }
 
 fn is_passed_on(table: &Table, place: &Place) -> bool {
@@ -38,6 +97,7 @@ const fn role_of(row: &Row) -> FieldRole {
         Role::Columns => FieldRole::Columns,
         Role::PassedOn => FieldRole::PassedOn,
         Role::Dropped => FieldRole::Dropped,
+        Role::NoFailure => FieldRole::NoFailure,
         Role::Key => FieldRole::Key,
         Role::CallId => FieldRole::CallId,
         Role::LegacyPart(_) => FieldRole::LegacyPart,

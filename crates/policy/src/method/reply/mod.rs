@@ -5,6 +5,7 @@
 //! names. `compile`, `warnings` and `listing` derive from that table the rules for `wire`, what
 //! `ferry check` warns of, and what `ferry check -v` shows.
 
+mod accounts;
 mod classify;
 mod compile;
 mod conversion;
@@ -15,6 +16,7 @@ mod legacy;
 mod listing;
 mod lists;
 mod matching;
+mod no_failure;
 mod parts;
 pub(super) mod reported;
 mod silence;
@@ -76,7 +78,7 @@ pub(super) fn check(
     Some(Reply {
         shape: compile::shape(&table),
         rules,
-        fields: listing::of(&table),
+        fields: listing::of(&table, whole),
     })
 }
 

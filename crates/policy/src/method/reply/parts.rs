@@ -102,6 +102,12 @@ impl Parts {
             .fold(self.list.clone(), |to, step| to.child(step))
     }
 
+    /// The rest of a `path` from the reply, if it leads to a field inside a part.
+    pub(super) fn within<'p>(&self, path: &'p str) -> Option<&'p str> {
+        path.strip_prefix(&self.locate(&self.part).path().name)?
+            .strip_prefix('.')
+    }
+
     /// The way from the reply to this `field` of a part.
     pub(super) fn field(&self, field: &FieldDescriptor) -> Place {
         self.locate(&self.part.child(field))
@@ -143,6 +149,7 @@ impl Splitting<'_> {
         let reply = Some(self.reply).filter(|_| has_own_fields);
         let listing = statuses::written(self.whole, (reply, parts), &sides, rows, found)?;
         let pairing = pairing?;
+        statuses::errors_in_part(self.whole, parts, rows, found)?;
         if let Some(name) = &file.legacy {
             self.add_legacy_part(name, rows, found)?;
         }
@@ -155,11 +162,11 @@ impl Splitting<'_> {
             none_of(&["unwrap", "wrap", "fill"], (path, file), what, found)?;
             self.add_old_answers(rows);
             self.no_other_lists(rows, found)?;
-            let has_statuses = file.status.is_some()
+            let has_statuses = rows.has_entry_statuses()
                 || parts
                     .fields()
                     .iter()
-                    .any(|field| statuses::is_one(parts, field));
+                    .any(|field| statuses::is_one(parts, field, rows));
             needs_part = has_statuses && file.matching.is_none() && !parts.is_map();
             self.guess_statuses(rows);
             self.pass_on_all(rows);

@@ -204,6 +204,8 @@ impl Candidate<'_> {
         let mut members = self.place.steps.last().into_iter();
         let is_member = members.any(|f| f.containing_oneof().is_some_and(|o| !o.is_synthetic()));
         rule.fails = match (code.is_empty(), is_scalar) {
+            (true, true) if file.must_be_absent() && is_text(&own) => Fails::IfFilled,
+            _ if file.must_be_absent() && (file.code.is_empty() || !is_scalar) => Fails::IfPresent,
             _ if is_standard || has_success => Fails::ByCode,
             _ if self.only_if_failed || is_member && self.is_error() => Fails::IfPresent,
             (false, true) => Fails::ByCode,

@@ -123,6 +123,7 @@ fn written_in_part(
     let mut reads_text = is_text;
     if is_part
         && rule.fails == Fails::IfPresent
+        && status.ok.is_none()
         && let Some(code) = status.code.first()
     {
         let code = place.resolve(code, at, found)?;
@@ -161,6 +162,7 @@ fn written_in_part(
     if reads_text
         && may_lack_code
         && let Some((text, by_text)) = by_error_text(parts, &rule)
+        && !rows.reports_no_failure(&parts.field(&text))
     {
         rows.add(
             parts.field(&text),
@@ -227,19 +229,75 @@ fn list_named(name: &At<String>, holder: &MessageDescriptor, parts: &Parts) -> O
     })
 }
 
-/// Adds the fields under `reply.errors`.
-pub(super) fn errors(
+/// Adds the fields under `reply.errors` that lie inside the `parts`. Each is a further status of its entry.
+pub(super) fn errors_in_part(
     file: &MethodFile,
-    envelope: &Envelope<'_>,
+    parts: &Parts,
     rows: &mut Rows,
     found: &mut Found,
 ) -> Option<()> {
     for (i, error) in file.form.reply.errors.iter().enumerate() {
         let at = format!("{}.reply.errors[{i}]", file.path);
+        let Some(inner) = parts.within(&error.field.value) else {
+            continue;
+        };
+        if let Some(bisect) = &error.bisect {
+            let what = "is for an error of the whole batch, and this one fails only its entry; leave it out";
+            return found.add(bisect.at, format!("{at}.bisect: {what}"));
+        }
+        let name = At {
+            value: inner.to_owned(),
+            at: error.field.at,
+        };
+        let key = format!("{at}.field");
+        let Some(part) = parts.part.message() else {
+            return error.field.fault(key, "a part has no fields", found);
+        };
+        let steps = fields::path(part, &name, &key, found)?;
+        let place = steps
+            .iter()
+            .fold(parts.part.clone(), |to, step| to.child(step));
+        if !steps
+            .iter()
+            .rev()
+            .skip(usize::from(error.status.must_be_absent()))
+            .all(single)
+        {
+            return error
+                .field
+                .fault(key, "must be a single value, or a list with ok: []", found);
+        }
+        let rule = if is_list(&place) && place.number_wire().is_some() {
+            Some(if_present(&place))
+        } else {
+            in_field(&place).rule(&error.status, found)
+        };
+        let rule = rule.or_else(|| error.field.fault(&at, NO_STATUS, found))?;
+        rows.add(
+            parts.locate(&place),
+            Role::Status(rule),
+            written_source(&place, &error.status),
+        );
+    }
+    Some(())
+}
+
+/// Adds the fields under `reply.errors` that lie outside the `parts`.
+pub(super) fn errors(
+    file: &MethodFile,
+    envelope: &Envelope<'_>,
+    parts: Option<&Parts>,
+    rows: &mut Rows,
+    found: &mut Found,
+) -> Option<()> {
+    for (i, error) in file.form.reply.errors.iter().enumerate() {
+        let at = format!("{}.reply.errors[{i}]", file.path);
+        if parts.is_some_and(|parts| parts.within(&error.field.value).is_some()) {
+            continue;
+        }
         let key = format!("{at}.field");
         let steps = fields::path(envelope.reply.message()?, &error.field, &key, found)?;
-        let must_be_absent =
-            error.status.ok.as_ref().is_some_and(Vec::is_empty) && envelope.is_read;
+        let must_be_absent = error.status.must_be_absent() && envelope.is_read;
         if !steps
             .iter()
             .rev()
@@ -303,8 +361,8 @@ fn if_present(place: &Place) -> StatusRule {
 }
 
 /// Whether the part's `field` looks like a status.
-pub(super) fn is_one(parts: &Parts, field: &FieldDescriptor) -> bool {
-    guess_in_part(parts, field, &mut Rows::default())
+pub(super) fn is_one(parts: &Parts, field: &FieldDescriptor, rows: &Rows) -> bool {
+    !rows.is_explained(&parts.field(field)) && guess_in_part(parts, field, &mut Rows::default())
 }
 
 /// Adds a `field` that callers get in their parts, if it looks like an error. A plain value such as
@@ -315,6 +373,7 @@ pub(super) fn add_passed(parts: &Parts, field: &FieldDescriptor, rows: &mut Rows
     let is_error = place.message().is_some() || single(field) && candidate.is_error();
     if is_error
         && !field.is_group()
+        && !rows.is_explained(&parts.field(field))
         && let Some(rule) = candidate.guess()
     {
         rows.add(parts.field(field), Role::PassedError(rule), guessed(&place));
@@ -326,7 +385,10 @@ pub(super) fn guess_in_part(parts: &Parts, field: &FieldDescriptor, rows: &mut R
     // A list of errors is a failure as soon as it has an element, like a message in two halves.
     let place = parts.part.child(field);
     let is_readable = !field.is_group() && (single(field) || place.message().is_some());
-    let (true, Some(rule)) = (is_readable, in_field(&place).guess()) else {
+    if !is_readable || rows.is_explained(&parts.field(field)) {
+        return false;
+    }
+    let Some(rule) = in_field(&place).guess() else {
         return false;
     };
     rows.add(parts.field(field), Role::Status(rule), guessed(&place));
@@ -339,13 +401,15 @@ pub(super) fn suspect_within(outer: &Place, rows: &mut Rows) {
         return;
     };
     let in_part = Place::root(Kind::Message(field.parent_message().clone())).child(field);
-    if let Some(inner) = with_descendants(&in_part)
-        .iter()
-        .find(|inner| guess_error(inner).is_some())
-    {
-        let place = inner.steps[1..]
+    let suspects = with_descendants(&in_part)
+        .into_iter()
+        .filter(|inner| guess_error(inner).is_some());
+    let mut suspects = suspects.map(|inner| {
+        inner.steps[1..]
             .iter()
-            .fold(outer.clone(), |to, step| to.child(step));
+            .fold(outer.clone(), |to, step| to.child(step))
+    });
+    if let Some(place) = suspects.find(|place| !rows.is_explained(place)) {
         rows.add(place, Role::Suspect, RoleSource::Name);
     }
 }

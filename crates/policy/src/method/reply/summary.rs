@@ -94,7 +94,9 @@ pub(super) fn add_refused_writes(parts: &Parts, rows: &mut Rows) {
     };
     let mut fields = parts.part.children();
     // A retry that the server has recognised is stored.
-    fields.retain(|field| !field.name().contains("duplicate"));
+    fields.retain(|field| {
+        !field.name().contains("duplicate") && !rows.is_explained(&parts.locate(field))
+    });
     let refused = fields
         .iter()
         .filter_map(|field| Some((field, refusal(field)?)));

@@ -10,7 +10,11 @@ use ferry_layers::wire::{
 
 use prost_reflect::FieldDescriptor;
 
-use super::{envelope::is_list, matching::Pairing, parts::Parts};
+use super::{
+    envelope::{fields_of, is_list},
+    matching::Pairing,
+    parts::Parts,
+};
 use crate::{method::descriptors::Place, sections::RoleSource};
 
 /// All that the loader has found out about a reply. Nothing that is derived from it interprets a name.
@@ -63,12 +67,14 @@ impl Table {
             matches!(row.role, Role::Dropped)
                 && !self.rows.has_at(&row.place, is_checked)
                 && !self.rows.reads_in_part(&row.place)
+                && !self.rows.reports_no_failure(&row.place)
         })
     }
 }
 
 /// How a reply is divided among its callers.
 pub(super) struct Layout {
+    pub(super) reply: Place,
     /// The full name of the reply's type.
     pub(super) name: String,
     /// Callers get the fields outside the parts.
@@ -84,6 +90,8 @@ pub(super) struct Layout {
     pub(super) levels: Vec<(Path, Vec<u32>)>,
     /// The top-level fields that are removed from a copy. `reply.drop` may list some that the descriptors lack.
     pub(super) removed: Vec<u32>,
+    /// The paths under `reply.no_failure` that the descriptors lack, each with the reason.
+    pub(super) unknown_fields: Vec<String>,
 }
 
 /// How a reply falls into parts.
@@ -130,6 +138,8 @@ pub(super) enum Role {
     PassedOn,
     /// No caller gets it.
     Dropped,
+    /// Neither it nor anything inside it reports a failure, unless another setting says so.
+    NoFailure,
     /// Parts are matched with entries by it.
     Key,
     /// The request's `call_id`. Each caller gets its own.
@@ -201,11 +211,15 @@ impl Role {
 
 /// The rows of a table, in the order in which their rules apply.
 #[derive(Default)]
-pub(super) struct Rows(Vec<Row>);
+pub(super) struct Rows {
+    all: Vec<Row>,
+    /// The policy has `reply.no_failure`. Without it, ferry guesses even around a status that the policy describes.
+    pub(super) has_no_failure: bool,
+}
 
 impl Rows {
     pub(super) fn add(&mut self, place: Place, role: Role, source: RoleSource) {
-        self.0.push(Row {
+        self.all.push(Row {
             place,
             role,
             source,
@@ -223,7 +237,7 @@ impl Rows {
     }
 
     pub(super) fn iter(&self) -> std::slice::Iter<'_, Row> {
-        self.0.iter()
+        self.all.iter()
     }
 
     pub(super) fn has(&self, is_it: impl Fn(&Role) -> bool) -> bool {
@@ -234,6 +248,30 @@ impl Rows {
     pub(super) fn has_at(&self, place: &Place, is_it: impl Fn(&Role) -> bool) -> bool {
         self.iter()
             .any(|row| row.place == *place && is_it(&row.role))
+    }
+
+    /// Whether the policy leaves nothing to guess about the field at `place` as a whole.
+    pub(super) fn is_explained(&self, place: &Place) -> bool {
+        self.has_no_failure
+            && self.iter().any(|row| {
+                let is_status = row.role.entry_status().is_some() || row.role.is_outer_status();
+                let is_described = is_status && row.source == RoleSource::Policy;
+                is_described && row.place.is_within(place)
+            })
+            || self.reports_no_failure(place)
+    }
+
+    /// Whether `reply.no_failure` lists the field at `place`, a message around it, or all fields inside it.
+    pub(super) fn reports_no_failure(&self, place: &Place) -> bool {
+        let listed = || {
+            self.iter()
+                .filter(|row| matches!(row.role, Role::NoFailure))
+        };
+        listed().any(|row| place.is_within(&row.place))
+            || listed().any(|row| row.place.is_within(place))
+                && fields_of(place)
+                    .iter()
+                    .all(|inner| self.reports_no_failure(inner))
     }
 
     pub(super) fn has_part_statuses(&self) -> bool {

@@ -4,11 +4,12 @@ use ferry_base::command::Kind as Write;
 use ferry_layers::wire::rules::OldReply;
 
 use super::{
+    accounts::overlooked,
     compile::old_reply,
     envelope::is_list,
     table::{Role, Row, Split, Table},
 };
-use crate::sections::MethodFile;
+use crate::sections::{MethodFile, RoleSource};
 
 pub(super) fn of(table: &Table, file: &MethodFile) -> Vec<String> {
     let mut warnings = Vec::from_iter(table.layout.split.iter().flat_map(of_parts));
@@ -25,6 +26,14 @@ pub(super) fn of(table: &Table, file: &MethodFile) -> Vec<String> {
             ));
         }
     }
+    warnings.extend(of_overlooked(table, file));
+    warnings.extend(
+        table
+            .layout
+            .unknown_fields
+            .iter()
+            .map(|why| format!("reply.no_failure: {why}")),
+    );
     warnings.extend(of_shared_errors(table, file));
     warnings
 }
@@ -77,7 +86,7 @@ fn of_old_answers(table: &Table, file: &MethodFile) -> Option<String> {
 
 /// The warning for a `row` that may report failures, and that the policy does not name.
 fn of_guess(table: &Table, row: &Row) -> Option<String> {
-    if row.source.is_written() {
+    if row.source != RoleSource::Name {
         return None;
     }
     let name = table.label(&row.place);
@@ -89,18 +98,34 @@ fn of_guess(table: &Table, row: &Row) -> Option<String> {
             is_only_sign: true, ..
         } => format!(
             "{name} looks like a status, and the policy does not name it; ferry reads it by the \
-             names of its fields and codes: confirm that with reply.status_field or reply.errors"
+             names of its fields and codes: list it under reply.no_failure, or confirm that with reply.status_field or reply.errors"
         ),
         Role::Suspect => format!(
             "{name} may report a failure, and ferry does not read it, so a failed call could get OK; \
-             name it under reply.errors or reply.status_field, with the codes that are ok"
+             list it under reply.no_failure, or name it under reply.errors or reply.status_field, with the codes that are ok"
         ),
         Role::Refusal(_) => {
             "an old client's call fails if its part looks refused; confirm that with \
-             reply.status_field, or set reply.status.else: OK if the server answers it with OK"
+             reply.status_field, list a record's own state under reply.no_failure, or set \
+ reply.status.else: OK if the server answers it with OK"
                 .to_owned()
         }
         _ => return None,
+    })
+}
+
+fn of_overlooked(table: &Table, file: &MethodFile) -> Option<String> {
+    let names = Vec::from_iter(
+        overlooked(table, file)
+            .iter()
+            .map(|place| place.path().name),
+    )
+    .join(", ");
+    (!names.is_empty()).then(|| {
+        format!(
+            "no caller gets {names}, so a write that is refused there gets OK; if a field reports no failure, \
+             list it under reply.no_failure, and otherwise name it under reply.status_field or reply.errors"
+        )
     })
 }
 

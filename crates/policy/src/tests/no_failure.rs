@@ -1,0 +1,256 @@
+//! The settings by which an owner says which fields report failures, and the warning where none does.
+
+use super::{
+    batches::{Answer, Batched},
+    field_roles::policy,
+    inferred::inferred,
+};
+use crate::warnings;
+
+const CALLS: [&str; 2] = ["id: 'a'", "id: 'b'"];
+const PARTS: &str = "subresponse_field: results, match: position, unwrap: row";
+
+/// A write whose parts have these further fields, and whose reply has these.
+fn rule(in_part: &str, in_reply: &str, keys: &str) -> Result<Batched, String> {
+    let proto = format!(
+        "service S {{ rpc Put(Row) returns (Row); rpc PutAll(Rows) returns (Reply); }}
+         message Row {{ string id = 1; }} message Rows {{ repeated Row rows = 1; }}
+         message Status {{ int32 code = 1; string message = 2; }}
+         enum Verdict {{ V0 = 0; V1 = 1; V2 = 2; }}
+         message Part {{ Row row = 1; {in_part} }} message Reply {{ repeated Part results = 1; {in_reply} }}"
+    );
+    let keys = format!(
+        "selector: t.S/Put, call: t.S/PutAll, batched_field: rows, reply: {{{PARTS}, {keys}}}"
+    );
+    Batched::of_proto(&proto, &keys)
+}
+
+/// Whether each of two calls succeeds, if their parts and the reply have these further values.
+fn successes(rule: &Batched, [first, second, outer]: [&str; 3]) -> Vec<bool> {
+    let reply =
+        format!("results {{row {{id: 'a'}} {first}}} results {{row {{id: 'b'}} {second}}} {outer}");
+    let answers = rule.split(&CALLS, &reply);
+    answers
+        .iter()
+        .map(|answer| matches!(answer, Answer::Reply(_)))
+        .collect()
+}
+
+#[test]
+fn a_listed_field_fails_no_call() {
+    for (in_part, in_reply, listed, values) in [
+        (
+            "string rounding_error = 2;",
+            "",
+            "results.rounding_error",
+            ["rounding_error: '0.3'", "", ""],
+        ),
+        (
+            "Status status = 2;",
+            "",
+            "results.status",
+            ["status {code: 3}", "", ""],
+        ),
+        (
+            "Status status = 2;",
+            "",
+            "results.status.code, results.status.message",
+            ["status {code: 3}", "", ""],
+        ),
+        ("", "bool success = 2;", "success", ["", "", ""]),
+        ("", "int32 failed = 2;", "failed", ["", "", "failed: 1"]),
+        (
+            "",
+            "Status status = 2;",
+            "status.code, status.message",
+            ["", "", "status {code: 3}"],
+        ),
+    ] {
+        let guessing = rule(in_part, in_reply, "").unwrap();
+        assert!(!successes(&guessing, values)[0], "{listed}");
+        let told = rule(in_part, in_reply, &format!("no_failure: [{listed}]")).unwrap();
+        assert_eq!(successes(&told, values), [true, true], "{listed}");
+        assert!(
+            !told
+                .method
+                .plan
+                .rules()
+                .warnings
+                .concat()
+                .contains("no_failure"),
+            "{listed}"
+        );
+    }
+}
+
+#[test]
+fn an_old_client_gets_a_record_whose_own_state_is_failed() {
+    let proto = "service S { rpc Save(Jobs) returns (Jobs); } enum State { NEW = 0; FAILED = 1; }
+        message Job { string id = 1; State state = 2; } message Jobs { Job job = 1; repeated Job jobs = 2; }";
+    let keys = "selector: t.S/Save, batched_field: jobs, lift: {fields: {job: jobs}}, \
+        reply: {subresponse_field: jobs, legacy: job, no_failure: [jobs.state]}";
+    let rule = Batched::of_proto(proto, keys).unwrap();
+    let job = "job {id: 'a' state: FAILED}";
+    assert_eq!(
+        rule.split(&[job], "jobs {id: 'a' state: FAILED}"),
+        [rule.reply(job)]
+    );
+}
+
+#[test]
+fn a_listed_field_of_a_copied_reply_is_neither_checked_nor_refused() {
+    let policy = policy(
+        "string id = 1; int32 saved = 2; string zone = 3;",
+        "",
+        "no_failure: [saved, zone]",
+    )
+    .unwrap();
+    let known = &policy.methods[0].plan.rules().known;
+    assert!(known.counts.is_empty());
+    assert_eq!(known.dropped, [2, 3]);
+}
+
+#[test]
+fn any_field_of_a_part_can_be_a_further_status() {
+    for (field, ok, stored, refused) in [
+        ("bool f = 3;", "[1]", "f: true", ""),
+        ("Verdict f = 3;", "[V1]", "f: V1", "f: V2"),
+        ("string f = 3;", "[]", "", "f: 'Konto gesperrt'"),
+        ("optional int32 f = 3;", "[]", "", "f: 0"),
+        ("Status f = 3;", "[]", "", "f {}"),
+        ("repeated string f = 3;", "[]", "", "f: 'frozen'"),
+        ("repeated int32 f = 3;", "[]", "", "f: 0"),
+    ] {
+        let keys = format!(
+            "status_field: code, status: {{ok: [0]}}, errors: [{{field: results.f, ok: {ok}}}]"
+        );
+        let rule = rule(&format!("int32 code = 2; {field}"), "", &keys).unwrap();
+        assert_eq!(
+            successes(&rule, [stored, refused, ""]),
+            [true, false],
+            "{field}"
+        );
+        assert_eq!(
+            successes(&rule, [&format!("code: 3 {stored}"), stored, ""]),
+            [false, true],
+            "{field}"
+        );
+        assert_eq!(rule.method.plan.rules().warnings, [""; 0], "{field}");
+    }
+}
+
+#[test]
+fn a_text_that_must_be_empty_fails_whatever_it_is_called() {
+    for name in ["status", "error", "note"] {
+        let rule = rule(
+            &format!("string {name} = 2;"),
+            "",
+            &format!("status_field: {name}, status: {{ok: []}}"),
+        )
+        .unwrap();
+        assert_eq!(
+            successes(&rule, ["", &format!("{name}: 'gesperrt'"), ""]),
+            [true, false],
+            "{name}"
+        );
+    }
+}
+
+#[test]
+fn contradicting_or_misplaced_settings_are_named() {
+    for (keys, expected) in [
+        (
+            "status_field: code, no_failure: [results.code]",
+            "keep it in one of the two places",
+        ),
+        (
+            "errors: [{field: results.code, bisect: true}]",
+            "fails only its entry",
+        ),
+        ("errors: [{field: results.cod}]", "did you mean code"),
+    ] {
+        let error = rule("int32 code = 2;", "", keys).err().unwrap();
+        assert!(error.contains(expected), "{error}");
+    }
+    let rule = rule("int32 size = 2;", "", "no_failure: [results.siz]").unwrap();
+    let warnings = rule.method.plan.rules().warnings.concat();
+    assert!(
+        warnings.contains("did you mean size") && warnings.contains("no caller gets results.size"),
+        "{warnings}"
+    );
+}
+
+#[test]
+fn check_warns_of_a_writes_field_that_nobody_reads() {
+    let parts = "repeated Part results = 1;";
+    let header = "message Header { bool f1 = 1; int64 f2 = 2; } Header header = 2;";
+    for (in_reply, in_part, keys, overlooked) in [
+        (parts, "bool booked = 2;", PARTS, Some("results.booked")),
+        (parts, "google.rpc.Status f2 = 2;", PARTS, None),
+        (
+            parts,
+            "string id = 2;",
+            "subresponse_field: results, unwrap: row, match: {key: {id: id}}",
+            None,
+        ),
+        (
+            parts,
+            "int32 code = 2; bool held = 3;",
+            &format!("{PARTS}, status_field: ., status: {{code: code}}"),
+            Some("results.held"),
+        ),
+        (
+            &format!("{parts} google.protobuf.Timestamp at = 2;"),
+            "",
+            PARTS,
+            None,
+        ),
+        (&format!("{parts} {header}"), "", PARTS, Some("header")),
+        (
+            &format!("{parts} {header}"),
+            "",
+            &format!("{PARTS}, no_failure: [header.f2]"),
+            Some("header.f1"),
+        ),
+        ("string id = 1; uint64 offset = 2;", "", "", Some("offset")),
+        (
+            "string id = 1; uint64 offset = 2;",
+            "",
+            "drop: [offset]",
+            None,
+        ),
+    ] {
+        let policy = policy(in_reply, &format!("Row row = 1; {in_part}"), keys).unwrap();
+        let all = warnings(&policy);
+        let named = all.iter().find_map(|warning| {
+            Some(
+                warning
+                    .split_once("no caller gets ")?
+                    .1
+                    .split_once(", so")?
+                    .0,
+            )
+        });
+        assert_eq!(named, overlooked, "{in_reply} {in_part}");
+    }
+}
+
+#[test]
+fn init_observes_a_write_with_such_a_field_but_no_read() {
+    let types =
+        "message Part { User user = 1; bool f1 = 2; } message Parts { repeated Part parts = 1; }";
+    for (methods, is_observed) in [
+        (
+            "rpc PutUser(User) returns (User); rpc BatchPutUsers(Users) returns (Parts);",
+            true,
+        ),
+        (
+            "rpc GetUser(Id) returns (User); rpc BatchGetUsers(Ids) returns (Parts);",
+            false,
+        ),
+    ] {
+        let rule = &inferred(methods, types, true).methods[0];
+        assert_eq!(rule.contains("mode: observe"), is_observed, "{rule}");
+        assert_eq!(rule.contains("parts.f1"), is_observed, "{rule}");
+    }
+}
