@@ -52,6 +52,10 @@ pub(super) struct Verify {
     /// If that is false, writes can be applied twice
     #[arg(long, value_name = "METHOD", value_delimiter = ',')]
     atomic: Vec<String>,
+    /// Say where this batch method reports a refused entry: METHOD=none, or METHOD=FIELD:VALUES with all
+    /// values that mean stored; repeat it for several fields. verify lists the fields in question
+    #[arg(long, value_name = "METHOD=ANSWER")]
+    refusals: Vec<String>,
     /// Promise that this field only names a call, and is no idempotency key. Calls then merge although it
     /// differs, and the server sees one value for a batch
     #[arg(long, value_name = "METHOD=FIELD")]
@@ -118,6 +122,7 @@ impl Verify {
             ("--reset", self.reset.as_slice()),
             ("--ignore", &self.ignore),
             ("--atomic", &self.atomic),
+            ("--refusals", &self.refusals),
             ("--call-id", &self.call_id),
         ];
         for (flag, values) in lists {
@@ -163,6 +168,7 @@ impl Verify {
             allow_writes: self.allow_writes,
             write: self.write,
             atomic: self.atomic,
+            refusals: self.refusals,
             call_ids: self.call_id,
             skip_timing: self.skip_timing,
             reset: self.reset,
@@ -226,6 +232,21 @@ impl CommandLine {
         bar.enable_steady_tick(Duration::from_millis(250));
         Self { bar }
     }
+
+    /// The line that the user types after this `prompt`, if there is a terminal.
+    fn read_line(&self, prompt: fmt::Arguments<'_>) -> Option<String> {
+        if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
+            return None;
+        }
+        let mut answer = String::new();
+        self.bar
+            .suspend(|| {
+                write!(io::stderr(), "{prompt}")?;
+                io::stdin().read_line(&mut answer)
+            })
+            .ok()?;
+        Some(answer)
+    }
 }
 
 impl Host for CommandLine {
@@ -240,21 +261,16 @@ impl Host for CommandLine {
     }
 
     fn confirm(&self, question: &str) -> Option<bool> {
-        if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
-            return None;
-        }
-        let mut answer = String::new();
-        self.bar
-            .suspend(|| {
-                write!(io::stderr(), "{question} [y/N] ")?;
-                io::stdin().read_line(&mut answer)
-            })
-            .ok()?;
+        let answer = self.read_line(format_args!("{question} [y/N] "))?;
         match &*answer.trim().to_lowercase() {
             "y" | "yes" => Some(true),
             "n" | "no" => Some(false),
             _ => None,
         }
+    }
+
+    fn ask(&self, question: &str) -> Option<String> {
+        self.read_line(format_args!("{question}\n> "))
     }
 
     fn start_proxy<'a>(

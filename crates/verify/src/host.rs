@@ -17,6 +17,9 @@ pub trait Host {
     /// The user's yes or no to a question. Without a terminal, it returns `None` at once.
     fn confirm(&self, question: &str) -> Option<bool>;
 
+    /// The line that the user types after a question. Without a terminal, it returns `None` at once.
+    fn ask(&self, question: &str) -> Option<String>;
+
     /// Starts the real proxy in this process.
     fn start_proxy<'a>(
         &self,

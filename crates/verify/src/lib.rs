@@ -22,6 +22,7 @@ mod presumed_writes;
 mod profiles;
 mod promises;
 mod record;
+mod refusal_answers;
 mod report;
 mod samples;
 mod session;

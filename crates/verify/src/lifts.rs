@@ -113,6 +113,38 @@ impl<'a> Lifts<'a> {
         Ok(lifts)
     }
 
+    /// Compares the forms of each rule that `--write` has enforced with another reading of its failures in `draft`.
+    pub(crate) async fn compare_again(
+        &self,
+        session: &Session<'_>,
+        draft: &Draft<'_>,
+    ) -> Result<BTreeMap<String, Likeness>> {
+        let mut results = BTreeMap::new();
+        for (rule, forms) in subjects(session) {
+            let selector = &rule.path[1..];
+            let is_changed =
+                |path| draft.file.get(selector, path) != self.draft.file.get(selector, path);
+            let reads_otherwise = ["reply.status_field", "reply.status", "reply.errors"]
+                .into_iter()
+                .any(is_changed)
+                || is_changed("reply.no_failure") && rule.plan.rules().has_entry_errors();
+            if !reads_otherwise
+                || draft.rule(selector).mode != Mode::Enforce
+                || !draft.has(selector, LIFT)
+            {
+                continue;
+            }
+            session.announce(max_records(session));
+            let likeness = match self.try_rule(session, draft, selector, forms).await? {
+                // The lift has passed, so the new settings are at fault.
+                Likeness::Different(why) => Likeness::OkOnlyDirectly(why),
+                other => other,
+            };
+            results.insert(selector.to_owned(), likeness);
+        }
+        Ok(results)
+    }
+
     /// Compares the forms again with `reply.status.else: OK`. `why` says how they differ without it.
     async fn try_failures_in_reply(
         &mut self,
@@ -181,7 +213,13 @@ impl<'a> Lifts<'a> {
         };
         let keyless = without_key(&draft, selector);
         let in_place = keyless.as_ref().unwrap_or(&draft).rule(selector);
-        let likeness = Box::pin(lab.compare_forms(forms, &samples, in_place)).await?;
+        let likeness = Box::pin(lab.compare_forms(
+            forms,
+            &samples,
+            in_place,
+            declares_failures(&draft, selector),
+        ))
+        .await?;
         lab.clean_up().await?;
         Ok(likeness)
     }
@@ -204,15 +242,17 @@ impl<'a> Lifts<'a> {
     }
 
     /// Adds the results to the `verdict` on the `original` policy, whose draft changes only if `writes` is set.
+    /// The `revised` ones replace those of the first comparison.
     pub(crate) fn apply(
         &self,
+        revised: &BTreeMap<String, Likeness>,
         original: &Draft<'_>,
         writes: bool,
         verdict: &mut Verdict<'_>,
     ) -> Result<()> {
         for found in &mut verdict.findings {
             let selector = &found.method;
-            let Some(likeness) = self.results.get(selector) else {
+            let Some(likeness) = revised.get(selector).or(self.results.get(selector)) else {
                 continue;
             };
             let rule = original.rule(selector);
@@ -272,6 +312,15 @@ impl<'a> Lifts<'a> {
         }
         Ok(())
     }
+}
+
+/// Whether the rule says which values of a part end an old client's call, or that none does.
+fn declares_failures(draft: &Draft<'_>, selector: &str) -> bool {
+    let rules = draft.rule(selector).plan.rules();
+    draft.has(selector, "reply.status.ok")
+        || draft.has(selector, "reply.no_failure")
+            && rules.statuses.is_empty()
+            && rules.status_lists.is_empty()
 }
 
 fn without_lift<'a>(draft: &Draft<'a>, selector: &str) -> Result<Draft<'a>> {

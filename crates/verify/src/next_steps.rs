@@ -1,6 +1,6 @@
 //! What the user has to do after a verification, with commands to paste.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Result, ensure};
 use ferry_policy::{Effect, Method, Mode, Policy};
@@ -10,6 +10,7 @@ use crate::{
     options::{Options, address_line, client_address},
     presumed_writes,
     promises::atomic_question,
+    refusal_answers::{self, NONE, OpenField},
     report::Findings,
     samples::{Sample, Samples, sharing::Separator},
 };
@@ -277,7 +278,7 @@ impl<'a> Steps<'a> {
         }
     }
 
-    /// Asks what only the owner knows. Returns whether there is any such question.
+    /// Asks what only the owner knows. Returns whether a question has no command for the answer no.
     fn questions(&mut self) -> bool {
         let again = &self.options.commands.again;
         let before = self.lines.len();
@@ -294,9 +295,45 @@ impl<'a> Steps<'a> {
                     .push(format!("  If so: {again} --call-id {method}={field}"));
             }
         }
+        let mut has_choice = self.lines.len() > before;
+        self.ask_refusals();
+        let before = self.lines.len();
         self.ask_atomic(false);
         self.ask_atomic(true);
-        self.lines.len() > before
+        has_choice |= self.lines.len() > before;
+        has_choice
+    }
+
+    /// Asks in which fields each batch method reports refusals.
+    fn ask_refusals(&mut self) {
+        let again = &self.options.commands.again;
+        let mut methods: BTreeMap<&str, (Vec<OpenField>, bool)> = BTreeMap::new();
+        for found in self.findings {
+            let Some(rule) = rule_of(self.policy, &found.method) else {
+                continue;
+            };
+            let (fields, needs_promise) = methods
+                .entry(short_name(self.policy, &rule.target[1..]))
+                .or_default();
+            *needs_promise |= found.unconfirmed.is_some();
+            for field in &found.open_fields {
+                if fields.iter().all(|known| known.path != field.path) {
+                    fields.push(field.clone());
+                }
+            }
+        }
+        methods.retain(|_, (fields, _)| !fields.is_empty());
+        for (method, (fields, needs_promise)) in methods {
+            self.lines
+                .extend(refusal_answers::question(method, &fields));
+            self.lines.extend([
+                format!("  If none can: {again} --refusals {method}={NONE}"),
+                format!("  Otherwise, name each such field and all its values that mean stored: {again} --refusals {method}=FIELD:VALUES"),
+            ]);
+            if needs_promise {
+                self.lines.push(format!("  Both answers fit one run: {again} --atomic {method} --refusals {method}={NONE}"));
+            }
+        }
     }
 
     /// Asks about the batch methods of known writes, or of presumed ones, for which `--atomic` may not apply.
@@ -386,7 +423,7 @@ impl<'a> Steps<'a> {
             self.command(label, &commands.proxy);
         } else if gaps.needs_mode {
             self.command("After the changes above", &commands.again);
-        } else if !has_question {
+        } else if !has_question && findings.iter().all(|found| found.open_fields.is_empty()) {
             self.lines.push("For the reasons above, change the samples, the policy or the server before you verify again.".into());
         }
     }

@@ -1,69 +1,145 @@
-//! What the owner of the service says in this run: which batch methods are atomic.
+//! What the owner of the service says in this run: which batch methods are atomic, and where they report refusals.
 
 use std::{
     cell::RefCell,
     collections::{BTreeMap, BTreeSet},
 };
 
-use anyhow::{Result, ensure};
-use ferry_policy::{Method, Policy};
+use anyhow::{Context as _, Result, anyhow, ensure};
+use ferry_policy::{Descriptors, Method, Policy};
+use prost_reflect::MessageDescriptor;
 
-use crate::host::Host;
+use crate::{
+    host::Host,
+    options::Options,
+    refusal_answers::{self, OpenField, Sign},
+};
 
-/// The owner's answers, by the paths of the batch methods.
-pub(crate) struct Promises(RefCell<BTreeMap<String, Option<bool>>>);
+/// What no trial can notice, so that the owner has to know it.
+pub(crate) const BLIND_SPOT: &str =
+    "a refusal that shows only as a zero id, an empty part or a varying text";
+
+/// The owner's answers, by the paths of the batch methods. `None` stands for a question without an answer.
+#[derive(Default)]
+pub(crate) struct Promises {
+    atomic: RefCell<BTreeMap<String, Option<bool>>>,
+    refusals: RefCell<BTreeMap<String, Option<Vec<Sign>>>>,
+}
+
+/// The path of the batch method that `name` means: a write of `policy`, or its batch method.
+fn batch_method<'a>(flag: &str, name: &str, policy: &'a Policy) -> Result<&'a String> {
+    let writes = || policy.methods.iter().filter(|rule| !rule.plan.rules().read);
+    let listed =
+        |paths: &BTreeSet<&String>| Vec::from_iter(paths.iter().map(|path| &path[1..])).join(", ");
+    let ending = format!("/{}", ferry_policy::selector(name));
+    let named =
+        writes().filter(|rule| rule.path.ends_with(&ending) || rule.target.ends_with(&ending));
+    let targets = BTreeSet::from_iter(named.map(|rule| &rule.target));
+    ensure!(
+        writes().next().is_some(),
+        "{flag} {name}: the policy has no writes"
+    );
+    ensure!(
+        targets.len() < 2,
+        "{flag} {name}: must name its service: {}",
+        listed(&targets)
+    );
+    targets.first().copied().with_context(|| {
+        format!(
+            "{flag} {name}: must be a write of the policy, or one of their batch methods: {}",
+            listed(&writes().map(|rule| &rule.target).collect())
+        )
+    })
+}
 
 impl Promises {
-    /// Those of `--atomic`. Each of the `names` is a write of `policy`, or its batch method.
-    pub(crate) fn of(names: &[String], policy: &Policy) -> Result<Self> {
-        let writes = || policy.methods.iter().filter(|rule| !rule.plan.rules().read);
-        let listed = |paths: BTreeSet<&String>| {
-            Vec::from_iter(paths.into_iter().map(|path| &path[1..])).join(", ")
-        };
-        let mut answers = BTreeMap::new();
-        for name in names {
-            let ending = format!("/{}", ferry_policy::selector(name));
-            let named = writes()
-                .filter(|rule| rule.path.ends_with(&ending) || rule.target.ends_with(&ending));
-            let targets = BTreeSet::from_iter(named.map(|rule| &rule.target));
-            ensure!(
-                writes().next().is_some(),
-                "--atomic {name}: the policy has no writes"
-            );
-            ensure!(
-                !targets.is_empty(),
-                "--atomic {name}: must be a write of the policy, or one of their batch methods: {}",
-                listed(writes().map(|rule| &rule.target).collect())
-            );
-            ensure!(
-                targets.len() == 1,
-                "--atomic {name}: must name its service: {}",
-                listed(targets)
-            );
-            answers.extend(
-                targets
-                    .into_iter()
-                    .map(|target| (target.clone(), Some(true))),
-            );
+    /// Those of `--atomic` and `--refusals`.
+    pub(crate) fn of(flags: &Options, policy: &Policy, descriptors: &Descriptors) -> Result<Self> {
+        let mut promises = Self::default();
+        for name in &flags.atomic {
+            let target = batch_method("--atomic", name, policy)?;
+            promises.atomic.get_mut().insert(target.clone(), Some(true));
         }
-        Ok(Self(RefCell::new(answers)))
+        for flag in &flags.refusals {
+            let (name, answer) = flag.split_once('=').with_context(|| {
+                format!("--refusals {flag}: must be METHOD=none or METHOD=FIELD:VALUES")
+            })?;
+            let target = batch_method("--refusals", name, policy)?;
+            let reply = descriptors
+                .method(&target[1..])
+                .map_err(|why| anyhow!(why))?
+                .output();
+            let sign = Sign::parse(answer, &reply).with_context(|| format!("--refusals {flag}"))?;
+            let signs = promises
+                .refusals
+                .get_mut()
+                .entry(target.clone())
+                .or_default();
+            add(signs.get_or_insert_default(), sign);
+        }
+        Ok(promises)
     }
 
     pub(crate) fn about(&self, rule: &Method) -> Option<bool> {
-        self.0.borrow().get(&rule.target).copied().flatten()
+        self.atomic.borrow().get(&rule.target).copied().flatten()
     }
 
     /// Asks about the batch method of `rule`, unless it was named or asked about already.
     pub(crate) fn ask(&self, host: &dyn Host, rule: &Method) -> Option<bool> {
-        let mut answers = self.0.borrow_mut();
+        let mut answers = self.atomic.borrow_mut();
         *answers
             .entry(rule.target.clone())
             .or_insert_with(|| host.confirm(&atomic_question(&rule.target[1..])))
+    }
+
+    /// The fields in which the batch method of `rule` reports refusals, if the owner has said that.
+    pub(crate) fn refusals(&self, rule: &Method) -> Option<Vec<Sign>> {
+        self.refusals.borrow().get(&rule.target).cloned().flatten()
+    }
+
+    /// Asks about these `fields` of its `reply`, until the answer is valid or empty.
+    pub(crate) fn ask_refusals(
+        &self,
+        host: &dyn Host,
+        rule: &Method,
+        reply: &MessageDescriptor,
+        fields: &[OpenField],
+    ) -> Option<Vec<Sign>> {
+        let ask = || {
+            let mut question = refusal_answers::question(&rule.target[1..], fields);
+            question.push(refusal_answers::prompt());
+            let mut question = question.join("\n");
+            loop {
+                let line = host.ask(&question).filter(|line| !line.trim().is_empty())?;
+                let mut signs = Vec::new();
+                let mut words = line.split_whitespace();
+                match words
+                    .try_for_each(|word| Sign::parse(word, reply).map(|sign| add(&mut signs, sign)))
+                {
+                    Ok(()) => return Some(signs),
+                    Err(error) => question = format!("{error:#}\n{}", refusal_answers::prompt()),
+                }
+            }
+        };
+        let mut answers = self.refusals.borrow_mut();
+        answers
+            .entry(rule.target.clone())
+            .or_insert_with(ask)
+            .clone()
+    }
+}
+
+/// A later answer about a field replaces an earlier one.
+fn add(signs: &mut Vec<Sign>, sign: Option<Sign>) {
+    if let Some(sign) = sign {
+        signs.retain(|earlier| earlier.path != sign.path);
+        signs.push(sign);
     }
 }
 
 pub(crate) fn atomic_question(batch_method: &str) -> String {
     format!(
-        "Does {batch_method} store either all entries of a request or none, whatever the error?"
+        "Does {batch_method} store either all entries of a request or none, whatever the error? An OK reply \
+         must otherwise mean stored: verify cannot notice {BLIND_SPOT}."
     )
 }

@@ -14,6 +14,7 @@ use crate::{
         conclusion::{Conclusion, Question},
     },
     diagnosis::Diagnosis,
+    refusal_answers::OpenField,
     samples::sharing::why_apart,
     speed::{capacity::Capacity, cost::Cost},
     trials::{
@@ -51,6 +52,8 @@ pub(crate) struct Findings {
     pub(crate) advice: Vec<Advice>,
     /// The questions that no trial could answer.
     pub(crate) open: Vec<Question>,
+    /// The fields of which the owner has yet to say whether they report refusals.
+    pub(crate) open_fields: Vec<OpenField>,
     /// Why `--write` does not enforce it.
     pub(crate) observed: Option<String>,
     /// What the user should know, although it changes no mode.
@@ -159,6 +162,7 @@ impl Findings {
         self.trials.extend(conclusion.flaws.iter().cloned());
         self.advice.extend(conclusion.advice.iter().cloned());
         self.open.extend(conclusion.open.iter().cloned());
+        self.open_fields.clone_from(&conclusion.open_fields);
         self.unconfirmed = conclusion
             .needs_promise
             .then(|| baseline.rule.target[1..].to_owned());

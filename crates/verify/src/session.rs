@@ -5,12 +5,14 @@ use std::{cell::RefCell, collections::BTreeSet};
 use anyhow::{Result, bail};
 use ferry_layers::limit::Survey;
 use ferry_policy::{Descriptors, Effect, Limited, Method, Policy, Upstream};
+use prost_reflect::MessageDescriptor;
 
 use crate::{
     decide::{
         conclusion::{Case, Conclusion, Question},
         keys::Keys,
         matching,
+        refusals::Replies,
     },
     diagnosis::Diagnosis,
     edit::draft::{Draft, rule_of},
@@ -22,6 +24,7 @@ use crate::{
     passes::{Answers, Passes, failure_of, has_succeeded},
     presumed_writes, profiles,
     promises::Promises,
+    refusal_answers::Sign,
     report::Findings,
     samples::{Sample, Samples, relations, template::Needs},
     trials::{
@@ -31,6 +34,7 @@ use crate::{
         lab::Lab,
         lag::{self, FIRST_PROBES, THOROUGH_PROBES},
         proxy::Proxy,
+        reply_values::{self, FieldValues},
         server::Server,
     },
     unordered, write,
@@ -59,6 +63,10 @@ pub(crate) struct Tried<'a> {
     pub(crate) evidence: Evidence,
     keys: Keys,
     is_atomic: Option<bool>,
+    /// The type of a write's batch reply, and the values that its fields had.
+    replies: Option<(MessageDescriptor, Vec<FieldValues>)>,
+    /// The fields that report refusals, if the owner has said that.
+    refusals: Option<Vec<Sign>>,
     pub(crate) is_preset: bool,
     /// The trials of other samples, which showed less.
     superseded: Option<Box<Self>>,
@@ -104,6 +112,11 @@ impl Tried<'_> {
             baseline: &self.lab,
             evidence: &self.evidence,
             keys: &self.keys,
+            replies: self.replies.as_ref().map(|(kind, fields)| Replies {
+                kind,
+                fields,
+                answer: self.refusals.as_deref(),
+            }),
             is_atomic: self.is_atomic,
             is_preset: self.is_preset,
             superseded: self
@@ -442,13 +455,25 @@ impl<'a> Session<'a> {
                 conclusion = tried.case().conclude(draft, None);
             }
         }
+        let has_question = conclusion.needs_promise || !conclusion.open_fields.is_empty();
         let changes_nothing = || {
             conclusion.may_be_read
                 && self.host().confirm(&presumed_writes::question(selector)) == Some(false)
         };
-        if conclusion.needs_promise && self.flags.write && !changes_nothing() {
-            tried.is_atomic = self.promises.ask(self.host(), draft.rule(selector));
-            conclusion = tried.case().conclude(draft, None);
+        if has_question && self.flags.write && !changes_nothing() {
+            let rule = draft.rule(selector);
+            if let (Some((reply, _)), fields @ [_, ..]) =
+                (&tried.replies, &conclusion.open_fields[..])
+            {
+                tried.refusals = self.promises.ask_refusals(self.host(), rule, reply, fields);
+                if tried.refusals.is_some() {
+                    conclusion = tried.case().conclude(draft, None);
+                }
+            }
+            if conclusion.needs_promise {
+                tried.is_atomic = self.promises.ask(self.host(), rule);
+                conclusion = tried.case().conclude(draft, None);
+            }
         }
         Ok(Some((tried, conclusion)))
     }
@@ -474,8 +499,8 @@ impl<'a> Session<'a> {
             self.host().say(format_args!("warning: {} removed an earlier record, so its trials stop. It may have removed others in the samples' scope", &rule.target[1..]));
         }
         let batch = self.descriptors.method(&rule.target[1..]).ok();
-        let keys = match evidence.trials.first().zip(batch) {
-            Some((trial, batch)) => Keys::of(&lab, trial, &draft.file, &batch),
+        let keys = match evidence.trials.first().zip(batch.as_ref()) {
+            Some((trial, batch)) => Keys::of(&lab, trial, &draft.file, batch),
             None => Keys::default(),
         };
         let is_open = matching::is_match_open(draft, selector);
@@ -495,7 +520,13 @@ impl<'a> Session<'a> {
                 .follow(&lab, &Vec::from_iter([rule].into_iter().chain(others)))
                 .await?;
         }
+        let replies = batch.filter(|_| !lab.is_read()).map(|batch| {
+            let fields = reply_values::of(&lab, &evidence.trials, &batch.output());
+            (batch.output(), fields)
+        });
         let tried = Tried {
+            replies,
+            refusals: self.promises.refusals(rule),
             superseded: None,
             lab,
             evidence,

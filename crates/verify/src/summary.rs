@@ -8,7 +8,7 @@ use std::{
 use ferry_policy::{Mode, Policy};
 use serde::Serialize;
 
-use crate::{edit::draft::rule_of, report::Findings, samples::Samples};
+use crate::{edit::draft::rule_of, promises::BLIND_SPOT, report::Findings, samples::Samples};
 
 #[derive(Debug, Serialize)]
 pub(crate) struct Summary {
@@ -33,6 +33,9 @@ pub(crate) struct Summary {
     has_unsafe_method: bool,
     #[serde(skip)]
     has_one_service: bool,
+    /// Whether a write was tried whose batch reply has any field.
+    #[serde(skip)]
+    has_blind_spot: bool,
 }
 
 #[derive(Debug, Serialize)]
@@ -93,6 +96,13 @@ impl Summary {
             awaits_owner: findings
                 .iter()
                 .any(|found| found.unconfirmed.is_some() && found.observed.is_some()),
+            has_blind_spot: findings.iter().any(|found| {
+                let write = rule_of(policy, &found.method).filter(|rule| !rule.plan.rules().read);
+                found.has_merged
+                    && write.is_some_and(|rule| {
+                        rule.mode == Mode::Enforce && !policy.reply_fields(&rule.path).is_empty()
+                    })
+            }),
             has_one_service: services.iter().all(|service| *service == services[0]),
         }
     }
@@ -129,6 +139,10 @@ impl fmt::Display for Summary {
     fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (method, why) in &self.stopped {
             writeln!(to, "{} does not merge: {why}", self.name(method))?;
+        }
+
+        if self.has_blind_spot {
+            writeln!(to, "No trial can notice {BLIND_SPOT}.")?;
         }
 
         if !self.unverified.is_empty() {

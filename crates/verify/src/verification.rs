@@ -82,7 +82,7 @@ impl Verification<'_> {
                 options.samples.display()
             ));
         }
-        let promises = Promises::of(&options.atomic, self.policy)?;
+        let promises = Promises::of(options, self.policy, self.descriptors)?;
         let server = Server {
             host: self.host.clone(),
             direct: self.client.clone(),
@@ -130,7 +130,8 @@ impl Verification<'_> {
             ..session
         };
         let mut outcome = session.run().await?;
-        lifts.apply(&promised, options.write, &mut outcome)?;
+        let revised = Box::pin(lifts.compare_again(&session, &outcome.draft)).await?;
+        lifts.apply(&revised, &promised, options.write, &mut outcome)?;
         let difference = original.file.difference(&outcome.draft.file, &name);
         if options.write && !difference.is_empty() {
             original.file.save(&outcome.draft.file, &options.policy)?;

@@ -36,6 +36,8 @@ struct Subject<'a> {
     uncovered: Option<Vec<String>>,
     was_enforced: bool,
     warnings: Vec<String>,
+    /// What the owner should know about the added keys.
+    notes: Vec<String>,
 }
 
 impl Subject<'_> {
@@ -169,6 +171,7 @@ pub(crate) async fn run<'a>(
             Some((tried, conclusion)) => {
                 found.on_trials(&tried.lab, conclusion);
                 if subject.obstacle.is_none() {
+                    found.warnings.extend_from_slice(&subject.notes);
                     let mut unbatched = subject.uncovered.clone().unwrap_or_default();
                     let [old, new] =
                         [session.original, &draft].map(|it| it.rule(&found.method).plan.alone_if());
@@ -304,6 +307,7 @@ async fn settle<'a>(
         }
         draft = draft.with(selector, &conclusion.settings)?;
         subject.added.append(&mut conclusion.settings);
+        subject.notes.append(&mut conclusion.warnings);
         conclusion = tried.case().conclude(&draft, None);
     }
     subject.obstacle = conclusion.obstacles.first().cloned();

@@ -22,6 +22,7 @@ use super::{
     advice::Advice,
     keys::Keys,
     matching::{MATCH, Match, is_match_open},
+    refusals::Replies,
 };
 use crate::{
     edit::{
@@ -29,6 +30,7 @@ use crate::{
         policy_file::Setting,
     },
     presumed_writes,
+    refusal_answers::OpenField,
     samples::{Sample, has_value},
     trials::{
         baseline::Baseline,
@@ -62,6 +64,10 @@ pub(crate) struct Conclusion {
     /// Whether a trial gave valid calls the error of another.
     pub(crate) shares_errors: bool,
     pub(crate) open: Vec<Question>,
+    /// The fields of which the owner has yet to say whether they report refusals.
+    pub(crate) open_fields: Vec<OpenField>,
+    /// What the owner should know about the settings.
+    pub(crate) warnings: Vec<String>,
     /// Whether the server has kept a part of a refused batch.
     pub(crate) refutes_atomic: bool,
     /// Whether the owner has yet to say that the batch method is atomic.
@@ -100,6 +106,8 @@ pub(crate) struct Case<'a> {
     pub(crate) baseline: &'a Baseline<'a>,
     pub(crate) evidence: &'a Evidence,
     pub(crate) keys: &'a Keys,
+    /// `None` for a read, and if the descriptors lack the batch method.
+    pub(crate) replies: Option<Replies<'a>>,
     /// What the owner has said of the batch method in this run.
     pub(crate) is_atomic: Option<bool>,
     /// Whether the rule is a preset's, which answers what no trial can. A failed trial still counts.
@@ -142,7 +150,7 @@ impl Case<'_> {
             return inquiry.conclusion;
         }
         if inquiry.has_batches() {
-            if inquiry.empty_read() {
+            if inquiry.refusals() || inquiry.empty_read() {
                 matches = None;
             }
             inquiry.whose_part(matches);
@@ -673,6 +681,7 @@ impl Inquiry<'_, '_> {
             self.conclusion.settings.clear();
             self.conclusion.needs_samples = false;
             self.conclusion.needs_promise = false;
+            self.conclusion.open_fields.clear();
         }
         self.conclusion.lacks_only_read_back &= self.conclusion.doubts.len() == 1
             && self.conclusion.obstacles.is_empty()
@@ -694,7 +703,9 @@ pub(super) fn lines(settings: &[Setting]) -> String {
     let line = |same: &[Setting]| {
         let pairs = same.iter().map(|it| {
             let key = it.path.rsplit('.').next().unwrap_or(it.path);
-            if it.is_item() {
+            if it.is_removal() {
+                format!("{key}: null")
+            } else if it.is_item() {
                 format!("{key}: [{}]", it.value)
             } else {
                 format!("{key}: {}", it.value)

@@ -6,5 +6,6 @@ pub(crate) mod conclusion;
 mod coverage;
 pub(crate) mod keys;
 pub(crate) mod matching;
+pub(crate) mod refusals;
 #[cfg(test)]
 mod tests;

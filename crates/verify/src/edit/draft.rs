@@ -16,7 +16,20 @@ pub(crate) const REPLY_ERRORS: &str = "reply.errors";
 impl Setting {
     /// Whether its value is added to a list.
     pub(crate) fn is_item(&self) -> bool {
-        [CONDITIONS, REPLY_ERRORS].contains(&self.path)
+        [CONDITIONS, REPLY_ERRORS].contains(&self.path) && self.value.starts_with('{')
+    }
+
+    /// The setting that removes the key at `path`.
+    pub(crate) const fn removal(path: &'static str) -> Self {
+        Self {
+            path,
+            value: String::new(),
+            evidence: String::new(),
+        }
+    }
+
+    pub(crate) const fn is_removal(&self) -> bool {
+        self.value.is_empty()
     }
 }
 
@@ -40,7 +53,11 @@ impl<'a> Draft<'a> {
     pub(crate) fn with(&self, selector: &str, settings: &[Setting]) -> Result<Self> {
         let mut file = self.file.clone();
         for setting in settings.iter().filter(|setting| !setting.is_item()) {
-            file = file.with(selector, setting)?;
+            if !setting.is_removal() {
+                file = file.with(selector, setting)?;
+            } else if file.get(selector, setting.path).is_some() {
+                file = file.without(selector, setting.path)?;
+            }
         }
         let mut draft = self.with_file(file)?;
         for item in settings.iter().filter(|setting| setting.is_item()) {

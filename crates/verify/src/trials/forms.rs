@@ -45,11 +45,13 @@ impl Likeness {
 
 impl Lab<'_> {
     /// Each of its samples must have one entry, with only lifted fields. `in_place` is its rule without a key.
+    /// Some entry must fail in its part, unless the rule `declares_failures`.
     pub(crate) async fn compare_forms(
         &self,
         forms: &Forms,
         samples: &Samples,
         in_place: &Method,
+        declares_failures: bool,
     ) -> Result<Likeness> {
         if !self.shows_records() {
             return Ok(Likeness::Unknown("no sample reads a record back".into()));
@@ -68,6 +70,7 @@ impl Lab<'_> {
         let lacks_failure = Cell::new(
             forms.has_legacy_reply()
                 && !self.is_read()
+                && !declares_failures
                 && self.rule.plan.rules().has_entry_errors(),
         );
         let as_list = async |call: Call| {

@@ -13,6 +13,7 @@ pub(crate) mod large_reads;
 pub(crate) mod overwrites;
 pub(crate) mod pace;
 pub(crate) mod proxy;
+pub(crate) mod reply_values;
 pub(crate) mod server;
 mod siblings;
 mod survival;

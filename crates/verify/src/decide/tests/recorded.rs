@@ -77,6 +77,7 @@ impl Recorded {
                 baseline: &baseline,
                 evidence: &evidence,
                 keys: &keys,
+                replies: None,
                 is_atomic: self.is_promised.then_some(true),
             },
             &draft,

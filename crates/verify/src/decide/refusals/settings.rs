@@ -1,0 +1,402 @@
+//! Turns what is known about the fields of a reply into settings under `reply`.
+
+use ferry_layers::wire::frame::STATUS_NAMES;
+use ferry_policy::FieldRole;
+use prost_reflect::{FieldDescriptor, Kind};
+use serde_json::{Map, Value, json};
+
+use super::{Roles, is_within};
+use crate::{
+    decide::conclusion::setting,
+    edit::{draft::Draft, policy_file::Setting},
+    refusal_answers::{Sign, Stored},
+    trials::reply_values::{FieldValues, Seen},
+};
+
+/// The statuses that may stand for any refusal. Clients take the others for a success, or retry them.
+const PLAIN_REFUSALS: [&str; 4] = [
+    "INVALID_ARGUMENT",
+    "FAILED_PRECONDITION",
+    "PERMISSION_DENIED",
+    "OUT_OF_RANGE",
+];
+/// The further statuses that an enum's value gets if it has their name.
+const OWN_REFUSALS: [&str; 4] = [
+    "NOT_FOUND",
+    "ALREADY_EXISTS",
+    "RESOURCE_EXHAUSTED",
+    "ABORTED",
+];
+
+type Keys = Map<String, Value>;
+
+/// The settings of a rule that say where its reply reports failures.
+#[derive(Clone)]
+pub(super) struct ReplySettings<'a> {
+    roles: &'a Roles<'a>,
+    /// The rule has `reply: replicate`, which is no section.
+    is_shorthand: bool,
+    has_call: bool,
+    /// Old clients get their failures inside the reply.
+    keeps_failures: bool,
+    status_field: Option<String>,
+    status: Keys,
+    errors: Vec<Value>,
+    require: Vec<Value>,
+    no_failure: Option<Vec<Value>>,
+}
+
+/// One item may stand for a list.
+fn items(value: Value) -> Vec<Value> {
+    match value {
+        Value::Array(all) => all,
+        one => vec![one],
+    }
+}
+
+impl<'a> ReplySettings<'a> {
+    pub(super) fn of(draft: &Draft<'_>, selector: &str, roles: &'a Roles<'a>) -> Self {
+        let get = |path| draft.file.get(selector, path);
+        let status = get("reply.status")
+            .and_then(|keys| keys.as_object().cloned())
+            .unwrap_or_default();
+        Self {
+            roles,
+            is_shorthand: get("reply").is_some_and(|reply| reply.is_string()),
+            has_call: draft.has(selector, "call"),
+            keeps_failures: status.get("else").is_some_and(|code| code == "OK"),
+            status_field: get("reply.status_field")
+                .and_then(|name| Some(name.as_str()?.to_owned())),
+            status,
+            errors: get("reply.errors").map(items).unwrap_or_default(),
+            require: get("reply.require").map(items).unwrap_or_default(),
+            no_failure: get("reply.no_failure").map(items),
+        }
+    }
+
+    /// The settings by which the rule reads these `signs` and ignores the `cleared` fields, or why there are none.
+    pub(super) fn changed(
+        &self,
+        fields: &[FieldValues],
+        signs: &[Sign],
+        cleared: &[&str],
+    ) -> Result<Vec<Setting>, String> {
+        let mut signs = Vec::from_iter(signs);
+        // The first status that fails gives the caller its code, and a code says more than a flag or a text.
+        signs.sort_by_key(|sign| match sign.field().kind() {
+            Kind::String | Kind::Bytes => 3,
+            Kind::Bool => 2,
+            Kind::Message(_) => 1,
+            _ => 0,
+        });
+        let mut targets: Vec<&str> = Vec::new();
+        for sign in &signs {
+            let status = self
+                .roles
+                .at(&sign.path)
+                .and_then(|line| line.decides.as_deref());
+            let is_code = matches!(sign.stored, Stored::Codes(_));
+            targets.push(
+                status
+                    .filter(|status| is_code && !targets.contains(status))
+                    .unwrap_or(&sign.path),
+            );
+        }
+
+        let mut new = self.clone();
+        let decided = Vec::from_iter(
+            signs
+                .iter()
+                .map(|sign| &*sign.path)
+                .chain(cleared.iter().copied()),
+        );
+        new.remove_guesses(&decided, &targets);
+        for (place, sign) in signs.iter().enumerate() {
+            let values = fields.iter().find(|found| found.path == sign.path);
+            // A text may be where the policy names a status that its code has just taken.
+            let is_taken = targets[..place].contains(&targets[place]);
+            new.add(sign, (targets[place], is_taken), values)?;
+        }
+        if !decided.is_empty() {
+            let listed = new.no_failure.get_or_insert_default();
+            listed.retain(|path| signs.iter().all(|sign| *path != *sign.path));
+            listed.extend(cleared.iter().map(|path| json!(path)));
+        }
+        Ok(new.difference(self))
+    }
+
+    /// The path of the status under `status_field`.
+    fn status_path(&self) -> Option<String> {
+        let name = self.status_field.as_deref()?;
+        let list = self
+            .roles
+            .lines
+            .iter()
+            .find(|line| line.role == FieldRole::StatusList && line.source.is_written());
+        Some(match (list, self.roles.part.as_deref()?) {
+            (Some(list), _) if list.path.ends_with(name) => list.path.clone(),
+            (_, part) if name == "." => part.to_owned(),
+            (_, "") => name.to_owned(),
+            (_, part) => format!("{part}.{name}"),
+        })
+    }
+
+    /// Removes the settings that read a `decided` field, unless they are among the `targets` that stay.
+    fn remove_guesses(&mut self, decided: &[&str], targets: &[&str]) {
+        let roles = self.roles;
+        let is_stale = |status: &str| {
+            let reads = |path: &&str| {
+                is_within(status, path)
+                    || roles
+                        .at(path)
+                        .is_some_and(|line| line.decides.as_deref() == Some(status))
+            };
+            let is_guess = roles.at(status).is_some_and(|line| line.source.is_guess());
+            is_guess && !targets.contains(&status) && decided.iter().any(reads)
+        };
+        if self.status_path().is_some_and(|path| is_stale(&path)) {
+            self.status_field = None;
+            self.status
+                .retain(|key, value| key == "else" && value == "OK");
+        }
+        self.errors
+            .retain(|error| !error["field"].as_str().is_some_and(is_stale));
+    }
+
+    /// Has the status at `target` read this `sign`, which had these `values` in the trials.
+    fn add(
+        &mut self,
+        sign: &Sign,
+        (target, is_taken): (&str, bool),
+        values: Option<&FieldValues>,
+    ) -> Result<(), String> {
+        let path = &sign.path;
+        if sign.stored == Stored::Texts {
+            return Err(format!(
+                "no setting lists the texts of {path} that mean stored; ferry can only require an empty one"
+            ));
+        }
+        let is_in_part = self.roles.is_in_part(path);
+        if is_in_part && self.keeps_failures {
+            return Err(format!(
+                "under `reply.status.else: OK`, an old client would get OK for a refusal in {path}; remove that setting, or answer none if it gets OK directly too"
+            ));
+        }
+        let list = sign
+            .steps
+            .iter()
+            .position(|step| step.is_list() || step.is_map())
+            .filter(|_| !is_in_part);
+        let list = list.map(|last| {
+            Vec::from_iter(sign.steps[..=last].iter().map(FieldDescriptor::name)).join(".")
+        });
+        let target = list.as_deref().unwrap_or(target);
+        let describe = |keys: &mut Keys| describe(keys, sign, (target, list.is_some()), values);
+
+        if self.status_path().as_deref() == Some(target) && !is_taken {
+            describe(&mut self.status);
+        } else if let Some(Value::Object(keys)) = self
+            .errors
+            .iter_mut()
+            .find(|error| error["field"] == target)
+        {
+            describe(keys);
+        } else if let Some(list) = &list {
+            // Such a list has an element for each entry, unless it is empty after a success.
+            let is_located = sign.stored != Stored::Empty
+                || values.is_some_and(|found| !found.failures.is_empty())
+                    && self.roles.is_read(list);
+            if self.status_field.is_some() || self.roles.part.is_none() || !is_located {
+                return Err(format!(
+                    "no setting says which entries the refusals in {list} belong to; if the reply has parts, name it under reply.status_field, with status.index or status.key"
+                ));
+            }
+            self.status_field = Some(list.clone());
+            describe(&mut self.status);
+        } else if let Some(name) = self.free_status_field(sign, target) {
+            self.status_field = Some(name);
+            describe(&mut self.status);
+        } else if let ([field], Stored::Codes(stored), true) = (
+            &sign.steps[..],
+            &sign.stored,
+            self.has_call && !is_in_part && self.roles.is_passed_on(path),
+        ) && field.kind() == Kind::Bool
+        {
+            // Under `errors`, callers would get the flag in an OK reply.
+            self.require.retain(|held| held["field"] != **path);
+            self.require
+                .push(json!({"field": path, "is": stored.contains(&1), "else": "UNKNOWN"}));
+        } else {
+            let mut keys = Keys::from_iter([("field".to_owned(), json!(target))]);
+            describe(&mut keys);
+            self.errors.push(keys.into());
+        }
+        Ok(())
+    }
+
+    /// The value by which `status_field` names `target`, if that setting is free and can.
+    fn free_status_field(&self, sign: &Sign, target: &str) -> Option<String> {
+        let part = self
+            .roles
+            .part
+            .as_deref()
+            .filter(|part| is_within(target, part))?;
+        let name = target[part.len()..].trim_start_matches('.');
+        let is_inner_list = !name.is_empty() && (sign.field().is_list() || sign.field().is_map());
+        let is_named = self.errors.iter().any(|error| error["field"] == target);
+        if self.status_field.is_some() || is_inner_list || is_named {
+            return None;
+        }
+        Some(if name.is_empty() { "." } else { name }.to_owned())
+    }
+
+    /// The settings that turn `old` into these.
+    fn difference(&self, old: &Self) -> Vec<Setting> {
+        let list = |items: &[Value]| (!items.is_empty()).then(|| json!(items));
+        let values = |all: &Self| {
+            [
+                (
+                    "reply.status_field",
+                    all.status_field.as_ref().map(|name| json!(name)),
+                ),
+                (
+                    "reply.status",
+                    (!all.status.is_empty()).then(|| json!(all.status)),
+                ),
+                ("reply.errors", list(&all.errors)),
+                ("reply.require", list(&all.require)),
+                (
+                    "reply.no_failure",
+                    all.no_failure.as_ref().map(|paths| json!(paths)),
+                ),
+            ]
+        };
+        let changed = values(self)
+            .into_iter()
+            .zip(values(old))
+            .filter(|(new, old)| new != old);
+        let mut settings = Vec::from_iter(changed.map(|((path, value), _)| match value {
+            Some(value) => setting(path, flow(&value), ""),
+            None => Setting::removal(path),
+        }));
+        if self.is_shorthand && !settings.is_empty() {
+            settings.insert(0, setting("reply", "{replicate: true}", ""));
+        }
+        settings
+    }
+}
+
+/// Writes into the `keys` of the status at `target` which values of `sign` mean stored, and what the others become.
+fn describe(
+    keys: &mut Keys,
+    sign: &Sign,
+    (target, is_list): (&str, bool),
+    values: Option<&FieldValues>,
+) {
+    let field = sign.field();
+    let named = |number: i64| {
+        let value = field
+            .kind()
+            .as_enum()
+            .and_then(|all| all.get_value(i32::try_from(number).ok()?));
+        value.map_or_else(|| json!(number), |value| json!(value.name()))
+    };
+    let stored = match &sign.stored {
+        Stored::Codes(stored) => &stored[..],
+        Stored::Empty | Stored::Texts => &[],
+    };
+    keys.insert("ok".into(), stored.iter().copied().map(named).collect());
+    if sign.path != target {
+        let inner = sign
+            .path
+            .strip_prefix(target)
+            .and_then(|rest| rest.strip_prefix('.'));
+        keys.insert(
+            "code".into(),
+            json!([inner.filter(|_| !is_list).unwrap_or(field.name())]),
+        );
+    } else if field.kind().as_message().is_none() {
+        keys.remove("code");
+    }
+    if keys.contains_key("else") || keys.contains_key("codes") {
+        return;
+    }
+
+    let failures = values.iter().flat_map(|found| &found.failures);
+    let seen = Vec::from_iter(
+        failures
+            .flat_map(|(value, statuses)| statuses.iter().map(move |status| (value, &**status))),
+    );
+    let is_grpc_code = |(value, status): &(&Seen, &str)| matches!(value, Seen::Number(number) if usize::try_from(*number).is_ok_and(|code| STATUS_NAMES.get(code) == Some(status)));
+    let mut codes = Keys::new();
+    let mut otherwise = None;
+    match field.kind() {
+        Kind::Message(_) => {}
+        Kind::Bool | Kind::String | Kind::Bytes => {
+            let only = seen
+                .first()
+                .map(|(_, status)| *status)
+                .filter(|first| seen.iter().all(|(_, status)| status == first));
+            otherwise = only.filter(|status| PLAIN_REFUSALS.contains(status));
+        }
+        Kind::Enum(all) if all.full_name() == "google.rpc.Code" => otherwise = Some("same"),
+        kind if kind.as_enum().is_none() && !seen.is_empty() && seen.iter().all(is_grpc_code) => {
+            otherwise = Some("same")
+        }
+        kind => {
+            // A name chooses only among errors, and where the owner can see it.
+            for value in kind.as_enum().iter().flat_map(|all| all.values()) {
+                let mut statuses = PLAIN_REFUSALS.iter().chain(&OWN_REFUSALS);
+                if let Some(status) = statuses.find(|status| value.name().ends_with(*status))
+                    && !stored.contains(&value.number().into())
+                {
+                    codes.insert(value.name().to_owned(), json!(status));
+                }
+            }
+            for (value, status) in &seen {
+                if let Seen::Number(number) = value
+                    && !stored.contains(number)
+                {
+                    codes.insert(flow(&named(*number)), json!(status));
+                }
+            }
+            otherwise = (kind.as_enum().is_some() || !codes.is_empty()).then_some("UNKNOWN");
+        }
+    }
+    if !codes.is_empty() {
+        keys.insert("codes".into(), codes.into());
+    }
+    keys.extend(otherwise.map(|status| ("else".to_owned(), json!(status))));
+}
+
+/// `value` as one line of YAML.
+fn flow(value: &Value) -> String {
+    match value {
+        Value::Array(items) => format!("[{}]", Vec::from_iter(items.iter().map(flow)).join(", ")),
+        Value::Object(keys) => {
+            let mut pairs = Vec::from_iter(keys);
+            let order = ["field", "code", "message", "is", "ok", "codes", "else"];
+            pairs.sort_by_key(|(key, _)| {
+                order
+                    .iter()
+                    .position(|known| known == key)
+                    .unwrap_or(order.len())
+            });
+            let pairs = pairs
+                .into_iter()
+                .map(|(key, value)| format!("{key}: {}", flow(value)));
+            format!("{{{}}}", Vec::from_iter(pairs).join(", "))
+        }
+        Value::String(text) if is_plain(text) => text.clone(),
+        other => other.to_string(),
+    }
+}
+
+/// Whether YAML reads `text` as that string without quotes.
+fn is_plain(text: &str) -> bool {
+    let is_word = text.starts_with(|first: char| first.is_ascii_alphabetic() || first == '_')
+        && text
+            .chars()
+            .all(|letter| letter.is_ascii_alphanumeric() || "_.".contains(letter));
+    text == "." || is_word && !["true", "false", "null"].contains(&&*text.to_lowercase())
+}

@@ -1,0 +1,159 @@
+//! The question about the fields in which a batch reports a refused write, and the owner's answer.
+
+use anyhow::{Context as _, Result, bail, ensure};
+use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
+use serde::Serialize;
+
+/// The answer that no field reports a refusal.
+pub(crate) const NONE: &str = "none";
+/// Stands for the values of a field that is absent or empty unless its write was refused.
+const EMPTY: &str = "empty";
+
+/// A field that the owner is asked about.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub(crate) struct OpenField {
+    pub(crate) path: String,
+    /// What the trials saw there.
+    pub(crate) seen: String,
+}
+
+/// A field that reports refusals.
+#[derive(Clone, Debug)]
+pub(crate) struct Sign {
+    /// Its dotted path from the batch's reply.
+    pub(crate) path: String,
+    /// The fields on that path.
+    pub(crate) steps: Vec<FieldDescriptor>,
+    pub(crate) stored: Stored,
+}
+
+/// The values of a field that mean that a write was stored.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Stored {
+    Codes(Vec<i64>),
+    Empty,
+    /// Certain texts, which no setting can list.
+    Texts,
+}
+
+impl Sign {
+    pub(crate) fn new(path: &str, reply: &MessageDescriptor, stored: Stored) -> Result<Self> {
+        let mut steps: Vec<FieldDescriptor> = Vec::new();
+        let mut outer = Kind::Message(reply.clone());
+        for name in path.split('.') {
+            let message = outer
+                .as_message()
+                .with_context(|| format!("{path}: the field before {name} is no message"))?;
+            let field = message.get_field_by_name(name).with_context(|| {
+                let names = Vec::from_iter(message.fields().map(|field| field.name().to_owned()));
+                format!(
+                    "{} has no field {name}; it has {}",
+                    message.full_name(),
+                    names.join(", ")
+                )
+            })?;
+            outer = field.kind();
+            steps.push(field);
+        }
+        Ok(Self {
+            path: path.to_owned(),
+            steps,
+            stored,
+        })
+    }
+
+    /// Reads `FIELD:VALUE,VALUE`, or `none`.
+    pub(crate) fn parse(text: &str, reply: &MessageDescriptor) -> Result<Option<Self>> {
+        if text == NONE {
+            return Ok(None);
+        }
+        let Some((path, values)) = text.split_once(':') else {
+            bail!(
+                "must be {NONE}, or a field and its values that mean stored, such as results.code:0,201"
+            );
+        };
+        let mut sign = Self::new(path, reply, Stored::Empty)?;
+        let field = sign.field().clone();
+        let is_value = field
+            .kind()
+            .as_enum()
+            .is_some_and(|all| all.get_value_by_name(values).is_some());
+        if values == EMPTY && !is_value {
+            return Ok(Some(sign));
+        }
+        ensure!(
+            !values.is_empty(),
+            "{path}: name the values that mean stored, or write {EMPTY}"
+        );
+        sign.stored = match field.kind() {
+            Kind::Message(_) => {
+                bail!("{path} is a message: name a field inside it, or write {path}:{EMPTY}")
+            }
+            Kind::String | Kind::Bytes => Stored::Texts,
+            _ => Stored::Codes(
+                values
+                    .split(',')
+                    .map(|value| number(&field, value))
+                    .collect::<Result<_>>()?,
+            ),
+        };
+        Ok(Some(sign))
+    }
+
+    pub(crate) fn field(&self) -> &FieldDescriptor {
+        self.steps.last().expect("a path has a step")
+    }
+}
+
+fn number(field: &FieldDescriptor, value: &str) -> Result<i64> {
+    let name = field.name();
+    match field.kind() {
+        Kind::Bool => {
+            let flag: bool = value
+                .parse()
+                .with_context(|| format!("{value}: {name} is true or false"))?;
+            Ok(flag.into())
+        }
+        Kind::Enum(all) => {
+            let named = all
+                .get_value_by_name(value)
+                .map(|value| value.number().into());
+            named.or_else(|| value.parse().ok()).with_context(|| {
+                let names = Vec::from_iter(all.values().map(|value| value.name().to_owned()));
+                format!("{value}: {name} is one of {}", names.join(", "))
+            })
+        }
+        _ => value
+            .parse()
+            .with_context(|| format!("{value}: {name} is a number")),
+    }
+}
+
+/// `a, b or c`.
+pub(crate) fn any_of(fields: &[OpenField]) -> String {
+    let paths = Vec::from_iter(fields.iter().map(|field| &*field.path));
+    match paths.split_last() {
+        Some((last, others @ [_, ..])) => format!("{} or {last}", others.join(", ")),
+        _ => paths.concat(),
+    }
+}
+
+/// The question about these `fields`, with a line for each.
+pub(crate) fn question(batch_method: &str, fields: &[OpenField]) -> Vec<String> {
+    let head = format!(
+        "Can {batch_method} report a refused entry in {}, where a single call would get an error status?",
+        any_of(fields)
+    );
+    let lines = fields
+        .iter()
+        .map(|field| format!("  {}: {}", field.path, field.seen));
+    std::iter::once(head).chain(lines).collect()
+}
+
+/// How to answer that question at a terminal.
+pub(crate) fn prompt() -> String {
+    format!(
+        "Type {NONE}, or FIELD:VALUES for each such field, with all its values that mean stored, as in \
+         results.code:0,201 results.note:{EMPTY}"
+    )
+}

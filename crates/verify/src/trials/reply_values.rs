@@ -1,0 +1,279 @@
+//! Collects the values that each field of a batch's reply had in the trials. It reads no name.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ferry_layers::wire::{records, rules::Stream};
+use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, Value};
+
+use super::{
+    baseline::Baseline,
+    trial::{Purpose, Reply, Trial},
+};
+
+/// A number with fewer distinct values than this may be a code, such as 200 beside 201.
+const MIN_DISTINCT_NUMBERS: usize = 3;
+
+/// One value of a field, or of an element if the field is a list.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Seen {
+    /// An unset field with presence, or an empty list.
+    Absent,
+    /// Any message.
+    Message,
+    /// An integer, an enum or a bool, or the bits of a float.
+    Number(i64),
+    /// A string or bytes.
+    Text(Vec<u8>),
+}
+
+impl Seen {
+    pub(crate) fn is_default(&self) -> bool {
+        match self {
+            Self::Absent => true,
+            Self::Message => false,
+            Self::Number(number) => *number == 0,
+            Self::Text(text) => text.is_empty(),
+        }
+    }
+}
+
+/// What the trials have shown of one field. A message counts as a field only if valid calls never had it.
+pub(crate) struct FieldValues {
+    /// Its dotted path from the reply.
+    pub(crate) path: String,
+    pub(crate) field: FieldDescriptor,
+    /// Its values for plain valid calls.
+    pub(crate) valid: BTreeSet<Seen>,
+    /// Its values in all batches whose calls succeed directly.
+    pub(crate) successes: BTreeSet<Seen>,
+    /// Its other values in batches with a call that fails directly, each with the statuses of such calls.
+    pub(crate) failures: BTreeMap<Seen, BTreeSet<String>>,
+    /// Whether it repeats a field of the requests.
+    pub(crate) is_echo: bool,
+    /// Whether it is the number of the batch's entries.
+    pub(crate) follows_size: bool,
+}
+
+impl FieldValues {
+    pub(crate) fn is_enum_or_bool(&self) -> bool {
+        matches!(self.field.kind(), Kind::Bool | Kind::Enum(_))
+    }
+
+    /// Whether it is a time, or a number such as an id or a log position.
+    pub(crate) fn is_time_or_varying_number(&self) -> bool {
+        let is_set_number = |value: &Seen| matches!(value, Seen::Number(number) if *number != 0);
+        is_time(&self.field.kind())
+            || !self.is_enum_or_bool()
+                && !self.follows_size
+                && self.successes.len() >= MIN_DISTINCT_NUMBERS
+                && self.valid.len() > 1
+                && self.valid.iter().all(is_set_number)
+    }
+}
+
+/// The values of each field in some messages, by its path.
+#[derive(Default)]
+struct Fields(BTreeMap<String, (FieldDescriptor, BTreeSet<Seen>)>);
+
+impl Fields {
+    fn add(&mut self, prefix: &str, message: &DynamicMessage) {
+        for field in prost_reflect::ReflectMessage::descriptor(message).fields() {
+            let path = format!("{prefix}{}", field.name());
+            if field.supports_presence() && !message.has_field(&field) {
+                self.note(&path, &field, Seen::Absent);
+            } else {
+                self.add_value(&path, &field, &message.get_field(&field));
+            }
+        }
+    }
+
+    fn add_value(&mut self, path: &str, field: &FieldDescriptor, value: &Value) {
+        let seen = match value {
+            Value::List(all) if all.is_empty() => Seen::Absent,
+            Value::Map(all) if all.is_empty() => Seen::Absent,
+            Value::List(all) => return all.iter().for_each(|one| self.add_value(path, field, one)),
+            Value::Map(all) => {
+                if let Kind::Message(pair) = field.kind() {
+                    for (key, value) in all {
+                        self.add_value(
+                            &format!("{path}.key"),
+                            &pair.map_entry_key_field(),
+                            &key.clone().into(),
+                        );
+                        self.add_value(
+                            &format!("{path}.value"),
+                            &pair.map_entry_value_field(),
+                            value,
+                        );
+                    }
+                }
+                Seen::Message
+            }
+            Value::Message(inner) => {
+                if !is_time(&field.kind()) {
+                    self.add(&format!("{path}."), inner);
+                }
+                Seen::Message
+            }
+            Value::Bool(flag) => Seen::Number(i64::from(*flag)),
+            Value::I32(number) | Value::EnumNumber(number) => Seen::Number(i64::from(*number)),
+            Value::I64(number) => Seen::Number(*number),
+            Value::U32(number) => Seen::Number(i64::from(*number)),
+            Value::U64(number) => Seen::Number(number.cast_signed()),
+            Value::F32(number) => Seen::Number(f64::from(*number).to_bits().cast_signed()),
+            Value::F64(number) => Seen::Number(number.to_bits().cast_signed()),
+            Value::String(text) => Seen::Text(text.clone().into_bytes()),
+            Value::Bytes(bytes) => Seen::Text(bytes.to_vec()),
+        };
+        self.note(path, field, seen);
+    }
+
+    fn note(&mut self, path: &str, field: &FieldDescriptor, seen: Seen) {
+        let entry = self.0.entry(path.to_owned());
+        entry
+            .or_insert_with(|| (field.clone(), BTreeSet::new()))
+            .1
+            .insert(seen);
+    }
+
+    fn get(&self, path: &str) -> Option<&BTreeSet<Seen>> {
+        Some(&self.0.get(path)?.1)
+    }
+}
+
+fn is_time(kind: &Kind) -> bool {
+    let name = kind.as_message().map(MessageDescriptor::full_name);
+    matches!(
+        name,
+        Some("google.protobuf.Timestamp" | "google.protobuf.Duration")
+    )
+}
+
+/// A batch that got an OK reply.
+struct Batch {
+    is_valid: bool,
+    entries: i64,
+    /// The statuses with which its calls fail directly.
+    errors: BTreeSet<String>,
+    requests: Fields,
+    reply: Fields,
+}
+
+impl Batch {
+    fn of(baseline: &Baseline<'_>, trial: &Trial, reply_type: &MessageDescriptor) -> Option<Self> {
+        let Reply::Batch(Ok(bytes)) = &trial.reply else {
+            return None;
+        };
+        let mut messages = vec![&bytes[..]];
+        if baseline.rule.plan.rules().stream == Some(Stream::Parts) {
+            messages = records(bytes)
+                .flatten()
+                .map(|part| part.payload(bytes))
+                .collect();
+        }
+        let mut reply = Fields::default();
+        for message in messages {
+            reply.add(
+                "",
+                &DynamicMessage::decode(reply_type.clone(), message).ok()?,
+            );
+        }
+        let mut requests = Fields::default();
+        for entry in &trial.entries {
+            let request_type = baseline.sample(&entry.call).method.input();
+            let message = entry.call.piece.message().clone();
+            requests.add("", &DynamicMessage::decode(request_type, message).ok()?);
+        }
+        let direct = trial
+            .entries
+            .iter()
+            .filter_map(|entry| entry.expected.as_ref());
+        let failed = direct.filter(|direct| !direct.answer.is_ok());
+        Some(Self {
+            is_valid: trial.purpose == Purpose::Valid,
+            entries: trial
+                .entries
+                .iter()
+                .map(|entry| i64::from(entry.call.piece.entries()))
+                .sum(),
+            errors: failed
+                .map(|direct| direct.answer.status().0.to_owned())
+                .collect(),
+            requests,
+            reply,
+        })
+    }
+}
+
+/// The fields of `reply_type` that the replies to these `trials` had.
+pub(crate) fn of(
+    baseline: &Baseline<'_>,
+    trials: &[Trial],
+    reply_type: &MessageDescriptor,
+) -> Vec<FieldValues> {
+    let batches = trials
+        .iter()
+        .filter_map(|trial| Batch::of(baseline, trial, reply_type));
+    let (succeeded, failed): (Vec<_>, Vec<_>) = batches.partition(|batch| batch.errors.is_empty());
+    let valid = Vec::from_iter(succeeded.iter().filter(|batch| batch.is_valid));
+    let succeeded = Vec::from_iter(&succeeded);
+    let fields = valid.iter().flat_map(|batch| &batch.reply.0);
+    let fields = BTreeMap::from_iter(fields.map(|(path, (field, _))| (path, field)));
+
+    let mut all = Vec::new();
+    for (path, field) in fields {
+        let values = |batches: &[&Batch]| {
+            BTreeSet::from_iter(
+                batches
+                    .iter()
+                    .filter_map(|batch| batch.reply.get(path))
+                    .flatten()
+                    .cloned(),
+            )
+        };
+        let mut found = FieldValues {
+            path: path.clone(),
+            field: field.clone(),
+            valid: values(&valid),
+            successes: values(&succeeded),
+            failures: BTreeMap::new(),
+            is_echo: false,
+            follows_size: valid.iter().all(|batch| {
+                batch.reply.get(path) == Some(&BTreeSet::from([Seen::Number(batch.entries)]))
+            }),
+        };
+        if found.valid.contains(&Seen::Message) && !is_time(&field.kind()) {
+            continue;
+        }
+        for batch in &failed {
+            for value in batch.reply.get(path).into_iter().flatten() {
+                if !found.successes.contains(value) {
+                    found
+                        .failures
+                        .entry(value.clone())
+                        .or_default()
+                        .extend(batch.errors.clone());
+                }
+            }
+        }
+        found.is_echo = is_echo(&found, &valid, &succeeded);
+        all.push(found);
+    }
+    all
+}
+
+/// Whether a field of the requests had the same values as `found` in each batch.
+fn is_echo(found: &FieldValues, valid: &[&Batch], succeeded: &[&Batch]) -> bool {
+    let mut sources = valid.iter().take(1).flat_map(|batch| &batch.requests.0);
+    sources.any(|(source, (field, _))| {
+        let agrees = |batch: &&Batch| batch.requests.get(source) == batch.reply.get(&found.path);
+        let is_alike = field.full_name() == found.field.full_name()
+            || matches!(field.kind(), Kind::String | Kind::Bytes | Kind::Enum(_))
+                && field.kind() == found.field.kind();
+        // One flag or number may equal another by chance, unless it varies.
+        let is_evident =
+            is_alike && !found.valid.iter().all(Seen::is_default) || found.valid.len() > 1;
+        valid.iter().all(agrees)
+            && (is_evident || found.successes.len() > 1 && succeeded.iter().all(agrees))
+    })
+}
