@@ -93,7 +93,7 @@ fn a_listed_failure_fails_an_old_client_whatever_the_list_is_called() {
             "service S {{ rpc Put(Keys) returns (Reply); }}
              message Key {{ string id = 1; }} message Old {{ string id = 1; }}
              message Keys {{ repeated Key keys = 2; }}
-             enum Reason {{ OVER_QUOTA = 0; STALE = 1; }}
+             enum Reason {{ OVER_QUOTA = 0; STALE = 1; }} enum Done {{ APPLIED = 0; HELD = 1; }}
              message Part {{ string id = 1; {kind} reason = 2; }}
              message Reply {{ repeated Part {list} = 1; }}"
         );
@@ -120,24 +120,41 @@ fn a_listed_failure_fails_an_old_client_whatever_the_list_is_called() {
         )
     };
     for list in ["failures", "skipped", "results"] {
-        assert_eq!(
-            rule("Reason", list, ""),
-            (vec![true, false], false),
-            "{list}"
-        );
-        assert_eq!(
-            rule("int32", list, ""),
-            (vec![true, false], list != "failures"),
-            "{list}"
-        );
+        for kind in ["Reason", "int32"] {
+            assert_eq!(
+                rule(kind, list, ""),
+                (vec![true, false], list != "failures"),
+                "{list}"
+            );
+            let mapped = "codes: {0: RESOURCE_EXHAUSTED}, else: same";
+            assert_eq!(
+                rule(kind, list, mapped),
+                (vec![true, false], false),
+                "{list}"
+            );
+        }
     }
-    for status in ["ok: [0]", "else: same"] {
+    for (kind, status) in [("int32", "ok: [0]"), ("int32", "else: same"), ("Done", "")] {
         assert_eq!(
-            rule("int32", "results", status),
+            rule(kind, "results", status),
             (vec![true, true], false),
             "{status}"
         );
     }
+    // A flag is false in the part that the reply has.
+    assert_eq!(rule("bool", "results", ""), (vec![true, false], false));
+}
+
+#[test]
+fn a_listed_reason_gets_its_own_status() {
+    let fields = "enum Reason { OVER_QUOTA = 0; STALE = 1; } message Skip { int32 index = 1; Reason reason = 2; } \
+                  repeated Skip skipped = 1;";
+    let keys = "reply: {subresponse_field: skipped, match: {index: index}, missing: empty, status_field: ., \
+                status: {code: reason, codes: {STALE: ABORTED}, else: RESOURCE_EXHAUSTED}}";
+    let answers = rule(fields, keys)
+        .unwrap()
+        .split(&CALLS, "skipped {} skipped {index: 1 reason: STALE}");
+    assert_eq!(answers, [Answer::Status(8), Answer::Status(10)]);
 }
 
 #[test]

@@ -349,6 +349,14 @@ pub(super) fn partial_codes(codes: &EnumDescriptor) -> Vec<i64> {
     partial.map(|value| value.number().into()).collect()
 }
 
+/// Whether the value 0 of an enum is named like a write that was made.
+pub(super) fn is_zero_done(codes: &EnumDescriptor) -> bool {
+    let name = codes
+        .get_value(0)
+        .map(|zero| short_name(codes, zero.name()));
+    name.is_some_and(|name| loader::is_done(&name) || loader::is_applied_flag(&name))
+}
+
 fn success_of(codes: &EnumDescriptor) -> Option<i32> {
     let mut values = codes.values();
     let success = values.find(|value| loader::is_success(&short_name(codes, value.name())));

@@ -10,7 +10,7 @@ use super::{
     envelope::{Envelope, is_list, with_descendants},
     matching::{Sides, index_of, key_pair},
     parts::Parts,
-    status_type::{Candidate, is_rpc_status, numbers_of},
+    status_type::{Candidate, is_rpc_status, is_zero_done, numbers_of},
     table::{Role, Rows},
 };
 use crate::{
@@ -127,19 +127,23 @@ fn written_in_part(
         && let Some(code) = status.code.first()
     {
         let code = place.resolve(code, at, found)?;
-        if !lists_only_failures(file, &candidate) {
+        let is_zero_mapped = rule.mapped.iter().any(|(own, _)| *own == 0);
+        let may_be_reason = is_zero_mapped || may_be_reason(&code, status);
+        if !lists_only_failures(file, &candidate, may_be_reason) {
             rule.fails = Fails::ByCode;
             reads_text = true;
             // Such an enum has no value that is named as a success.
             if code.kind.as_enum().is_some() {
                 rule.ok.retain(|code| *code == 0);
             }
-        } else if file.lift.is_some()
-            && file.form.reply.missing.is_none()
-            && !candidate.is_error()
-            && may_be_unset(&code)
-        {
-            listing = Listing::Unclear;
+        } else {
+            // Each value of an enum is a reason then, which `codes` may map.
+            if code.kind.as_enum().is_some() {
+                rule.ok.clear();
+            }
+            if file.form.reply.missing.is_none() && !candidate.is_error() && !is_zero_mapped {
+                listing = Listing::Unclear;
+            }
         }
     }
     let is_beside_fields = rule.at.steps.len() == parts.part.steps.len();
@@ -185,7 +189,8 @@ fn by_error_text(parts: &Parts, by_code: &StatusRule) -> Option<(FieldDescriptor
 }
 
 /// Whether only the entries that failed have a `part`, which is then a failure whatever its code.
-fn lists_only_failures(file: &MethodFile, part: &Candidate<'_>) -> bool {
+/// A code of 0 `may_be_reason` for such a failure.
+fn lists_only_failures(file: &MethodFile, part: &Candidate<'_>, may_be_reason: bool) -> bool {
     let reply = &file.form.reply;
     let is_by_position = reply
         .matching
@@ -194,11 +199,10 @@ fn lists_only_failures(file: &MethodFile, part: &Candidate<'_>) -> bool {
     let holds_answer = reply.unwrap.is_some() || reply.wrap.is_some();
     let may_be_omitted = match &reply.missing {
         Some(missing) => missing.value == Missing::Empty,
-        // Callers of the batch's own method get a reply without their part. Among gRPC's codes, 0 is OK.
+        // A converted old client gets OK if the reply has no part for it.
         None => {
-            file.form.call.is_none()
-                && reply.legacy.is_none()
-                && !reply.status_type.has_grpc_codes()
+            let has_old_clients = file.lift.iter().any(|lift| lift.from.is_some());
+            has_old_clients && file.form.call.is_none() && may_be_reason
         }
     };
     if may_be_omitted {
@@ -208,10 +212,13 @@ fn lists_only_failures(file: &MethodFile, part: &Candidate<'_>) -> bool {
     }
 }
 
-/// Whether a `code` of 0 may mean that nothing is set, and not a reason for a failure.
-fn may_be_unset(code: &Place) -> bool {
-    let zero = code.kind.as_enum().and_then(|codes| codes.get_value(0));
-    zero.is_none_or(|zero| loader::is_unset(zero.name()))
+/// Whether the value 0 of `code` may be a reason for a failure. It is none in a flag, or among gRPC's codes.
+fn may_be_reason(code: &Place, status: &StatusFile) -> bool {
+    match &code.kind {
+        Kind::Bool => false,
+        Kind::Enum(codes) => !is_zero_done(codes),
+        _ => !status.has_grpc_codes(),
+    }
 }
 
 /// The list, other than that of the parts, that `name` leads to from their `holder` or else from
