@@ -3,10 +3,11 @@
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 
 use super::{
+    defaults,
     draft::Draft,
     fields::{
-        by_name, can_hold_entries, fits, has_no_side_effects, has_other_default, holds_keys,
-        is_call_id, name, names, selector, singles, wrapped_list,
+        by_name, can_hold_entries, fits, has_no_side_effects, holds_keys, is_call_id, name, names,
+        selector, singles, wrapped_list,
     },
     legacy::Legacy,
 };
@@ -100,13 +101,8 @@ impl Entries {
             Err(_) if !is_named => return Ok(None),
             Err(entries) => entries.lifted(single, list, &shared, likeness)?,
         };
-        let element = list.kind().as_message().cloned();
-        let unshared = request.fields().filter(|field| {
-            let holders = [&target].into_iter().chain(&element);
-            let mut namesakes = holders.filter_map(|holder| holder.get_field_by_name(field.name()));
-            namesakes.any(|other| has_other_default(field, &other))
-        });
-        if let fields @ [_, ..] = &Vec::from_iter(unshared)[..] {
+        let unshared = defaults::differing(&request, &target, &list.kind());
+        if let fields @ [_, ..] = &unshared[..] {
             entries.draft = entries.draft.doubt(format!(
                 "{} has another default in {}, so a call that leaves it out may get another answer",
                 names(fields),
@@ -176,7 +172,7 @@ impl Entries {
         let mut elements = rest.iter().filter(is_element).cloned();
         let (lifted, pairs) = match (elements.next(), elements.next(), self.kind.as_message()) {
             (Some(whole), None, _) => {
-                if !is_message && !name(list).repeats(&[name(&whole), Name::of(single.name())]) {
+                if !is_message && !name(list).lists(&name(&whole), &Name::of(single.name())) {
                     self.unrelated = Some(whole.clone());
                 }
                 self.names.push(name(&whole));

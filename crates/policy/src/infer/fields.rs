@@ -87,13 +87,6 @@ pub(super) fn fits(one: &FieldDescriptor, other: &FieldDescriptor) -> bool {
     crate::method::unlike(one, other).is_none()
 }
 
-/// Whether leaving out `one` means something else than leaving out `other`, as proto2 allows.
-pub(super) fn has_other_default(one: &FieldDescriptor, other: &FieldDescriptor) -> bool {
-    let has_own = |field| crate::method::own_default(field).is_some();
-    let differ = one.kind() != other.kind() || one.default_value() != other.default_value();
-    (has_own(one) || has_own(other)) && differ && !one.is_required()
-}
-
 pub(super) fn names<'a>(fields: impl IntoIterator<Item = &'a FieldDescriptor>) -> String {
     let names: Vec<_> = fields.into_iter().map(FieldDescriptor::name).collect();
     names.join(", ")

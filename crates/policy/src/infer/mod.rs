@@ -6,6 +6,7 @@
 mod codes;
 mod columns;
 mod composite;
+mod defaults;
 mod draft;
 mod effect;
 mod entries;

@@ -254,6 +254,7 @@ fn an_id_goes_into_an_unrelated_list_only_if_a_key_can_refute_that() {
     for (list, record, is_doubted) in [
         ("status", "string title = 1;", true),
         ("owner_ids", "string title = 1;", true),
+        ("user_ids", "string title = 1;", true),
         ("ids", "string title = 1;", false),
         ("meeting_id_list", "string title = 1;", false),
         ("keys", "string id = 1;", false),
@@ -262,7 +263,8 @@ fn an_id_goes_into_an_unrelated_list_only_if_a_key_can_refute_that() {
             "message In {{ repeated string {list} = 1; }} message Meeting {{ {record} }}
              message Out {{ repeated Meeting meetings = 1; }}"
         );
-        let methods = "rpc GetMeeting(Id) returns (Meeting); rpc GetMeetings(In) returns (Out);";
+        let methods =
+            "rpc GetUserMeeting(Id) returns (Meeting); rpc GetUserMeetings(In) returns (Out);";
         let drafted = inferred(methods, &types, true);
         assert!(
             drafted.methods[0].contains(&format!("{{id: {list}}}")),
@@ -283,6 +285,13 @@ fn a_default_that_differs_between_the_forms_is_a_doubt() {
         ("[default = true]", "optional bool body = 2;", "", true),
         ("", "optional bool body = 2 [default = true];", "", true),
         ("[default = true]", "", "optional bool body = 2;", true),
+        ("[default = true]", "optional bool bodies = 2;", "", true),
+        (
+            "[default = true]",
+            "message Options { optional bool body = 1; } optional Options options = 2;",
+            "",
+            true,
+        ),
         (
             "[default = true]",
             "optional bool body = 2 [default = true];",

@@ -131,10 +131,11 @@ impl Name {
         words.filter_map(move |(i, word)| (!is_mark(i, word)).then_some(word))
     }
 
-    /// Whether each word of a list's name is in one of the `others`, as `book_ids` is in `id` and `GetBook`.
-    pub(crate) fn repeats(&self, others: &[Self]) -> bool {
+    /// Whether a list of this name holds values of `field`, as `book_ids` does for the `id` of `GetUserBook`.
+    pub(crate) fn lists(&self, field: &Self, method: &Self) -> bool {
+        let noun = method.subject().take_while(|word| *word != "by").last();
         self.subject()
-            .all(|word| others.iter().any(|other| other.has(&[word])))
+            .all(|word| field.has(&[word]) || noun.is_some_and(|noun| stem(noun) == stem(word)))
     }
 
     pub(crate) fn has_batch_word(&self) -> bool {
