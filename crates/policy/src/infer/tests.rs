@@ -113,7 +113,7 @@ fn a_code_and_a_text_beside_a_record_are_mapped() {
             "int32 zip_code = 1; string error = 2;",
             "error",
             "error, unwrap: seat",
-            Mode::Enforce,
+            Mode::Observe,
         ),
     ] {
         let types = format!(
