@@ -175,9 +175,11 @@ test-real-quick: setup-build+clients+working+java debug-binary $(REAL)-working/.
 # RELEASE_SEEDS merge calls, and cover every kind of release. ADVICE_SEEDS cover every obstacle.
 # ROLLOUT_SEEDS mostly wait for a stop to end, so they all run at once.
 # The --legacy runs merge old calls, with both ways in which an old client sees a failure.
+# RENAMED_SEEDS cover every way in which a batch reports a refusal.
 ROLLOUT_SEEDS := 9,17,19,20,62,69,71,126,151,185
 RELEASE_SEEDS := 0,4,7,19,26,27,47,58,66,71,82
 ADVICE_SEEDS := 0..5,6,7,8,10,14,15,16,37,61,129015
+RENAMED_SEEDS := 0,11,13,16,20,21,29,33,38,62,64,66,67
 .PHONY: test-drawn
 test-drawn: $(DRAWN_NEEDS)
 	$(call real-test,etcd) -q -p no:cacheprovider tests/drawn
@@ -191,6 +193,8 @@ test-drawn: $(DRAWN_NEEDS)
 	$(DRAWN) --seeds 0..24 --limit permit,window --check --legacy --policy named
 	$(DRAWN) --seeds 4,6,8,26,31 --limit permit,window --check --legacy --policy verified
 	$(DRAWN) --seeds 2,19,34 --limit permit,window --check --legacy --policy advised
+	$(DRAWN) --seeds 0..20 --check --renamed --policy direct,forward
+	$(DRAWN) --seeds $(RENAMED_SEEDS) --limit permit,window --check --renamed
 
 .PHONY: test-scoreboard
 test-scoreboard:

@@ -12,9 +12,10 @@ from . import kinds, report
 from .choices import draw_service
 from .legacy import draw_legacy_service
 from .obstacles import with_obstacle
-from .policies import CONTROLS, DEFAULT_KINDS, KINDS, LIMITS, draw_kind, draw_limit
+from .policies import CONTROLS, DEFAULT_KINDS, KINDS, LIMITS, VERIFYING, draw_kind, draw_limit
 from .releases import ROLLOUT_RELEASES, with_release
-from .trial import Case, run_case
+from .renamed import draw_renamed_service
+from .trial import Case, Verdict, run_case
 
 # A case spends much of its time waiting for a linger or a stall.
 JOBS_PER_CORE = 3
@@ -50,11 +51,11 @@ def parse_arguments():
     add(
         "--policy",
         type=names_from(KINDS),
-        default=DEFAULT_KINDS,
         help=f"the kinds from which each seed draws one: {','.join(KINDS)}",
     )
     add("--limit", type=names_from(LIMITS), default=LIMITS, help=f"likewise: {','.join(LIMITS)}")
     add("--legacy", action="store_true", help="draw methods that grew lists, with old clients too")
+    add("--renamed", action="store_true", help="draw writes that report refusals under any names")
     add("--release", action="store_true", help="replace each service by a new release in mid-run")
     add("--rollout", action="store_true", help="instead, give one replica a release and roll back")
     add("--jobs", type=int, default=JOBS_PER_CORE * os.cpu_count(), help="seeds to run at once")
@@ -63,19 +64,32 @@ def parse_arguments():
     add("--check", action="store_true", help="fail on a kind that known_faults.txt lacks")
     add("--write-known", action="store_true", help="rewrite known_faults.txt from this run")
     add("--compare", type=Path, nargs=2, metavar=("OLD", "NEW"), help="compare two --json files")
-    return parser.parse_args()
+    arguments = parser.parse_args()
+    arguments.policy = arguments.policy or (["verified"] if arguments.renamed else DEFAULT_KINDS)
+    if arguments.renamed:
+        if arguments.legacy or arguments.release or arguments.rollout or arguments.write_known:
+            parser.error("--renamed excludes --legacy, --release, --rollout and --write-known")
+        if not set(arguments.policy) <= {*VERIFYING, *CONTROLS}:
+            parser.error(f"--renamed takes only the policies {', '.join(VERIFYING + CONTROLS)}")
+    return arguments
 
 
 def draw_case(seed, arguments):
     policy = draw_kind(seed, arguments.policy)
-    service = draw_legacy_service(seed) if arguments.legacy else draw_service(seed)
+    if arguments.renamed:
+        service = draw_renamed_service(seed)
+    elif arguments.legacy:
+        service = draw_legacy_service(seed)
+    else:
+        service = draw_service(seed)
     if policy == "advised":
         service = with_obstacle(seed, service)
     if arguments.rollout:
         service = with_release(seed, service, ROLLOUT_RELEASES)
     elif arguments.release:
         service = with_release(seed, service)
-    return Case(seed, policy, draw_limit(seed, arguments.limit), service, arguments.rollout)
+    limit = draw_limit(seed, arguments.limit)
+    return Case(seed, policy, limit, service, arguments.rollout, arguments.renamed)
 
 
 def kinds_of(verdict, found):
@@ -97,13 +111,30 @@ def has_confirmed_new_kind(verdict, known, pool):
     return bool(symptoms)
 
 
+def check_renamed(verdicts: list[Verdict]) -> bool:
+    """Prints each case with a false OK or a false error. No known kind or rerun excuses those."""
+    false = [verdict for verdict in verdicts if verdict.has_false_outcome]
+    for verdict in false:
+        report.print_case(verdict)
+    if false:
+        print(f"\n{len(false)} services gave a false OK or a false error")
+    tried = [verdict for verdict in verdicts if verdict.case.policy not in CONTROLS]
+    if 2 * sum(verdict.is_merged for verdict in tried) < len(tried):
+        print("\nfewer than half of the writes merge")
+        return False
+    return not false
+
+
 def check(verdicts, known, pool):
     """Prints each case with a new kind of fault, and returns whether the run passes."""
-    new = [verdict for verdict in verdicts if has_confirmed_new_kind(verdict, known, pool)]
+    others = [verdict for verdict in verdicts if not verdict.has_false_outcome]
+    new = [verdict for verdict in others if has_confirmed_new_kind(verdict, known, pool)]
     for verdict in new:
         report.print_case(verdict)
     if new:
         print(f"\n{len(new)} services have a kind of fault that {kinds.KNOWN_FILE.name} lacks")
+    if all(verdict.case.is_renamed for verdict in verdicts):
+        return check_renamed(verdicts) and not new
     tried = [verdict for verdict in verdicts if verdict.case.policy not in CONTROLS]
     merged = {verdict.case.service.legacy for verdict in tried if verdict.is_merged}
     if unmerged := {verdict.case.service.legacy for verdict in tried} - merged:
@@ -136,6 +167,8 @@ def run(arguments, pool):
     report.print_counts(rows)
     if arguments.rollout:
         report.print_rollouts(rows)
+    if arguments.renamed:
+        report.print_renamed(rows)
     for verdict in verdicts:
         if verdict.error or len(verdicts) == 1:
             report.print_case(verdict)

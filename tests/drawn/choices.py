@@ -9,6 +9,10 @@ READS = ("get", "search")
 WRITES = ("create", "update", "upsert", "delete", "append")
 # A service has one to three odd choices, with these weights.
 ODD_COUNTS = {1: 3, 2: 4, 3: 3}
+# Values of `report` with which a batch stores nothing if the business rule refuses an entry.
+UNDOING_REPORTS = ("batch_flag", "header_enum")
+# Values of `report` whose field lies outside the parts.
+BATCH_REPORTS = (*UNDOING_REPORTS, "refused_ids")
 
 
 def stream(seed, purpose):
@@ -54,6 +58,13 @@ class Service:
     # Only legacy.py draws this. Old clients send one entry beside the list, and get one part.
     # They see a part's failure as a grpc_status, or as an error_inside that part.
     legacy: str = "none"
+    # Only renamed.py draws these four, and signals.py has their values. `report` is how an OK
+    # reply to a batch reports the business rule's refusal. With none, the whole call fails.
+    report: str = "none"
+    # Whether a part's report lies in a result beside the record, or in the record itself.
+    report_place: str = "result"
+    decoy: str = "none"
+    reply_names: str = "usual"
 
     def odd(self):
         """The choices that are not plain, each as `choice=value`."""
@@ -83,6 +94,23 @@ class Service:
     @property
     def has_single_form(self) -> bool:
         return self.is_pair or self.has_old_clients
+
+    @property
+    def refuses_by_status(self) -> bool:
+        """Whether a single call gets a gRPC status for an entry that a batch reply refuses."""
+        return self.is_pair or self.legacy == "grpc_status"
+
+    @property
+    def reports_for_batch(self) -> bool:
+        return self.report in BATCH_REPORTS
+
+    @property
+    def reports_in_parts(self) -> bool:
+        return self.report != "none" and not self.reports_for_batch
+
+    @property
+    def undoes_batch(self) -> bool:
+        return self.report in UNDOING_REPORTS
 
     @property
     def has_batch_method(self) -> bool:
@@ -131,6 +159,11 @@ class Service:
     @property
     def has_statuses(self):
         return self.has_invalid_status or self.absent == "own_status"
+
+    @property
+    def has_status_message(self) -> bool:
+        """Whether parts have the field `status`. Any other report in the parts replaces it."""
+        return self.report == "second_flag" or (self.has_statuses and not self.reports_in_parts)
 
     @property
     def is_atomic(self):

@@ -27,6 +27,10 @@ STOPPED = {
     "needless-stop": "calls stopped merging for a change that no caller can see",
     "lasting-stop": "calls did not merge again after the rollback",
 }
+# What `--renamed` counts. A fault of any symptom can be one of these.
+FALSE_OK = "false OK"
+FALSE_ERROR = "false error"
+UNDONE = "undone"
 
 
 class Demand(enum.IntEnum):
@@ -84,6 +88,29 @@ class Judge:
             if not answer.is_ok and self.direct(dict(observation.before), answer.entries).is_ok
         ]
         return cause_of_failure(failed, observation) if failed else None
+
+    def outcomes(self, fault: Fault) -> set[str]:
+        """How the answers to a write's fault differ from what was stored."""
+        outcomes = set()
+        if fault.symptom in ("false-ok", "lost-write") or self.acknowledges_unstored(fault):
+            outcomes.add(FALSE_OK)
+        if applied_but_failed(fault):
+            outcomes.add(FALSE_ERROR)
+        exchanges = exchanges_with(fault.answers, fault.observation)
+        is_undone = any(self.model.is_undone(exchange.parts or []) for exchange in exchanges)
+        if is_undone and fault.symptom in FAILED and not outcomes:
+            outcomes.add(UNDONE)
+        return outcomes
+
+    def acknowledges_unstored(self, fault: Fault) -> bool:
+        """Whether a reply reports more entries as stored than its call changed records."""
+        before, after = fault.observation.before, fault.observation.after
+        return any(
+            self.schema.acknowledged(answer.entries, answer.reply)
+            > sum(before.get(key) != after.get(key) for key in map(key_of, answer.entries))
+            for answer in fault.answers
+            if answer.is_ok
+        )
 
     def fits(self, group, observation, demand):
         """Searches the orders of the calls. A group has only a few."""

@@ -49,6 +49,8 @@ class Part:
     version: int = 0
     error: str | None = None
     description: str = ""
+    # Whether `error` is the business rule's. Parts are shuffled by their repr, so it stays out.
+    is_frozen: bool = field(default=False, repr=False)
 
 
 @dataclass
@@ -77,6 +79,10 @@ class Invalid(EntryRefusal):
 
 
 class Absent(EntryRefusal):
+    pass
+
+
+class Frozen(EntryRefusal):
     pass
 
 
@@ -233,7 +239,7 @@ class Model:
 
         fails_later = service.invalid == "reply_first" and any(map(is_invalid, entries))
         is_rolled_back = error is not None and service.is_atomic
-        if not fails_later and not is_rolled_back:
+        if not fails_later and not is_rolled_back and not self.is_undone(parts):
             for key in named - draft.keys():
                 del store[key]
             store.update(draft)
@@ -241,12 +247,20 @@ class Model:
             raise error
         return parts
 
+    def is_undone(self, parts: Sequence[Part]) -> bool:
+        """Whether the batch with these parts gets OK, and stores nothing."""
+        return self.service.undoes_batch and any(part.is_frozen for part in parts)
+
     def stand_ins(self, entry, refusal):
         """The parts that take the place of a refused entry, or None if it fails the batch."""
         service = self.service
         own_status = [self.part(entry, Record("", 0), error=refusal.code)]
         if service.release == "failed_ids":
             return own_status
+        if isinstance(refusal, Frozen) and service.report != "none":
+            # The part repeats the entry, so that only the report shows the refusal.
+            echo = self.part(entry, Record(entry.text, 1, entry.description), error=refusal.code)
+            return [replace(echo, is_frozen=True)]
         if isinstance(refusal, Absent):
             by_choice = {"omitted": [], "placeholder": [Part()], "own_status": own_status}
             return by_choice.get(service.absent)
@@ -270,7 +284,7 @@ class Model:
         self.check_entry(entry, store.get(key))
         record = store.get(key, Record("", 0))
         if record.is_frozen:
-            raise EntryRefusal(self.service.rule_code, f"the item {entry.id} is frozen")
+            raise Frozen(self.service.rule_code, f"the item {entry.id} is frozen")
         if operation == "delete":
             del store[key]
         elif self.service.has_text:

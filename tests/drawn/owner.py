@@ -9,6 +9,7 @@ from pathlib import Path
 
 import yaml
 
+from . import refusals
 from .companions import BATCH_DELETE
 from .obstacles import client_headers
 from .proxy import run_ferry, run_recorder
@@ -23,9 +24,12 @@ MAX_COMMANDS = 12
 OFFER = re.compile(r"^ *(.*): ferry ((?:verify|record|proxy)\b.*)$", re.MULTILINE)
 # "not called" is no reason, since it only asks for a flag.
 REASON = r"(observed:|NOT VERIFIED:|DIFFERENT\n +\S) \S"
-ASKS_FOR_EDIT = re.compile("do what the todo says|edit the samples")
+ASKS_FOR_EDIT = re.compile("do what the todo says|edit the samples|in its rule yourself")
 # A write whose entries fail separately is no transaction, but the answer to this may be yes.
 ASKS_ABOUT_WHOLE_CALL = re.compile(r"If a call of (.+) fails as a whole, even midway")
+BOTH = "Both answers fit one run"
+# Offers that answer the question about refusals. `filled_in` gives each the same, true answer.
+ABOUT_REFUSALS = (BOTH, "If none can", "Otherwise, name")
 
 
 def with_consent(samples: str) -> str:
@@ -107,6 +111,7 @@ class Owner:
             history.append(step)
             output = await self.run(command)
             self.check_port(output)
+            self.faults += refusals.repeated_questions(command, output)
             self.consider_whole_calls(output)
             command = self.choose(command, output, has_edited=self.edit(output))
         self.check_end()
@@ -160,11 +165,16 @@ class Owner:
 
     def choose(self, last: list[str], output: str, has_edited: bool) -> list[str] | None:
         """The first printed command whose condition holds, with the proxy as the last choice."""
+        answers = refusals.answers_to(output, self.schema)
         commands = []
-        for condition, line in OFFER.findall(output):
-            command = self.filled_in(shlex.split(line))
+        # One run for both questions is better than one for each.
+        offers = sorted(OFFER.findall(output), key=lambda offer: not offer[0].startswith(BOTH))
+        for condition, line in offers:
+            command = self.filled_in(shlex.split(line), answers)
             if "read: true" in condition:
                 holds = has_edited
+            elif condition.startswith(ABOUT_REFUSALS):
+                holds = not self.schema.service.is_read
             elif condition.startswith("After"):
                 holds = has_edited or not ASKS_FOR_EDIT.search(output)
             elif condition.startswith(("If so", "If it writes", "Name those")):
@@ -179,8 +189,8 @@ class Owner:
             command.append("--skip-timing")
         return command
 
-    def filled_in(self, printed: list[str]) -> list[str]:
-        """The command with the clients' headers in place of VALUE, and without false promises."""
+    def filled_in(self, printed: list[str], answers: dict[str, list[str]]) -> list[str]:
+        """The command with the clients' headers and the true `answers`, and no false promise."""
         headers = client_headers(self.schema.service)
         command = []
         words = iter(printed)
@@ -189,6 +199,9 @@ class Owner:
             if word == "--atomic":
                 if short_name(method := next(words)) in self.atomic:
                     command += [word, method]
+            elif word == refusals.FLAG:
+                value = next(words)
+                command += answers.get(value.partition("=")[0], [word, value])
             elif word == "--call-id":
                 # A drawn request_id is always a key.
                 next(words)

@@ -3,6 +3,7 @@
 A policy by hand may be silent about an oddity, but all that it says is true.
 """
 
+import shlex
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -13,6 +14,7 @@ from .choices import stream
 from .model import CAP
 from .owner import SAMPLES_FILE, Owner, atomic_methods, with_consent, with_key
 from .proxy import run_ferry
+from .refusals import answers_to, repeated_questions
 from .schema import OLD_RECORD, Schema
 
 PROTO_FILE = "drawn.proto"
@@ -69,12 +71,24 @@ async def verified(setting: Setting) -> dict:
     if samples.exists():
         samples.write_text(with_consent(samples.read_text()))
         flags = [f"--policy={file}", "--allow-writes", "--write", "--skip-timing"]
-        verify = await run_ferry(["verify", *flags, SAMPLES_FILE], setting.home)
-        setting.notes.extend([samples.read_text(), verify.stderr, verify.stdout])
-        # With 1, verify declines, and the policy that it leaves is judged. A panic is 101.
-        if verify.returncode not in (0, 1):
-            raise RuntimeError(f"ferry verify failed:\n{verify.stderr}")
+        setting.notes.append(samples.read_text())
+        output = await run_verify(flags, setting)
+        if answers := answers_to(output, setting.schema):
+            flags += [word for answer in answers.values() for word in answer]
+            output = await run_verify(flags, setting)
+            setting.advice_faults.extend(repeated_questions(flags, output))
     return yaml.load(file.read_text(), yaml.CSafeLoader)
+
+
+async def run_verify(flags: list[str], setting: Setting) -> str:
+    """Returns its stdout."""
+    command = ["verify", *flags, SAMPLES_FILE]
+    verify = await run_ferry(command, setting.home)
+    setting.notes.extend([f"$ ferry {shlex.join(command)}\n", verify.stderr, verify.stdout])
+    # With 1, verify declines, and the policy that it leaves is judged. A panic is 101.
+    if verify.returncode not in (0, 1) or "error: --refusals" in verify.stderr:
+        raise RuntimeError(f"ferry verify failed:\n{verify.stderr}")
+    return verify.stdout
 
 
 async def advised(setting: Setting) -> dict:

@@ -24,6 +24,12 @@ class Field:
 
 
 @dataclass(frozen=True)
+class Enum:
+    # By number, with 0 first.
+    names: dict[int, str]
+
+
+@dataclass(frozen=True)
 class Method:
     name: str
     request: str
@@ -35,12 +41,16 @@ class Method:
 
 
 def render(methods, messages):
-    """The .proto file. `messages` maps each message's name to its fields."""
+    """The .proto file. `messages` maps each type's name to its fields, or to an Enum."""
     lines = ['syntax = "proto3";', f"package {PACKAGE};", "", f"service {SERVICE} {{"]
     for method in methods:
         lines.append(f"  rpc {method.name}({method.request}) returns ({method.reply});")
     lines.append("}")
     for name, fields in messages.items():
+        if isinstance(fields, Enum):
+            values = [f"  {value} = {number};" for number, value in fields.names.items()]
+            lines += [f"enum {name} {{", *values, "}"]
+            continue
         lines.append(f"message {name} {{")
         for number, field in enumerate(fields, 1):
             if field.comment:
@@ -55,6 +65,11 @@ def pool_of(methods: list[Method], messages: dict) -> descriptor_pool.Descriptor
     """A descriptor pool with only this service."""
     file = descriptor_pb2.FileDescriptorProto(name="drawn.proto", package=PACKAGE, syntax="proto3")
     for name, fields in messages.items():
+        if isinstance(fields, Enum):
+            enum = file.enum_type.add(name=name)
+            for number, value in fields.names.items():
+                enum.value.add(name=value, number=number)
+            continue
         message = file.message_type.add(name=name)
         for number, field in enumerate(fields, 1):
             added = message.field.add(
@@ -65,7 +80,8 @@ def pool_of(methods: list[Method], messages: dict) -> descriptor_pool.Descriptor
             if field.type in SCALARS:
                 added.type = SCALARS[field.type]
             else:
-                added.type = FieldProto.TYPE_MESSAGE
+                is_enum = isinstance(messages[field.type], Enum)
+                added.type = FieldProto.TYPE_ENUM if is_enum else FieldProto.TYPE_MESSAGE
                 added.type_name = f".{PACKAGE}.{field.type}"
     service = file.service.add(name=SERVICE)
     for method in methods:

@@ -4,8 +4,10 @@ import dataclasses
 import json
 import textwrap
 from collections import defaultdict
+from collections.abc import Callable
 
-from .judge import STOPPED
+from .judge import FALSE_ERROR, FALSE_OK, STOPPED, UNDONE
+from .refusals import QUESTION
 
 COUNTS = ("doubled", "wrong", "failed", "merged", "safe")
 
@@ -28,6 +30,7 @@ def row_of(verdict, kinds):
         "resumed": verdict.has_resumed,
         "applied_but_failed": verdict.applied_but_failed,
         "symptoms": sorted(verdict.symptoms),
+        "outcomes": sorted(verdict.outcomes),
         "kinds": sorted(map(str, kinds)),
         "failed_writes": {
             "permuted": verdict.failed_permuted,
@@ -66,13 +69,36 @@ def print_rollouts(rows: list[dict]) -> None:
         "resumed": lambda row: row["resumed"],
         "applied but failed": lambda row: row["applied_but_failed"],
     }
+    print_table(rows, "release", columns)
+
+
+def print_renamed(rows: list[dict]) -> None:
+    """Counts the services by their report and by their names, and lists the seeds that fail."""
+    columns = {
+        "services": lambda row: 1,
+        "asked": lambda row: bool(QUESTION.search(row["output"])),
+        "merged": lambda row: row["merged"],
+        FALSE_OK: lambda row: FALSE_OK in row["outcomes"],
+        FALSE_ERROR: lambda row: FALSE_ERROR in row["outcomes"],
+        UNDONE: lambda row: UNDONE in row["outcomes"],
+    }
+    for choice in ("report", "reply_names"):
+        print_table(rows, choice, columns)
+    print(f"{sum(row['merged'] for row in rows)} of {len(rows)} writes merge")
+    for outcome in (FALSE_OK, FALSE_ERROR):
+        seeds = ",".join(str(row["seed"]) for row in rows if outcome in row["outcomes"])
+        print(f"seeds with a {outcome}: {seeds or 'none'}")
+
+
+def print_table(rows: list[dict], choice: str, columns: dict[str, Callable[[dict], int]]) -> None:
+    """Prints the sum of each column for each value of a choice."""
     groups = defaultdict(list)
     for row in rows:
-        groups[row["choices"]["release"]].append(row)
-    print("release".ljust(16), *columns, sep="  ")
-    for release, group in [*sorted(groups.items()), ("all", rows)]:
+        groups[row["choices"][choice]].append(row)
+    print(choice.ljust(16), *columns, sep="  ")
+    for value, group in [*sorted(groups.items()), ("all", rows)]:
         cells = [str(sum(map(count, group))).rjust(len(title)) for title, count in columns.items()]
-        print(release.ljust(16), *cells, sep="  ")
+        print(value.ljust(16), *cells, sep="  ")
 
 
 def print_kinds(rows, known):
@@ -91,7 +117,9 @@ def print_case(verdict):
     service = case.service
     print(f"\n=== seed {case.seed}: {service.operation}, {', '.join(service.odd())}")
     flags = f"--policy {case.policy} --limit {case.limit}"
-    if service.has_old_clients:
+    if case.is_renamed:
+        flags += " --renamed"
+    elif service.has_old_clients:
         flags += " --legacy"
     if case.has_release:
         flags += " --rollout" if case.is_rollout else " --release"
@@ -103,7 +131,11 @@ def print_case(verdict):
         "policy": verdict.policy,
         "error": verdict.error,
     }
-    for title, text in (sections | verdict.symptoms).items():
+    sections |= verdict.symptoms
+    sections |= {
+        name: text for name, text in verdict.outcomes.items() if text not in sections.values()
+    }
+    for title, text in sections.items():
         if text:
             print(f"--- {title}\n{textwrap.indent(text.rstrip(), '    ')}")
 

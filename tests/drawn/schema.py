@@ -11,6 +11,7 @@ from .choices import Service
 from .model import CAP, NEWER_THAN, Entry, Result
 from .proto import Field, Method
 from .releases import Release, new_values, release_of
+from .signals import Signals
 
 PARTICIPLES = {
     "get": "retrieved",
@@ -51,6 +52,9 @@ class Schema:
         if service.obstacle == "unknown_verb":
             self.verb = "Appraise"
         self.ticks = itertools.count(1)
+        self.signals = Signals(service)
+        # Whether a part holds its record in the field `item`, and is not that record itself.
+        self.has_results = service.has_status_message or bool(self.signals.in_result)
         self.name_fields()
         self.messages = {}
         self.single = self.declare_single() if service.is_pair else None
@@ -100,7 +104,7 @@ class Schema:
         scalar_list = "queries" if self.id_name == "query" else f"{self.id_name}s"
         lists = {"request": "requests", "fields": "entries", "record": "items"}
         self.list_name = lists.get(service.entries, scalar_list)
-        is_item_list = service.has_keyed_parts and not service.has_statuses
+        is_item_list = service.has_keyed_parts and not self.has_results
         self.parts_name = "items" if is_item_list else "results"
         self.old_part_name = self.parts_name.removesuffix("s")
         if service.release == "renamed":
@@ -134,6 +138,13 @@ class Schema:
         fields = [*self.item_fields(), *self.release.part]
         return self.declare("Hit" if self.service.operation == "search" else "Item", fields)
 
+    def declare_record(self) -> str:
+        """The item as replies have it. No request has its signals."""
+        if not self.signals.in_record:
+            return self.declare_item()
+        signals = self.signals.declare(self.signals.in_record, self.messages)
+        return self.declare("SavedItem", [*self.item_fields(), *signals])
+
     def declare_status(self):
         return self.declare("Status", [Field("int32", "code"), Field("string", "message")])
 
@@ -151,12 +162,12 @@ class Schema:
             fields = [*self.batch_reply_fields(), *added]
             reply = self.declare(f"{name}Response" if fields or has_own_type else "Done", fields)
         elif service.beside == "total":
-            item = Field(self.declare_item(), "item")
+            item = Field(self.declare_record(), "item")
             reply = self.declare(f"{name}Response", [item, BESIDE["total"], *added])
         elif has_own_type:
             reply = self.declare(f"{name}Response", [*self.item_fields(), *added])
         else:
-            reply = self.declare_item()
+            reply = self.declare_record()
         return Method(name, request, reply)
 
     def declare_batch(self):
@@ -164,6 +175,7 @@ class Schema:
         name = f"Batch{self.verb}Items" if has_prefix else f"{self.verb}Items"
         request = self.declare(f"{name}Request", self.batch_request_fields())
         reply_fields = [*self.batch_reply_fields(), *self.batch_extras]
+        reply_fields += self.signals.declare(self.signals.in_batch, self.messages)
         has_own_type = reply_fields or self.service.single_reply == "own_type"
         reply = self.declare(f"{name}Response" if has_own_type else "Done", reply_fields)
         return Method(name, request, reply)
@@ -178,10 +190,13 @@ class Schema:
         return self.id_type()
 
     def declare_part(self):
-        if not self.service.has_statuses:
-            return self.declare_item()
+        if not self.has_results:
+            return self.declare_record()
         keys = self.fields(self.key_names) if self.service.has_keyed_parts else []
-        outcome = [Field(self.declare_item(), "item"), Field(self.declare_status(), "status")]
+        outcome = [Field(self.declare_record(), "item")]
+        if self.service.has_status_message:
+            outcome.append(Field(self.declare_status(), "status"))
+        outcome += self.signals.declare(self.signals.in_result, self.messages)
         return self.declare("ItemResult", keys + outcome)
 
     def old_request_fields(self) -> list[Field]:
@@ -284,6 +299,8 @@ class Schema:
             values = self.single_reply_values(result)
         else:
             values = self.batch_reply_values(result)
+        if method is self.batch:
+            values |= self.signals.of_batch(result.parts)
         added = self.release.single if method is self.single else self.batch_extras
         return self.classes[method.reply](**values, **new_values(added, result))
 
@@ -315,6 +332,7 @@ class Schema:
 
     def item_values(self, part):
         values = values_of(part, self.item_names)
+        values |= self.signals.of_part(self.signals.in_record, part)
         if self.service.answers == "random" and part.id is not None:
             # No two results are equal, so a result that two callers share shows.
             values["sample"] = next(self.ticks)
@@ -322,15 +340,40 @@ class Schema:
 
     def part_values(self, part):
         added = new_values(self.release.part, Result([part]))
-        if not self.service.has_statuses:
+        if not self.has_results:
             return self.item_values(part) | added
         values = values_of(part, self.key_names) if self.service.has_keyed_parts else {}
-        if part.error:
+        if not part.error or part.is_frozen:
+            values["item"] = self.item_values(part) | added
+        elif self.service.has_status_message:
             number, text = grpc.StatusCode[part.error].value
             values["status"] = {"code": number, "message": text}
+        return values | self.signals.of_part(self.signals.in_result, part)
+
+    def acknowledged(self, entries: tuple[Entry, ...], reply: dict) -> int:
+        """The number of a call's entries that its OK reply reports as stored."""
+        service, signals = self.service, self.signals
+        is_single = service.is_pair or entries[0].is_legacy
+        if is_single and service.refuses_by_status:
+            return 1
+        if signals.shows_refusal(signals.in_batch, reply):
+            return 0
+        if not service.has_parts:
+            return len(entries)
+        if is_single:
+            parts = [reply.get(self.old_part_name, {})]
         else:
-            values["item"] = self.item_values(part) | added
-        return values
+            holder = reply.get(REPLY_ENVELOPE, {}) if service.nesting == "envelope" else reply
+            parts = holder.get(self.parts_name, [])
+        return sum(not self.shows_refusal(part) for part in parts)
+
+    def shows_refusal(self, part: dict) -> bool:
+        signals = self.signals
+        if self.service.has_status_message and part.get("status"):
+            return True
+        record = part.get("item", {}) if self.has_results else part
+        is_in_record = signals.shows_refusal(signals.in_record, record)
+        return is_in_record or signals.shows_refusal(signals.in_result, part)
 
 
 def values_of(source, names):

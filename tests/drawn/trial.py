@@ -34,6 +34,7 @@ class Case:
     service: Service
     # Whether the release comes to one replica first, and is rolled back.
     is_rollout: bool = False
+    is_renamed: bool = False
 
     @property
     def has_release(self) -> bool:
@@ -56,6 +57,8 @@ class Verdict:
     applied_but_failed: int = 0
     # For each symptom, a description of the first calls that showed it.
     symptoms: dict[str, str] = field(default_factory=dict)
+    # With `--renamed`, the same for each outcome that the judge counts.
+    outcomes: dict[str, str] = field(default_factory=dict)
     # Failed writes, by whether the parts of their batch permuted its entries' keys.
     failed_permuted: int = 0
     failed_unpermuted: int = 0
@@ -65,6 +68,10 @@ class Verdict:
     @property
     def has_double_write(self) -> bool:
         return "applied-twice" in self.symptoms
+
+    @property
+    def has_false_outcome(self) -> bool:
+        return judge.FALSE_OK in self.outcomes or judge.FALSE_ERROR in self.outcomes
 
     @property
     def is_wrong(self):
@@ -219,6 +226,12 @@ def assess(observations, schema, verdict):
     for observation in observations:
         for fault in referee.faults(observation):
             verdict.applied_but_failed += judge.applied_but_failed(fault)
+            outcomes = referee.outcomes(fault) if verdict.case.is_renamed else set()
+            for outcome in outcomes - verdict.outcomes.keys():
+                verdict.outcomes[outcome] = describe_fault(fault, referee)
+            # The server stored nothing and ferry said so, which is no kind of fault.
+            if judge.UNDONE in outcomes:
+                continue
             if fault.symptom not in verdict.symptoms:
                 verdict.symptoms[fault.symptom] = describe_fault(fault, referee)
             if fault.symptom not in judge.FAILED or service.is_read:

@@ -1,0 +1,53 @@
+"""The true answer to the question of `ferry verify` about fields that may report a refusal."""
+
+import itertools
+import re
+
+from .schema import Schema
+
+QUESTION = re.compile(
+    r"^ *Can (\w+) report a refused entry in (.+), where a single call would get an error status",
+    re.MULTILINE,
+)
+FLAG = "--refusals"
+
+
+def stored_values(schema: Schema) -> dict[str, str]:
+    """For each field that stands for a single call's error status, the values that mean stored."""
+    service = schema.service
+    if not service.refuses_by_status:
+        return {}
+    signals = schema.signals
+    part = f"{schema.parts_path}."
+    record = f"{part}item." if schema.has_results else part
+    values = signals.stored_values(signals.in_batch, "")
+    values |= signals.stored_values(signals.in_result, part)
+    values |= signals.stored_values(signals.in_record, record)
+    if service.has_status_message:
+        values |= {f"{part}status": "empty", f"{part}status.code": "0"}
+    if service.beside == "flag":
+        values["have_errors"] = "false"
+    return values
+
+
+def answers_to(output: str, schema: Schema) -> dict[str, list[str]]:
+    """For each method that `output` asks about, the flags that answer."""
+    answers = {}
+    for method, listed in QUESTION.findall(output):
+        truth = stored_values(schema) if method == schema.batch.name else {}
+        named = [f"{path}:{truth[path]}" for path in re.split(", | or ", listed) if path in truth]
+        answers[method] = []
+        for answer in named or ["none"]:
+            answers[method] += [FLAG, f"{method}={answer}"]
+    return answers
+
+
+def repeated_questions(command: list[str], output: str) -> list[str]:
+    """An error for each question in `output` that `command` has answered."""
+    values = [value for flag, value in itertools.pairwise(command) if flag == FLAG]
+    answered = {value.partition("=")[0] for value in values}
+    return [
+        f"verify asks about the refusals of {method} again, after {FLAG} has answered"
+        for method, _ in QUESTION.findall(output)
+        if method in answered
+    ]
