@@ -9,7 +9,7 @@ use super::{
     envelope::is_list,
     table::{Role, Row, Split, Table},
 };
-use crate::sections::{MethodFile, RoleSource};
+use crate::sections::MethodFile;
 
 pub(super) fn of(table: &Table, file: &MethodFile) -> Vec<String> {
     let mut warnings = Vec::from_iter(table.layout.split.iter().flat_map(of_parts));
@@ -86,7 +86,7 @@ fn of_old_answers(table: &Table, file: &MethodFile) -> Option<String> {
 
 /// The warning for a `row` that may report failures, and that the policy does not name.
 fn of_guess(table: &Table, row: &Row) -> Option<String> {
-    if row.source != RoleSource::Name {
+    if row.source.is_written() {
         return None;
     }
     let name = table.label(&row.place);
