@@ -5,6 +5,7 @@ mod lacks;
 mod legacy;
 pub(super) mod notes;
 mod recordings;
+mod refusals;
 mod safety;
 mod troubles;
 
@@ -54,6 +55,12 @@ impl Staging {
         staging
             .desk
             .write("samples.jsonl", &samples.replace(optional, ""));
+        // Where none does, the owner would be asked about that field of the reply.
+        let parts = "      subresponse_field: notes\n";
+        staging.edit(
+            parts,
+            &format!("{parts}      no_failure: [notes.forward_to]\n"),
+        );
         // A smaller window keeps the tests short.
         staging.edit(
             "mode: observe\n",

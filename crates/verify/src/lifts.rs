@@ -213,13 +213,22 @@ impl<'a> Lifts<'a> {
         };
         let keyless = without_key(&draft, selector);
         let in_place = keyless.as_ref().unwrap_or(&draft).rule(selector);
+        let mut refused = Vec::new();
         let likeness = Box::pin(lab.compare_forms(
             forms,
             &samples,
             in_place,
             declares_failures(&draft, selector),
+            &mut refused,
         ))
         .await?;
+        // A server that knows only the list refuses every legacy call.
+        if matches!(likeness, Likeness::Same | Likeness::Unknown(_)) {
+            session
+                .refused_entries
+                .borrow_mut()
+                .insert(selector.to_owned(), refused);
+        }
         lab.clean_up().await?;
         Ok(likeness)
     }

@@ -1,6 +1,9 @@
 //! The steps of one `ferry verify`.
 
-use std::{cell::RefCell, collections::BTreeSet};
+use std::{
+    cell::RefCell,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use anyhow::{Result, bail};
 use ferry_layers::limit::Survey;
@@ -34,7 +37,7 @@ use crate::{
         lab::Lab,
         lag::{self, FIRST_PROBES, THOROUGH_PROBES},
         proxy::Proxy,
-        reply_values::{self, FieldValues},
+        reply_values::{self, FieldValues, RefusedEntry},
         server::Server,
     },
     unordered, write,
@@ -55,6 +58,8 @@ pub(crate) struct Session<'a> {
     pub(crate) promises: &'a Promises,
     /// See [`Allowed::unordered`].
     pub(crate) unordered: RefCell<BTreeSet<String>>,
+    /// For each method with old clients, the entries that were refused when its forms were compared.
+    pub(crate) refused_entries: RefCell<BTreeMap<String, Vec<RefusedEntry>>>,
 }
 
 /// A method whose trials have run.
@@ -521,7 +526,13 @@ impl<'a> Session<'a> {
                 .await?;
         }
         let replies = batch.filter(|_| !lab.is_read()).map(|batch| {
-            let fields = reply_values::of(&lab, &evidence.trials, &batch.output());
+            let refused = self
+                .refused_entries
+                .borrow()
+                .get(selector)
+                .cloned()
+                .unwrap_or_default();
+            let fields = reply_values::of(&lab, &evidence.trials, &refused, &batch.output());
             (batch.output(), fields)
         });
         let tried = Tried {

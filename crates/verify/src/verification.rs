@@ -113,6 +113,7 @@ impl Verification<'_> {
             original: &promised,
             promises: &promises,
             unordered: RefCell::default(),
+            refused_entries: RefCell::default(),
         };
         if session.has_work() {
             let records = session::max_records(options, &samples.full(), self.policy);

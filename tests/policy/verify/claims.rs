@@ -16,7 +16,7 @@ use super::{Desk, VERIFY};
 use crate::support::described;
 
 /// Serves `t.S` of `proto`, with a policy of one observed `rule`.
-async fn staged(
+pub(super) async fn staged(
     proto: &str,
     rule: &str,
     answer: impl Fn(&str, Value) -> Result<Value, Code> + Send + Sync + 'static,
@@ -55,7 +55,7 @@ methods:
 }
 
 /// Returns the rule after `verify --write`, and the output.
-async fn written(desk: &Desk, flags: &str) -> (Value, String) {
+pub(super) async fn written(desk: &Desk, flags: &str) -> (Value, String) {
     let out = desk
         .succeeds(&format!("{VERIFY} --write {flags}"))
         .await

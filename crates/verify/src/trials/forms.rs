@@ -16,6 +16,7 @@ use super::{
     evidence::unusual_calls,
     judge::{self, Split},
     lab::Lab,
+    reply_values::RefusedEntry,
 };
 use crate::samples::{Samples, forms::Forms, oddity::Oddity, sharing::mergeable};
 
@@ -45,13 +46,14 @@ impl Likeness {
 
 impl Lab<'_> {
     /// Each of its samples must have one entry, with only lifted fields. `in_place` is its rule without a key.
-    /// Some entry must fail in its part, unless the rule `declares_failures`.
+    /// Some entry must fail in its part, unless the rule `declares_failures`. Those that did are added to `refused`.
     pub(crate) async fn compare_forms(
         &self,
         forms: &Forms,
         samples: &Samples,
         in_place: &Method,
         declares_failures: bool,
+        refused: &mut Vec<RefusedEntry>,
     ) -> Result<Likeness> {
         if !self.shows_records() {
             return Ok(Likeness::Unknown("no sample reads a record back".into()));
@@ -73,8 +75,10 @@ impl Lab<'_> {
                 && !declares_failures
                 && self.rule.plan.rules().has_entry_errors(),
         );
+        let latest_reply = Cell::new(None);
         let as_list = async |call: Call| {
             let mut outcome = self.outcome(&call).await?;
+            latest_reply.set(outcome.answer.bytes().cloned());
             // Among other parts, a placeholder without a key goes to the entry in its place.
             let rule = if forms.has_one_part(outcome.answer.reply()) {
                 in_place
@@ -108,6 +112,12 @@ impl Lab<'_> {
             let Some(again) = self.with_call(*template, oddity, &as_list).await? else {
                 continue;
             };
+            if let Some(reply) = latest_reply.take()
+                && !legacy.answer.is_ok()
+            {
+                let status = legacy.answer.status().0.to_owned();
+                refused.push(RefusedEntry { reply, status });
+            }
             if let Some(Difference { field, .. }) = self.difference(&legacy, &listed, &again) {
                 if is_first && self.has_no_effect(first, &legacy) {
                     return Ok(Likeness::ListOnly);

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
 use ferry_layers::wire::{records, rules::Stream};
 use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, Value};
 
@@ -10,8 +11,8 @@ use super::{
     trial::{Purpose, Reply, Trial},
 };
 
-/// A number with fewer distinct values than this may be a code, such as 200 beside 201.
-const MIN_DISTINCT_NUMBERS: usize = 3;
+/// A field with fewer distinct values than this may be a code, such as 200 beside 201 and 204.
+const MIN_DISTINCT_VALUES: usize = 5;
 
 /// One value of a field, or of an element if the field is a list.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -59,16 +60,26 @@ impl FieldValues {
         matches!(self.field.kind(), Kind::Bool | Kind::Enum(_))
     }
 
+    /// Whether valid calls gave it too many values for a code.
+    pub(crate) fn varies(&self) -> bool {
+        self.valid.len() > 1
+            && self.successes.len() >= MIN_DISTINCT_VALUES
+            && !self.is_enum_or_bool()
+            && !self.follows_size
+    }
+
     /// Whether it is a time, or a number such as an id or a log position.
     pub(crate) fn is_time_or_varying_number(&self) -> bool {
         let is_set_number = |value: &Seen| matches!(value, Seen::Number(number) if *number != 0);
-        is_time(&self.field.kind())
-            || !self.is_enum_or_bool()
-                && !self.follows_size
-                && self.successes.len() >= MIN_DISTINCT_NUMBERS
-                && self.valid.len() > 1
-                && self.valid.iter().all(is_set_number)
+        is_time(&self.field.kind()) || self.varies() && self.valid.iter().all(is_set_number)
     }
+}
+
+/// The OK reply to a list of one entry, for which a legacy call gets this status.
+#[derive(Clone)]
+pub(crate) struct RefusedEntry {
+    pub(crate) reply: Bytes,
+    pub(crate) status: String,
 }
 
 /// The values of each field in some messages, by its path.
@@ -205,10 +216,12 @@ impl Batch {
     }
 }
 
-/// The fields of `reply_type` that the replies to these `trials` had.
+/// The fields of `reply_type` that the replies to these `trials` had. The `refused` entries are those
+/// of a method with old clients: its lists get OK directly, so only a legacy call shows that one has failed.
 pub(crate) fn of(
     baseline: &Baseline<'_>,
     trials: &[Trial],
+    refused: &[RefusedEntry],
     reply_type: &MessageDescriptor,
 ) -> Vec<FieldValues> {
     let batches = trials
@@ -219,6 +232,15 @@ pub(crate) fn of(
     let succeeded = Vec::from_iter(&succeeded);
     let fields = valid.iter().flat_map(|batch| &batch.reply.0);
     let fields = BTreeMap::from_iter(fields.map(|(path, (field, _))| (path, field)));
+
+    let refused = Vec::from_iter(refused.iter().filter_map(|entry| {
+        let mut fields = Fields::default();
+        fields.add(
+            "",
+            &DynamicMessage::decode(reply_type.clone(), entry.reply.clone()).ok()?,
+        );
+        Some((fields, &entry.status))
+    }));
 
     let mut all = Vec::new();
     for (path, field) in fields {
@@ -244,6 +266,21 @@ pub(crate) fn of(
         };
         if found.valid.contains(&Seen::Message) && !is_time(&field.kind()) {
             continue;
+        }
+        for (reply, status) in &refused {
+            for value in reply
+                .get(path)
+                .into_iter()
+                .flatten()
+                .filter(|value| !found.valid.contains(value))
+            {
+                found.successes.remove(value);
+                found
+                    .failures
+                    .entry(value.clone())
+                    .or_default()
+                    .insert((*status).clone());
+            }
         }
         for batch in &failed {
             for value in batch.reply.get(path).into_iter().flatten() {

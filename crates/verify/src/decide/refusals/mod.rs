@@ -8,7 +8,7 @@
 //! | repeats a value of the request | no |
 //! | is a time, or a number that is set and varies | no |
 //! | is an enum or a bool | yes |
-//! | had one value for all valid calls, or counts them | yes |
+//! | had only a few values for valid calls, or counts them | yes |
 //! | is any other | only if no caller gets it |
 //!
 //! Such a field is accounted for by a setting that says what its values mean, by a standard type, by a trial in
@@ -53,6 +53,8 @@ struct Roles<'a> {
     part: Option<String>,
     /// Whether callers send another form than the batch, so that a failure reaches them in another way.
     converts: bool,
+    /// Whether old clients get their failures inside the reply, by `reply.status.else: OK`.
+    keeps_failures: bool,
 }
 
 /// Whether `path` is `outer`, or lies inside it.
@@ -80,6 +82,10 @@ impl<'a> Roles<'a> {
             lines: draft.policy.reply_fields(&rule.path),
             part,
             converts: rule.path != rule.target || rule.plan.lift().is_some(),
+            keeps_failures: draft
+                .file
+                .get(selector, "reply.status.else")
+                .is_some_and(|code| code == "OK"),
         }
     }
 
@@ -146,6 +152,8 @@ impl<'a> Roles<'a> {
             || !self.converts && self.is_of_entry(path)
             || matches!(role, Some(FieldRole::LegacyPart | FieldRole::OldAnswer)) && found.valid.iter().all(Seen::is_default)
             || role == Some(FieldRole::Count) && found.follows_size
+            // An entry has failed there, and its legacy call got that part too.
+            || self.keeps_failures && self.is_read(path) && found.successes != found.valid && !found.is_enum_or_bool()
             // The trials have compared what each caller gets of it.
             || role == Some(FieldRole::Summary) && self.is_passed_on(path) && (found.successes != found.valid || !found.failures.is_empty())
     }
@@ -158,7 +166,7 @@ impl<'a> Roles<'a> {
         if may_be_exempt && (found.is_echo || found.is_time_or_varying_number() || is_index) {
             return false;
         }
-        found.is_enum_or_bool() || found.valid.len() == 1 || found.follows_size || !is_passed_on
+        !found.varies() || !is_passed_on
     }
 }
 

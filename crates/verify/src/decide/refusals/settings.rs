@@ -1,7 +1,7 @@
 //! Turns what is known about the fields of a reply into settings under `reply`.
 
 use ferry_layers::wire::frame::STATUS_NAMES;
-use ferry_policy::FieldRole;
+use ferry_policy::{FieldRole, RoleSource};
 use prost_reflect::{FieldDescriptor, Kind};
 use serde_json::{Map, Value, json};
 
@@ -37,8 +37,6 @@ pub(super) struct ReplySettings<'a> {
     /// The rule has `reply: replicate`, which is no section.
     is_shorthand: bool,
     has_call: bool,
-    /// Old clients get their failures inside the reply.
-    keeps_failures: bool,
     status_field: Option<String>,
     status: Keys,
     errors: Vec<Value>,
@@ -64,7 +62,6 @@ impl<'a> ReplySettings<'a> {
             roles,
             is_shorthand: get("reply").is_some_and(|reply| reply.is_string()),
             has_call: draft.has(selector, "call"),
-            keeps_failures: status.get("else").is_some_and(|code| code == "OK"),
             status_field: get("reply.status_field")
                 .and_then(|name| Some(name.as_str()?.to_owned())),
             status,
@@ -111,6 +108,7 @@ impl<'a> ReplySettings<'a> {
                 .chain(cleared.iter().copied()),
         );
         new.remove_guesses(&decided, &targets);
+        new.name_standard_statuses(&decided);
         for (place, sign) in signs.iter().enumerate() {
             let values = fields.iter().find(|found| found.path == sign.path);
             // A text may be where the policy names a status that its code has just taken.
@@ -163,6 +161,31 @@ impl<'a> ReplySettings<'a> {
             .retain(|error| !error["field"].as_str().is_some_and(is_stale));
     }
 
+    /// Names the statuses of a standard type that the rule reads anyway, so that `check` has no warning for them.
+    fn name_standard_statuses(&mut self, decided: &[&str]) {
+        let roles = self.roles;
+        for line in roles
+            .lines
+            .iter()
+            .filter(|line| line.source == RoleSource::StandardType)
+        {
+            let path = &*line.path;
+            let is_free = self.status_field.is_none();
+            let in_part = roles.part.as_deref().filter(|part| is_within(path, part));
+            match line.role {
+                _ if decided.iter().any(|other| is_within(other, path)) => {}
+                FieldRole::StatusList if is_free => self.status_field = Some(path.to_owned()),
+                FieldRole::Status if is_free && let Some(part) = in_part => {
+                    self.status_field = Some(path[part.len()..].trim_start_matches('.').to_owned());
+                }
+                FieldRole::Status | FieldRole::BatchError => {
+                    self.errors.push(json!({"field": path}))
+                }
+                _ => {}
+            }
+        }
+    }
+
     /// Has the status at `target` read this `sign`, which had these `values` in the trials.
     fn add(
         &mut self,
@@ -177,7 +200,7 @@ impl<'a> ReplySettings<'a> {
             ));
         }
         let is_in_part = self.roles.is_in_part(path);
-        if is_in_part && self.keeps_failures {
+        if is_in_part && self.roles.keeps_failures {
             return Err(format!(
                 "under `reply.status.else: OK`, an old client would get OK for a refusal in {path}; remove that setting, or answer none if it gets OK directly too"
             ));

@@ -1,0 +1,230 @@
+//! `verify` enforces a write only if it knows every field in which a batch could report a refusal.
+
+use std::{collections::BTreeMap, sync::Mutex};
+
+use serde_json::{Value, json};
+use tonic::Code;
+
+use super::{
+    Desk, VERIFY,
+    claims::{staged, written},
+};
+
+const QUESTION: &str = "Can PutAll report a refused entry in";
+
+/// A store whose parts have these `fields`, with the values `stored` or `refused`. It refuses a frozen
+/// account, which only a sample can provoke. The reply has the further fields `outer`.
+async fn ledger(fields: &str, [stored, refused]: [Value; 2], outer: &str) -> Desk {
+    let proto = format!(
+        "service S {{ rpc Put(Entry) returns (Entry); rpc PutAll(Entries) returns (Reply); rpc Get(Id) returns (Entry); }}
+         message Id {{ string id = 1; }} message Entry {{ string id = 1; string account = 2; }}
+         message Entries {{ repeated Entry entries = 1; }} enum Kind {{ K0 = 0; K1 = 1; K2 = 2; K3 = 3; }}
+         message Part {{ Entry entry = 1; {fields} }} message Reply {{ repeated Part results = 1; {outer} }}"
+    );
+    let rule = "selector: t.S/Put\ncall: t.S/PutAll\nbatched_field: entries\n\
+                reply: {subresponse_field: results, unwrap: entry}";
+    let records = Mutex::new(BTreeMap::new());
+    let desk = staged(&proto, rule, move |method, asked| {
+        let mut records = records.lock().unwrap();
+        if method == "Get" {
+            return records
+                .get(&asked["id"].to_string())
+                .cloned()
+                .ok_or(Code::NotFound);
+        }
+        let mut put = |entry: &Value| {
+            let is_frozen = entry["account"] == "frozen";
+            if !is_frozen {
+                records.insert(entry["id"].to_string(), entry.clone());
+            }
+            !is_frozen
+        };
+        if method == "Put" {
+            return put(&asked).then_some(asked).ok_or(Code::FailedPrecondition);
+        }
+        let entries = asked["entries"].as_array().into_iter().flatten();
+        let parts = entries.map(|entry| {
+            let mut part = if put(entry) { &stored } else { &refused }.clone();
+            part["entry"] = entry.clone();
+            part
+        });
+        Ok(json!({"results": Vec::from_iter(parts)}))
+    })
+    .await;
+    write_samples(&desk, &["a", "b"]);
+    desk
+}
+
+fn write_samples(desk: &Desk, accounts: &[&str]) {
+    let mut lines = String::new();
+    for method in ["Put", "Get"] {
+        for account in accounts {
+            let mut request = json!({"id": format!("{{{{run}}}}-{account}")});
+            if method == "Put" {
+                request["account"] = json!(account);
+            }
+            lines += &format!("{}\n", json!({"method": method, "request": request}));
+        }
+    }
+    desk.write("samples.jsonl", &lines);
+}
+
+async fn verdicts() -> Desk {
+    ledger("Kind f = 2;", [json!({"f": "K1"}), json!({"f": "K2"})], "").await
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn one_run_answers_both_questions() {
+    let desk = verdicts().await;
+    let (rule, out) = written(&desk, "").await;
+    assert_eq!(rule["mode"], "observe", "{out}");
+    for words in [
+        &format!("{QUESTION} results.f,"),
+        "K1 for valid calls",
+        "Both answers fit one run",
+        "a zero id",
+    ] {
+        assert!(out.contains(words), "{out}");
+    }
+
+    let (rule, out) = written(&desk, "--atomic Put --refusals Put=results.f:K1,K3").await;
+    assert!(
+        rule["mode"] == "enforce" && !out.contains(QUESTION),
+        "{out}"
+    );
+    assert_eq!(rule["reply"]["status_field"], "f");
+    assert_eq!(
+        rule["reply"]["status"],
+        json!({"ok": ["K1", "K3"], "else": "UNKNOWN"})
+    );
+    desk.succeeds("check --strict policy.yaml").await;
+    desk.succeeds(&format!("{VERIFY} --strict --complete"))
+        .await;
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn none_clears_all_fields_whatever_their_names() {
+    let part = json!({"rounding_error": "0.3 cents", "success": false});
+    let desk = ledger(
+        "string rounding_error = 2; bool success = 3;",
+        [part.clone(), part],
+        "int32 failed = 2;",
+    )
+    .await;
+    let (_, out) = written(&desk, "--atomic Put").await;
+    assert!(
+        out.contains(&format!(
+            "{QUESTION} failed, results.rounding_error or results.success,"
+        )),
+        "{out}"
+    );
+    let (rule, out) = written(&desk, "--atomic Put --refusals PutAll=none").await;
+    assert_eq!(rule["mode"], "enforce", "{out}");
+    let listed = rule["reply"]["no_failure"].as_array().unwrap();
+    for field in [
+        "failed",
+        "results.entry.id",
+        "results.rounding_error",
+        "results.success",
+    ] {
+        assert!(listed.contains(&json!(field)), "{rule}");
+    }
+    desk.succeeds("check --strict policy.yaml").await;
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_failed_sample_accounts_only_for_its_own_field() {
+    let desk = ledger(
+        "int32 f = 2; bool withheld = 3;",
+        [json!({}), json!({"f": 9})],
+        "",
+    )
+    .await;
+    write_samples(&desk, &["a", "b", "frozen"]);
+    let (rule, out) = written(&desk, "").await;
+    assert!(
+        out.contains(&format!("{QUESTION} results.withheld,")),
+        "{out}"
+    );
+    assert_eq!(rule["reply"]["status"], json!({"ok": [0], "else": "same"}));
+
+    let (rule, out) = written(&desk, "--refusals Put=results.withheld:false").await;
+    assert_eq!(rule["mode"], "enforce", "{out}");
+    assert_eq!(
+        rule["reply"]["errors"],
+        json!([{"field": "results.withheld", "ok": [0]}])
+    );
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_trial_refutes_a_wrong_answer() {
+    let desk = verdicts().await;
+    write_samples(&desk, &["a", "b", "frozen"]);
+    for answer in ["none", "results.f:K1,K2"] {
+        let (rule, out) = written(&desk, &format!("--atomic Put --refusals Put={answer}")).await;
+        assert!(
+            rule["mode"] == "observe" && rule["reply"]["no_failure"].is_null(),
+            "{out}"
+        );
+    }
+    let (rule, out) = written(&desk, "--refusals Put=results.f:K1").await;
+    assert_eq!(rule["mode"], "enforce", "{out}");
+    assert_eq!(
+        rule["reply"]["status"]["codes"],
+        json!({"K2": "FAILED_PRECONDITION"})
+    );
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn an_answer_that_no_setting_expresses_leaves_the_method_observed() {
+    let desk = ledger("", [json!({}), json!({})], "repeated string f = 2;").await;
+    let (rule, out) = written(&desk, "--atomic Put --refusals Put=f:empty").await;
+    assert_eq!(rule["mode"], "observe", "{out}");
+    assert!(
+        out.contains("which entries the refusals in f belong to") && !out.contains(QUESTION),
+        "{out}"
+    );
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn an_enforced_rule_keeps_merging_while_the_question_is_open() {
+    let desk = verdicts().await;
+    desk.write(
+        "policy.yaml",
+        &desk
+            .read("policy.yaml")
+            .replace("mode: observe", "mode: enforce"),
+    );
+    let (rule, out) = written(&desk, "--atomic Put").await;
+    assert!(rule["mode"] == "enforce" && out.contains(QUESTION), "{out}");
+    desk.succeeds(VERIFY).await;
+    assert_eq!(desk.run(&format!("{VERIFY} --complete"), &[]).await.code, 1);
+}
+
+#[tokio::test]
+async fn a_malformed_answer_is_refused_before_anything_is_sent() {
+    let desk = verdicts().await;
+    for (answer, expected) in [
+        ("Put", "must be METHOD=none"),
+        ("Put=yes", "must be none, or a field"),
+        ("Put=results.g:1", "it has entry, f"),
+        ("Put=results.f:K9", "one of K0, K1, K2, K3"),
+        ("Put=results.entry:1", "is a message"),
+        ("Get=none", "must be a write of the policy"),
+    ] {
+        let ran = desk
+            .run(&format!("{VERIFY} --refusals {answer}"), &[])
+            .await;
+        assert!(
+            ran.told.contains(expected) && !ran.told.contains("Testing"),
+            "{}",
+            ran.told
+        );
+    }
+}
