@@ -161,6 +161,22 @@ async fn a_failed_sample_accounts_only_for_its_own_field() {
 
 #[tokio::test]
 #[ignore = "slow"]
+async fn a_code_comes_before_the_text_beside_it() {
+    let parts = [json!({"f": 200}), json!({"f": 423, "hint": "frozen"})];
+    let desk = ledger("int32 f = 2; string hint = 3;", parts, "").await;
+    write_samples(&desk, &["a", "b", "frozen"]);
+    let (_, out) = written(&desk, "").await;
+    assert!(out.contains(&format!("{QUESTION} results.f,")), "{out}");
+    let (rule, out) = written(&desk, "--refusals Put=results.f:200,201").await;
+    assert!(
+        rule["mode"] == "enforce" && rule["reply"]["status_field"] == "f",
+        "{out}"
+    );
+    assert_eq!(rule["reply"]["errors"][0]["field"], "results.hint");
+}
+
+#[tokio::test]
+#[ignore = "slow"]
 async fn a_trial_refutes_a_wrong_answer() {
     let desk = verdicts().await;
     write_samples(&desk, &["a", "b", "frozen"]);

@@ -234,14 +234,22 @@ impl<'c, 'd> Inquiry<'c, 'd> {
         }
         let before = self.draft.file.clone();
         let mut decisions = self.decide(replies);
-        match self.with_decisions(replies, &decisions) {
-            Ok((draft, settings)) => self.adopt(draft, settings, &decisions),
+        let mut settled = decisions.clone();
+        if !decisions.open.is_empty() {
+            // An open field may turn out to be the code, which must come before a flag or a text.
+            settled.signs.retain(|sign| {
+                matches!(sign.stored, Stored::Codes(_)) && sign.field().kind() != Kind::Bool
+            });
+        }
+        match self.with_decisions(replies, &settled) {
+            Ok((draft, settings)) => self.adopt(draft, settings, &settled),
             Err(why) => self.on_inexpressible(why),
         }
         if !decisions.open.is_empty() {
             self.ask_about(&decisions.open);
             if !self.is_enforced() {
                 // The other questions go on as if the trials were right, so that one further run can answer all.
+                decisions.cleared.clear();
                 for found in std::mem::take(&mut decisions.open) {
                     if found.failures.is_empty() {
                         decisions.cleared.push(&found.path);

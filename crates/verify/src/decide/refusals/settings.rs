@@ -95,7 +95,9 @@ impl<'a> ReplySettings<'a> {
             let is_code = matches!(sign.stored, Stored::Codes(_));
             targets.push(
                 status
-                    .filter(|status| is_code && !targets.contains(status))
+                    .filter(|status| {
+                        is_code && !targets.contains(status) && !self.reads_another(status, sign)
+                    })
                     .unwrap_or(&sign.path),
             );
         }
@@ -112,7 +114,8 @@ impl<'a> ReplySettings<'a> {
         for (place, sign) in signs.iter().enumerate() {
             let values = fields.iter().find(|found| found.path == sign.path);
             // A text may be where the policy names a status that its code has just taken.
-            let is_taken = targets[..place].contains(&targets[place]);
+            let is_taken = targets[..place].contains(&targets[place])
+                || self.reads_another(targets[place], sign);
             new.add(sign, (targets[place], is_taken), values)?;
         }
         if !decided.is_empty() {
@@ -121,6 +124,16 @@ impl<'a> ReplySettings<'a> {
             listed.extend(cleared.iter().map(|path| json!(path)));
         }
         Ok(new.difference(self))
+    }
+
+    /// Whether the `status` at this path has a code beside `sign`, whose values the policy lists.
+    fn reads_another(&self, status: &str, sign: &Sign) -> bool {
+        self.roles.lines.iter().any(|line| {
+            line.decides.as_deref() == Some(status)
+                && line.is_accounted_for
+                && !is_within(&line.path, &sign.path)
+                && line.path != status
+        })
     }
 
     /// The path of the status under `status_field`.
