@@ -76,7 +76,7 @@ pub(super) static REPLY: Keys = Keys::new(&[
         ),
     key("no_failure", Texts)
         .unset("none; ferry guesses from names which fields report failures")
-        .example("[results.job.state, served_by]")
+        .example("[header.revision, results.job.state]")
         .help(
             "Fields of the batch reply that report no failure, each by its dotted path from the reply, \
              through the list of parts. ferry does not interpret them or anything inside them, and \
@@ -140,6 +140,7 @@ static STATUS: Keys = Keys::new(&[
     CODE,
     MESSAGE,
     OK,
+    ABSENT_IS_ZERO,
     CODES,
     ELSE.help(
         "The gRPC status for any other code; `same` relays the number. With reply.legacy, `OK` leaves \
@@ -161,6 +162,7 @@ static ERROR: Keys = Keys::new(&[
     CODE,
     MESSAGE,
     OK,
+    ABSENT_IS_ZERO,
     CODES,
     ELSE,
     key("bisect", Either(&[Flag, Codes]))
@@ -188,6 +190,11 @@ const OK: Key = key("ok", Codes)
         "The service's codes that mean success, as numbers or names of an enum; true is 1. \
          [] means that the field must be absent or empty.",
     );
+
+const ABSENT_IS_ZERO: Key = key("absent_is_zero", Flag)
+    .unset("an absent status reports no failure")
+    .example("true")
+    .help("true: if the message that holds the code is absent, the code is 0.");
 
 const CODES: Key = key("codes", Pairs)
     .example("{17: ALREADY_EXISTS}")
@@ -282,6 +289,8 @@ pub(crate) struct StatusFile {
     pub(crate) code: Vec<At<String>>,
     pub(crate) message: Option<At<String>>,
     pub(crate) ok: Option<Vec<At<String>>>,
+    /// Where the file says that an absent status has the code 0.
+    pub(crate) absent_is_zero: Option<Position>,
     pub(crate) codes: Vec<(At<String>, At<String>)>,
     pub(crate) otherwise: Option<At<String>>,
     pub(crate) index: Option<At<String>>,
@@ -431,6 +440,9 @@ fn status_keys(status: &Section<'_>, found: &mut Found) -> StatusFile {
         code: status.texts("code", found).unwrap_or_default(),
         message: status.text("message", found),
         ok: status.codes("ok", found),
+        absent_is_zero: status
+            .flag("absent_is_zero", found)
+            .then(|| status.place_of("absent_is_zero")),
         codes: status.pairs("codes", found).unwrap_or_default(),
         otherwise: status.text("else", found),
         ..StatusFile::default()

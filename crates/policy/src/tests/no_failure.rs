@@ -254,3 +254,53 @@ fn init_observes_a_write_with_such_a_field_but_no_read() {
         assert_eq!(rule.contains("parts.f1"), is_observed, "{rule}");
     }
 }
+
+#[test]
+fn an_absent_status_has_the_code_0_only_if_the_policy_says_so() {
+    let stored = "status {code: 200}";
+    for (in_part, in_reply, keys, values, expected) in [
+        (
+            "Status status = 2;",
+            "",
+            "status_field: status, status: {ok: [200]KEY}",
+            [stored, "", ""],
+            [true, false],
+        ),
+        (
+            "Status status = 2;",
+            "",
+            "errors: [{field: results.status.code, ok: [200]KEY}]",
+            [stored, "", ""],
+            [true, false],
+        ),
+        (
+            "",
+            "Status status = 2;",
+            "errors: [{field: status.code, ok: [200]KEY}]",
+            ["", "", ""],
+            [false, false],
+        ),
+    ] {
+        let with = |key| rule(in_part, in_reply, &keys.replace("KEY", key)).unwrap();
+        assert_eq!(successes(&with(""), values), [true, true], "{keys}");
+        let strict = with(", absent_is_zero: true");
+        assert_eq!(successes(&strict, values), expected, "{keys}");
+        let all = if in_part.is_empty() {
+            ["", "", stored]
+        } else {
+            [stored, stored, ""]
+        };
+        assert_eq!(successes(&strict, all), [true, true], "{keys}");
+    }
+    let fault = rule(
+        "Status status = 2;",
+        "",
+        "status_field: status, status: {absent_is_zero: true}",
+    )
+    .err()
+    .unwrap();
+    assert!(
+        fault.contains("needs a code, and its values under ok"),
+        "{fault}"
+    );
+}

@@ -3,7 +3,7 @@
 
 use ferry_layers::wire::{
     frame::STATUS_NAMES,
-    rules::{Fails, Path, StatusRule, SuccessCode},
+    rules::{Fails, Path, StatusRule, SuccessCode, ValueType},
 };
 use prost_reflect::{EnumDescriptor, Kind};
 
@@ -236,7 +236,16 @@ impl Candidate<'_> {
             rule.message = only(is_text(&value));
             rule.at = self.place.path();
         }
-        Some(rule)
+        match file.absent_is_zero {
+            Some(key) if file.ok.as_ref().is_none_or(Vec::is_empty) || rule.codes.is_empty() => {
+                found.add(
+                    key,
+                    format!("{at}.absent_is_zero: needs a code, and its values under ok"),
+                )
+            }
+            Some(_) => Some(without_holder(rule)),
+            None => Some(rule),
+        }
     }
 
     /// The message whose fields are the status's code and text: as a place, and as their root.
@@ -290,6 +299,25 @@ fn filled(rule: StatusRule) -> StatusRule {
         fails: Fails::IfFilled,
         ..rule
     }
+}
+
+/// `rule` with paths that lead through its holder, so that an absent holder reads as an empty one.
+fn without_holder(mut rule: StatusRule) -> StatusRule {
+    if rule.at.steps.is_empty() {
+        return rule;
+    }
+    let root = Path {
+        steps: Vec::new(),
+        value: ValueType::Message(Vec::new()),
+        name: String::new(),
+    };
+    let holder = std::mem::replace(&mut rule.at, root);
+    for path in rule.codes.iter_mut().chain(&mut rule.message) {
+        path.steps.splice(..0, holder.steps.iter().cloned());
+        path.name = format!("{}.{}", holder.name, path.name);
+    }
+    rule.details = None;
+    rule
 }
 
 fn is_code(place: &Place) -> bool {
@@ -439,7 +467,11 @@ pub(super) fn numbers_of(
     let root = Place::root(place.kind.clone());
     let fields = root.children().into_iter();
     let mut code: Vec<_> = fields
-        .filter(|f| codes.iter().any(|c| c.name == f.name()))
+        .filter(|f| {
+            codes
+                .iter()
+                .any(|c| c.name.rsplit('.').next() == Some(f.name()))
+        })
         .collect();
     code.push(root);
     numbers(names, &code, file, at, found)
