@@ -12,7 +12,7 @@ use prost_reflect::MessageDescriptor;
 use crate::{
     host::Host,
     options::Options,
-    refusal_answers::{self, OpenField, Sign},
+    refusal_answers::{self, OpenField, Sign, Stored},
 };
 
 /// What no trial can notice, so that the owner has to know it.
@@ -111,6 +111,7 @@ impl Promises {
             let mut question = question.join("\n");
             loop {
                 let line = host.ask(&question).filter(|line| !line.trim().is_empty())?;
+                let line = line.replace(", ", ",");
                 let mut signs = Vec::new();
                 let mut words = line.split_whitespace();
                 match words
@@ -129,11 +130,20 @@ impl Promises {
     }
 }
 
-/// A later answer about a field replaces an earlier one.
+/// Several answers about one field add up their values. Otherwise the later one holds.
 fn add(signs: &mut Vec<Sign>, sign: Option<Sign>) {
-    if let Some(sign) = sign {
-        signs.retain(|earlier| earlier.path != sign.path);
-        signs.push(sign);
+    let Some(sign) = sign else {
+        return;
+    };
+    let Some(earlier) = signs.iter_mut().find(|earlier| earlier.path == sign.path) else {
+        return signs.push(sign);
+    };
+    match (&mut earlier.stored, sign.stored) {
+        (Stored::Codes(all), Stored::Codes(more)) => {
+            all.retain(|code| !more.contains(code));
+            all.extend(more);
+        }
+        (stored, later) => *stored = later,
     }
 }
 
