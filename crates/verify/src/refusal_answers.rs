@@ -8,6 +8,8 @@ use serde::Serialize;
 pub(crate) const NONE: &str = "none";
 /// Stands for the values of a field that is absent or empty unless its write was refused.
 const EMPTY: &str = "empty";
+/// Stands for the value of a count that a refusal lowers.
+pub(crate) const ENTRIES: &str = "entries";
 
 /// A field that the owner is asked about.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -32,8 +34,18 @@ pub(crate) struct Sign {
 pub(crate) enum Stored {
     Codes(Vec<i64>),
     Empty,
-    /// Certain texts, which no setting can list.
-    Texts,
+    /// The number of the batch's entries.
+    Entries,
+    /// Certain texts, or numbers of a type that is no code. No setting can list them.
+    Unlisted,
+}
+
+/// Whether a status can read its code from a field of this kind.
+pub(crate) fn is_code(kind: &Kind) -> bool {
+    matches!(
+        kind,
+        Kind::Bool | Kind::Enum(_) | Kind::Int32 | Kind::Int64 | Kind::Uint32 | Kind::Uint64
+    )
 }
 
 impl Sign {
@@ -55,6 +67,11 @@ impl Sign {
             outer = field.kind();
             steps.push(field);
         }
+        let stored = match stored {
+            Stored::Codes(codes) if !is_code(&outer) && codes == [0] => Stored::Empty,
+            Stored::Codes(_) if !is_code(&outer) => Stored::Unlisted,
+            other => other,
+        };
         Ok(Self {
             path: path.to_owned(),
             steps,
@@ -72,7 +89,7 @@ impl Sign {
                 "must be {NONE}, or a field and its values that mean stored, such as results.code:0,201"
             );
         };
-        let mut sign = Self::new(path, reply, Stored::Empty)?;
+        let sign = Self::new(path, reply, Stored::Empty)?;
         let field = sign.field().clone();
         let is_value = field
             .kind()
@@ -85,11 +102,15 @@ impl Sign {
             !values.is_empty(),
             "{path}: name the values that mean stored, or write {EMPTY}"
         );
-        sign.stored = match field.kind() {
+        let stored = match field.kind() {
             Kind::Message(_) => {
                 bail!("{path} is a message: name a field inside it, or write {path}:{EMPTY}")
             }
-            Kind::String | Kind::Bytes => Stored::Texts,
+            Kind::String | Kind::Bytes => Stored::Unlisted,
+            Kind::Bool | Kind::Enum(_) if values == ENTRIES && !is_value => {
+                bail!("{path} is no count")
+            }
+            _ if values == ENTRIES && !is_value => Stored::Entries,
             _ => Stored::Codes(
                 values
                     .split(',')
@@ -97,7 +118,7 @@ impl Sign {
                     .collect::<Result<_>>()?,
             ),
         };
-        Ok(Some(sign))
+        Self::new(path, reply, stored).map(Some)
     }
 
     pub(crate) fn field(&self) -> &FieldDescriptor {

@@ -16,7 +16,8 @@ const QUESTION: &str = "Can PutAll report a refused entry in";
 /// account, which only a sample can provoke. The reply has the further fields `outer`.
 async fn ledger(fields: &str, [stored, refused]: [Value; 2], outer: &str) -> Desk {
     let proto = format!(
-        "service S {{ rpc Put(Entry) returns (Entry); rpc PutAll(Entries) returns (Reply); rpc Get(Id) returns (Entry); }}
+        "import 'google/protobuf/duration.proto';
+         service S {{ rpc Put(Entry) returns (Entry); rpc PutAll(Entries) returns (Reply); rpc Get(Id) returns (Entry); }}
          message Id {{ string id = 1; }} message Entry {{ string id = 1; string account = 2; }}
          message Entries {{ repeated Entry entries = 1; }} enum Kind {{ K0 = 0; K1 = 1; K2 = 2; K3 = 3; }}
          message Part {{ Entry entry = 1; {fields} }} message Reply {{ repeated Part results = 1; {outer} }}"
@@ -166,13 +167,62 @@ async fn a_code_comes_before_the_text_beside_it() {
     let desk = ledger("int32 f = 2; string hint = 3;", parts, "").await;
     write_samples(&desk, &["a", "b", "frozen"]);
     let (_, out) = written(&desk, "").await;
-    assert!(out.contains(&format!("{QUESTION} results.f,")), "{out}");
-    let (rule, out) = written(&desk, "--refusals Put=results.f:200,201").await;
+    assert!(
+        out.contains(&format!("{QUESTION} results.f or results.hint,")),
+        "{out}"
+    );
+    let (rule, out) = written(&desk, "--refusals Put=results.hint:empty --refusals Put=results.f:200 --refusals Put=results.f:201").await;
     assert!(
         rule["mode"] == "enforce" && rule["reply"]["status_field"] == "f",
         "{out}"
     );
+    assert_eq!(rule["reply"]["status"]["ok"], json!([200, 201]));
     assert_eq!(rule["reply"]["errors"][0]["field"], "results.hint");
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_text_beside_a_failing_flag_fails_no_call() {
+    let parts = [json!({}), json!({"f": true, "hint": "frozen"})];
+    let desk = ledger("bool f = 2; string hint = 3;", parts, "").await;
+    write_samples(&desk, &["a", "b", "frozen"]);
+    let (rule, out) = written(&desk, "").await;
+    assert!(
+        rule["mode"] == "enforce" && rule["reply"]["errors"].is_null(),
+        "{out}"
+    );
+    assert!(
+        rule["reply"]["no_failure"]
+            .as_array()
+            .unwrap()
+            .contains(&json!("results.hint")),
+        "{rule}"
+    );
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_refusal_may_leave_out_the_message_around_its_flag() {
+    let parts = [json!({"info": {"f": true}}), json!({})];
+    let desk = ledger("message Info { bool f = 1; } Info info = 2;", parts, "").await;
+    write_samples(&desk, &["a", "b", "frozen"]);
+    let (rule, out) = written(&desk, "--refusals Put=results.info.f:true").await;
+    assert_eq!(rule["mode"], "enforce", "{out}");
+    assert_eq!(rule["reply"]["status"]["absent_is_zero"], true);
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn an_unset_time_and_an_unseen_zero_are_asked_about() {
+    let fields = "enum R { UNCHANGED = 0; WRITTEN = 1; HELD = 2; } R f = 2;";
+    let parts = [json!({"f": "WRITTEN"}), json!({"f": "HELD"})];
+    let desk = ledger(fields, parts, "google.protobuf.Duration wait = 2;").await;
+    write_samples(&desk, &["a", "b", "frozen"]);
+    let (_, out) = written(&desk, "").await;
+    assert!(
+        out.contains(&format!("{QUESTION} results.f or wait,")),
+        "{out}"
+    );
 }
 
 #[tokio::test]
@@ -198,13 +248,29 @@ async fn a_trial_refutes_a_wrong_answer() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn an_answer_that_no_setting_expresses_leaves_the_method_observed() {
-    let desk = ledger("", [json!({}), json!({})], "repeated string f = 2;").await;
-    let (rule, out) = written(&desk, "--atomic Put --refusals Put=f:empty").await;
-    assert_eq!(rule["mode"], "observe", "{out}");
-    assert!(
-        out.contains("which entries the refusals in f belong to") && !out.contains(QUESTION),
-        "{out}"
-    );
+    let outer = "repeated string ids = 2; uint32 n = 3;";
+    for (answers, why) in [
+        (
+            &["ids:empty"][..],
+            "which entries the refusals in ids belong to",
+        ),
+        (&["n:entries"], "no setting compares n"),
+        (
+            &["results.g:0,-2"],
+            "no setting lists the values of results.g",
+        ),
+        (&["results.f:false", "n:0"], "n has two possible meanings"),
+    ] {
+        let desk = ledger("bool f = 2; sint32 g = 3;", [json!({}), json!({})], outer).await;
+        let flags = String::from_iter(
+            answers
+                .iter()
+                .map(|answer| format!(" --refusals Put={answer}")),
+        );
+        let (rule, out) = written(&desk, &format!("--atomic Put{flags}")).await;
+        assert_eq!(rule["mode"], "observe", "{out}");
+        assert!(out.contains(why) && !out.contains(QUESTION), "{out}");
+    }
 }
 
 #[tokio::test]

@@ -49,7 +49,7 @@ pub(crate) struct FieldValues {
     pub(crate) successes: BTreeSet<Seen>,
     /// Its other values in batches with a call that fails directly, each with the statuses of such calls.
     pub(crate) failures: BTreeMap<Seen, BTreeSet<String>>,
-    /// Whether it repeats a field of the requests.
+    /// Whether it repeats a field of the requests, or is a fixed multiple of one.
     pub(crate) is_echo: bool,
     /// Whether it is the number of the batch's entries.
     pub(crate) follows_size: bool,
@@ -68,10 +68,11 @@ impl FieldValues {
             && !self.follows_size
     }
 
-    /// Whether it is a time, or a number such as an id or a log position.
+    /// Whether it is a time or a number, such as an id or a log position, that valid calls always had.
     pub(crate) fn is_time_or_varying_number(&self) -> bool {
         let is_set_number = |value: &Seen| matches!(value, Seen::Number(number) if *number != 0);
-        is_time(&self.field.kind()) || self.varies() && self.valid.iter().all(is_set_number)
+        is_time(&self.field.kind()) && !self.valid.contains(&Seen::Absent)
+            || self.varies() && self.valid.iter().all(is_set_number)
     }
 }
 
@@ -149,6 +150,14 @@ impl Fields {
 
     fn get(&self, path: &str) -> Option<&BTreeSet<Seen>> {
         Some(&self.0.get(path)?.1)
+    }
+
+    /// Whether a message around the field at `path` was absent.
+    fn lacks_holder_of(&self, path: &str) -> bool {
+        let mut holders = path
+            .match_indices('.')
+            .filter_map(|(end, _)| self.get(&path[..end]));
+        holders.any(|values| values.contains(&Seen::Absent))
     }
 }
 
@@ -282,8 +291,15 @@ pub(crate) fn of(
                     .insert((*status).clone());
             }
         }
+        // A refusal may leave out the whole message around a flag or an enum.
+        let is_always_held = found.is_enum_or_bool()
+            && !succeeded
+                .iter()
+                .any(|batch| batch.reply.lacks_holder_of(path));
         for batch in &failed {
-            for value in batch.reply.get(path).into_iter().flatten() {
+            let zero =
+                (is_always_held && batch.reply.lacks_holder_of(path)).then_some(&Seen::Number(0));
+            for value in batch.reply.get(path).into_iter().flatten().chain(zero) {
                 if !found.successes.contains(value) {
                     found
                         .failures
@@ -293,7 +309,7 @@ pub(crate) fn of(
                 }
             }
         }
-        found.is_echo = is_echo(&found, &valid, &succeeded);
+        found.is_echo = is_echo(&found, &valid, &succeeded) || is_multiple(&found, &valid);
         all.push(found);
     }
     all
@@ -313,4 +329,41 @@ fn is_echo(found: &FieldValues, valid: &[&Batch], succeeded: &[&Batch]) -> bool 
         valid.iter().all(agrees)
             && (is_evident || found.successes.len() > 1 && succeeded.iter().all(agrees))
     })
+}
+
+/// Whether `found` varied in proportion to a number of the requests, as a price does with a quantity.
+fn is_multiple(found: &FieldValues, valid: &[&Batch]) -> bool {
+    let numbers = |fields: &Fields, path: &str| -> Option<Vec<i128>> {
+        let number = |value: &Seen| match value {
+            Seen::Number(number) if *number > 0 => Some(i128::from(*number)),
+            _ => None,
+        };
+        fields.get(path)?.iter().map(number).collect()
+    };
+    let is_proportional = |source: &String| -> Option<bool> {
+        let mut pairs = Vec::new();
+        for batch in valid {
+            let (sent, got) = (
+                numbers(&batch.requests, source)?,
+                numbers(&batch.reply, &found.path)?,
+            );
+            if sent.len() != got.len() {
+                return None;
+            }
+            pairs.extend(sent.into_iter().zip(got));
+        }
+        let &(first_sent, first_got) = pairs.first()?;
+        Some(
+            pairs
+                .iter()
+                .all(|(sent, got)| sent * first_got == got * first_sent),
+        )
+    };
+    let mut sources = valid
+        .iter()
+        .take(1)
+        .flat_map(|batch| batch.requests.0.keys());
+    found.valid.len() > 1
+        && !found.is_enum_or_bool()
+        && sources.any(|source| is_proportional(source) == Some(true))
 }

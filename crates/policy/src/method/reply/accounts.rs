@@ -60,7 +60,8 @@ pub(super) fn accounted_by(table: &Table, row: &Row) -> Vec<Place> {
     let is_known = matches!(row.source, RoleSource::Policy | RoleSource::StandardType);
     match &row.role {
         Role::NoFailure | Role::Required(_) | Role::CallId | Role::Columns => whole,
-        Role::Dropped | Role::ShownError(_) | Role::PassedError(_) if is_known => whole,
+        Role::Dropped if row.source == RoleSource::Policy => whole,
+        Role::ShownError(_) | Role::PassedError(_) if is_known => whole,
         Role::Alternative if table.layout.missing != Some(Missing::Empty) => whole,
         _ if !is_known => Vec::new(),
         _ => {

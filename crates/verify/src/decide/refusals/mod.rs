@@ -5,8 +5,8 @@
 //!
 //! | in the trials, the field | could report a refusal |
 //! |---|---|
-//! | repeats a value of the request | no |
-//! | is a time, or a number that is set and varies | no |
+//! | repeats a value of the request, or a fixed multiple of it | no |
+//! | is always set, and is a time or a number that varies | no |
 //! | is an enum or a bool | yes |
 //! | had only a few values for valid calls, or counts them | yes |
 //! | is any other | only if no caller gets it |
@@ -19,7 +19,7 @@ mod settings;
 use std::collections::BTreeSet;
 
 use ferry_policy::{FieldRole, ReplyField};
-use prost_reflect::{Kind, MessageDescriptor};
+use prost_reflect::{EnumValueDescriptor, Kind, MessageDescriptor};
 
 use self::settings::ReplySettings;
 use super::{
@@ -28,7 +28,7 @@ use super::{
 };
 use crate::{
     edit::{draft::Draft, policy_file::Setting},
-    refusal_answers::{OpenField, Sign, Stored, any_of},
+    refusal_answers::{ENTRIES, OpenField, Sign, Stored, any_of, is_code},
     trials::reply_values::{FieldValues, Seen},
 };
 
@@ -44,6 +44,14 @@ pub(crate) struct Replies<'a> {
     pub(crate) fields: &'a [FieldValues],
     /// The fields that report refusals, if the owner has answered in this run. No others do.
     pub(crate) answer: Option<&'a [Sign]>,
+}
+
+impl Replies<'_> {
+    fn shows_failure_in(&self, path: &str) -> bool {
+        self.fields
+            .iter()
+            .any(|found| found.path == path && shows_failure(found))
+    }
 }
 
 /// What a rule takes the fields of its reply for.
@@ -206,16 +214,14 @@ fn is_classified(found: &FieldValues, is_only_trace: bool) -> bool {
         }
         // The trials may see CREATED, where UPDATED is a success too.
         Kind::Enum(all) => {
-            let is_seen = |value: Seen| {
-                value.is_default()
-                    || found.successes.contains(&value)
-                    || found.failures.contains_key(&value)
+            let is_seen = |value: EnumValueDescriptor| {
+                let number = Seen::Number(value.number().into());
+                number.is_default() && value.name().ends_with("UNSPECIFIED")
+                    || found.successes.contains(&number)
+                    || found.failures.contains_key(&number)
             };
             shows_failure(found)
-                && (all.full_name() == "google.rpc.Code"
-                    || all
-                        .values()
-                        .all(|value| is_seen(Seen::Number(value.number().into()))))
+                && (all.full_name() == "google.rpc.Code" || all.values().all(is_seen))
         }
         _ => shows_failure(found) && found.successes.iter().all(Seen::is_default),
     }
@@ -272,13 +278,24 @@ impl<'c, 'd> Inquiry<'c, 'd> {
 
     fn decide(&self, replies: Replies<'c>) -> Decisions<'c> {
         let roles = Roles::of(&self.draft, self.case.selector());
-        let mut decisions = Decisions::default();
-        decisions
-            .signs
-            .extend_from_slice(replies.answer.unwrap_or_default());
-        decisions
-            .signs
-            .retain(|sign| roles.converts || !roles.is_of_entry(&sign.path));
+        let entries_show_failures = replies
+            .fields
+            .iter()
+            .any(|found| roles.is_of_entry(&found.path) && shows_failure(found));
+        let needs_setting = |sign: &&Sign| {
+            if roles.is_of_entry(&sign.path) {
+                return roles.converts;
+            }
+            let sums_up_entries = entries_show_failures && replies.shows_failure_in(&sign.path);
+            let is_checked_count =
+                sign.stored == Stored::Entries && roles.has(&sign.path, FieldRole::Count);
+            !sums_up_entries && !is_checked_count
+        };
+        let answered = replies.answer.unwrap_or_default().iter();
+        let mut decisions = Decisions {
+            signs: answered.filter(needs_setting).cloned().collect(),
+            ..Decisions::default()
+        };
         let is_answered = |found: &FieldValues| {
             decisions.signs.iter().any(|sign| {
                 is_within(&sign.path, &found.path) || is_within(&found.path, &sign.path)
@@ -299,10 +316,16 @@ impl<'c, 'd> Inquiry<'c, 'd> {
             .filter(|found| !found.failures.is_empty())
             .count();
         let has_flaws = self.judgement.flaws.iter().any(|flaw| flaw.is_failure());
-        let entries_show_failures = replies
-            .fields
-            .iter()
-            .any(|found| roles.is_of_entry(&found.path) && shows_failure(found));
+        let has_failing_code = |of_entry: bool| {
+            let mut traces = replies
+                .fields
+                .iter()
+                .filter(|found| !found.failures.is_empty());
+            traces.any(|found| {
+                is_code(&found.field.kind()) && roles.is_of_entry(&found.path) == of_entry
+            })
+        };
+        let mut notes = Vec::new();
         for found in candidates {
             let path = &*found.path;
             if !is_classified(found, traces == 1) {
@@ -313,6 +336,14 @@ impl<'c, 'd> Inquiry<'c, 'd> {
                 continue;
             }
             let is_read = roles.is_read(path);
+            // A text beside a failing code may also be a remark on a stored write.
+            if matches!(found.field.kind(), Kind::String | Kind::Bytes)
+                && has_failing_code(roles.is_of_entry(path))
+                && !is_read
+            {
+                notes.push(found);
+                continue;
+            }
             // A rule in force keeps what it reads, since a narrower reading could fail calls that succeed today.
             if is_read && self.is_enforced()
                 || roles.has(path, FieldRole::StatusList)
@@ -337,6 +368,13 @@ impl<'c, 'd> Inquiry<'c, 'd> {
                 // It only repeats what the parts show.
                 decisions.cleared.push(path);
             }
+        }
+        if decisions.open.is_empty() {
+            decisions
+                .cleared
+                .extend(notes.iter().map(|found| &*found.path));
+        } else {
+            decisions.open.extend(notes);
         }
         decisions
     }
@@ -435,6 +473,33 @@ impl<'c, 'd> Inquiry<'c, 'd> {
                 format!("no setting can read the refusals in {named}: {error:#}")
             }
         })?;
+        let new = Roles::of(&draft, selector);
+        let has_statuses = new
+            .lines
+            .iter()
+            .any(|line| line.decides.is_some() && new.is_of_entry(&line.path));
+        for sign in &decisions.signs {
+            let path = &sign.path;
+            let is_related =
+                |line: &ReplyField| is_within(&line.path, path) || is_within(path, &line.path);
+            if !new
+                .lines
+                .iter()
+                .any(|line| line.decides.is_some() && is_related(line))
+            {
+                return Err(format!("no setting can read the refusals in {path}"));
+            }
+            if has_statuses
+                && !new.is_of_entry(path)
+                && !roles.has(path, FieldRole::BatchError)
+                && !roles.has(path, FieldRole::Required)
+                && !replies.shows_failure_in(path)
+            {
+                return Err(format!(
+                    "entries have their own statuses, so {path} has two possible meanings; if it only sums those up, leave it out of the answer; if it refuses the whole batch, name it under reply.errors"
+                ));
+            }
+        }
         let errors = &draft.rule(selector).plan.rules().errors;
         let is_passed_on = |sign: &&Sign| {
             errors
@@ -499,6 +564,9 @@ fn described(found: &FieldValues, is_read: bool) -> String {
             "; it can be {}",
             Vec::from_iter(all.values().map(|value| value.name().to_owned())).join(", ")
         );
+    }
+    if found.follows_size {
+        text += &format!("; if a refusal lowers it, answer {}:{ENTRIES}", found.path);
     }
     if is_read {
         text += "; by its name, it may report refusals";

@@ -207,10 +207,18 @@ impl<'a> ReplySettings<'a> {
         values: Option<&FieldValues>,
     ) -> Result<(), String> {
         let path = &sign.path;
-        if sign.stored == Stored::Texts {
-            return Err(format!(
-                "no setting lists the texts of {path} that mean stored; ferry can only require an empty one"
-            ));
+        match sign.stored {
+            Stored::Unlisted => {
+                return Err(format!(
+                    "no setting lists the values of {path} that mean stored; ferry can only require that it is empty or 0"
+                ));
+            }
+            Stored::Entries => {
+                return Err(format!(
+                    "no setting compares {path} with the number of entries"
+                ));
+            }
+            Stored::Codes(_) | Stored::Empty => {}
         }
         let is_in_part = self.roles.is_in_part(path);
         if is_in_part && self.roles.keeps_failures {
@@ -227,7 +235,21 @@ impl<'a> ReplySettings<'a> {
             Vec::from_iter(sign.steps[..=last].iter().map(FieldDescriptor::name)).join(".")
         });
         let target = list.as_deref().unwrap_or(target);
-        let describe = |keys: &mut Keys| describe(keys, sign, (target, list.is_some()), values);
+        // A refusal may leave out the whole message around a code, where the trials always saw one.
+        let root = list
+            .as_deref()
+            .or(self.roles.part.as_deref().filter(|_| is_in_part));
+        let root_steps = root
+            .filter(|root| !root.is_empty())
+            .map_or(0, |root| root.split('.').count());
+        let needs_holder = values.is_some()
+            && sign.steps.len() > root_steps + 1
+            && matches!(&sign.stored, Stored::Codes(stored) if !stored.contains(&0));
+        let describe = |keys: &mut Keys| {
+            describe(keys, sign, (target, list.is_some()), values);
+            keys.remove("absent_is_zero");
+            keys.extend(needs_holder.then(|| ("absent_is_zero".to_owned(), json!(true))));
+        };
 
         if self.status_path().as_deref() == Some(target) && !is_taken {
             describe(&mut self.status);
@@ -339,7 +361,7 @@ fn describe(
     };
     let stored = match &sign.stored {
         Stored::Codes(stored) => &stored[..],
-        Stored::Empty | Stored::Texts => &[],
+        Stored::Empty | Stored::Entries | Stored::Unlisted => &[],
     };
     keys.insert("ok".into(), stored.iter().copied().map(named).collect());
     if sign.path != target {
@@ -411,7 +433,16 @@ fn flow(value: &Value) -> String {
         Value::Array(items) => format!("[{}]", Vec::from_iter(items.iter().map(flow)).join(", ")),
         Value::Object(keys) => {
             let mut pairs = Vec::from_iter(keys);
-            let order = ["field", "code", "message", "is", "ok", "codes", "else"];
+            let order = [
+                "field",
+                "code",
+                "message",
+                "is",
+                "ok",
+                "absent_is_zero",
+                "codes",
+                "else",
+            ];
             pairs.sort_by_key(|(key, _)| {
                 order
                     .iter()
