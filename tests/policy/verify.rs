@@ -212,12 +212,21 @@ async fn reordered_parts_are_matched_by_key() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn assigned_ids_are_followed_to_their_records() {
-    let in_order = Staging::with(Quirk::AssignsIds).await;
+    // These servers answer a create with the id alone, so the other fields are constant.
+    let staged = async |quirk| {
+        let staging = Staging::with(quirk).await;
+        staging.edit(
+            "[notes.forward_to]",
+            "[notes.change_time, notes.forward_to, notes.text]",
+        );
+        staging
+    };
+    let in_order = staged(Quirk::AssignsIds).await;
     let ran = in_order.write().await;
     assert_eq!(in_order.modes(), ["enforce"; 4], "{}", ran.out);
     assert_eq!(in_order.rule("CreateNote")["reply"]["match"], "position");
 
-    let reversed = Staging::with(Quirk::AssignsReversedIds).await;
+    let reversed = staged(Quirk::AssignsReversedIds).await;
     let ran = reversed.write().await;
     assert_eq!(
         reversed.modes(),
@@ -615,7 +624,9 @@ async fn a_field_that_no_sample_exercises_keeps_its_method_observed() {
     );
     let ran = staging
         .desk
-        .succeeds(&format!("{VERIFY} --write --ignore total_price"))
+        .succeeds(&format!(
+            "{VERIFY} --write --ignore total_price --refusals BatchCreateNotes=none"
+        ))
         .await;
     assert_eq!(
         staging.rule("BatchCreateNotes")["mode"],

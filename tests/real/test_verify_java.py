@@ -59,7 +59,8 @@ def policy(server, tmp_path_factory):
     ]
     samples.write_text("".join(f"{line}\n" for line in lines))
     atomic = "--atomic=CreateTask,UpdateTask,DeleteTask"
-    policy.verify(samples, atomic, "-H", f"authorization:{TOKEN}")
+    refusals = ["--refusals=CreateTask=none", "--refusals=UpdateTask=none"]
+    policy.verify(samples, atomic, *refusals, "-H", f"authorization:{TOKEN}")
     return policy
 
 
