@@ -4,7 +4,7 @@
 #
 # The application here is a RobustMQ broker of v0.4.6 or later, without the meta role. Never point a
 # node with that role at ferry: it uses `meta_addrs` for its Raft peers too. The meta service must
-# be v0.3.4 or later. Read docs/store/robustmq.md, and replace the names that contain `example`.
+# be v0.3.4 or later. Read docs/services/robustmq.md, and replace the names that contain `example`.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -25,7 +25,7 @@ data:
         - http://meta-0.meta-service.example.svc:1228
         - http://meta-1.meta-service.example.svc:1228
         - http://meta-2.meta-service.example.svc:1228
-      # Who leads is found in the members' errors (docs/store/robustmq.md).
+      # Who leads is found in the members' errors (docs/services/robustmq.md).
       leader_hint: 'forward request to: (?:None|.*rpc_addr: "([^"]+)")[^\]]*$|currently the raft[^\]]*$'
       # Only the metadata group's leader counts a heartbeat, but every member answers OK.
       broadcast: [meta.service.common.MetaServiceService/Heartbeat]
@@ -69,7 +69,7 @@ data:
         - meta.service.mq9.Mq9Service/ListAgent
         - meta.service.mq9.Mq9Service/SearchAgent
         - meta.service.nats.NatsService/ListNatsSubscribe
-      # Leaves a member whose process stands still (docs/store/robustmq.md).
+      # Leaves a member whose process stands still (docs/services/robustmq.md).
       connections: {keep_alive: 3s}
     metadata: {ignore: [baggage]}
     # Unfinished messages and unread answers must fit into the container's memory.
@@ -78,7 +78,7 @@ data:
     shed: {status: UNAVAILABLE, pushback: true}
     methods:
       # If the meta service's `data_raft_group_num` is above 1, add `window: {max_entries: 1}`;
-      # docs/store/robustmq.md says why.
+      # docs/services/robustmq.md says why.
       - selector: meta.service.mqtt.MqttService/CreateSession
         # A batch is one Raft proposal, as a single call is.
         cheap_entries: true

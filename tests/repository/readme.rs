@@ -91,7 +91,7 @@ async fn the_etcd_page_starts_ferry() {
     let check = ["check", "policies/etcd.yaml"];
     let proxy = ["proxy", "--policy", "policies/etcd.yaml"];
     let printed = format!("$ ferry {}\n$ ferry {}\n", check.join(" "), proxy.join(" "));
-    assert!(read("docs/etcd.md").contains(&printed));
+    assert!(read("docs/services/etcd.md").contains(&printed));
     run(FERRY, &check).await;
     serve(&proxy).await;
 }
