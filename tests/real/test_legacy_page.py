@@ -1,4 +1,4 @@
-"""docs/legacy-clients.md, line by line, on free ports."""
+"""The tour in docs/legacy-clients.md, line by line, on free ports."""
 
 import contextlib
 import os
@@ -9,6 +9,7 @@ import generated
 import harness
 
 PAGE = (harness.ROOT / "docs/legacy-clients.md").read_text()
+TOUR = PAGE.split("\n## Try it at a Raft node\n")[1]
 
 
 def block(page, language):
@@ -22,7 +23,7 @@ def values(metrics):
 def test_calls_merge_and_a_cancelled_one_is_not_stored(tmp_path, monkeypatch):
     node, proxy, admin, node_admin = harness.free_ports(4)
     ports = {"1228": node, "1229": proxy, "9901": admin, "9911": node_admin}
-    page = re.sub("|".join(ports), lambda found: str(ports[found[0]]), PAGE)
+    page = re.sub("|".join(ports), lambda found: str(ports[found[0]]), TOUR)
     (tmp_path / "old.proto").write_text(block(page, "proto"))
     (tmp_path / "policy.yaml").write_text(block(page, "yaml"))
     (tmp_path / "ferry").symlink_to(harness.ferry_binary())

@@ -49,6 +49,12 @@ fn blocks(page: &str) -> Vec<(&str, &str)> {
         .collect()
 }
 
+/// Whether `block` is a rule on a page that prints the definitions for its rules.
+fn is_recipe(page: &Path, block: &str) -> bool {
+    let has_recipes = page.ends_with("recipes.md") || page.ends_with("legacy-clients.md");
+    has_recipes && block.starts_with("methods:")
+}
+
 /// The .proto file for a `recipe`, from the `excerpt` above it and the page's `shared` messages.
 fn recipe_proto(recipe: &str, excerpt: &str, shared: &str) -> String {
     let (_, selector) = recipe.split_once("selector: ").unwrap();
@@ -158,7 +164,7 @@ fn every_policy_block_passes_check() {
                 continue;
             }
             let proto = match &blocks[..place] {
-                [(_, shared), .., ("proto", excerpt)] if page.ends_with("recipes.md") => {
+                [(_, shared), .., ("proto", excerpt)] if is_recipe(page, block) => {
                     recipe_proto(block, excerpt, shared)
                 }
                 _ => example_proto(block),
