@@ -22,18 +22,18 @@ pub(super) static METADATA: Keys = Keys::new(&[
         .default("[authorization, token]")
         .example("[authorization, token, x-tenant]")
         .help(
-            "Keys whose values must be equal within a batch. The default keys cannot be ignored. \
+            "Headers whose values must be equal within a batch. The default ones cannot be ignored. \
              x-forwarded-client-cert and l5d-client-id count too, unless ignored.",
         ),
     key("ignore", Texts)
         .example("[x-real-ip, x-client-*]")
         .help(
-            "Keys that do not affect batching and are never sent with a batch. A name may end in \
+            "Headers that do not affect batching and are never sent with a batch. A name may end in \
              *. The list may include client_certificate, and :authority, which makes all calls use \
              the endpoint's name. Never list an idempotency key: retries would be applied twice.",
         ),
     key("call_ids", Texts).example("[x-order-ref]").help(
-        "Keys that only name a call, beside x-request-id and the other usual ones. They keep no \
+        "Headers that only name a call, beside x-request-id and the other usual ones. They keep no \
              calls apart, a batch of one call carries them, and the access log shows them.",
     ),
     key("other", OneOf(&names(&OTHERS)))
