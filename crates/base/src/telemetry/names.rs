@@ -34,7 +34,7 @@ names! {
         "Calls dropped before they were proposed: the caller had left or its deadline had \
          passed.";
     ENTRIES_ALONE = "ferry_entries_alone_total",
-        "Entries forwarded unbatched, by reason.";
+        "Entries sent unbatched, by reason.";
     ENTRIES_UNMATCHED = "ferry_entries_unmatched_total",
         "Entries whose callers got an error because the upstream's reply fit no rule.";
     MERGING_SUSPENDED = "ferry_merging_suspended_calls_total",

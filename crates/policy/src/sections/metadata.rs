@@ -41,7 +41,7 @@ pub(super) static METADATA: Keys = Keys::new(&[
         .example("alone")
         .help(
             "What any other metadata means. identity: calls share a batch if it is equal, and the \
-             batch carries it. alone: the call is forwarded unbatched.",
+             batch carries it. alone: the call is sent unbatched.",
         ),
     key("drop_from_replies", Texts)
         .example("[x-request-cost]")

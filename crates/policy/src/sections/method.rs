@@ -138,7 +138,7 @@ pub(crate) static METHOD: Keys = Keys::new(&[
     ),
     key("unbatchable_if", Maps(&CONDITION))
         .example("[{field: lease, is: present}]")
-        .help("A call that meets any of these conditions is forwarded unbatched."),
+        .help("A call that meets any of these conditions is sent unbatched."),
     key(
         "reply",
         Either(&[OneOf(&["replicate"]), Map(&reply::REPLY)]),
@@ -154,9 +154,10 @@ pub(crate) static METHOD: Keys = Keys::new(&[
         .example("{atomic: true, bisect: [INVALID_ARGUMENT]}")
         .help("What to do with a batch that fails."),
     key("cheap_entries", Flag).default("false").example("true").help(
-        "true: a batch costs the upstream about what one call does. A batch then takes all calls that \
-         wait, and ferry does not measure the cost of entries. Beside a profile, replies can overrule it. \
-         Only the algorithm little uses this.",
+        "true: a batch costs the upstream about what one call does. A batch then takes all calls \
+         that wait, and ferry does not measure the cost of entries. If the method has a profile, \
+         ferry ignores this setting once latencies show that entries are costly. Only the \
+         algorithm little uses this.",
     ),
     profile::PROFILE,
     key("window", Map(&bounds::WINDOW))
