@@ -95,15 +95,28 @@ pub(crate) fn read_lines(path: &Path, default: Option<&str>) -> Result<Vec<(usiz
     Ok(lines)
 }
 
+const ARRAY_ADVICE: &str =
+    "it is a JSON array, but must have one sample on each line; convert it with jq -c '.[]'";
+
+/// Fails if `request` is a JSON array, unless that is the JSON form of the message `type_name`.
+pub(super) fn reject_array(request: &Value, type_name: &str) -> Result<()> {
+    let takes_array = matches!(
+        type_name,
+        "google.protobuf.ListValue" | "google.protobuf.Value"
+    );
+    if request.is_array() && !takes_array {
+        bail!("{ARRAY_ADVICE}");
+    }
+    Ok(())
+}
+
 /// What to do if `text` is one JSON document instead of JSON Lines. A bare request may be an array on one line.
 fn layout_advice(text: &str, may_be_bare: bool) -> Option<&'static str> {
     let text = text.trim();
     serde_json::from_str::<IgnoredAny>(text).ok()?;
     let spans_lines = text.contains('\n');
     if text.starts_with('[') && (spans_lines || !may_be_bare) {
-        return Some(
-            "it is a JSON array, but must have one sample on each line; convert it with jq -c '.[]'",
-        );
+        return Some(ARRAY_ADVICE);
     }
     spans_lines.then_some(
         "its JSON spans several lines, but each sample must be on one; convert it with jq -c .",
@@ -150,5 +163,14 @@ mod tests {
         for text in ["{}\n", "{}\n{}\n", "[1]\n"] {
             assert_eq!(layout_advice(text, true), None);
         }
+    }
+
+    #[test]
+    fn an_array_on_one_line_is_named() {
+        let line = parse(r#"[{"id": "a"}, {"id": "b"}]"#, Some("Place")).unwrap();
+        let error = reject_array(&line.request, "shop.Order").unwrap_err();
+        assert!(error.to_string().contains("JSON array"), "{error}");
+        reject_array(&line.request, "google.protobuf.ListValue").unwrap();
+        reject_array(&line.request[0], "shop.Order").unwrap();
     }
 }

@@ -25,7 +25,7 @@ use prost_reflect::MethodDescriptor;
 use serde_json::{Map, Value};
 
 use self::{
-    file::{Line, read_lines},
+    file::{Line, read_lines, reject_array},
     forms::Forms,
     message::{from_json, plain_integers},
     optional::Extra,
@@ -294,6 +294,7 @@ impl Sample {
                 .zip(HeaderValue::try_from(value).ok());
             both.ok_or_else(|| anyhow!("metadata {name}: must be a key with one line of text"))
         };
+        reject_array(&line.request, method.input().full_name())?;
         let mut request = line.request;
         let mut optional = Value::Object(line.optional);
         let forms = rule.and_then(|rule| Forms::of(rule, method.input(), descriptors));
