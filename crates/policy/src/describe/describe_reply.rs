@@ -14,11 +14,8 @@ pub(super) fn lines(method: &Method) -> Vec<(&'static str, String)> {
     if plan.reply().split.is_some() {
         lines.push(("matched", matched(plan)));
     }
-    for status in &rules.statuses {
-        lines.push((
-            "status",
-            format!("in {}{}", named(&status.at, "part"), reading(status)),
-        ));
+    for row in status_rows(&rules.statuses) {
+        lines.push(("status", row));
     }
     if let Some(table) = &rules.table {
         lines.push((
@@ -109,6 +106,39 @@ pub(super) fn lines(method: &Method) -> Vec<(&'static str, String)> {
     lines
 }
 
+/// One row for each status of a part. An error text joins the row of the status before it.
+fn status_rows(statuses: &[StatusRule]) -> Vec<String> {
+    let mut rows: Vec<String> = Vec::new();
+    for status in statuses {
+        let field = named(&status.at, "part");
+        if !is_error_text(status) {
+            rows.push(format!("in {field}{}", reading(status)));
+            continue;
+        }
+        let mut text = format!("an error text in {field} fails its call");
+        if let Some(code) = status.otherwise {
+            text += &format!(" with {}", name(code.into()));
+        }
+        if !status.overruled_by.is_empty() {
+            text += ", unless the code overrules it";
+        }
+        match rows.last_mut() {
+            Some(row) => *row += &format!("; {text}"),
+            None => rows.push(text),
+        }
+    }
+    rows
+}
+
+/// Whether `status` is a string field that reports a failure by being set.
+fn is_error_text(status: &StatusRule) -> bool {
+    let is_text = status
+        .message
+        .as_ref()
+        .is_some_and(|text| text.steps.is_empty());
+    is_text && status.fails == Fails::IfFilled
+}
+
 /// How parts find their entries, and what becomes of an entry without one.
 fn matched(plan: &Plan) -> String {
     let rules = plan.rules();
@@ -190,7 +220,9 @@ fn reading(status: &StatusRule) -> String {
     if let Some(code) = status.otherwise {
         text += &format!("; any other failure becomes {}", name(code.into()));
     }
-    if let Some(message) = &status.message {
+    if let Some(message) = &status.message
+        && !message.name.is_empty()
+    {
         text += &format!("; its text is {}", named(message, "status"));
     }
     text

@@ -58,6 +58,20 @@ fn check_shows_each_field_of_a_split_reply() {
 }
 
 #[test]
+fn a_code_and_its_text_share_one_row() {
+    let policy = policy(
+        "repeated Part results = 1;",
+        "int32 code = 1; string error_message = 2; Row row = 3;",
+        "subresponse_field: results, match: position, unwrap: row, status_field: ., \
+         status: {code: [code], message: error_message}",
+    );
+    let text = describe(&policy.unwrap());
+    assert_eq!(text.matches("\n  status ").count(), 1, "{text}");
+    let expected = "; an error text in part.error_message fails its call with UNKNOWN";
+    assert!(text.contains(expected), "{text}");
+}
+
+#[test]
 fn check_shows_each_field_of_a_copied_reply() {
     let fields = "string id = 1; int32 saved = 2; google.protobuf.Timestamp f3 = 3; int64 offset = 4; string zone = 5;";
     assert_eq!(
