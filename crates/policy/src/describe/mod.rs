@@ -86,7 +86,7 @@ pub fn describe(policy: &Policy) -> String {
     line(&mut text, "shed", &shed(&resolved));
     let rules = &policy.metadata;
     let identity = match &rules.identity()[..] {
-        [] => "no key must be equal within a batch".to_owned(),
+        [] => "no header must be equal within a batch".to_owned(),
         keys => format!("{} must be equal within a batch", keys.join(", ")),
     };
     let host = match rules.by_authority() {
@@ -94,17 +94,15 @@ pub fn describe(policy: &Policy) -> String {
         false => "",
     };
     let other = match rules.other() {
-        OtherMetadata::Alone => "a call with any other key is forwarded unbatched",
-        OtherMetadata::Identity => "any other key must be equal too",
+        OtherMetadata::Alone => "a call with any other header is sent unbatched",
+        OtherMetadata::Identity => "any other header must be equal too",
     };
     line(
         &mut text,
         "metadata",
-        &format!(
-            "{identity}{host}; {} ignored; {other}",
-            rules.ignored().join(", ")
-        ),
+        &format!("{identity}{host}; the headers below are ignored; {other}"),
     );
+    line(&mut text, "ignored", &rules.ignored().join(", "));
     for (topic, keys) in [
         ("call ids", &rules.written(Role::Id)),
         ("withheld", &resolved.upstream.dropped),

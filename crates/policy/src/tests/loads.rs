@@ -508,6 +508,18 @@ fn the_description_says_what_the_plan_does() {
 }
 
 #[test]
+fn ignored_headers_are_listed_apart() {
+    let policy = Policy::embedded();
+    let text = describe(&policy);
+    let headers = policy.metadata.ignored().join(", ");
+    assert!(
+        text.contains(&format!("\nignored      {headers}\n")),
+        "{text}"
+    );
+    assert_eq!(text.matches(headers.as_str()).count(), 1, "{text}");
+}
+
+#[test]
 fn every_algorithm_is_accepted_by_its_name_and_described() {
     for &algorithm in Algorithm::ALL {
         let limit = format!("{{algorithm: {}, max: 20}}", algorithm.name());
