@@ -38,15 +38,19 @@ pub(crate) fn show_size(bytes: u64) -> String {
     show(bytes, SIZES.iter().rev())
 }
 
-/// Writes `duration` in the largest unit that leaves a whole number.
+/// Writes `duration` in the largest unit that leaves a whole number, but `4.44ms` for `4440us`.
 pub(crate) fn show_duration(duration: Duration) -> String {
-    match duration.is_zero() {
-        true => "0s".into(),
-        false => show(
-            u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX),
-            DURATIONS.iter().rev(),
-        ),
+    if duration.is_zero() {
+        return "0s".into();
     }
+    let is_whole_millis = duration.subsec_nanos().is_multiple_of(1_000_000);
+    if duration > Duration::from_millis(1) && !is_whole_millis {
+        return format!("{duration:?}");
+    }
+    show(
+        u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX),
+        DURATIONS.iter().rev(),
+    )
 }
 
 fn show<'a>(value: u64, units: impl Iterator<Item = &'a (&'a str, u64)>) -> String {
@@ -113,5 +117,8 @@ mod tests {
         }
         assert_eq!(show_size(4 << 20), "4MiB");
         assert_eq!(show_duration(Duration::from_millis(2)), "2ms");
+        for text in ["500us", "4.44ms", "1500ms", "1.00444s"] {
+            assert_eq!(show_duration(duration(text).unwrap()), text);
+        }
     }
 }
