@@ -98,7 +98,7 @@ fn yaml(text: &str) -> Value {
     serde_yaml::from_str_with_options(text, options).expect(text)
 }
 
-/// A table for each section of the file, in the order of the declarations.
+/// A table for each section of the file, in the order of the declarations. A repeated table becomes a link.
 fn page(rows: &[KeyRow], schema: &Value) -> String {
     let keys = keys(schema);
     let mut sections: Vec<(&str, Vec<Vec<String>>)> = Vec::new();
@@ -122,11 +122,24 @@ fn page(rows: &[KeyRow], schema: &Value) -> String {
         }
     }
     let head = ["setting", "type", "default", "example", "description"];
-    let sections = sections.into_iter().map(|(path, rows)| match path {
-        "" => format!("## Top level\n\n{}\n", table(&head, rows)),
-        _ => format!("## `{path}`\n\n{}\n", table(&head, rows)),
-    });
-    sections.collect()
+    let mut page = String::new();
+    for (place, (path, rows)) in sections.iter().enumerate() {
+        let heading = if path.is_empty() {
+            "Top level".to_owned()
+        } else {
+            format!("`{path}`")
+        };
+        let earlier = sections[..place].iter().find(|(_, other)| other == rows);
+        let body = match earlier {
+            Some((first, _)) => {
+                let anchor = first.replace(['.', '[', ']'], "");
+                format!("This section has the same settings as [`{first}`](#{anchor}).\n")
+            }
+            None => table(&head, rows.clone()),
+        };
+        page += &format!("## {heading}\n\n{body}\n");
+    }
+    page
 }
 
 /// Fails unless writing each literal default changes nothing, in the first of `files` that accepts it.
