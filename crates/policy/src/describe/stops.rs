@@ -11,7 +11,7 @@ pub(crate) fn notices(policy: &Policy) -> Vec<String> {
         .collect()
 }
 
-/// The same for the rule at `path`, without its name.
+/// Why the rule at `path` is stopped, or would be after a restart. The text omits the rule's name.
 pub fn notice(policy: &Policy, path: &str) -> Option<String> {
     let standing = policy.extensions().standings.get(path)?;
     let text = match &standing.stop {

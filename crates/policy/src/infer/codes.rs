@@ -29,7 +29,7 @@ impl CodeAndText {
         })
     }
 
-    /// Those that a `part` has beside what its caller gets in this `reply`.
+    /// The code and text that a `part` has beside the record that its caller gets in `reply`.
     pub(super) fn beside_record(part: &Kind, reply: &Kind) -> Option<Self> {
         let own = singles(reply);
         let is_given = |kind: &Kind| kind == reply || own.iter().any(|field| field.kind() == *kind);

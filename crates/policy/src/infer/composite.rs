@@ -63,7 +63,7 @@ pub(super) fn find(pairing: &Pairing<'_>, kind: &Kind, named: Option<&Match>) ->
     })
 }
 
-/// Those `fields` of an entry that seem to be its key, each with its path in the part.
+/// The `fields` of an entry that seem to be its key, each with its path in the part.
 fn shared_key<'a>(
     method: &MethodDescriptor,
     fields: &'a [Located],

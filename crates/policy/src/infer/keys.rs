@@ -34,7 +34,8 @@ fn located(fields: &[FieldDescriptor]) -> [Vec<Located>; 2] {
     [own.collect(), inner.collect()]
 }
 
-/// Those of them that lie in no alternative of a oneof. A message with another alternative would lack such a key.
+/// The single fields among `fields`, and then theirs, except members of a oneof. A message that sets another
+/// member would lack such a key.
 pub(super) fn always_present(fields: &[FieldDescriptor]) -> [Vec<Located>; 2] {
     let outer = Vec::from_iter(fields.iter().filter(|it| !is_alternative(it)).cloned());
     located(&outer).map(|mut level| {

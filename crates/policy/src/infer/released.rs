@@ -35,7 +35,7 @@ pub fn infer(descriptors: &Descriptors, enforce: bool) -> Inferred {
     infer_some(descriptors, enforce, |_| true)
 }
 
-/// The same for the services that are `wanted`, by their full names.
+/// Finds the methods that can batch, as [`infer`] does, in the services whose full names are `wanted`.
 pub fn infer_some(
     descriptors: &Descriptors,
     enforce: bool,
@@ -58,7 +58,8 @@ pub fn draft_samples(policy: &Policy, descriptors: &Descriptors) -> String {
     draft_samples_with(policy, descriptors, &Inferred::default())
 }
 
-/// The same, with a todo for the methods that `inferred` doubts or has not paired.
+/// Drafts samples for the methods of `policy`, with a todo for those that `inferred` doubts or has not
+/// paired.
 pub fn draft_samples_with(
     policy: &Policy,
     descriptors: &Descriptors,

@@ -148,7 +148,7 @@ impl Unaccounted {
         }
     }
 
-    /// Those of a `method` that has this `plan`.
+    /// Finds the fields of `method` to which `plan` gives no role.
     pub fn of(method: &MethodDescriptor, plan: &Plan) -> Self {
         let rules = plan.rules();
         // Trials with invalid and absent entries test statuses, summaries and pages.

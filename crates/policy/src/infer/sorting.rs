@@ -80,8 +80,9 @@ fn first_value(entries: &Entries) -> Option<Vec<String>> {
     (!key.is_empty()).then_some(key)
 }
 
-/// Those of a record's `fields` that identify it. Sorting by a value that a write changes would reorder
-/// the writes to one row, so a name or another record's id counts only at the beginning, after the scope. `subject` is the method's name.
+/// The names of the `fields` that identify a record. Sorting by a value that a write changes would reorder
+/// the writes to one row, so a name or another record's id counts only at the beginning, after the scope.
+/// `subject` is the method's name.
 fn row_key(fields: &[FieldDescriptor], subject: &Name) -> Option<Vec<String>> {
     let named = |key: &str| {
         let key = Name::of(key);
@@ -118,7 +119,7 @@ fn row_key(fields: &[FieldDescriptor], subject: &Name) -> Option<Vec<String>> {
     Some(key.iter().map(|field| field.name().to_owned()).collect())
 }
 
-/// The same for a record that is the first message among `fields`.
+/// The paths of the fields that identify a nested record, which is the first message among `fields`.
 fn inner_key(fields: &[FieldDescriptor], subject: &Name) -> Option<Vec<String>> {
     let record = fields
         .iter()

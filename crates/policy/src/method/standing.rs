@@ -22,8 +22,8 @@ use crate::{
 pub(crate) struct Running<'a> {
     /// The descriptors without those from reflection.
     pub(crate) files: &'a Descriptors,
-    /// Those of the upstream's releases that still answer, in the order in which they appeared. There is at
-    /// least one, and a rule must fit them all.
+    /// The descriptors of each upstream release that still answers, in order of appearance. There is at least
+    /// one, and a rule must fit them all.
     pub(crate) releases: Vec<DescriptorPool>,
     /// Whether one connection can reach several releases.
     pub(crate) share_connections: bool,

@@ -84,8 +84,8 @@ pub enum OtherMetadata {
 /// Keys that name one call. Two calls with the same value are a call and its retry, which a batch
 /// would both apply. They go alone unless the policy names them.
 const PER_CALL: [&str; 3] = [WRITE_ID, "idempotency-key", "x-idempotency-key"];
-/// Also part of the identity, unless the policy ignores them: whom the proxies of a mesh
-/// declare the caller to be.
+/// Keys in which a mesh's proxies name the caller. They are part of the identity, unless the policy ignores
+/// them.
 const VOUCHED: [&str; 2] = ["l5d-client-id", "x-forwarded-client-cert"];
 /// In the policy's lists, this stands for the certificate of a client of a TLS listener, not
 /// for a metadata key.

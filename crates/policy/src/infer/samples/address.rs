@@ -28,7 +28,7 @@ pub(super) struct Slot {
 }
 
 impl Slot {
-    /// Those of `message`, in the order of their numbers, without the fields whose pointers it `skips`.
+    /// The slots of `message`, ordered by field number, except the fields for which `skips` returns true.
     pub(super) fn all(
         message: &MessageDescriptor,
         skips: &dyn Fn(&str, &FieldDescriptor) -> bool,
@@ -78,9 +78,9 @@ pub(super) struct Address<'a> {
     kind: Name,
     /// All fields of the write.
     slots: Vec<Slot>,
-    /// Those that the rule has as the key of an entry.
+    /// The fields that the rule uses as the key of an entry.
     pub(super) keys: Vec<Slot>,
-    /// Those that the read of its record takes.
+    /// The fields of the write by which its record is read back.
     pub(super) read_by: Vec<Slot>,
     /// Whether that read also takes a key that the write lacks, as when the server assigns it.
     pub(super) is_partial: bool,

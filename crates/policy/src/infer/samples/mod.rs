@@ -44,7 +44,8 @@ impl Drafts {
     }
 }
 
-/// The same, from the selectors of the `doubtful` methods with their doubts, and those of the `unpaired` ones.
+/// Drafts samples for the methods of `policy`. `doubtful` pairs selectors with their doubts, and `unpaired`
+/// has the selectors of the methods that were not paired.
 pub(super) fn draft<'a>(
     policy: &Policy,
     descriptors: &Descriptors,

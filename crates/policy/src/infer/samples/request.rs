@@ -43,7 +43,7 @@ pub(super) struct Request<'a> {
     pub(super) form: MessageDescriptor,
     /// The field of `form` that only the list form has.
     pub(super) list_form: Option<FieldDescriptor>,
-    /// That of the record that it creates. It is empty for other purposes.
+    /// The address of the record that the request creates. It is empty for other purposes.
     pub(super) address: Address<'a>,
     pub(super) purpose: Purpose,
     /// It makes this sample's values differ from those of others.

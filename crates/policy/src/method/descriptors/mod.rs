@@ -107,7 +107,7 @@ impl Descriptors {
         reflected(set).map_err(|why| format!("the upstream's descriptors: {why}"))
     }
 
-    /// The same with what server reflection has given, after the policy's files.
+    /// Returns a copy that also has the `reflected` descriptors. The policy's files take precedence.
     pub(crate) fn with(&self, reflected: DescriptorPool) -> Self {
         let mut all = self.clone();
         all.pools.insert(all.own, reflected);

@@ -16,7 +16,7 @@ pub struct ReplyErrors {
 }
 
 impl ReplyErrors {
-    /// Those of `method`, which may have a `rule`.
+    /// Finds the error fields in the replies of `method`, using its `rule` if it has one.
     pub fn of(method: &MethodDescriptor, rule: Option<&Method>) -> Self {
         let own = rule.filter(|rule| rule.path == rule.target);
         let mut certain = own
