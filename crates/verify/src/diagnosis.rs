@@ -33,7 +33,7 @@ pub(crate) struct Diagnosis {
 }
 
 impl Diagnosis {
-    /// That of a method of `policy`, whose samples have got these direct `answers`.
+    /// Diagnoses a method of `policy` from the direct `answers` to its samples.
     pub(crate) fn of(
         selector: &str,
         policy: &Policy,

@@ -23,7 +23,7 @@ pub(crate) struct Timing {
     advice: Option<Advice>,
 }
 
-/// Those that have samples, and no rule under `methods`.
+/// The `limited` methods that have samples, and no rule under `methods`.
 pub(crate) fn with_samples<'a>(policy: &'a Policy, samples: &Samples) -> Vec<&'a Limited> {
     let is_timed = |method: &&Limited| {
         let selector = &method.path[1..];

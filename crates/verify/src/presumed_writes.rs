@@ -1,4 +1,5 @@
-//! Finds the methods that only their names have made writes. Their owner is asked whether they change anything.
+//! Finds methods that count as writes only because their names do not look like reads. Their owner is asked
+//! whether they change anything.
 
 use ferry_policy::{Effect, Method, Mode};
 use prost_reflect::MethodDescriptor;

@@ -41,7 +41,7 @@ pub struct Verification<'a> {
     pub source: &'a Source,
     /// The policy, with the methods that need server reflection.
     pub policy: &'a Policy,
-    /// Those of all of the server's methods.
+    /// The descriptors of all the server's methods.
     pub descriptors: &'a Descriptors,
     /// A client of the server.
     pub client: &'a RemoteClient,
@@ -55,7 +55,7 @@ pub struct Report {
     pub is_ok: bool,
     /// The findings, for people.
     pub text: String,
-    /// The same for programs.
+    /// The findings, for programs.
     pub json: Value,
     /// Likely causes of the differences.
     pub hints: Vec<&'static str>,

@@ -33,7 +33,7 @@ pub(crate) struct Keys {
     parts: Distinct,
     /// The names of the fields by which the samples read records back.
     read_by: BTreeSet<String>,
-    /// Those in which two samples agree, such as a tenant.
+    /// The names of the request fields in which two samples agree, such as a tenant.
     scopes: BTreeSet<String>,
     creates: bool,
     /// For a write that replaces its record: the fields of an entry that all its read-backs have.

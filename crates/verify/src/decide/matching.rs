@@ -180,7 +180,7 @@ impl<'d> Inquiry<'_, 'd> {
             })
     }
 
-    /// Those fields of the written key that name records, if there are several.
+    /// The fields of the declared key that name records, if there are several.
     fn composite_key(&self) -> Option<String> {
         let written = self.draft.file.get(self.case.selector(), MATCH)?;
         let pairs = written["key"]

@@ -49,7 +49,7 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// The same with these `settings` for one method.
+    /// Returns a copy of the draft with these `settings` applied to one method.
     pub(crate) fn with(&self, selector: &str, settings: &[Setting]) -> Result<Self> {
         let mut file = self.file.clone();
         for setting in settings.iter().filter(|setting| !setting.is_item()) {
@@ -100,7 +100,7 @@ impl<'a> Draft<'a> {
         rule_of(&self.policy, selector).expect("no edit removes a method")
     }
 
-    /// The same with a rule that expects equal reads to be sent and answered each.
+    /// Returns a copy of the draft in which the rule of `selector` sends equal reads as separate entries.
     pub(crate) fn without_deduplication(&self, selector: &str) -> Self {
         if !self.rule(selector).plan.rules().deduplicates() {
             return self.clone();

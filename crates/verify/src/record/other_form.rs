@@ -23,7 +23,7 @@ pub(crate) struct OtherForm {
     old_reply: Option<OldReply>,
     /// The numbers of the unknown fields in calls without entries.
     instead: BTreeSet<u32>,
-    /// Those in calls with entries.
+    /// The numbers of the unknown fields in calls with entries.
     beside: BTreeSet<u32>,
 }
 

@@ -33,7 +33,7 @@ pub(crate) struct Heard {
     pub(crate) call: Candidate,
     /// A hash of its request without any request id, and of its headers.
     pub(crate) content: u64,
-    /// That request as the rule reads it, if it can merge.
+    /// The request as the rule reads it, if it can merge.
     pub(crate) piece: Option<Piece>,
     /// The fields that its request and its reply set.
     pub(crate) fields: BTreeSet<String>,

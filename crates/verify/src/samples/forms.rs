@@ -189,7 +189,7 @@ impl Forms {
         Some(request)
     }
 
-    /// The same for an encoded `message`.
+    /// Converts the first entry of an encoded request to the legacy form; `None` unless it has the list form.
     pub(crate) fn legacy_message(&self, message: &[u8]) -> Option<Bytes> {
         let request = self.to_legacy(&to_json(message, &self.request))?;
         from_json(&request, &self.legacy).ok().map(Bytes::from)

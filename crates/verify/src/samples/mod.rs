@@ -46,7 +46,7 @@ pub(crate) struct Samples {
     pub(crate) groups: Vec<Group>,
     /// The lines that the user has yet to fill in.
     pub(crate) unfinished: Vec<usize>,
-    /// Those of them that were recorded, by their methods.
+    /// The unfinished lines that were recorded, by method.
     pub(crate) unapproved: BTreeMap<String, Vec<usize>>,
     /// Each warning, with the first line that it is about.
     pub(crate) warnings: BTreeMap<String, usize>,
@@ -96,7 +96,7 @@ impl Samples {
         self.groups.iter().flat_map(|group| &group.samples)
     }
 
-    /// The same with all optional values.
+    /// Returns a copy in which each sample sets all its optional values.
     pub(crate) fn full(&self) -> Self {
         let mut full = self.clone();
         for sample in self.all().filter(|sample| !sample.optional.is_empty()) {
@@ -129,7 +129,7 @@ impl Samples {
         }
     }
 
-    /// The same with only the samples that are `wanted`.
+    /// Returns a copy with only the samples that are `wanted`.
     pub(crate) fn only(&self, wanted: impl Fn(&Sample) -> bool) -> Self {
         let mut kept = self.clone();
         for group in &mut kept.groups {
@@ -139,7 +139,7 @@ impl Samples {
         kept
     }
 
-    /// Those of one method.
+    /// The samples of one method.
     pub(crate) fn of<'a>(&'a self, selector: &'a str) -> impl Iterator<Item = &'a Sample> {
         self.all().filter(move |sample| sample.selector == selector)
     }

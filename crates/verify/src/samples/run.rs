@@ -74,7 +74,7 @@ fn sha256(text: &str) -> String {
 pub struct Placeholders(Run);
 
 impl Placeholders {
-    /// Those of a new run.
+    /// Creates the placeholders of a new run.
     pub fn fresh() -> Self {
         Self(Run::fresh())
     }

@@ -128,7 +128,7 @@ impl Answer {
         }
     }
 
-    /// The same with placeholders for the values of its `run`, so that answers of different runs compare.
+    /// Replaces the values of `run` with placeholders, so that answers of different runs can be compared.
     pub(crate) fn masked(mut self, run: &Run) -> Self {
         run.mask(&mut self.fields);
         self.assigned = run.used().clone();
@@ -256,7 +256,7 @@ impl Answer {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Comparison {
     allowed: Allowed,
-    /// Those fields, by their paths without indexes.
+    /// The fields that differ between direct calls, by their paths without indexes.
     varying: BTreeMap<String, Varying>,
 }
 

@@ -358,7 +358,8 @@ impl Evidence {
         Box::pin(self.large_reads.narrow(lab, repeating, entries)).await
     }
 
-    /// The same for fixed keys in a new scope. They repeat, apart from the last one, which is read back.
+    /// Finds the largest batch that the server accepts, for samples with fixed keys in a new scope. The keys
+    /// repeat, apart from the last one, which is read back.
     async fn window_of_fixed_keys(&mut self, lab: &Lab<'_>, rules: &[&Method]) -> Result<()> {
         let (window, piece) = (lab.rule.window, &self.trials[0].entries[0].call.piece);
         let each = piece.entries() as usize;
@@ -571,7 +572,7 @@ impl Evidence {
 }
 
 impl Odd {
-    /// Also returns what such a call gets directly.
+    /// Makes a call with this `oddity` from a `template`. Returns its kind, and its direct answer.
     async fn of(lab: &Lab<'_>, template: usize, oddity: Oddity) -> Result<Option<(Self, Answer)>> {
         let send = async |call: Call| {
             let mut model = Entry {

@@ -34,7 +34,7 @@ pub(crate) enum Likeness {
 }
 
 impl Likeness {
-    /// That of a `legacy` and a `listed` outcome that differ.
+    /// Classifies the difference between a `legacy` and a `listed` outcome.
     pub(super) fn of_difference(how: String, legacy: &Outcome, listed: &Outcome) -> Self {
         if legacy.answer.is_ok() && !listed.answer.is_ok() {
             Self::OkOnlyDirectly(how)

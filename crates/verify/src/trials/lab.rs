@@ -72,7 +72,7 @@ impl<'a> Lab<'a> {
         Self::open_with(server, samples, rule, allowed, |_| true).await
     }
 
-    /// The same with only those of the method's samples that are `wanted`.
+    /// Opens a lab for the method's samples that are `wanted`. `None` if none of them can merge and succeeds.
     pub(crate) async fn open_with(
         server: &'a Server,
         samples: &'a Samples,

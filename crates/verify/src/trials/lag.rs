@@ -15,7 +15,8 @@ use crate::samples::{Sample, Samples, relations, run::Run, template::Needs};
 
 /// How many writes of each method are watched before the trials.
 pub(crate) const FIRST_PROBES: usize = 2;
-/// The same after a failed trial, since only one of several replicas may lag.
+/// How many writes are watched after a failed trial. It takes many, since only one of several replicas may
+/// lag.
 pub(crate) const THOROUGH_PROBES: usize = 20;
 /// The trials wait hundreds of times, so a longer lag is an error.
 const MAX_LAG: Duration = Duration::from_secs(2);

@@ -147,7 +147,7 @@ impl Server {
         Ok(Answer::of(result, &sample.method.output()))
     }
 
-    /// The same in one attempt.
+    /// Calls the method of `sample` with `message`, directly or through a `proxy`, without retries.
     pub(crate) async fn call_once(
         &self,
         proxy: Option<&Proxy>,

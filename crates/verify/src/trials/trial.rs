@@ -37,7 +37,8 @@ pub(crate) struct Entry {
     pub(crate) is_checked: bool,
     /// What it gets and does directly. For a read, that is asked when the trial is sent.
     pub(crate) expected: Option<Rc<Outcome>>,
-    /// The same once more, if this kind of call makes further fields vary.
+    /// A second direct outcome, if this kind of call makes further fields vary. Fields in which it differs
+    /// from `expected` are not compared.
     pub(crate) twin: Option<Rc<Outcome>>,
     /// What the server showed after the trial.
     pub(crate) stored: Option<Stored>,
