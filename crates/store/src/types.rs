@@ -119,7 +119,7 @@ impl<T> Reply<T> {
         }
     }
 
-    /// Also signals `committed` once the proposal's log entry is committed.
+    /// Makes the responder signal `committed` once the proposal's log entry is committed.
     pub(crate) fn with_commit(mut self, committed: oneshot::Sender<()>) -> Self {
         self.committed = Some(committed);
         self

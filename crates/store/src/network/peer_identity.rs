@@ -39,8 +39,7 @@ const FOUNDER: &str = "founder";
 pub(crate) enum AllowedPeers {
     /// Nodes that have this node's cluster id.
     Members,
-    /// Also nodes of a cluster with the same name that have another id, or none
-    /// yet.
+    /// Nodes of any cluster with this cluster's name, even with another id or none yet.
     SameName,
 }
 

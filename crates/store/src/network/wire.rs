@@ -198,7 +198,7 @@ pub(crate) fn append(group: u32, request: AppendEntriesRequest<Types>) -> Append
     }
 }
 
-/// Also refuses two appends that nodes up to 0.1.1 can send by a race: one that
+/// Decodes an append. Refuses two that nodes up to 0.1.1 can send by a race: one that
 /// lacks entries, because they were purged before it was read (openraft#1795), and one of
 /// an old leader that names an entry of a later one as committed (openraft#2245).
 pub(crate) fn read_append(request: AppendRequest) -> Result<AppendEntriesRequest<Types>, Status> {
