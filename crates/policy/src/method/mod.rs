@@ -180,7 +180,7 @@ fn plan(
     let whole = form.whole();
     let (request, entry) = (method.input(), whole.as_ref().unwrap_or(&form.entry));
     embedded::check_list(write, file, form, found)?;
-    form.has_fields(file, found)?;
+    form.check_entry_settings(file, found)?;
     // The embedded groups take only the batch form, and shard a single form by its top-level fields.
     let lifts_element = write.is_none() && form.lifts_element(file);
     let takes_both_forms = write.is_none()

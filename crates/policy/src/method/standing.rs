@@ -114,7 +114,7 @@ impl Judge<'_> {
             .and_then(|running| running.standings.get(&path));
         let mut standing = Standing {
             is_enforced: file.mode == Mode::Enforce,
-            written: file.form.reply.lacks.clone(),
+            declared_lacks: file.form.reply.lacks.clone(),
             passes_reply_whole: false,
             roots: roots(&file),
             rivals: Rivals::default(),
@@ -140,7 +140,7 @@ impl Judge<'_> {
                 return found.add(file.selector.at, format!("{}: {what}", file.path));
             }
             let checked = check(file, descriptors, embedded, found)?;
-            standing.stop = unaccepted(&checked, standing.written.as_deref());
+            standing.stop = unaccepted(&checked, standing.declared_lacks.as_deref());
             Some(checked)
         };
         standing.reply_fields = checked
@@ -216,14 +216,15 @@ impl<'a> Rule<'a> {
             newest: running.newest_for(file),
             earlier: standing.fitted.clone(),
             with_legacy_form: standing.with_legacy_form.clone(),
-            accepted: standing.written.clone(),
+            accepted: standing.declared_lacks.clone(),
         };
         if rule.accepted.is_none() && rule.earlier.is_some() {
             // An edit may drop a field that the service already had. That is the owner's choice.
             let by_edit = rule
                 .as_earlier()
                 .map(|checked| checked.method.plan.reply().lacks.clone());
-            rule.accepted = Some([standing.lacked.clone(), by_edit.unwrap_or_default()].concat());
+            rule.accepted =
+                Some([standing.lacks_so_far.clone(), by_edit.unwrap_or_default()].concat());
         }
         rule
     }
@@ -280,10 +281,10 @@ impl<'a> Rule<'a> {
                 .get_or_insert_with(|| fit.pool.clone());
         }
         standing
-            .lacked
+            .lacks_so_far
             .extend_from_slice(&fit.checked.method.plan.reply().lacks);
-        standing.lacked.sort_unstable();
-        standing.lacked.dedup();
+        standing.lacks_so_far.sort_unstable();
+        standing.lacks_so_far.dedup();
         standing.fitted = Some(fit.pool);
         standing.renames = fit.renames;
         Some(fit.checked)

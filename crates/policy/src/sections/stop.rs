@@ -1,4 +1,4 @@
-//! Why a rule in force does not merge although its mode says so, and what a load remembers of each rule.
+//! Why an enforced rule is stopped, and the state that each rule keeps across reloads.
 
 use std::{collections::BTreeSet, fmt, sync::Arc};
 
@@ -110,10 +110,10 @@ pub(crate) struct Standing {
     pub(crate) is_enforced: bool,
     /// Whether it is stopped, and no known release tells how to convert its replies.
     pub(crate) passes_reply_whole: bool,
-    /// `reply.lacks`.
-    pub(crate) written: Option<Vec<String>>,
+    /// The fields that the policy lists in `reply.lacks`.
+    pub(crate) declared_lacks: Option<Vec<String>>,
     /// The fields that callers have gone without so far. Without `reply.lacks`, these are accepted.
-    pub(crate) lacked: Vec<String>,
+    pub(crate) lacks_so_far: Vec<String>,
     /// The latest reflected descriptors that the rule fitted, with the names that it uses.
     pub(crate) fitted: Option<DescriptorPool>,
     /// The first such descriptors, if it has `lift.from`. Legacy clients outlive that message in the service.
@@ -157,7 +157,11 @@ impl Policy {
     /// `reply.lacks` of the method at `path`, if that is written.
     #[doc(hidden)]
     pub fn accepted_fields(&self, path: &str) -> Option<&[String]> {
-        self.extensions().standings.get(path)?.written.as_deref()
+        self.extensions()
+            .standings
+            .get(path)?
+            .declared_lacks
+            .as_deref()
     }
 
     /// The path of each enforced rule, with its stop if it has one.

@@ -166,7 +166,7 @@ impl Splitting<'_> {
                 || parts
                     .fields()
                     .iter()
-                    .any(|field| statuses::is_one(parts, field, rows));
+                    .any(|field| statuses::looks_like_status(parts, field, rows));
             needs_part = has_statuses && file.matching.is_none() && !parts.is_map();
             self.guess_statuses(rows);
             self.pass_on_all(rows);

@@ -368,7 +368,7 @@ fn if_present(place: &Place) -> StatusRule {
 }
 
 /// Whether the part's `field` looks like a status.
-pub(super) fn is_one(parts: &Parts, field: &FieldDescriptor, rows: &Rows) -> bool {
+pub(super) fn looks_like_status(parts: &Parts, field: &FieldDescriptor, rows: &Rows) -> bool {
     !rows.is_explained(&parts.field(field)) && guess_in_part(parts, field, &mut Rows::default())
 }
 

@@ -47,9 +47,9 @@ impl Form {
         is_value && matches!(&file.entry_key[..], [key] if key.value == ".")
     }
 
-    /// Refuses keys that speak of an entry's fields if entries have none, and a single form
-    /// beside a list that it cannot be written to.
-    pub(crate) fn has_fields(&self, file: &MethodFile, found: &mut Found) -> Option<()> {
+    /// Rejects `entry_key`, `require` and `max_field_bytes` if they name fields of a scalar entry, and `lift`
+    /// into a nested list.
+    pub(crate) fn check_entry_settings(&self, file: &MethodFile, found: &mut Found) -> Option<()> {
         let list = &file.batched_field.value;
         let of = kind(&self.batched);
         let of = of.trim_start_matches("repeated ");
