@@ -29,7 +29,7 @@ pub(super) struct Check {
     /// The policies and node files to check (default: policy.yaml). For `descriptors: reflection`, the upstream is asked
     #[arg(value_name = "FILE")]
     files: Vec<PathBuf>,
-    /// The same as FILE
+    /// A file to check, as an alternative to FILE
     #[arg(long, visible_alias = "config", value_name = "FILE")]
     policy: Option<PathBuf>,
     /// Print the JSON Schema of policy files, for editors, instead of checking any

@@ -33,7 +33,7 @@ pub(super) struct Files {
     /// The samples, one request in JSON a line (default: samples.jsonl)
     #[arg(long, value_name = "FILE")]
     pub(super) samples: Option<PathBuf>,
-    /// The same as --samples
+    /// The samples, as an alternative to --samples
     #[arg(value_name = "SAMPLES", conflicts_with = "samples")]
     pub(super) file: Option<PathBuf>,
     /// Call this staging server instead of the policy's upstream

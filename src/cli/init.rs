@@ -80,7 +80,7 @@ pub(super) struct Init {
     /// Write policy.yaml and samples.jsonl, instead of printing the policy. No file is overwritten
     #[arg(long)]
     write: bool,
-    /// The same, with this file for the policy
+    /// Like --write, but write the policy to this file
     #[arg(long, value_name = "FILE")]
     policy: Option<PathBuf>,
     /// With --write, also merge the calls of clients that already use a batch method, as a printed policy does

@@ -44,7 +44,7 @@ pub(super) struct Proxy {
     /// Without it the built-in policy applies, which batches writes into ferry's embedded store
     #[arg(long, visible_alias = "config", value_name = "FILE")]
     policy: Option<PathBuf>,
-    /// The same as --policy
+    /// The policy file, as an alternative to --policy
     #[arg(value_name = "FILE", conflicts_with = "policy")]
     file: Option<PathBuf>,
     /// The store's data directory under the built-in policy (default: ferry-data)
