@@ -45,6 +45,11 @@ fn every_source_file_begins_with_its_reason() {
 }
 
 #[test]
+fn doc_comments_stand_alone() {
+    assert_clean(&words::back_references(&checkout()));
+}
+
+#[test]
 fn nothing_is_left_for_later() {
     assert_clean(&words::leftovers(&checkout()));
 }

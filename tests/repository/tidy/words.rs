@@ -1,4 +1,4 @@
-//! What can be checked in a single file: its first line, leftovers, and paths of one machine.
+//! What can be checked in a single file: its first line, doc comments, leftovers, and paths of one machine.
 
 use super::source::File;
 
@@ -21,12 +21,37 @@ const MACHINE_PATHS: [&str; 5] = [
     concat!("/opt/", "wheels"),
 ];
 
+/// Openings by which a doc comment refers to the one before it.
+const BACK_REFERENCES: [&str; 5] = ["The same", "Does the same", "That of", "Those ", "Likewise"];
+
 /// Rust files that do not begin with `//!`.
 pub(super) fn reasons(files: &[File]) -> Vec<String> {
     let rust = files.iter().filter(|file| file.path.ends_with(".rs"));
     rust.filter(|file| !file.text.starts_with("//! "))
         .map(|file| format!("{}: must begin with its reason, `//! …`", file.path))
         .collect()
+}
+
+/// Doc comments that begin by referring to a neighbour, which rustdoc and tooltips do not show.
+pub(super) fn back_references(files: &[File]) -> Vec<String> {
+    let mut faults = Vec::new();
+    for file in files.iter().filter(|file| file.path.ends_with(".rs")) {
+        let mut is_in_comment = false;
+        for (number, line) in (1..).zip(file.text.lines()) {
+            let comment = line.trim_start().strip_prefix("///").map(str::trim_start);
+            if let Some(text) = comment
+                && !is_in_comment
+                && BACK_REFERENCES.iter().any(|words| text.starts_with(words))
+            {
+                faults.push(format!(
+                    "{}:{number}: `{text}`: say what the item is or does",
+                    file.path
+                ));
+            }
+            is_in_comment = comment.is_some();
+        }
+    }
+    faults
 }
 
 /// Work that somebody put off.
@@ -75,6 +100,16 @@ mod tests {
             1
         );
         assert_eq!(reasons(&one("src/a.rs", "//! Owns a.\n")).len(), 0);
+    }
+
+    #[test]
+    fn a_back_reference_is_refused_only_at_the_start_of_a_comment() {
+        for planted in BACK_REFERENCES {
+            let first = format!("/// A call.\nfn a() {{}}\n    /// {planted} b.\n");
+            assert_eq!(back_references(&one("src/a.rs", &first)).len(), 1);
+            let later = format!("/// A call.\n///\n/// {planted} b.\n");
+            assert_eq!(back_references(&one("src/a.rs", &later)).len(), 0);
+        }
     }
 
     #[test]
