@@ -14,7 +14,7 @@ use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
 use tower::{Service, ServiceBuilder};
 
 use super::{
-    Answer, Batch, BatchError, BatchLayer, Batcher, Coalesce, QueueSettings, WindowSettings,
+    Answer, Batch, BatchError, BatchLayer, Batcher, Close, Coalesce, QueueSettings, WindowSettings,
 };
 use crate::limit::{Algorithm, LimitLayer, LimitSettings};
 
@@ -91,9 +91,22 @@ impl<T: Send + Sync + 'static, K: Clone + Eq + Hash + Send + Sync + 'static> Bui
     }
 
     /// The longest that an item waits for a batch to fill; 2 ms by default. While the function is
-    /// idle, items leave at once. [`LimitSettings::default`] ignores it.
+    /// idle, items leave at once.
+    ///
+    /// [`LimitSettings::default`] ignores it. Use [`fixed_linger`](Self::fixed_linger) with that limit.
     pub fn linger(mut self, linger: Duration) -> Self {
         self.settings.window.linger = linger;
+        self.settings.window.close = Close::Adaptive;
+        self
+    }
+
+    /// Makes a partial batch wait this long for more items, under any limit, and even while the
+    /// function is idle. The limit may hold it longer while the function is busy.
+    ///
+    /// This and [`linger`](Self::linger) replace each other.
+    pub fn fixed_linger(mut self, linger: Duration) -> Self {
+        self.settings.window.linger = linger;
+        self.settings.window.close = Close::Fixed;
         self
     }
 

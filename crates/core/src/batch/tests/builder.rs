@@ -169,3 +169,25 @@ async fn a_fixed_limit_of_one_keeps_the_order() {
     let ended = join_all(answers).await.into_iter().map(Result::unwrap);
     assert!(ended.is_sorted());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_fixed_linger_holds_partial_batches_under_every_limit() {
+    // The longer linger exceeds the wait after which items are shed by default.
+    for linger in [Duration::from_millis(20), Duration::from_secs(5)] {
+        for &algorithm in Algorithm::ALL {
+            let limit = LimitSettings {
+                algorithm,
+                ..LimitSettings::default()
+            };
+            let builder = Builder::new().size(3).fixed_linger(linger).limit(limit);
+            let waits = builder.build(async |all: Vec<Instant>| {
+                io::Result::Ok(all.iter().map(Instant::elapsed).collect())
+            });
+            for (items, expected) in [(1, linger), (2, linger), (3, Duration::ZERO)] {
+                for wait in join_all((0..items).map(|_| waits.submit(Instant::now()))).await {
+                    assert_eq!(wait.unwrap(), expected, "{algorithm:?}, {items} items");
+                }
+            }
+        }
+    }
+}
