@@ -58,6 +58,8 @@ struct Settings {
     window: WindowSettings,
     limit: LimitSettings,
     capacity: Option<usize>,
+    /// Whether the user has called [`Builder::linger`].
+    has_linger: bool,
 }
 
 impl<T> Builder<T> {
@@ -69,6 +71,7 @@ impl<T> Builder<T> {
                 window: WindowSettings::default(),
                 limit: DEFAULT_LIMIT,
                 capacity: None,
+                has_linger: false,
             },
         }
     }
@@ -93,10 +96,12 @@ impl<T: Send + Sync + 'static, K: Clone + Eq + Hash + Send + Sync + 'static> Bui
     /// The longest that an item waits for a batch to fill; 2 ms by default. While the function is
     /// idle, items leave at once.
     ///
-    /// [`LimitSettings::default`] ignores it. Use [`fixed_linger`](Self::fixed_linger) with that limit.
+    /// [`LimitSettings::default`] ignores it, and [`build`](Self::build) then logs a warning.
+    /// Use [`fixed_linger`](Self::fixed_linger) with that limit.
     pub fn linger(mut self, linger: Duration) -> Self {
         self.settings.window.linger = linger;
         self.settings.window.close = Close::Adaptive;
+        self.settings.has_linger = true;
         self
     }
 
@@ -136,6 +141,13 @@ impl<T: Send + Sync + 'static, K: Clone + Eq + Hash + Send + Sync + 'static> Bui
         self
     }
 
+    /// Whether the user has set a linger that has no effect under the limit.
+    pub(super) fn ignores_linger(&self) -> bool {
+        self.settings.has_linger
+            && self.settings.window.close == Close::Adaptive
+            && self.settings.limit.algorithm == Algorithm::Little
+    }
+
     /// Starts the service. `run` returns one result for each item, in order. If it fails, the
     /// batch's callers share its error in [`BatchError::Upstream`].
     ///
@@ -150,6 +162,12 @@ impl<T: Send + Sync + 'static, K: Clone + Eq + Hash + Send + Sync + 'static> Bui
         E: Send + Sync + 'static,
         F: Future<Output = Result<Vec<R>, E>> + Send + 'static,
     {
+        if self.ignores_linger() {
+            tracing::warn!(
+                linger = ?self.settings.window.linger,
+                "Algorithm::Little ignores Builder::linger; use Builder::fixed_linger or another limit"
+            );
+        }
         let (settings, run) = (self.settings, Arc::new(run));
         let batcher = ServiceBuilder::new()
             .layer(BatchLayer::new(Arc::new(Rules(self))))

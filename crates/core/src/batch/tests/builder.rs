@@ -191,3 +191,15 @@ async fn a_fixed_linger_holds_partial_batches_under_every_limit() {
         }
     }
 }
+
+#[test]
+fn only_a_linger_without_effect_counts_as_ignored() {
+    let adaptive = || Builder::<u32>::new().limit(LimitSettings::default());
+    let lingering = || Builder::<u32>::new().linger(BATCH_TIME);
+    assert!(!adaptive().ignores_linger());
+    assert!(!lingering().ignores_linger());
+    assert!(lingering().limit(LimitSettings::default()).ignores_linger());
+    let fixed = adaptive().linger(BATCH_TIME).fixed_linger(BATCH_TIME);
+    assert!(!fixed.ignores_linger());
+    assert!(fixed.linger(BATCH_TIME).ignores_linger());
+}
