@@ -3,7 +3,7 @@
 use std::{io, time::Duration};
 
 use futures_util::{FutureExt as _, future::join_all};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use tower::{Service as _, ServiceExt as _};
 
 use crate::{
@@ -202,4 +202,14 @@ fn only_a_linger_without_effect_counts_as_ignored() {
     let fixed = adaptive().linger(BATCH_TIME).fixed_linger(BATCH_TIME);
     assert!(!fixed.ignores_linger());
     assert!(fixed.linger(BATCH_TIME).ignores_linger());
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_item_that_times_out_in_the_queue_is_not_sent() {
+    let builder = Builder::new().fixed_linger(BATCH_TIME).backpressure(10);
+    let batched = builder.build(async |all: Vec<u32>| io::Result::Ok(vec![all.clone(); all.len()]));
+    let hasty = timeout(BATCH_TIME / 2, batched.submit(1));
+    let (expired, batch) = tokio::join!(hasty, batched.submit(2));
+    assert!(expired.is_err());
+    assert_eq!(batch.unwrap(), [2]);
 }
