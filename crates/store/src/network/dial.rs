@@ -24,6 +24,7 @@ use hyper_util::{
     rt::TokioIo,
 };
 use rustls::{ClientConfig, pki_types::ServerName};
+#[cfg(target_os = "linux")]
 use socket2::SockRef;
 use tokio::{
     net::{TcpStream, lookup_host},
@@ -36,6 +37,7 @@ use tower::{BoxError, Service, ServiceExt as _};
 
 /// How many bytes the system takes before it can send them. At 10 Mbit/s they last a
 /// tenth of a second; a fast link asks for more long before they run out.
+#[cfg(target_os = "linux")]
 const UNSENT: u32 = 128 << 10;
 /// How long a lookup is kept after an attempt to connect has last asked for its answer.
 const KEPT: Duration = Duration::from_secs(60);
@@ -152,14 +154,14 @@ impl Service<Name> for Lookup {
 
 #[cfg(test)]
 mod tests {
-    use tokio::{net::TcpListener, time::sleep};
+    use tokio::time::sleep;
 
     use super::*;
 
     #[cfg(target_os = "linux")]
     #[tokio::test]
     async fn a_connection_to_a_node_takes_little_that_it_cannot_send() {
-        let node = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let node = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = node.local_addr().unwrap();
         let dial = Dial::new(Some(address.ip()), None, Duration::from_secs(20));
         let to = format!("http://{address}").parse().unwrap();
