@@ -292,33 +292,65 @@ impl Restore {
     }
 }
 
+/// Where Linux lets a process reopen its files. macOS's `/dev/fd` would share their offsets.
+const OPEN_FILES: &str = "/proc/self/fd";
+
 /// A backup that can be read more than once.
 struct Seekable {
     path: PathBuf,
-    /// If it came through a pipe: a copy without a name, which is gone when this is dropped.
-    _copy: Option<File>,
+    /// Keeps the copy of a pipe's contents, if it has no name.
+    _unnamed: Option<File>,
+    /// Keeps the copy of a pipe's contents, if it has a name, and deletes it when dropped.
+    _named: Option<NamedTempFile>,
 }
 
 impl Seekable {
-    /// The backup at `path`. What comes through a pipe is copied to the disk of `data_dir`.
+    /// The backup at `path`. A pipe's contents are copied to a temporary file.
     fn of(path: PathBuf, data_dir: &Path) -> Result<Self> {
         let is_pipe = path.metadata().is_ok_and(|about| !about.is_file());
         let folder = data_dir.ancestors().find(|folder| folder.is_dir());
         let Some(folder) = folder.filter(|_| is_pipe) else {
-            return Ok(Self { path, _copy: None });
+            return Ok(Self {
+                path,
+                _unnamed: None,
+                _named: None,
+            });
         };
-        let copied = || -> io::Result<File> {
-            let mut copy = tempfile::tempfile_in(folder)?;
-            io::copy(&mut File::open(&path)?, &mut copy)?;
-            Ok(copy)
+        let failed = |folder: &Path| {
+            format!(
+                "{}: cannot be copied to {}",
+                path.display(),
+                folder.display()
+            )
         };
-        let copy = copied().with_context(|| {
-            let (path, folder) = (path.display(), folder.display());
-            format!("{path}: cannot be copied to {folder}")
-        })?;
+        if Path::new(OPEN_FILES).is_dir() {
+            Self::unnamed_copy(&path, folder).with_context(|| failed(folder))
+        } else {
+            // `folder` may be the data directory, which must stay empty.
+            let folder = std::env::temp_dir();
+            Self::named_copy(&path, &folder).with_context(|| failed(&folder))
+        }
+    }
+
+    /// Copies `pipe` to a file without a name, which even a killed process does not leave behind.
+    fn unnamed_copy(pipe: &Path, folder: &Path) -> io::Result<Self> {
+        let mut copy = tempfile::tempfile_in(folder)?;
+        io::copy(&mut File::open(pipe)?, &mut copy)?;
         Ok(Self {
-            path: format!("/proc/self/fd/{}", copy.as_raw_fd()).into(),
-            _copy: Some(copy),
+            path: format!("{OPEN_FILES}/{}", copy.as_raw_fd()).into(),
+            _unnamed: Some(copy),
+            _named: None,
+        })
+    }
+
+    /// Copies `pipe` to a file with a name, for systems without [`OPEN_FILES`].
+    fn named_copy(pipe: &Path, folder: &Path) -> io::Result<Self> {
+        let mut copy = NamedTempFile::new_in(folder)?;
+        io::copy(&mut File::open(pipe)?, &mut copy)?;
+        Ok(Self {
+            path: copy.path().to_owned(),
+            _unnamed: None,
+            _named: Some(copy),
         })
     }
 }
@@ -373,4 +405,26 @@ fn told(contents: &Contents) -> String {
         groups => format!("{groups} groups"),
     };
     format!("{records} in {groups}, from node {node} of cluster {cluster:?}")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{fs, io::Write as _};
+
+    use super::*;
+
+    #[test]
+    fn a_named_copy_of_a_pipe_is_readable_until_dropped() {
+        let (reader, mut writer) = io::pipe().unwrap();
+        writer.write_all(b"backup").unwrap();
+        drop(writer);
+        let pipe = PathBuf::from(format!("/dev/fd/{}", reader.as_raw_fd()));
+        let folder = tempfile::tempdir().unwrap();
+        let copy = Seekable::named_copy(&pipe, folder.path()).unwrap();
+        for _ in 0..2 {
+            assert_eq!(fs::read(&copy.path).unwrap(), b"backup");
+        }
+        drop(copy);
+        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0);
+    }
 }
