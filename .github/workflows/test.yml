@@ -1,4 +1,5 @@
 # Runs .ci/run on every push to a branch and every pull request. release.yml runs it for tags.
+# A second job runs the quick tests on arm64.
 name: test
 
 on:
@@ -47,4 +48,27 @@ jobs:
             ~/.cache/ferry
           key: rust-1.95-${{ runner.arch }}-${{ hashFiles('Cargo.*', 'scripts/tool', 'tests/python/requirements-*.txt') }}
       - run: .ci/run
+        timeout-minutes: 90
+
+  arm64:
+    runs-on: ubuntu-24.04-arm
+    timeout-minutes: 100
+    container:
+      image: rust:1.95-bookworm
+      options: --init
+    env:
+      CARGO_INCREMENTAL: "0"
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: git config --global --add safe.directory '*'
+      # Without micromamba, the first run compiles RocksDB, as the release does.
+      - uses: actions/cache@v4
+        with:
+          path: |
+            /usr/local/cargo/registry
+            ~/.cache/ferry
+          key: rust-1.95-${{ runner.arch }}-${{ hashFiles('Cargo.*') }}
+      - run: make test
         timeout-minutes: 90
