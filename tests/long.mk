@@ -8,6 +8,11 @@ test-install: setup-bench $(REAL)-etcd/.done $(if $(wildcard dist/SHA256SUMS-*),
 test-deploy: debug-binary $(REAL)-etcd/.done
 	FERRY="$(CARGO_TARGET_DIR)/debug/ferry" scripts/test-deploy "$(REAL)-etcd/bin/python"
 
+PLATFORMS ?= arm64 macos
+.PHONY: test-platforms
+test-platforms: setup-platforms $(REAL)-etcd/.done $(REAL)-zig/.done
+	PYTHON="$(REAL)-etcd/bin/python" ZIG="$(REAL)-zig/bin/python-zig" scripts/test-platforms $(PLATFORMS)
+
 .PHONY: test-etcd
 test-etcd: setup-clients
 	scripts/dev test $(CARGO_FLAGS) --test main etcdctl_finds -- --ignored
