@@ -212,11 +212,14 @@ fn tune(socket: &TcpStream, is_hasty: bool) -> std::io::Result<()> {
         .with_retries(KEEPALIVE_PROBES);
     let socket = SockRef::from(socket);
     socket.set_tcp_keepalive(&keep_alive)?;
+    #[cfg_attr(not(target_os = "linux"), expect(unused_variables))]
+    let user_timeout = if is_hasty {
+        SHORT_USER_TIMEOUT
+    } else {
+        USER_TIMEOUT
+    };
     #[cfg(target_os = "linux")]
-    socket.set_tcp_user_timeout(Some(match is_hasty {
-        true => SHORT_USER_TIMEOUT,
-        false => USER_TIMEOUT,
-    }))?;
+    socket.set_tcp_user_timeout(Some(user_timeout))?;
     Ok(())
 }
 
