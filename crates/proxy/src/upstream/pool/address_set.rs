@@ -36,10 +36,14 @@ use super::{
 const RESOLVE_EVERY: Duration = Duration::from_secs(30);
 const RESOLVE_AGAIN: Duration = Duration::from_secs(1);
 const RESOLVE_WITHIN: Duration = Duration::from_secs(10);
-/// How the C library says that a name certainly does not exist. It says otherwise if a name server
-/// fails, or if only some kinds of address are missing. The standard library passes on this text,
+/// How C libraries say that a name does not exist (`EAI_NONAME`). glibc says otherwise if a name server
+/// fails, or if only some kinds of address are missing. The standard library passes on the text,
 /// but not the code behind it; with another text, addresses are kept.
-const NO_SUCH_NAME: &str = "Name or service not known";
+const NO_SUCH_NAME: [&str; 3] = [
+    "Name or service not known",                    // glibc
+    "Name does not resolve",                        // musl
+    "nodename nor servname provided, or not known", // macOS
+];
 /// How often a call that waits at a full address checks whether another has room.
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
 
@@ -338,7 +342,7 @@ where
             }
             Err(error) => {
                 let why = error.to_string();
-                if why.ends_with(NO_SUCH_NAME) {
+                if is_no_such_name(&why) {
                     live.drop_unconnected(&endpoint);
                 }
                 live.cannot_resolve(&endpoint, why, &mut log)
@@ -395,6 +399,11 @@ impl AddressSet {
             .send_replace(Some((Arc::clone(&endpoint.name), why)));
         RESOLVE_AGAIN
     }
+}
+
+/// Whether the text of a lookup's `error` says that the name does not exist.
+fn is_no_such_name(error: &str) -> bool {
+    NO_SUCH_NAME.iter().any(|text| error.ends_with(text))
 }
 
 #[cfg(test)]

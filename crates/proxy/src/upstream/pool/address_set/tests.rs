@@ -247,3 +247,17 @@ async fn a_call_goes_to_whichever_address_has_a_place_first() {
         taken.push((pool, place));
     }
 }
+
+#[test]
+fn a_missing_name_is_recognised_with_each_c_library() {
+    for (text, is_missing) in [
+        ("Name or service not known", true),
+        ("Name does not resolve", true),
+        ("nodename nor servname provided, or not known", true),
+        ("Temporary failure in name resolution", false),
+        ("Try again", false),
+    ] {
+        let error = format!("failed to lookup address information: {text}");
+        assert_eq!(is_no_such_name(&error), is_missing, "{text}");
+    }
+}
