@@ -134,7 +134,7 @@ async fn each_caller_gets_its_own_answer() {
                     "missing": "NOT_FOUND",
                 },
                 "window": {"max_entries": entries, "close": "fixed", "linger": "10s"},
-                "queue": {"max_wait": "50s"},
+                "queue": {"max_wait": "50s"}, "cheap_entries": true,
             },
         })
         .to_string()
