@@ -49,6 +49,10 @@ impl Board {
         for name in names {
             table += &self.line(&format!("`{name}`"), Some(&|| anchors::limiter(name)));
             if *name == "little" {
+                table += &self.variant("`little`, the true `proxies`", |drawn| {
+                    drawn.declaring(drawn.scenario.ferries)
+                });
+                table += &self.variant("`little`, always `proxies: 1`", |drawn| drawn.declaring(1));
                 table += &self.variant("`little`, `linger: 5ms`", |drawn| drawn.lingering(5.0));
                 table += &self.variant("`little`, verified", |drawn| drawn.verified(1.0));
                 table += &self.variant("the same, wrong by up to 4 times", |drawn| {

@@ -1,5 +1,6 @@
 //! Single scenarios in which the default rule must keep its promises.
 
+mod lone;
 mod pipelines;
 mod rows;
 mod settings;

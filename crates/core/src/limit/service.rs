@@ -7,6 +7,7 @@
 use std::{
     collections::BTreeMap,
     future::Future,
+    num::NonZeroU32,
     pin::Pin,
     sync::{
         Arc, Mutex,
@@ -23,6 +24,7 @@ use tower::{Layer, Service};
 
 use super::{
     diagnosis::Diagnosis,
+    forwarded::Forwarded,
     limiter::{LimitSettings, Limiter},
     pace::{self, Pace},
     permit::{Permit, SharedLimiter},
@@ -227,6 +229,30 @@ impl<C> LimitLayer<C> {
         lock(&self.current).with_mut(|limiter| limiter.expect_group_commit(is_declared));
     }
 
+    /// Declares how many processes call the upstream, this one included. `None`, the default, says that this is unknown.
+    ///
+    /// With 1, the default rule knows that a long latency is not the queue of others, and follows an upstream
+    /// that becomes slower. All heavy calls must then pass this layer. A higher number has the effect of `None`.
+    /// Call this again after [`renew`](Self::renew).
+    ///
+    /// ```
+    /// # use std::num::NonZeroU32;
+    /// use ferry_layers::limit::{LimitLayer, LimitSettings};
+    ///
+    /// let limit = LimitLayer::new(LimitSettings::default());
+    /// limit.set_proxies(NonZeroU32::new(1));
+    /// ```
+    pub fn set_proxies(&self, proxies: Option<NonZeroU32>) {
+        lock(&self.current).with_mut(|limiter| limiter.expect_proxies(proxies));
+    }
+
+    /// Counts a request that leaves now without a permit.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn forwarded(&self) -> Forwarded {
+        Forwarded::new(Arc::clone(&lock(&self.current)))
+    }
+
     /// Begins anew, because the services that this layer builds from now on have another upstream:
     /// nothing is in flight there, and nothing is known of it. Services that it has built keep
     /// their limiter. The rule is the one that the settings name.
@@ -304,6 +330,13 @@ impl LimitView {
     #[must_use]
     pub fn diagnose(&self, kind: u64, class: usize, is_unmerged: bool) -> Diagnosis {
         lock(&self.0).with(|limiter| Diagnosis::of(limiter, now(), kind, class, is_unmerged))
+    }
+
+    /// Whether `upstream.limit.proxies: 1` is not set, and would have an effect.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn may_declare_alone(&self) -> bool {
+        lock(&self.0).with(|limiter| !limiter.is_alone && limiter.rule().as_pacing().is_some())
     }
 
     /// The pace of each kind of call that is in use, by its number. Empty unless the rule paces batches.

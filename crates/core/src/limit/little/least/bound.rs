@@ -31,10 +31,10 @@ pub(in crate::limit::little) enum Correction {
 #[derive(Clone, Copy, Debug)]
 pub(in crate::limit::little) struct Expected {
     pub(in crate::limit::little) least: f64,
-    /// The longest that a single call takes without a queue.
-    pub(in crate::limit::little) unloaded: f64,
     /// Waiting for a quicker reply than this costs callers little.
     pub(in crate::limit::little) slow: f64,
+    /// A rise gains nothing at one worker, and would only follow its jitter and the size of its batches.
+    pub(in crate::limit::little) has_one_worker: bool,
     /// Whether requests queue, and replies suggest one worker.
     pub(in crate::limit::little) has_serial_queue: bool,
 }
@@ -57,10 +57,12 @@ impl Bound {
         let rtt = sample.rtt().as_secs_f64();
         let bound = rtt / f64::from(overlap.requests);
         let measured = rtt / f64::from(sample.in_flight.max(1));
-        let too_slow = expected.slow.max(MARGIN * expected.unloaded);
+        let too_slow = expected.slow.max(MARGIN * expected.least);
         let is_own_work = overlap.slowest.as_secs_f64() <= bound.max(too_slow);
 
-        if self.refuted.take_if(|at| *at <= sample.sent).is_some() {
+        if expected.has_one_worker {
+            self.refuted = None;
+        } else if self.refuted.take_if(|at| *at <= sample.sent).is_some() {
             if measured >= too_slow && is_own_work {
                 self.before.get_or_insert(expected.least);
                 return Correction::Rise(measured);
