@@ -197,6 +197,7 @@ impl Assembly {
             lane.limit.retune(policy.limit);
             lane.limit
                 .expect_group_commit(resolved.upstream.group_commit || lanes.has_group_commit);
+            lane.limit.set_proxies(resolved.upstream.proxies);
             queue.get_or_insert_with(|| Arc::clone(batched.queue()));
             // Only endpoints admit single calls, and they have one lane.
             if matches!(policy.upstream, Upstream::Remote { .. }) {
@@ -205,7 +206,8 @@ impl Assembly {
                 let is_fixed = policy.limit.algorithm == ferry_layers::limit::Algorithm::Fixed;
                 let own = Admission::new(&resolved.routes, lane, timeout, &self.limited_calls);
                 admission = Some(
-                    own.holding_until_deadline(is_fixed && resolved.timeout == Timeout::Never),
+                    own.holding_until_deadline(is_fixed && resolved.timeout == Timeout::Never)
+                        .counting_forwarded(resolved.upstream.proxies == Some(NonZeroU32::MIN)),
                 );
             }
             batched

@@ -82,7 +82,7 @@ pub fn describe(policy: &Policy) -> String {
         );
         line(&mut text, "validate", &what);
     }
-    line(&mut text, "limit", &limit(policy));
+    line(&mut text, "limit", &(limit(policy) + proxies(policy)));
     line(&mut text, "shed", &shed(&resolved));
     let rules = &policy.metadata;
     let identity = match &rules.identity()[..] {
@@ -261,6 +261,16 @@ fn connections(text: &mut String, resolved: &Resolved<'_>) {
     let secured = Vec::from_iter(secured.into_iter().flatten());
     if !secured.is_empty() {
         line(text, "tls", &secured.join("; "));
+    }
+}
+
+fn proxies(policy: &Policy) -> &'static str {
+    match policy.resolve().upstream.proxies {
+        None => "",
+        Some(proxies) if proxies.get() == 1 && policy.limit.algorithm == Algorithm::Little => {
+            "; no other proxy or heavy client may call the upstream"
+        }
+        Some(_) => "; limit.proxies has an effect only if it is 1, under the algorithm little",
     }
 }
 

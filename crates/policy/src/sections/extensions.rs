@@ -64,6 +64,8 @@ pub struct UpstreamSpec {
     pub retry_idempotent: bool,
     /// `upstream.group_commit`.
     pub group_commit: bool,
+    /// `upstream.limit.proxies`.
+    pub proxies: Option<std::num::NonZeroU32>,
     /// `upstream.compression`.
     pub compression: Compression,
     /// `upstream.http1`.

@@ -1,7 +1,10 @@
 //! The `upstream.limit` section: how many batches may be in flight.
 
+use std::num::NonZeroU32;
+
 use ferry_layers::limit::{Algorithm, LimitSettings};
 
+use super::extensions::UpstreamSpec;
 use crate::yaml::{
     Found, Keys, Section,
     Takes::{self, *},
@@ -34,11 +37,26 @@ pub(super) static LIMIT: Keys = Keys::new(&[
         .default("256")
         .example("20")
         .help("The highest that the limit may rise, in batches in flight."),
+    key("proxies", Count(65_536))
+        .unset("unknown")
+        .example("1")
+        .help(
+            "How many ferry processes share the upstream. With 1, the algorithm little follows a \
+             server that becomes slower. Write 1 only if no other proxy or heavy client calls the \
+             server. A higher number changes nothing.",
+        ),
 ]);
 
 /// Reads the `limit` section; `None` if it is invalid.
-pub(super) fn read(upstream: &Section<'_>, found: &mut Found) -> Option<LimitSettings> {
+pub(super) fn read(
+    upstream: &Section<'_>,
+    spec: &mut UpstreamSpec,
+    found: &mut Found,
+) -> Option<LimitSettings> {
     let limit = upstream.part("limit", found);
+    spec.proxies = limit
+        .written_count("proxies", found)
+        .and_then(NonZeroU32::new);
     let algorithm = limit.chosen("algorithm", &ALGORITHMS, found);
     let [min, max] = ["min", "max"].map(|key| limit.written_count(key, found));
     let default = |key| LIMIT.key(key).default_by(|it| it.parse::<u32>().ok());

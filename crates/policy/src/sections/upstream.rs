@@ -237,7 +237,7 @@ pub(super) fn read(
         let what = "is for endpoints, not for embedded groups; leave it out";
         upstream.fault::<()>("broadcast", what, found);
     }
-    let limit = limit::read(&upstream, found);
+    let limit = limit::read(&upstream, &mut extensions.upstream, found);
     let batch_timeout = upstream.duration("batch_timeout", found);
     let section = upstream.section("embedded", found);
     let target = match (section, upstream.node("endpoints")) {

@@ -198,6 +198,14 @@ impl Tiers {
         // These are about the service's own endpoints.
         root.entry("upstream")
             .remove(&["tls", "proxy", "leader_hint", "broadcast"]);
+        // Many sidecars share the gateway, even if that has the service to itself.
+        let upstream = root.entry("upstream");
+        if let Some(limit) = upstream.get_mut("limit") {
+            limit.remove(&["proxies"]);
+            if limit.pairs().is_empty() {
+                upstream.remove(&["limit"]);
+            }
+        }
         self.written(&root)
     }
 

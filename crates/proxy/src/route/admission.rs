@@ -19,7 +19,7 @@ use ferry_layers::{
         Weight, WindowSettings,
     },
     clock::now,
-    limit::{LimitLayer, Load, PartitionId, Patience},
+    limit::{Forwarded, LimitLayer, Load, PartitionId, Patience},
     lock::lock,
     wire::Piece,
 };
@@ -48,6 +48,7 @@ pub struct Admission {
     timeout: Duration,
     /// A call with a later deadline holds it until then.
     holds_until_deadline: bool,
+    counts_forwarded: bool,
 }
 
 #[derive(Debug)]
@@ -140,6 +141,7 @@ impl Admission {
             tickets,
             timeout,
             holds_until_deadline: false,
+            counts_forwarded: false,
         }
     }
 
@@ -150,6 +152,20 @@ impl Admission {
             holds_until_deadline,
             ..self
         }
+    }
+
+    /// Sets whether the limit hears of the calls that take no permit.
+    #[must_use]
+    pub fn counting_forwarded(self, counts_forwarded: bool) -> Self {
+        Self {
+            counts_forwarded,
+            ..self
+        }
+    }
+
+    /// Reports a call that leaves now without a permit, if the limit needs to know.
+    pub(super) fn on_forwarded(&self) -> Option<Forwarded> {
+        self.counts_forwarded.then(|| self.limit.forwarded())
     }
 
     /// The place of the method with this path among the limited ones, or among the equal reads.

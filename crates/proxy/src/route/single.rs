@@ -1,12 +1,18 @@
 //! The only way out for a gRPC call outside a batch: it waits for a connection, is admitted, and is
 //! sent. Its answer is then classified for the limit, and counted.
 
-use std::{error::Error, sync::Arc, time::Instant};
+use std::{
+    error::Error,
+    pin::Pin,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use bytes::Bytes;
 use ferry_layers::{
     batch::{BatchError, Skip},
     clock::now,
+    limit::Forwarded,
     wire::Piece,
 };
 use futures_util::future::BoxFuture;
@@ -21,6 +27,9 @@ use crate::{
     forward::{ForwardedBody, OnLost, Sending},
     upstream::RemoteClient,
 };
+
+/// A call without a reply after this time is taken for an idle stream or a long poll, which delays no other.
+const IDLE_AFTER: Duration = Duration::from_secs(10);
 
 /// How a call gets past the limit.
 pub(crate) enum Admit {
@@ -126,11 +135,33 @@ impl MethodRoute {
         // A stream may be silent for long, and must not keep the queue of an old policy alive.
         let to = Arc::clone(&self.to);
         let turn = turn.map(|turn| turn.sent(&self.usual_time));
+        let forwarded = match (&turn, &self.admission) {
+            (None, Some(admission)) => admission.on_forwarded(),
+            _ => None,
+        };
         drop(self);
         let response = std::pin::pin!(to.forward(request, sending, from));
-        match turn {
-            Some(turn) => turn.during(response).await,
-            None => response.await,
+        match (turn, forwarded) {
+            (Some(turn), _) => turn.during(response).await,
+            (None, Some(forwarded)) => counted(forwarded, deadline, response).await,
+            (None, None) => response.await,
         }
     }
+}
+
+/// Counts a `forwarded` call as open until its `response` begins.
+async fn counted<R>(
+    forwarded: Forwarded,
+    deadline: Option<Instant>,
+    mut response: Pin<&mut impl Future<Output = R>>,
+) -> R {
+    let Ok(response) = tokio::time::timeout(IDLE_AFTER, &mut response).await else {
+        drop(forwarded);
+        return response.await;
+    };
+    // At its deadline a call ends here, perhaps not upstream.
+    if deadline.is_none_or(|at| now() < at) {
+        forwarded.answered();
+    }
+    response
 }
