@@ -4,7 +4,7 @@ use ferry_policy::{DraftedRule, Drafts, Style};
 
 use super::{
     Init,
-    presets::{AUTHORITY_COMMENT, OWN_AUTHORITY},
+    presets::{AUTHORITY_COMMENT, OWN_AUTHORITY, PROXIES_COMMENT},
 };
 use crate::cli::service::quoted;
 
@@ -57,11 +57,9 @@ impl Init {
         let endpoints = format!("endpoints: [{}]", quoted(endpoint));
         if self.upstream.is_none() {
             let comment = "# Replace this with the address of the service.";
-            format!("upstream:\n  {comment}\n  {endpoints}\n{further}")
-        } else if self.write && further.is_empty() {
-            format!("upstream: {{{endpoints}}}\n")
+            format!("upstream:\n  {comment}\n  {endpoints}\n{further}{PROXIES_COMMENT}")
         } else {
-            format!("upstream:\n  {endpoints}\n{further}")
+            format!("upstream:\n  {endpoints}\n{further}{PROXIES_COMMENT}")
         }
     }
 }

@@ -17,6 +17,13 @@ pub(in crate::cli) const OWN_STORE_SYMBOL: &str = "ferry.raft.v1.Raft";
 /// The section that sends the endpoint's name upstream.
 pub(super) const OWN_AUTHORITY: &str = "metadata: {ignore: [\":authority\"]}\n";
 
+/// Offers `upstream.limit.proxies`, which only the owner can know.
+pub(super) const PROXIES_COMMENT: &str =
+    "  # limit: {proxies: 1}  # if no other proxy or heavy client calls this server\n";
+/// Offers it in a preset that already has a `limit`.
+const ADD_PROXIES_COMMENT: &str =
+    "  # Add `proxies: 1` to the limit if no other proxy or heavy client calls this server.\n";
+
 /// The text of a shipped policy, changed to do that too.
 fn with_own_authority(text: &str) -> String {
     let Some((before, after)) = text.split_once(AUTHORITY_OFFER) else {
@@ -162,7 +169,9 @@ impl Preset {
             .lines()
             .filter(|line| !dropped.iter().any(|it| line.starts_with(it)));
         let lines = lines.map(|line| match (line, endpoint, descriptors) {
-            ("upstream:", ..) => format!("{line}\n{upstream}"),
+            ("upstream:", ..) if self.text.contains("\n  limit:") => format!("{line}\n{upstream}"),
+            ("upstream:", ..) => format!("{line}\n{upstream}{PROXIES_COMMENT}"),
+            _ if line.starts_with("  limit:") => format!("{ADD_PROXIES_COMMENT}{line}\n"),
             ("version: 2", _, Some(all)) => format!("{line}\ndescriptors: {all}\n"),
             (_, Some(own), _) if line.starts_with("  endpoints:") => {
                 format!("  endpoints: [{own}]\n")
