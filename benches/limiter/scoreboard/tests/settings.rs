@@ -96,3 +96,39 @@ fn no_call_outwaits_max_wait_in_a_stall() {
         }
     }
 }
+
+#[test]
+fn a_linger_splits_a_batch_that_would_miss_its_deadline() {
+    let seen = seen(
+        "{linger_ms: 5, seconds: 30, \
+         loads: [{burst: 40, every_s: 3, fixed_ms: 10, entry_ms: 100, deadline_s: 3}]}",
+    )[0];
+    assert!(seen.failed < 0.02, "{seen}");
+}
+
+#[test]
+fn the_rest_of_a_split_batch_does_not_linger() {
+    let seen =
+        seen("{linger_ms: 900, max_entries: 100, loads: [{burst: 100, every_s: 3, fixed_ms: 5}]}")
+            [0];
+    assert!(seen.failed == 0.0 && seen.p99_ms < 50.0, "{seen}");
+}
+
+#[test]
+fn a_linger_keeps_together_what_gains_nothing_by_a_split() {
+    for (settings, cost) in [
+        ("", "fixed_ms: 200"),
+        ("", "fixed_ms: 100, entry_ms: 1"),
+        ("", "entry_ms: 2"),
+        ("", "fixed_ms: 550"),
+        ("cheap_entries: true,", "entry_ms: 6"),
+    ] {
+        let yaml = format!(
+            "{{{settings} linger_ms: 5, seconds: 40, \
+             loads: [{{burst: 100, every_s: 1, {cost}, jitter: 0.02, deadline_s: 1}}]}}"
+        );
+        let batches = record(&yaml, None).batches;
+        let later = batches.iter().filter(|batch| batch.at > 10.0);
+        assert_eq!(later.count(), 30, "{settings} {cost}");
+    }
+}

@@ -63,6 +63,7 @@ impl Adapter {
             share: Some(u32::try_from(share).unwrap_or(u32::MAX).max(cheap)),
             most,
             bound_by: BoundBy::Growth,
+            linger: None,
         })
     }
 }

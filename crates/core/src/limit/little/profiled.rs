@@ -18,6 +18,7 @@ impl Little {
         let Some(profile) = profile else {
             return;
         };
+        self.linger.expect(profile.latency());
         // Declaring cheap entries asks for a start at the floor.
         if self.claims.has_free_entries() {
             self.entry_cost.forget_pairs();
