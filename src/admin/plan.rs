@@ -170,7 +170,7 @@ impl Plans {
         if !self.unsent.is_empty() {
             let lines = self.unsent.iter().map(|report| format!("  {report}\n"));
             parts.push(format!(
-                "Unsent calls since the start\n{}",
+                "Unsent and late calls since the start\n{}",
                 lines.collect::<String>()
             ));
         }

@@ -19,8 +19,8 @@ use tokio::{sync::mpsc, task::yield_now};
 
 use super::{
     Answering, Batch, BatchError, Callers, ClosedBy, Coalesce, Entry, HandedOver, Sealed, Split,
-    admit::queue::Queue, callers::Replies, reply::Reply, schedule::scheduler::Finished,
-    window::largest::Verdicts,
+    admit::late::Delayed, admit::queue::Queue, callers::Replies, reply::Reply,
+    schedule::scheduler::Finished, window::largest::Verdicts,
 };
 use crate::{
     clock::{answered_by, now},
@@ -72,6 +72,7 @@ pub(super) struct InFlightBatch<K, P, E> {
     pub(super) arrivals: Vec<Instant>,
     /// The entries of each request; empty if each is one entry.
     pub(super) weights: Vec<u32>,
+    pub(super) delayed: Vec<Delayed>,
     pub(super) replies: Replies<P, E>,
 }
 
@@ -117,6 +118,8 @@ impl<K: Clone, P, E: Clone> InFlightBatch<K, P, E> {
         let answered = now();
         report.verdicts = self.handed_over.verdicts();
         let is_late = in_time.is_none();
+        let is_success = matches!(in_time, Some(Ok(_)));
+        self.count_late(&report, rules.kind(&self.partition), answered, is_success);
         let (outcome, report) = match in_time {
             Some(outcome) => {
                 let measures = outcome.as_ref().is_ok_and(Split::measures_work);
@@ -156,6 +159,32 @@ impl<K: Clone, P, E: Clone> InFlightBatch<K, P, E> {
             // time, tokio would wake another thread for one of them, and a caller who is alone
             // would wait for that.
             yield_now().await;
+        }
+    }
+
+    /// Counts the calls of this `kind` that the limit had held for too long to be `answered` in time.
+    fn count_late(&self, report: &Report<K>, kind: usize, answered: Instant, is_success: bool) {
+        let counter = report.queue.unsent(kind);
+        let took = answered - self.sent;
+        if let Some(rtt) = self.rtt(is_success, answered) {
+            counter.reply_time.on_success(rtt);
+        }
+        let needs = if is_success {
+            Some(took)
+        } else {
+            counter.reply_time.on_failure(took)
+        };
+        if let Some(needs) = needs
+            && !self.delayed.is_empty()
+        {
+            let leavers = *report.queue.leavers(kind);
+            let replies = lock(&self.replies);
+            // A caller without a reply was answered before the others.
+            let late = self.delayed.iter().filter(|call| {
+                let reply = replies[call.place].as_ref();
+                reply.is_some_and(|reply| call.is_late(took, needs, reply.has_left(), &leavers))
+            });
+            counter.add_late(report.class, late.count() as u64);
         }
     }
 

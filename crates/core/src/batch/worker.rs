@@ -21,6 +21,7 @@ use tower::Service;
 use super::{
     Batch, BatchError, Caller, Coalesce, Entry, HandedOver, PartOf, PartitionLimit, Sealed,
     Sealing, Split, Timeout, WindowSettings,
+    admit::late::Delayed,
     admit::queue::Queue,
     admit::shed::{shed_doomed, shed_overdue},
     in_flight::{InFlightBatch, Report, unzip},
@@ -355,6 +356,9 @@ where
                 .entries
                 .sort_by_cached_key(|held| key(&held.entry.request));
         }
+        let delayed = departure
+            .held_after
+            .map(|linger| Delayed::among(&sealed.entries, now, linger));
         let (mut batch, replies) = unzip(&mut sealed, closed_by);
         catch_panic(|| {
             self.rules
@@ -374,6 +378,7 @@ where
             deadline: batch.deadline,
             arrivals,
             weights,
+            delayed: delayed.unwrap_or_default(),
             replies,
         };
         self.sealed = sealed;

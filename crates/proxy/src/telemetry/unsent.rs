@@ -1,4 +1,4 @@
-//! What the log and `/plan` say about calls that ended unsent behind the limit.
+//! What the log and `/plan` say about calls that failed behind the limit: unsent, or sent too late.
 
 use std::{
     collections::BTreeMap,
@@ -27,14 +27,29 @@ pub struct UnsentCalls {
     by_kind: BTreeMap<String, Record>,
 }
 
+/// The calls that the limit has cost.
+#[derive(Clone, Copy, Debug, Default)]
+struct Lost {
+    unsent: Unsent,
+    late: u64,
+}
+
+impl Lost {
+    fn add(&mut self, more: Self) {
+        self.unsent += more.unsent;
+        self.late += more.late;
+    }
+}
+
 #[derive(Debug)]
 struct Record {
-    total: Unsent,
+    total: Lost,
     /// When calls were last added, and the limit at that time.
     latest: Instant,
     diagnosis: Diagnosis,
+    advice: &'static str,
     /// The calls for the next warning, and when the first of them was added.
-    pending: Option<(Unsent, Instant)>,
+    pending: Option<(Lost, Instant)>,
     warned: Option<Instant>,
 }
 
@@ -47,6 +62,8 @@ pub struct UnsentReport {
     shed: u64,
     expired: u64,
     cancelled: u64,
+    /// Calls that were sent too late. Unlike the others, they may have been applied.
+    sent_late: u64,
     seconds_ago: u64,
     limit: u32,
     in_flight: u32,
@@ -64,23 +81,37 @@ impl UnsentCalls {
         for kind in queue.take_unsent() {
             let is_limited = kind.name.ends_with(UNBATCHED_SUFFIX);
             let diagnosis = limit.diagnose(kind.number, kind.class, is_limited);
-            self.add(now, kind.name, kind.calls, diagnosis);
+            let calls = Lost {
+                unsent: kind.calls,
+                late: kind.late(),
+            };
+            let advice = advice(diagnosis.bottleneck, limit.may_declare_alone());
+            self.add(now, kind.name, calls, diagnosis, advice);
         }
     }
 
-    fn add(&mut self, now: Instant, kind: String, calls: Unsent, diagnosis: Diagnosis) {
+    fn add(
+        &mut self,
+        now: Instant,
+        kind: String,
+        calls: Lost,
+        diagnosis: Diagnosis,
+        advice: &'static str,
+    ) {
         let record = self.by_kind.entry(kind).or_insert(Record {
-            total: Unsent::default(),
+            total: Lost::default(),
+            advice,
             latest: now,
             diagnosis,
             pending: None,
             warned: None,
         });
-        record.total += calls;
+        record.total.add(calls);
+        record.advice = advice;
         record.latest = now;
         record.diagnosis = diagnosis;
-        let (pending, _) = record.pending.get_or_insert((Unsent::default(), now));
-        *pending += calls;
+        let (pending, _) = record.pending.get_or_insert((Lost::default(), now));
+        pending.add(calls);
     }
 
     /// The warnings that are due, each with the calls since the one before.
@@ -105,9 +136,10 @@ impl UnsentCalls {
 }
 
 impl Record {
-    fn take_due(&mut self, now: Instant) -> Option<Unsent> {
+    fn take_due(&mut self, now: Instant) -> Option<Lost> {
         let (calls, since) = self.pending?;
-        if calls.shed + calls.expired == 0 && calls.cancelled < MIN_CANCELLED {
+        let unsent = calls.unsent;
+        if unsent.shed + unsent.expired + calls.late == 0 && unsent.cancelled < MIN_CANCELLED {
             if now >= since + WARN_EVERY {
                 self.pending = None;
             }
@@ -121,26 +153,27 @@ impl Record {
         Some(calls)
     }
 
-    fn report(&self, now: Instant, kind: &str, calls: Unsent) -> UnsentReport {
+    fn report(&self, now: Instant, kind: &str, calls: Lost) -> UnsentReport {
         let path = kind.trim_end_matches(UNBATCHED_SUFFIX);
         let latencies = self.diagnosis.latencies;
         UnsentReport {
             method: path.trim_start_matches('/').to_owned(),
             limited: path != kind,
-            shed: calls.shed,
-            expired: calls.expired,
-            cancelled: calls.cancelled,
+            shed: calls.unsent.shed,
+            expired: calls.unsent.expired,
+            cancelled: calls.unsent.cancelled,
+            sent_late: calls.late,
             seconds_ago: now.saturating_duration_since(self.latest).as_secs(),
             limit: self.diagnosis.limit,
             in_flight: self.diagnosis.in_flight,
             least_latency_seconds: latencies.map(|known| known.least.as_secs_f64()),
             present_latency_seconds: latencies.map(|known| known.present.as_secs_f64()),
-            advice: advice(self.diagnosis.bottleneck),
+            advice: self.advice,
         }
     }
 }
 
-const fn advice(bottleneck: Bottleneck) -> &'static str {
+const fn advice(bottleneck: Bottleneck, may_declare_alone: bool) -> &'static str {
     match bottleneck {
         Bottleneck::Refusals => {
             "The upstream refuses requests with RESOURCE_EXHAUSTED, so check its load and its quotas"
@@ -157,9 +190,14 @@ const fn advice(bottleneck: Bottleneck) -> &'static str {
             "The requests in flight have reached upstream.limit.max. Raise it only if the server \
              has idle workers"
         }
+        Bottleneck::Estimate if may_declare_alone => {
+            "If the server has idle workers, the limit is too low: set upstream.limit.proxies to 1 if no \
+             other proxy or heavy client calls it, or else raise upstream.limit.min, which at a serial \
+             server removes all protection. Without idle workers, the server is overloaded"
+        }
         Bottleneck::Estimate => {
             "If the server has idle workers, the limit is too low: raise upstream.limit.min. \
-             Otherwise the server is overloaded. At a serial server, that key removes all protection"
+             Otherwise the server is overloaded. At a serial server, that setting removes all protection"
         }
     }
 }
@@ -171,6 +209,7 @@ impl fmt::Display for UnsentReport {
             shed,
             expired,
             cancelled,
+            sent_late,
             seconds_ago,
             limit,
             in_flight,
@@ -184,7 +223,17 @@ impl fmt::Display for UnsentReport {
         write!(
             f,
             "{method}: {calls} failed unsent behind ferry's limit: {shed} shed, {expired} expired, \
-             {cancelled} cancelled, the last {seconds_ago} s ago. Limit {limit}, {in_flight} in flight, "
+             {cancelled} cancelled"
+        )?;
+        if *sent_late > 0 {
+            write!(
+                f,
+                "; {sent_late} more were sent too late and may have been applied"
+            )?;
+        }
+        write!(
+            f,
+            ", the last {seconds_ago} s ago. Limit {limit}, {in_flight} in flight, "
         )?;
         match self.least_latency_seconds.zip(self.present_latency_seconds) {
             Some((least, present)) => write!(
@@ -223,7 +272,17 @@ mod tests {
         for poll in 0..240 {
             let now = began + poll * UnsentCalls::POLL_EVERY;
             if poll < 120 && poll % nth == 0 {
-                unsent.add(now, "/s.S/M".into(), calls, LOW);
+                let calls = Lost {
+                    unsent: calls,
+                    late: 0,
+                };
+                unsent.add(
+                    now,
+                    "/s.S/M".into(),
+                    calls,
+                    LOW,
+                    advice(LOW.bottleneck, true),
+                );
             }
             warnings.extend(unsent.warnings(now));
         }
@@ -252,6 +311,28 @@ mod tests {
         ] {
             assert!(text.contains(words), "{words}: {text}");
         }
+    }
+
+    #[test]
+    fn late_calls_warn_apart_from_unsent_ones() {
+        let (mut unsent, now) = (UnsentCalls::default(), ferry_layers::clock::now());
+        let calls = Lost {
+            late: 7,
+            ..Lost::default()
+        };
+        unsent.add(now, "/s.S/M".into(), calls, LOW, "");
+        let text = unsent.warnings(now + GATHER_FOR)[0].to_string();
+        assert!(
+            text.contains("0 expired, 0 cancelled; 7 more were sent too late"),
+            "{text}"
+        );
+    }
+
+    #[test]
+    fn proxies_is_the_first_remedy_where_it_can_help() {
+        let text = advice(Bottleneck::Estimate, true);
+        assert!(text.find("limit.proxies").unwrap() < text.find("limit.min").unwrap());
+        assert!(!advice(Bottleneck::Estimate, false).contains("limit.proxies"));
     }
 
     #[test]

@@ -27,7 +27,7 @@ pub(crate) struct Delayed {
 }
 
 impl Delayed {
-    /// Those among the `entries` that leave `now`, and would have waited for the `linger` anyway.
+    /// The delayed calls among the `entries` that leave `now`, and would have waited for the `linger` anyway.
     pub(crate) fn among<T>(entries: &[Held<T>], now: Instant, linger: Duration) -> Vec<Self> {
         let delayed = entries.iter().enumerate().map(|(place, held)| Self {
             place,

@@ -2,6 +2,7 @@
 
 pub(super) mod bypass;
 pub(super) mod flows;
+pub(super) mod late;
 pub(super) mod leavers;
 pub(super) mod queue;
 pub(super) mod reservation;

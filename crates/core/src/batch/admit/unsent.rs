@@ -1,9 +1,11 @@
-//! Counts the calls that ended unsent while the limit held them back. Only such calls write here.
+//! Counts the calls that failed because the limit held them back: unsent, or sent too late.
 
 use std::{
     ops::AddAssign,
     sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
 };
+
+use super::late::ReplyTime;
 
 /// Calls that ended while they waited for a permit or for the rule's pace.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -35,6 +37,15 @@ pub struct UnsentOfKind {
     pub class: usize,
     /// The calls since they were last taken.
     pub calls: Unsent,
+    late: u64,
+}
+
+impl UnsentOfKind {
+    /// The further calls that were sent too late to be answered, and may have been applied.
+    #[must_use]
+    pub const fn late(&self) -> u64 {
+        self.late
+    }
 }
 
 #[derive(Debug, Default)]
@@ -42,7 +53,9 @@ pub(crate) struct UnsentCounter {
     shed: AtomicU64,
     expired: AtomicU64,
     cancelled: AtomicU64,
+    late: AtomicU64,
     class: AtomicUsize,
+    pub(crate) reply_time: ReplyTime,
 }
 
 impl UnsentCounter {
@@ -60,6 +73,13 @@ impl UnsentCounter {
         self.cancelled.fetch_add(calls.cancelled, Relaxed);
     }
 
+    pub(crate) fn add_late(&self, class: usize, calls: u64) {
+        if calls > 0 {
+            self.class.store(class, Relaxed);
+            self.late.fetch_add(calls, Relaxed);
+        }
+    }
+
     /// Resets the counts, and returns them unless all are zero.
     pub(super) fn take(&self, name: &str, number: u64) -> Option<UnsentOfKind> {
         let calls = Unsent {
@@ -67,11 +87,13 @@ impl UnsentCounter {
             expired: self.expired.swap(0, Relaxed),
             cancelled: self.cancelled.swap(0, Relaxed),
         };
-        (calls != Unsent::default()).then(|| UnsentOfKind {
+        let late = self.late.swap(0, Relaxed);
+        (calls != Unsent::default() || late > 0).then(|| UnsentOfKind {
             name: name.to_owned(),
             number,
             class: self.class.load(Relaxed),
             calls,
+            late,
         })
     }
 }

@@ -191,3 +191,69 @@ async fn the_diagnosis_names_the_bottleneck() {
         assert_eq!(load.run().await.diagnosis.bottleneck, expected);
     }
 }
+
+/// One batch at a time, with 40 calls a second. From the 80th call on, the server takes `work`.
+/// Returns the calls that were sent and failed, and those counted as late.
+async fn late_calls(work: Duration, has_deadline: bool) -> (u64, u64) {
+    let sent = Arc::new(Mutex::new(0));
+    let arrived = Arc::clone(&sent);
+    let rules = Rules {
+        window: WindowSettings::default(),
+        ..Rules::default()
+    };
+    let kind = KindSettings::new(Wait::WhileCallerWaits, true);
+    let front = ServiceBuilder::new()
+        .layer(BatchLayer::new(Arc::new(rules)).with_kinds([kind]))
+        .layer(LimitLayer::new(LimitSettings::default()))
+        .service_fn(move |batch: Batch<Ask>| {
+            *arrived.lock().unwrap() += u64::from(batch.entries);
+            async move {
+                sleep(if batch.requests[0].number < 80 {
+                    WORK / 5
+                } else {
+                    work
+                })
+                .await;
+                Ok::<_, Infallible>(Replicate(()))
+            }
+        });
+    let mut calls = Vec::new();
+    for number in 0..600 {
+        let deadline = has_deadline.then(|| now() + TIMEOUT);
+        let answer = front.submit(Ask {
+            deadline,
+            ..ask(number)
+        });
+        calls.push(tokio::spawn(timeout(TIMEOUT, answer)));
+        sleep(Duration::from_millis(25)).await;
+    }
+    sleep(Duration::from_secs(60)).await;
+    let mut failed = *sent.lock().unwrap();
+    for call in calls {
+        failed -= u64::from(matches!(call.await, Ok(Ok(Ok(())))));
+    }
+    let counted = front.queue().take_unsent().pop();
+    (failed, counted.map_or(0, |kind| kind.late()))
+}
+
+#[tokio::test(start_paused = true)]
+async fn calls_that_were_held_too_long_count_as_late() {
+    for has_deadline in [true, false] {
+        let (failed, late) = late_calls(Duration::from_millis(313), has_deadline).await;
+        assert!(
+            failed > 50 && late.abs_diff(failed) <= failed / 20,
+            "{has_deadline}: {late} of {failed}"
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_server_slower_than_the_deadline_is_not_blamed_on_the_limit() {
+    for has_deadline in [true, false] {
+        let (failed, late) = late_calls(Duration::from_millis(700), has_deadline).await;
+        assert!(
+            failed > 50 && late == 0,
+            "{has_deadline}: {late} of {failed}"
+        );
+    }
+}

@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::batch::{Close, Due, Unsent, Window};
 
 /// Callers who cancel after a shorter hold have probably hedged their calls, and not timed out.
-const MIN_HOLD_TO_GIVE_UP: Duration = Duration::from_millis(100);
+pub(crate) const MIN_HOLD_TO_GIVE_UP: Duration = Duration::from_millis(100);
 
 /// What a window waits for.
 #[derive(Clone, Copy, Debug, Default)]
@@ -30,6 +30,19 @@ impl<T> Window<T> {
         };
     }
 
+    /// If the limit has held its calls: the part of their wait that was the linger.
+    pub(crate) fn held_after(&self, denials: u64) -> Option<Duration> {
+        let was_held = match self.hold {
+            Hold::Nothing => false,
+            Hold::Permit { denials: before } => denials > before,
+            Hold::Pace => true,
+        };
+        was_held.then(|| match self.closes() {
+            Close::Fixed if !self.is_full() => self.settings.linger,
+            _ => Duration::ZERO,
+        })
+    }
+
     /// Calls have been taken out, and the oldest call had `waited`. Returns those of the `dropped`
     /// ones that the limit had held back.
     pub(crate) fn settle_hold(
@@ -38,20 +51,12 @@ impl<T> Window<T> {
         waited: Duration,
         denials: u64,
     ) -> Unsent {
-        let was_held = match self.hold {
-            Hold::Nothing => false,
-            Hold::Permit { denials: before } => denials > before,
-            Hold::Pace => true,
-        };
+        let held_after = self.held_after(denials);
         if self.is_empty() {
             self.hold = Hold::Nothing;
         }
-        if !was_held {
+        let Some(linger) = held_after else {
             return Unsent::default();
-        }
-        let linger = match self.closes() {
-            Close::Fixed if !self.is_full() => self.settings.linger,
-            _ => Duration::ZERO,
         };
         if waited.saturating_sub(linger) < MIN_HOLD_TO_GIVE_UP {
             dropped.cancelled = 0;
