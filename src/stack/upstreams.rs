@@ -64,22 +64,17 @@ pub(super) fn of(
         ) => {
             let old = kept.map(|(client, _)| client);
             let lead_elsewhere = old.is_some_and(|old| !old.has_any(endpoints));
-            let proxy = resolved.upstream.proxy.as_ref();
-            let pooling = resolved.upstream.pooling;
             let kept = kept.filter(|(client, _)| {
-                client.serves(endpoints, tls, *connections)
-                    && client.proxy() == proxy
-                    && client.pooling() == pooling
+                client.serves(endpoints, tls, *connections) && client.follows(resolved.upstream)
             });
             let (client, tracker) = match kept {
                 Some((client, tracker)) => (client.clone(), tracker.clone()),
                 None => {
-                    let client = RemoteClient::pooled(
-                        proxy.cloned(),
+                    let client = RemoteClient::of_upstream(
+                        resolved.upstream,
                         endpoints.clone(),
                         tls.clone(),
                         *connections,
-                        pooling,
                     )?;
                     (client.after(old), None)
                 }

@@ -354,7 +354,7 @@ async fn an_upstream_that_hangs_up_on_each_call_gets_one_now_and_then_while_anot
         line.ask(grpc(ANY), framed(b"x")).await;
     }
     let (tries, seconds) = (hangs_up.calls(), began.elapsed().as_secs());
-    // ferry's own health watch is a call too. It is repeated after 1 s, 2 s, 4 s and so on.
+    // ferry's own health check is a call too. It is repeated after 1 s, 2 s, 4 s and so on.
     let watches = u64::from((1 + seconds).ilog2()) + 1;
     assert!(
         tries as u64 <= 1 + seconds + watches,

@@ -200,7 +200,8 @@ fn upstream(resolved: &Resolved<'_>) -> String {
         "; calls wait for a connection",
     )
     .to_owned()
-        + when(resolved.upstream.group_commit, "; it commits in groups");
+        + when(resolved.upstream.group_commit, "; it commits in groups")
+        + when(resolved.upstream.skips_health_checks, "; no health checks");
     let http1 = when(resolved.upstream.http1, "; HTTP/1.1 is passed on");
     let compression = match resolved.upstream.compression {
         Compression::Callers => "; batches are compressed as their calls were",

@@ -66,6 +66,8 @@ pub struct UpstreamSpec {
     pub group_commit: bool,
     /// `upstream.limit.proxies`.
     pub proxies: Option<std::num::NonZeroU32>,
+    /// `upstream.health_checks` is false.
+    pub skips_health_checks: bool,
     /// `upstream.compression`.
     pub compression: Compression,
     /// `upstream.http1`.

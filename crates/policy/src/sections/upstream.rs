@@ -76,6 +76,13 @@ pub(super) static UPSTREAM: Keys = Keys::new(&[
             "true: while the upstream cannot be reached, calls wait for a connection until their \
              deadline. false: they fail at once with UNAVAILABLE.",
         ),
+    key("health_checks", Flag)
+        .default("true")
+        .example("false")
+        .help(
+            "true: if there are several addresses, ferry calls grpc.health.v1.Health/Check at each, \
+             and avoids those that answer NOT_SERVING. false: it makes no checks of its own.",
+        ),
     key("compression", OneOf(&names(&COMPRESSIONS)))
         .unset("callers")
         .example("gzip")
@@ -267,6 +274,7 @@ pub(super) fn read(
     // The members of a cluster with a leader have an address each.
     let may_spread = defaults.spreads_connections && upstream.node("leader_hint").is_none();
     extensions.upstream.pooling = connections::pooling(&section, bounds, may_spread, found);
+    extensions.upstream.skips_health_checks = !upstream.flag("health_checks", found);
     extensions.upstream.reports_lost =
         defaults.reports_lost_as_unavailable && upstream.node("idempotent").is_none();
     Some(UpstreamFile {

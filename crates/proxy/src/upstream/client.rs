@@ -13,7 +13,7 @@ use ferry_base::{
     telemetry::CertificateExpiry,
     transport::{ClientFiles, EgressProxy, Endpoint, ReloadingTls, TlsError},
 };
-use ferry_policy::{Connections, Pooling};
+use ferry_policy::{Connections, Pooling, UpstreamSpec};
 use h2::{SendStream, client::ResponseFuture};
 use http::{
     HeaderMap, HeaderValue, Request, Response, StatusCode, Uri, request::Parts, uri::PathAndQuery,
@@ -59,7 +59,7 @@ pub struct RemoteClient {
     /// Made from these files, if an endpoint is of `https`.
     secured: Option<Arc<ReloadingTls<ClientFiles, ClientConfig>>>,
     connections: Connections,
-    pooling: Arc<Pooling>,
+    settings: Arc<PoolSettings>,
     proxy: Option<Arc<EgressProxy>>,
     /// The calls that wait for the end of an outage.
     line: Arc<tokio::sync::Mutex<()>>,
@@ -117,14 +117,51 @@ impl RemoteClient {
             endpoints,
             tls,
             connections,
-            pooling,
+            PoolSettings {
+                pooling,
+                ..connections.into()
+            },
             proxy,
         )
     }
 
+    /// Like `new`, with the further settings of a policy's `upstream`.
+    ///
+    /// # Errors
+    /// If an endpoint is of `https` and the TLS files cannot be used.
+    #[doc(hidden)]
+    pub fn of_upstream(
+        upstream: &UpstreamSpec,
+        endpoints: Vec<Endpoint>,
+        tls: ClientFiles,
+        connections: Connections,
+    ) -> Result<Self, TlsError> {
+        let settings = PoolSettings {
+            pooling: upstream.pooling,
+            polls_health: !upstream.skips_health_checks,
+            ..connections.into()
+        };
+        Self::to(
+            EndpointPicker::any,
+            endpoints,
+            tls,
+            connections,
+            settings,
+            upstream.proxy.clone(),
+        )
+    }
+
+    /// Whether it has the further settings of this `upstream`.
+    #[doc(hidden)]
+    pub fn follows(&self, upstream: &UpstreamSpec) -> bool {
+        self.proxy() == upstream.proxy.as_ref()
+            && self.pooling() == upstream.pooling
+            && self.settings.polls_health != upstream.skips_health_checks
+    }
+
     #[doc(hidden)]
     pub fn pooling(&self) -> Pooling {
-        *self.pooling
+        self.settings.pooling
     }
 
     /// What the best of its addresses says of the health of `service`; `None` if none says anything.
@@ -147,7 +184,7 @@ impl RemoteClient {
             endpoints,
             self.tls.clone(),
             self.connections,
-            self.pooling(),
+            *self.settings,
             self.proxy().cloned(),
         )
     }
@@ -157,7 +194,7 @@ impl RemoteClient {
         endpoints: Vec<Endpoint>,
         tls: ClientFiles,
         connections: Connections,
-        pooling: Pooling,
+        settings: PoolSettings,
         proxy: Option<EgressProxy>,
     ) -> Result<Self, TlsError> {
         assert!(!endpoints.is_empty(), "a remote upstream has an endpoint");
@@ -168,18 +205,12 @@ impl RemoteClient {
         let target = |endpoint| Target::of(endpoint, &tls, secured.as_ref(), proxy.as_ref());
         let targets = endpoints.iter().map(target).collect();
         Ok(Self {
-            picker: Arc::new(picker(
-                targets,
-                PoolSettings {
-                    pooling,
-                    ..connections.into()
-                },
-            )),
+            picker: Arc::new(picker(targets, settings)),
             endpoints: endpoints.into(),
             tls,
             secured,
             connections,
-            pooling: Arc::new(pooling),
+            settings: Arc::new(settings),
             proxy: proxy.map(Arc::new),
             line: Arc::default(),
             successor: Arc::default(),
@@ -243,7 +274,7 @@ impl RemoteClient {
         self.picker.unreachable()
     }
 
-    /// Whether an endpoint may serve `service`, whose health is watched from now on.
+    /// Whether an endpoint may serve `service`, whose health is polled from now on.
     #[doc(hidden)]
     pub fn has_serving(&self, service: &str) -> bool {
         self.picker.serves(service)

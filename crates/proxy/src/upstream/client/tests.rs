@@ -61,7 +61,7 @@ fn client_of(stubs: &[&Stub]) -> RemoteClient {
         ..connections.into()
     };
     RemoteClient {
-        pooling: Arc::default(),
+        settings: Arc::default(),
         successor: Arc::default(),
         picker: Arc::new(EndpointPicker::any(targets, settings)),
         endpoints: endpoints.into(),

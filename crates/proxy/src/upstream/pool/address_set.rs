@@ -27,7 +27,7 @@ use super::{
     connection::Connection,
     connection_pool::{self, ConnectionPool, PoolEvents, PoolSettings},
     dial::{Address, Target},
-    health_watch::watch_health,
+    health_checks::poll_health,
     log_on_change::LogOnChange,
 };
 
@@ -74,12 +74,12 @@ impl Drop for MaintainedPool {
 
 impl MaintainedPool {
     fn start(target: Target, settings: PoolSettings, events: PoolEvents) -> Arc<Self> {
-        let services = events.watched.clone();
+        let services = events.polled.clone();
         let pool = ConnectionPool::new(target, settings, events);
         let own = Arc::clone(&pool);
         let task = tokio::spawn(async move {
             let maintained = connection_pool::maintain(Arc::clone(&own));
-            tokio::join!(maintained, watch_health(&own, services));
+            tokio::join!(maintained, poll_health(&own, services));
         });
         let task = task.abort_handle();
         Arc::new(Self { pool, task })
@@ -131,13 +131,20 @@ impl AddressSet {
         });
         self.unresolved.send_replace(None);
         if self.pools.load().len() > 1 {
-            self.watch_health("");
+            self.poll_health("");
         }
     }
 
-    /// Watches the health of `service` at every address from now on.
-    pub(super) fn watch_health(&self, service: &str) {
-        self.events.watched.add(service);
+    /// Polls the health of `service` at every address from now on.
+    pub(super) fn poll_health(&self, service: &str) {
+        if self.settings.polls_health {
+            self.events.polled.add(service);
+        }
+    }
+
+    /// Keeps the polls frequent, because a call or a client's Watch depends on them.
+    pub(super) fn on_use(&self) {
+        self.events.polled.on_use();
     }
 
     pub(super) fn all_pools(&self) -> Vec<Arc<ConnectionPool>> {

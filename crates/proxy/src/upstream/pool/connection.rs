@@ -106,6 +106,14 @@ impl ConnectionState {
         is_news
     }
 
+    /// Waits until it takes no more calls.
+    pub(crate) async fn closed(&self) {
+        let closing = pin!(self.closing.notified());
+        if !self.is_closed.load(Ordering::Acquire) {
+            closing.await;
+        }
+    }
+
     /// Why the connection ends, if either side has said so.
     pub(super) fn end_cause(&self) -> Option<String> {
         let own = self.closed_for.get().map(ToString::to_string);
@@ -250,14 +258,6 @@ impl Connection {
 
     pub(crate) fn is_closed(&self) -> bool {
         self.state.is_closed.load(Ordering::Acquire)
-    }
-
-    /// Waits until it takes no more calls.
-    pub(super) async fn closed(&self) {
-        let closing = pin!(self.state.closing.notified());
-        if !self.is_closed() {
-            closing.await;
-        }
     }
 
     pub(super) fn carried(&self) -> usize {

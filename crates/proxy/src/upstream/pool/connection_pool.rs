@@ -37,7 +37,7 @@ use super::{
     balance::{Ejection, Load, Ready},
     connection::{CallCount, Connection},
     dial::Target,
-    health_watch::{NotServing, WatchedServices},
+    health_checks::{NotServing, PolledServices},
     http1::Http1Client,
     keep_alive::KeepAlive,
     passive_health::{Failures, HealthSignal},
@@ -68,6 +68,7 @@ pub(crate) struct PoolSettings {
     /// How often a connection in use is pinged, if the policy says so.
     pub keep_alive: Option<Duration>,
     pub pooling: Pooling,
+    pub polls_health: bool,
 }
 
 impl From<Connections> for PoolSettings {
@@ -77,6 +78,7 @@ impl From<Connections> for PoolSettings {
             connections: connections.max,
             keep_alive: connections.keep_alive,
             pooling: Pooling::default(),
+            polls_health: true,
         }
     }
 }
@@ -112,8 +114,8 @@ pub(super) struct PoolEvents {
     /// A pool has got a connection, or has lost its last: a call that waits may now find a
     /// better pool to wait at.
     pub(super) availability: watch::Sender<()>,
-    /// What the pools are to watch the health of.
-    pub(super) watched: WatchedServices,
+    /// What the pools are to poll the health of.
+    pub(super) polled: PolledServices,
 }
 
 /// The connections to one address.

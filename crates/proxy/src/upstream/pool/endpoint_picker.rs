@@ -114,7 +114,7 @@ impl EndpointPicker {
 
     fn of(address_sets: Vec<Arc<AddressSet>>) -> Self {
         if address_sets.len() > 1 {
-            address_sets.iter().for_each(|set| set.watch_health(""));
+            address_sets.iter().for_each(|set| set.poll_health(""));
         }
         Self {
             methods: Mutex::default(),
@@ -150,6 +150,10 @@ impl EndpointPicker {
         at
     }
 
+    fn on_use(&self) {
+        self.address_sets.iter().for_each(|set| set.on_use());
+    }
+
     fn next_serving(&self, at: usize) -> Option<usize> {
         self.next(at, |set| set.is_open() && !set.refuses(""))
     }
@@ -171,10 +175,11 @@ impl EndpointPicker {
             .collect()
     }
 
-    /// Whether an endpoint may serve `service`, whose health is watched from now on.
+    /// Whether an endpoint may serve `service`, whose health is polled from now on.
     pub(crate) fn serves(&self, service: &str) -> bool {
         let sets = || self.address_sets.iter();
-        sets().for_each(|set| set.watch_health(service));
+        sets().for_each(|set| set.poll_health(service));
+        self.on_use();
         sets().any(|set| set.serves(service))
     }
 
@@ -274,6 +279,7 @@ impl EndpointPicker {
         self: &Arc<Self>,
         method: &str,
     ) -> Option<(PickedEndpoint, Arc<Connection>)> {
+        self.on_use();
         let at = self.at(method);
         let ready = self.address_sets[at].ready(method)?;
         Some(self.chosen(at, ready))

@@ -1,0 +1,262 @@
+//! Polls what each of several addresses says of its own health, and asks them for a client's Check.
+//!
+//! ferry opens no Watch, since a synchronous server spends a thread on each stream. Only an explicit
+//! NOT_SERVING counts, and no call waits for a reply: the policy does not say that the upstream has a
+//! health service.
+
+use std::{
+    collections::BTreeSet,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use arc_swap::ArcSwap;
+use bytes::BytesMut;
+use ferry_layers::wire::frame::{HEADER, framed};
+use futures_util::{StreamExt as _, stream::FuturesUnordered};
+use http::{Request, Uri, header};
+use prost::Message as _;
+use tokio::{
+    sync::watch,
+    time::{sleep, timeout},
+};
+use tonic::Code;
+use tonic_health::pb::{
+    HealthCheckRequest, HealthCheckResponse, health_check_response::ServingStatus,
+};
+
+use super::{
+    call_error::status_in, connection::Connection, connection_pool::ConnectionPool, dial::Target,
+};
+
+const CHECK: &str = "/grpc.health.v1.Health/Check";
+/// How long an address has to answer a client's Check. A kubelet waits for a second.
+const CHECK_TIMEOUT: Duration = Duration::from_millis(800);
+/// The most services that are polled, and the longest name. Clients choose them.
+const MAX_SERVICES: usize = 8;
+const MAX_NAME_BYTES: usize = 256;
+const MAX_REPLY_BYTES: usize = 1 << 10;
+/// How long an address has to answer a poll. A server may go on working on one that ferry has given up.
+const POLL_TIMEOUT: Duration = Duration::from_secs(5);
+/// The pause between two rounds of polls while there are calls.
+const POLL_EVERY: Duration = Duration::from_secs(1);
+/// The pause while there are none, or while polls are futile.
+const POLL_RARELY: Duration = Duration::from_secs(60);
+/// Pauses vary by this fraction either way, so that a fleet does not poll in step.
+const JITTER: f64 = 0.2;
+
+/// The services whose health is polled at all addresses of an upstream, and whether anybody needs to know it.
+#[derive(Clone, Debug, Default)]
+pub(super) struct PolledServices {
+    /// `""` is the whole server.
+    names: watch::Sender<Vec<Arc<str>>>,
+    used: watch::Sender<()>,
+    /// Whether a poller has yet to hear of a use. Most calls only read this.
+    awaits_use: Arc<AtomicBool>,
+}
+
+impl PolledServices {
+    pub(super) fn add(&self, service: &str) {
+        self.names.send_if_modified(|all| {
+            let has_room = all.len() < MAX_SERVICES && service.len() <= MAX_NAME_BYTES;
+            let is_new = has_room && !all.iter().any(|known| **known == *service);
+            all.extend(is_new.then(|| service.into()));
+            is_new
+        });
+    }
+
+    /// A call or a client's Watch depends on the addresses' health.
+    pub(super) fn on_use(&self) {
+        if self.awaits_use.load(Ordering::Relaxed) && self.awaits_use.swap(false, Ordering::AcqRel)
+        {
+            self.used.send_replace(());
+        }
+    }
+
+    /// A receiver that changes with the next use.
+    fn next_use(&self) -> watch::Receiver<()> {
+        let used = self.used.subscribe();
+        self.awaits_use.store(true, Ordering::Release);
+        used
+    }
+}
+
+/// The services of which one address says NOT_SERVING.
+#[derive(Debug, Default)]
+pub(super) struct NotServing(ArcSwap<BTreeSet<Arc<str>>>);
+
+impl NotServing {
+    /// Whether that covers `service`, or the service of a method with this path.
+    pub(super) fn covers(&self, service: &str) -> bool {
+        let all = self.0.load();
+        let of_path = || Some(service.strip_prefix('/')?.split_once('/')?.0);
+        !all.is_empty() && (all.contains("") || all.contains(of_path().unwrap_or(service)))
+    }
+
+    fn set(&self, service: &Arc<str>, is_covered: bool, target: &Target) {
+        if self.0.load().contains(service) == is_covered {
+            return;
+        }
+        self.0.rcu(|all| {
+            let others = all.iter().filter(|known| *known != service);
+            let all = others.chain(is_covered.then_some(service));
+            all.cloned().collect::<BTreeSet<_>>()
+        });
+        let what = match is_covered {
+            true => "an endpoint says NOT_SERVING, and gets no calls while another serves",
+            false => "an endpoint no longer says NOT_SERVING",
+        };
+        tracing::info!(upstream = %target, ?service, "{what}");
+    }
+}
+
+/// How a round of polls went.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Round {
+    Answered,
+    /// The server has no health service, or none that ferry may call.
+    Refused,
+    /// A poll hung or broke off. Each may cost the server a thread or a connection.
+    Unanswered,
+}
+
+/// Polls the `services` at the address of `pool`, one at a time, until this is dropped.
+pub(super) async fn poll_health(pool: &ConnectionPool, services: PolledServices) {
+    // `services` has the senders, so no receiver here fails.
+    let mut names = services.names.subscribe();
+    _ = names.wait_for(|all| !all.is_empty()).await;
+    let mut backoff = POLL_EVERY;
+    loop {
+        let connection = pool.first_connection().await;
+        let mut used = services.next_use();
+        let all = names.borrow_and_update().clone();
+        let round = poll_round(pool, &connection, &all).await;
+        let state = Arc::clone(&connection.state);
+        drop(connection);
+        if round == Round::Unanswered {
+            sleep(backoff.mul_f64(1.0 + JITTER * fastrand::f64())).await;
+            backoff = (2 * backoff).min(POLL_RARELY);
+            continue;
+        }
+        backoff = POLL_EVERY;
+        let is_needed = async {
+            sleep(jittered(POLL_EVERY)).await;
+            _ = used.changed().await;
+        };
+        tokio::select! {
+            () = is_needed, if round == Round::Answered => {}
+            () = sleep(jittered(POLL_RARELY)) => {}
+            _ = names.changed() => {}
+            // The next connection may reach another replica. But a server may also close each one after its first call.
+            _ = async { tokio::join!(state.closed(), sleep(POLL_EVERY / 2)) } => {}
+        }
+    }
+}
+
+fn jittered(pause: Duration) -> Duration {
+    pause.mul_f64(1.0 + JITTER * (2.0 * fastrand::f64() - 1.0))
+}
+
+async fn poll_round(
+    pool: &ConnectionPool,
+    connection: &Arc<Connection>,
+    services: &[Arc<str>],
+) -> Round {
+    let (mut has_answer, mut is_silent) = (false, false);
+    for service in services {
+        let answer = timeout(POLL_TIMEOUT, ask(connection, &pool.target, service)).await;
+        let answer = answer.ok().flatten();
+        let is_covered = answer == Some(Ok(ServingStatus::NotServing));
+        pool.not_serving.set(service, is_covered, &pool.target);
+        match answer {
+            Some(Err(Code::Unimplemented | Code::Unauthenticated | Code::PermissionDenied)) => {}
+            Some(_) => has_answer = true,
+            None => is_silent = true,
+        }
+        if connection.is_closed() {
+            break;
+        }
+    }
+    if has_answer {
+        Round::Answered
+    } else if is_silent {
+        Round::Unanswered
+    } else {
+        Round::Refused
+    }
+}
+
+/// What the best of the addresses with these `pools` says of `service` now. `None` if one that is up has
+/// no health service, or none answers in time.
+pub(crate) async fn check_health(
+    pools: Vec<Arc<ConnectionPool>>,
+    service: &str,
+) -> Option<ServingStatus> {
+    let reachable = pools.iter().filter(|pool| pool.down().is_none());
+    let mut answers: FuturesUnordered<_> = reachable
+        .map(|pool| timeout(CHECK_TIMEOUT, check(pool, service)))
+        .collect();
+    let (mut best, mut has_silent) = (None, false);
+    while let Some(answer) = answers.next().await {
+        match answer {
+            Ok(Some(ServingStatus::Serving)) => return Some(ServingStatus::Serving),
+            Ok(Some(ServingStatus::ServiceUnknown)) if best.is_some() => {}
+            Ok(Some(status)) => best = Some(status),
+            Ok(None) => has_silent = true,
+            Err(_) => {}
+        }
+    }
+    if has_silent { None } else { best }
+}
+
+/// `None` if the address does not say.
+async fn check(pool: &ConnectionPool, service: &str) -> Option<ServingStatus> {
+    let connection = pool.first_connection().await;
+    match ask(&connection, &pool.target, service).await? {
+        Ok(said) => Some(said),
+        Err(Code::NotFound) => Some(ServingStatus::ServiceUnknown),
+        Err(Code::Unavailable) => Some(ServingStatus::NotServing),
+        Err(_) => None,
+    }
+}
+
+/// Makes one Check. `None` if it ends without a status, or its reply cannot be read.
+async fn ask(
+    connection: &Arc<Connection>,
+    target: &Target,
+    service: &str,
+) -> Option<Result<ServingStatus, Code>> {
+    let (mut calls, _taken) = connection.take_own()?;
+    let uri = Uri::builder()
+        .scheme(target.scheme.clone())
+        .authority(target.authority.clone())
+        .path_and_query(CHECK);
+    let request = Request::post(uri.build().ok()?)
+        .header(header::CONTENT_TYPE, "application/grpc")
+        .header(header::TE, "trailers")
+        .header(header::USER_AGENT, "ferry");
+    let (answer, mut to) = calls.send_request(request.body(()).ok()?, false).ok()?;
+    let service = service.to_owned();
+    let message = HealthCheckRequest { service }.encode_to_vec();
+    to.send_data(framed(&message), true).ok()?;
+    let (head, mut replies) = answer.await.ok()?.into_parts();
+    let mut come = BytesMut::new();
+    while let Some(bytes) = replies.data().await {
+        let bytes = bytes.ok()?;
+        replies.flow_control().release_capacity(bytes.len()).ok()?;
+        come.extend_from_slice(&bytes);
+        if come.len() > MAX_REPLY_BYTES {
+            return None;
+        }
+    }
+    let trailers = replies.trailers().await.ok()?.unwrap_or(head.headers);
+    Some(match status_in(&trailers)?.code() {
+        Code::Ok => Ok(HealthCheckResponse::decode(come.get(HEADER..)?)
+            .ok()?
+            .status()),
+        code => Err(code),
+    })
+}
