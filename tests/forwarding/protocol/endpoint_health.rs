@@ -1,6 +1,12 @@
 //! Endpoints that say NOT_SERVING get no calls, and clients hear whether any endpoint serves.
 
-use std::{collections::BTreeSet, convert::Infallible, net::SocketAddr};
+use std::{
+    collections::BTreeSet,
+    convert::Infallible,
+    net::SocketAddr,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
 use tokio::{net::TcpListener, sync::oneshot, task::JoinHandle};
 use tonic::{
@@ -21,6 +27,8 @@ use crate::support::{served::ANY, soon, until};
 struct Replica {
     address: SocketAddr,
     health: HealthReporter,
+    /// The health methods that were called.
+    asked: Arc<Mutex<Vec<String>>>,
     stop: oneshot::Sender<()>,
     serving: JoinHandle<()>,
 }
@@ -36,7 +44,15 @@ async fn replica(name: &'static str) -> Replica {
             .into_axum_router()
             .fallback_service(named),
     );
-    let serving = Server::builder().add_routes(routes);
+    let asked = Arc::<Mutex<Vec<String>>>::default();
+    let noted = Arc::clone(&asked);
+    let note =
+        tower::util::MapRequestLayer::new(move |request: http::Request<tonic::body::Body>| {
+            let method = request.uri().path().strip_prefix("/grpc.health.v1.Health/");
+            noted.lock().unwrap().extend(method.map(str::to_owned));
+            request
+        });
+    let serving = Server::builder().layer(note).add_routes(routes);
     let serving = serving.serve_with_incoming_shutdown(TcpIncoming::from(listener), async {
         let _ = stopped.await;
     });
@@ -44,6 +60,7 @@ async fn replica(name: &'static str) -> Replica {
     Replica {
         address,
         health,
+        asked,
         stop,
         serving,
     }
@@ -137,7 +154,7 @@ async fn an_endpoint_that_is_not_serving_gets_calls_only_if_no_other_serves() {
         b.health.set_service_status(service, Serving).await;
     }
     a.stop.send(()).unwrap();
-    soon("ferry's watch holds up no graceful stop", a.serving)
+    soon("ferry's checks hold up no graceful stop", a.serving)
         .await
         .unwrap();
 }
@@ -149,4 +166,92 @@ async fn calls_that_follow_a_leader_leave_an_endpoint_that_is_not_serving() {
     until_reached(&ferry, &["a"]).await;
     a.health.set_service_status("", NotServing).await;
     until_reached(&ferry, &["b"]).await;
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn an_idle_ferry_checks_once_and_again_with_the_next_call() {
+    let (a, b) = (replica("a").await, replica("b").await);
+    let ferry = before([&a, &b], "").await;
+    until("a is checked", async || !a.asked.lock().unwrap().is_empty()).await;
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    assert_eq!(*a.asked.lock().unwrap(), ["Check"]);
+    a.health.set_service_status("", NotServing).await;
+    until_reached(&ferry, &["b"]).await;
+    assert!(
+        a.asked
+            .lock()
+            .unwrap()
+            .iter()
+            .all(|method| method == "Check")
+    );
+}
+
+#[tokio::test]
+async fn one_setting_switches_the_checks_off() {
+    let (a, b) = (replica("a").await, replica("b").await);
+    a.health.set_service_status("", NotServing).await;
+    let ferry = before([&a, &b], "health_checks: false").await;
+    until_reached(&ferry, &["a", "b"]).await;
+    assert!(a.asked.lock().unwrap().is_empty());
+}
+
+/// One address that passes each new connection to the replica in `target`.
+async fn balancer(target: Arc<Mutex<SocketAddr>>) -> SocketAddr {
+    let listener = TcpListener::bind(ANY).await.unwrap();
+    let address = listener.local_addr().unwrap();
+    tokio::spawn(async move {
+        while let Ok((mut near, _)) = listener.accept().await {
+            let to = *target.lock().unwrap();
+            tokio::spawn(async move {
+                let mut far = tokio::net::TcpStream::connect(to).await?;
+                tokio::io::copy_bidirectional(&mut near, &mut far).await
+            });
+        }
+    });
+    address
+}
+
+#[tokio::test]
+async fn a_forwarded_watch_follows_a_goaway() {
+    let (a, b, c) = (replica("a").await, replica("b").await, replica("c").await);
+    for (replica, status) in [(&a, NotServing), (&b, Serving), (&c, Serving)] {
+        replica.health.set_service_status("shop", status).await;
+    }
+    let target = Arc::new(Mutex::new(a.address));
+    let endpoints = &format!("'http://{}'", balancer(Arc::clone(&target)).await);
+    let ferry = Sidecar::start(
+        ANY,
+        Keys {
+            endpoints,
+            ..PATIENT
+        },
+    )
+    .await;
+    let channel = Endpoint::from_shared(format!("http://{}", ferry.address())).unwrap();
+    let request = HealthCheckRequest {
+        service: "shop".into(),
+    };
+    let mut health = HealthClient::new(channel.connect_lazy());
+    let mut watch = health.watch(request).await.unwrap().into_inner();
+    let mut next = async || {
+        soon("a status", watch.message())
+            .await
+            .unwrap()
+            .unwrap()
+            .status()
+    };
+    let replace = async |old: Replica, new: &Replica| {
+        *target.lock().unwrap() = new.address;
+        old.stop.send(()).unwrap();
+        soon("the old replica exits", old.serving).await.unwrap();
+    };
+
+    assert_eq!(next().await, ServingStatus::NotServing);
+    replace(a, &b).await;
+    assert_eq!(next().await, ServingStatus::Serving);
+    // The client sees nothing of a move that changes no status.
+    replace(b, &c).await;
+    c.health.set_service_status("shop", NotServing).await;
+    assert_eq!(next().await, ServingStatus::NotServing);
 }

@@ -30,6 +30,7 @@ use http_body::{Body, Frame};
 use http_body_util::{BodyExt, combinators::InspectFrame};
 use tokio::time::{Sleep, sleep};
 
+use super::health_watch::WatchRequest;
 use crate::clients::{ClientConnection, HANDOVER_GRACE};
 
 /// How long a reply may be silent once intake has ended.
@@ -50,6 +51,11 @@ pub(super) struct MessageCounter {
 impl MessageCounter {
     pub(super) const fn count(&self) -> u32 {
         self.count
+    }
+
+    /// Whether a message has begun, and not ended.
+    pub(super) const fn is_within_message(&self) -> bool {
+        self.header > 0 || self.rest > 0
     }
 
     pub(super) fn pass(&mut self, mut bytes: &[u8]) {
@@ -90,14 +96,21 @@ pub(super) struct Unanswered {
 }
 
 impl Unanswered {
-    /// Counts the messages of a request as its `body` goes by.
-    pub(super) fn count<B>(&self, body: B) -> InspectFrame<B, impl FnMut(&Frame<Bytes>) + use<B>>
+    /// Counts the messages of a request as its `body` goes by, and copies it for a health `watch`.
+    pub(super) fn count<B>(
+        &self,
+        body: B,
+        watch: Option<Arc<WatchRequest>>,
+    ) -> InspectFrame<B, impl FnMut(&Frame<Bytes>) + use<B>>
     where
         B: Body<Data = Bytes>,
     {
         let (sent, mut messages) = (Arc::clone(&self.sent), MessageCounter::default());
         body.inspect_frame(move |frame| {
             if let Some(part) = frame.data_ref() {
+                if let Some(watch) = &watch {
+                    watch.record(part);
+                }
                 messages.pass(part);
                 sent.store(messages.count, Ordering::Relaxed);
             }
@@ -158,7 +171,7 @@ impl IdleStream {
                         Self::Timed(None)
                     };
                 }
-                Self::HandingOver(_) if reply.header > 0 || reply.rest > 0 => return Poll::Pending,
+                Self::HandingOver(_) if reply.is_within_message() => return Poll::Pending,
                 Self::HandingOver(rest) => {
                     let rest = rest.get_or_insert_with(|| Box::pin(sleep(HANDOVER_GRACE)));
                     return rest.as_mut().poll(cx);

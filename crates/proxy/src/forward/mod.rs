@@ -10,6 +10,7 @@
 
 mod broadcast;
 mod counts;
+mod health_watch;
 mod http1;
 mod idle_stream;
 mod local;
@@ -36,6 +37,7 @@ pub use self::broadcast::Broadcast;
 pub use self::local::LocalReply;
 use self::{
     counts::{Count, Counts},
+    health_watch::{Watch, WatchRequest},
     idle_stream::{IdleStream, MessageCounter, Unanswered},
     local::{LocalRequest, call_local},
 };
@@ -225,7 +227,7 @@ impl Forwarder {
     /// Passes on one call that comes `from` this client, and its answer back as it comes.
     pub(crate) async fn forward<B>(
         &self,
-        request: Box<Request<B>>,
+        mut request: Box<Request<B>>,
         sending: Sending,
         from: Arc<ClientConnection>,
     ) -> Response<ForwardedBody>
@@ -246,10 +248,12 @@ impl Forwarder {
                         .stepwise(sending.is_stepwise)
                 });
                 let unanswered = Unanswered::default();
-                let mut request = request.map(|body| unanswered.count(body));
                 if client.pooling().pins_clients() {
                     request.extensions_mut().insert(Arc::clone(&from.connected));
                 }
+                // A Watch that moves does not wait through an outage: its client must hear of that.
+                let watch = WatchRequest::of(&request, deadline);
+                let mut request = request.map(|body| unanswered.count(body, watch.clone()));
                 if sending.waits_for_ready {
                     request.extensions_mut().insert(WaitsForReady);
                 }
@@ -271,7 +275,8 @@ impl Forwarder {
                     Ok(response) => {
                         count.record_latency();
                         let call = (unanswered, on_lost, timeout);
-                        remote_reply(response, leader_call, count, call, from)
+                        let watch = watch.map(|watch| watch.follow(client, &response));
+                        remote_reply(response, leader_call, count, call, from, watch)
                     }
                     Err(status) => {
                         let status = on_lost.status(status);
@@ -328,6 +333,7 @@ fn remote_reply(
     mut count: Count,
     (unanswered, on_lost, timeout): (Unanswered, OnLost, Timeout),
     from: Arc<ClientConnection>,
+    watch: Option<Box<Watch>>,
 ) -> Response<ForwardedBody> {
     if response.status() != StatusCode::OK {
         count.on_http(response.status(), response.headers());
@@ -347,6 +353,7 @@ fn remote_reply(
             on_lost,
             timeout,
             idle: IdleStream::Active(from),
+            watch,
             ended,
         })))
     })
@@ -399,6 +406,7 @@ struct Relay {
     on_lost: OnLost,
     timeout: Timeout,
     idle: IdleStream,
+    watch: Option<Box<Watch>>,
     ended: bool,
 }
 
@@ -422,7 +430,13 @@ impl Relay {
         if self.ended {
             return Poll::Ready(None);
         }
-        let Poll::Ready(mut frame) = Pin::new(&mut self.body).poll_frame(cx) else {
+        let polled = match &mut self.watch {
+            Some(watch) if !self.messages.is_within_message() => {
+                watch.poll_frame(&mut self.body, cx)
+            }
+            _ => Pin::new(&mut self.body).poll_frame(cx),
+        };
+        let Poll::Ready(mut frame) = polled else {
             if let Poll::Ready(status) = expiry(&mut self.timeout, cx) {
                 self.count.on(status.code() as usize);
                 return Poll::Ready(Some(self.broken(status)));

@@ -321,6 +321,10 @@ impl ReplyBody {
         }
     }
 
+    pub(crate) const fn connection(&self) -> &Arc<ConnectionState> {
+        &self.carried.connection
+    }
+
     /// Takes in what the upstream sends while nobody reads it.
     pub(crate) fn park(&mut self, cx: &mut Context<'_>) {
         self.inbox.park(cx, &self.carried.connection.unread);

@@ -240,6 +240,37 @@ impl RemoteClient {
         &all.last().unwrap_or(self).picker
     }
 
+    /// Returns a function that gives the client for a further call like the one from `origin`. It keeps none of
+    /// this client's connections open, since a stream may outlive the policy by days.
+    pub(crate) fn downgrade(&self, origin: &Origin) -> impl Fn() -> Option<Self> + use<> {
+        let picker = origin.picked.picker.clone();
+        let Self {
+            endpoints,
+            tls,
+            secured,
+            connections,
+            settings,
+            proxy,
+            line,
+            successor,
+            ..
+        } = self.clone();
+        move || match picker.upgrade() {
+            None => successor.get().cloned(),
+            Some(picker) => Some(Self {
+                picker,
+                endpoints: Arc::clone(&endpoints),
+                tls: tls.clone(),
+                secured: secured.clone(),
+                connections,
+                settings: Arc::clone(&settings),
+                proxy: proxy.clone(),
+                line: Arc::clone(&line),
+                successor: Arc::clone(&successor),
+            }),
+        }
+    }
+
     /// Whether a new client of these settings would be the same as this one.
     #[must_use]
     pub fn serves(

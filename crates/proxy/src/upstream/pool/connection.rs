@@ -114,6 +114,11 @@ impl ConnectionState {
         }
     }
 
+    /// Whether the upstream has sent GOAWAY.
+    pub(crate) fn is_going_away(&self) -> bool {
+        lock(&self.received).go_away.is_some()
+    }
+
     /// Why the connection ends, if either side has said so.
     pub(super) fn end_cause(&self) -> Option<String> {
         let own = self.closed_for.get().map(ToString::to_string);

@@ -29,7 +29,7 @@ pub(crate) struct PickedEndpoint {
     /// What chose the endpoint, and its index there. The reference is weak because a
     /// reply may last for days, and must not keep connections to an upstream that the
     /// policy no longer names.
-    pub(super) picker: Weak<EndpointPicker>,
+    pub(crate) picker: Weak<EndpointPicker>,
     pub(super) at: usize,
 }
 

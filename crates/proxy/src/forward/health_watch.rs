@@ -1,0 +1,194 @@
+//! Moves a client's health Watch to a new connection when its own takes no more calls.
+//!
+//! A direct client drops its Watch at a GOAWAY, and watches the replica that it reaches next (gRFC A17).
+//! Through ferry it sees no GOAWAY. Ending its stream would not do: it would count ferry as unhealthy, and
+//! fail calls even after a routine GOAWAY.
+
+use std::{
+    fmt,
+    pin::Pin,
+    sync::{Arc, Mutex},
+    task::{Context, Poll, ready},
+    time::Duration,
+};
+
+use bytes::{Buf as _, Bytes};
+use ferry_layers::lock::lock;
+use futures_util::{FutureExt as _, future::BoxFuture};
+use http::{Request, Response, StatusCode};
+use http_body::{Body as _, Frame};
+use http_body_util::Full;
+use tokio::time::{Instant, sleep_until};
+use tonic::Status;
+
+use super::idle_stream::MessageCounter;
+use crate::upstream::{RemoteClient, ReplyBody, pool::status_in};
+
+const PATH: &str = "/grpc.health.v1.Health/Watch";
+const ENCODING: &str = "grpc-encoding";
+/// A request is only the name of a service. A Watch with a larger one is not moved.
+const MAX_REQUEST_BYTES: usize = 4 << 10;
+/// The least time between two moves. A server may send GOAWAY with the first call of each connection.
+const MOVE_EVERY: Duration = Duration::from_millis(500);
+
+type Reopening = BoxFuture<'static, Result<ReplyBody, Status>>;
+
+/// A copy of a Watch's request.
+pub(super) struct WatchRequest {
+    head: Request<()>,
+    /// `None` once it is too large.
+    body: Mutex<Option<Vec<u8>>>,
+    deadline: Option<Instant>,
+}
+
+impl WatchRequest {
+    /// `None` for any other method.
+    pub(super) fn of<B>(request: &Request<B>, deadline: Option<Instant>) -> Option<Arc<Self>> {
+        (request.uri().path() == PATH).then(|| {
+            let mut head = Request::new(());
+            head.method_mut().clone_from(request.method());
+            head.uri_mut().clone_from(request.uri());
+            head.headers_mut().clone_from(request.headers());
+            head.extensions_mut().clone_from(request.extensions());
+            Arc::new(Self {
+                head,
+                body: Mutex::new(Some(Vec::new())),
+                deadline,
+            })
+        })
+    }
+
+    pub(super) fn record(&self, part: &[u8]) {
+        let mut body = lock(&self.body);
+        body.take_if(|kept| kept.len() + part.len() > MAX_REQUEST_BYTES);
+        if let Some(kept) = &mut *body {
+            kept.extend_from_slice(part);
+        }
+    }
+
+    /// Follows the Watch that `client` has got this `response` to.
+    pub(super) fn follow(
+        self: Arc<Self>,
+        client: &RemoteClient,
+        response: &Response<ReplyBody>,
+    ) -> Box<Watch> {
+        let client = client.downgrade(&response.body().origin);
+        let encoding = response.headers().get(ENCODING).cloned();
+        let reopen = move || {
+            let body = Full::new(Bytes::from(lock(&self.body).clone()?));
+            let request = self.head.clone().map(|()| body);
+            let (client, encoding, deadline) = (client()?, encoding.clone(), self.deadline);
+            let reopening = async move {
+                let response = client.send(request, deadline).await?;
+                if let Some(status) = status_in(response.headers()) {
+                    return Err(status);
+                }
+                // The client has the first reply's headers, and can get no others.
+                if response.status() != StatusCode::OK
+                    || response.headers().get(ENCODING) != encoding.as_ref()
+                {
+                    return Err(Status::unavailable(
+                        "the upstream has gone away: watch its health again",
+                    ));
+                }
+                Ok(response.into_body())
+            };
+            Some(reopening.boxed())
+        };
+        Box::new(Watch {
+            reopen: Box::new(reopen),
+            state: State::open(response.body(), Instant::now()),
+            last: Vec::new(),
+            has_moved: false,
+        })
+    }
+}
+
+/// A Watch whose reply has begun.
+pub(super) struct Watch {
+    reopen: Box<dyn Fn() -> Option<Reopening> + Send + Sync>,
+    state: State,
+    /// The latest data that the client got, if it was whole messages, and whether the stream has moved since.
+    last: Vec<u8>,
+    has_moved: bool,
+}
+
+enum State {
+    /// Ready when the stream is to move.
+    Open(BoxFuture<'static, ()>),
+    Moving(Reopening),
+    /// It cannot be opened again.
+    Fixed,
+}
+
+impl State {
+    fn open(body: &ReplyBody, not_before: Instant) -> Self {
+        let connection = Arc::clone(body.connection());
+        Self::Open(Box::pin(async move {
+            connection.closed().await;
+            if Instant::now() < not_before {
+                sleep_until(not_before).await;
+            }
+        }))
+    }
+}
+
+impl Watch {
+    /// The next frame of `body`, which this may replace. The client must have no part of a message.
+    pub(super) fn poll_frame(
+        &mut self,
+        body: &mut ReplyBody,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        loop {
+            let closed = match &mut self.state {
+                State::Open(closed) => closed,
+                State::Fixed => return Pin::new(body).poll_frame(cx),
+                State::Moving(reopening) => {
+                    *body = ready!(reopening.poll_unpin(cx))?;
+                    self.state = State::open(body, Instant::now() + MOVE_EVERY);
+                    self.has_moved = true;
+                    continue;
+                }
+            };
+            let polled = Pin::new(&mut *body).poll_frame(cx);
+            let may_move = match &polled {
+                Poll::Ready(Some(Ok(frame))) if let Some(data) = frame.data_ref() => {
+                    // A Watch reports changes, and each new one begins with the present status.
+                    let mut data = data.clone();
+                    if std::mem::take(&mut self.has_moved) && data.starts_with(&self.last) {
+                        data.advance(self.last.len());
+                    }
+                    if data.is_empty() {
+                        continue;
+                    }
+                    let mut messages = MessageCounter::default();
+                    messages.pass(&data);
+                    self.last.clear();
+                    if !messages.is_within_message() {
+                        self.last.extend_from_slice(&data);
+                    }
+                    return Poll::Ready(Some(Ok(Frame::data(data))));
+                }
+                // The server may end its streams together with the GOAWAY.
+                Poll::Ready(_) => body.connection().is_going_away(),
+                Poll::Pending => true,
+            };
+            if !may_move || closed.poll_unpin(cx).is_pending() {
+                return polled;
+            }
+            let Some(reopening) = (self.reopen)() else {
+                self.state = State::Fixed;
+                return polled;
+            };
+            tracing::debug!("moving a health watch to a new connection");
+            self.state = State::Moving(reopening);
+        }
+    }
+}
+
+impl fmt::Debug for Watch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Watch").finish_non_exhaustive()
+    }
+}
