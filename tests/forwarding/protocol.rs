@@ -13,6 +13,7 @@ mod egress;
 mod endpoint_health;
 mod hop;
 mod http1;
+mod ingress;
 mod keep_alive;
 mod odd_headers;
 mod odd_servers;

@@ -7,6 +7,10 @@ use tonic::{Code, Status};
 /// How servers in C++, Go, Java and Rust say that they will not handle a message because of its size.
 const TOO_LARGE: [&str; 3] = ["larger than max", "too large", "exceeds maximum size"];
 
+/// What ferry says for HTTP 413. gRPC maps that to UNKNOWN, so a second tier has only this text to go by.
+pub(crate) const HTTP_TOO_LARGE: &str =
+    "the upstream answered with HTTP 413: the request is too large";
+
 /// What a status code is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Topic {
@@ -60,6 +64,7 @@ impl Topic {
 pub(crate) fn is_too_large(status: &Status) -> bool {
     matches!(status.code(), Code::ResourceExhausted | Code::OutOfRange)
         && TOO_LARGE.iter().any(|text| status.message().contains(text))
+        || status.message() == HTTP_TOO_LARGE
 }
 
 /// Whether `status` refuses the caller's credentials, or what they allow.

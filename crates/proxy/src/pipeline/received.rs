@@ -46,7 +46,7 @@ pub(super) struct Received {
 pub(super) enum Unread {
     /// The reply has at least this many bytes, which is more than its bound.
     TooLarge(usize),
-    /// A plain HTTP status refuses the path or the credentials.
+    /// A plain HTTP status refuses the path, the credentials or the size.
     Refused(Status),
     /// It is not one message, of a method that may stream.
     Streams,
@@ -87,6 +87,13 @@ where
 {
     let encoding = Encoding::of(response.headers());
     let (status, body, metadata) = match status_in(response.headers()) {
+        // Some proxies add a gRPC status to these, which says less.
+        _ if matches!(response.status().as_u16(), 502 | 504) => {
+            return Err(not_grpc(response.status()).into());
+        }
+        _ if response.status() == http::StatusCode::PAYLOAD_TOO_LARGE => {
+            return Err(Unread::Refused(not_grpc(response.status())));
+        }
         Some(status) => {
             let metadata = ReplyMetadata {
                 headers: None,

@@ -14,7 +14,7 @@ use tonic::{Code, Status, metadata::MetadataMap};
 
 use super::connection::ConnectionState;
 use crate::{
-    call::{Cause, OUTCOME_UNKNOWN, cause},
+    call::{Cause, OUTCOME_UNKNOWN, cause, codes::HTTP_TOO_LARGE},
     http2::{MALFORMED, field},
 };
 
@@ -146,15 +146,13 @@ pub(super) fn of_http(status: StatusCode) -> Code {
 /// no server to pass the batch to, but 502 or 504 if it lost the batch on the way or waited in
 /// vain.
 pub(crate) fn not_grpc(status: StatusCode) -> Status {
-    let (code, what) = match status.as_u16() {
-        502 | 504 => (Code::Unknown, "the batch may have taken effect"),
-        429 | 503 => (Code::Unavailable, "it is not accepting calls"),
-        _ => (of_http(status), "is it a gRPC service?"),
-    };
-    Status::new(
-        code,
-        format!("the upstream answered with HTTP {status}: {what}"),
-    )
+    let text = |what: &str| format!("the upstream answered with HTTP {status}: {what}");
+    match status.as_u16() {
+        502 | 504 => Cause::Lost(None).of(Status::unknown(text("the batch may have taken effect"))),
+        429 | 503 => Status::unavailable(text("it is not accepting calls")),
+        413 => Status::unknown(HTTP_TOO_LARGE),
+        _ => Status::new(of_http(status), text("is it a gRPC service?")),
+    }
 }
 
 /// Envoy's words for a call that it had passed on and then lost, or gave up waiting for. A call
@@ -179,7 +177,6 @@ pub(crate) fn unless_lost(http: StatusCode, status: Status) -> Result<Status, St
         _ if status.metadata().contains_key(OUTCOME_UNKNOWN) => true,
         200 => LOST_BY_ENVOY.iter().any(|words| said.contains(words)),
         429 | 503 => false,
-        502 | 504 => return Err(not_grpc(http)),
         _ => true,
     };
     if is_lost && status.code() == Code::Unavailable {
