@@ -13,7 +13,8 @@
 //! An upstream that fails every call at once always has the fewest. So a pool that has
 //! answered UNAVAILABLE, whose connection broke under a call, or that has failed several calls
 //! in a row, is ejected for a while and then given one call, whose answer decides whether it
-//! gets more.
+//! gets more. Other errors may be the callers' fault, so they eject nothing. But a pool with clearly more of
+//! them than its rival gains nothing by having fewer calls.
 //!
 //! A frozen upstream fails no call, so it is never ejected. If it led a cluster, its followers are,
 //! during the election. So while most pools are unhealthy, one that has stalled ranks below them.
@@ -25,6 +26,11 @@ use std::time::{Duration, Instant};
 /// two leaders, the first to recover takes all calls for as long.
 const EJECTION_FIRST: Duration = Duration::from_secs(1);
 const EJECTION_MAX: Duration = Duration::from_secs(4);
+
+/// A pool fails clearly more than another if their shares of errors differ by this many percentage points.
+const MORE_ERRORS: u32 = 15;
+/// It then wins this percentage of their draws at most: a little less than is fair, since it has had more.
+const FAILING_WINS: usize = 40;
 
 /// Whether a pool can take a call now, from worst to best.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -48,6 +54,8 @@ pub(crate) struct Load {
     pub(super) unanswered: u64,
     /// It has answered none of them for unusually long.
     pub(super) is_stalled: bool,
+    /// The percentage of errors among its latest answers; `None` before the first.
+    pub(super) errors: Option<u32>,
 }
 
 /// Chooses an index below `count`; `None` if `count` is 0. A readier pool wins however many
@@ -67,8 +75,15 @@ pub(super) fn choose(
         let readiest = readiest((0..count).map(load).enumerate().collect());
         drawn = draw_two(readiest.len(), &mut below).map(|place| readiest[place]);
     }
-    let least = drawn.into_iter().min_by_key(|(_, load)| load.unanswered);
-    least.map(|(place, _)| place)
+    drawn.sort_by_key(|(_, load)| load.unanswered);
+    let [(least, own), (other, rival)] = drawn;
+    let errors = own.errors.zip(rival.errors);
+    let fails_more = errors.is_some_and(|(own, rival)| own >= rival + MORE_ERRORS);
+    let is_ahead = own.unanswered < rival.unanswered;
+    if fails_more && is_ahead && !rival.is_stalled && below(100) >= FAILING_WINS {
+        return Some(other);
+    }
+    Some(least)
 }
 
 /// Two indices below `count`, which differ unless there is only one.
@@ -136,6 +151,7 @@ mod tests {
             ready,
             unanswered,
             is_stalled: false,
+            errors: None,
         }
     }
 
@@ -144,6 +160,7 @@ mod tests {
             ready,
             unanswered,
             is_stalled: true,
+            errors: None,
         }
     }
 
@@ -185,6 +202,27 @@ mod tests {
             let pools = [pool(Ready::Yes, 9), pool(ready, 0), pool(Ready::Yes, 1)];
             assert_eq!(all(&pools), [2; 6]);
         }
+    }
+
+    #[test]
+    fn quick_errors_win_no_calls_unless_all_pools_have_them() {
+        let wins = |errors: [Option<u32>; 3], busy: Load| {
+            let pools = [pool(Ready::Yes, 0), busy, busy];
+            let load = |place: usize| Load {
+                errors: errors[place],
+                ..pools[place]
+            };
+            let mut rng = fastrand::Rng::with_seed(1);
+            let draws = (0..3_000).map(|_| choose(3, load, |below| rng.usize(..below)));
+            draws.filter(|chosen| *chosen == Some(0)).count()
+        };
+        let (busy, frozen) = (pool(Ready::Yes, 5), stalled(Ready::Yes, 5));
+        for failing in [[100, 0, 0], [100, 60, 60], [30, 0, 0]] {
+            assert!((500..1_000).contains(&wins(failing.map(Some), busy)));
+            assert!(wins(failing.map(Some), frozen) > 1_800);
+        }
+        assert_eq!(wins([90, 85, 95].map(Some), busy), wins([Some(0); 3], busy));
+        assert!(wins([Some(100), None, None], busy) > 1_800);
     }
 
     #[test]

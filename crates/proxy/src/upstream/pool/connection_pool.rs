@@ -40,7 +40,7 @@ use super::{
     health_checks::{NotServing, PolledServices},
     http1::Http1Client,
     keep_alive::KeepAlive,
-    passive_health::{Failures, HealthSignal},
+    passive_health::{ErrorShare, Failures, HealthSignal},
 };
 
 /// The first and the longest pause between two attempts to connect while calls ask. It grows, or a
@@ -135,6 +135,7 @@ pub(crate) struct ConnectionPool {
     /// Set while the pool's last answers were that it takes no calls, or fails them.
     ejection: ArcSwapOption<Ejection>,
     failures: Failures,
+    pub(crate) errors: ErrorShare,
     pub(super) not_serving: NotServing,
     events: PoolEvents,
     pub(crate) call_count: Arc<CallCount>,
@@ -156,6 +157,7 @@ impl ConnectionPool {
             turn: AtomicUsize::new(0),
             ejection: ArcSwapOption::empty(),
             failures: Failures::default(),
+            errors: ErrorShare::default(),
             not_serving: NotServing::default(),
             events,
             call_count: Arc::default(),
@@ -181,6 +183,7 @@ impl ConnectionPool {
             },
             unanswered: self.call_count.unanswered.count(),
             is_stalled: self.call_count.unanswered.is_stalled(),
+            errors: self.errors.percent(),
         }
     }
 

@@ -8,7 +8,7 @@
 
 use std::sync::{
     Arc, Weak,
-    atomic::{AtomicUsize, Ordering},
+    atomic::{AtomicU32, AtomicUsize, Ordering},
 };
 
 use http::{HeaderMap, StatusCode};
@@ -83,10 +83,46 @@ impl Failures {
     }
 }
 
+/// The share of errors among an address's latest answers, whatever their status. Threads may overwrite each
+/// other's updates, which only drops samples.
+#[derive(Debug, Default)]
+pub(crate) struct ErrorShare {
+    per_million: AtomicU32,
+    answers: AtomicU32,
+}
+
+impl ErrorShare {
+    /// It is a mean over about this number of answers.
+    const ANSWERS: u32 = 64;
+
+    pub(crate) fn count(&self, is_error: bool) {
+        let mut answers = self.answers.load(Ordering::Relaxed);
+        if answers < Self::ANSWERS {
+            answers += 1;
+            self.answers.store(answers, Ordering::Relaxed);
+        }
+        let before = self.per_million.load(Ordering::Relaxed);
+        let share = (before * (answers - 1) + 1_000_000 * u32::from(is_error)) / answers;
+        if share != before {
+            self.per_million.store(share, Ordering::Relaxed);
+        }
+    }
+
+    pub(super) fn percent(&self) -> Option<u32> {
+        let has_answered = self.answers.load(Ordering::Relaxed) > 0;
+        has_answered.then(|| self.per_million.load(Ordering::Relaxed) / 10_000)
+    }
+}
+
 impl PickedEndpoint {
     /// Takes note of an answer, given its HTTP status and its headers or trailers.
     pub(crate) fn learn_from(&self, status: StatusCode, headers: &HeaderMap) {
-        if let Some(signal) = signal_of(status, headers) {
+        let code = crate::http2::field(headers, &Status::GRPC_STATUS);
+        let code = code.map(|code| Code::from_bytes(code.as_bytes()));
+        if code.is_some() || status != StatusCode::OK {
+            self.pool.errors.count(code != Some(Code::Ok));
+        }
+        if let Some(signal) = signal_of(status, code) {
             self.report(signal);
         }
     }
@@ -100,10 +136,10 @@ impl PickedEndpoint {
 }
 
 /// `None` if the head is not gRPC's, or if its status is still to come in the trailers.
-fn signal_of(status: StatusCode, headers: &HeaderMap) -> Option<HealthSignal> {
-    let Some(code) = crate::http2::field(headers, &Status::GRPC_STATUS) else {
+fn signal_of(status: StatusCode, code: Option<Code>) -> Option<HealthSignal> {
+    let Some(code) = code else {
         // This is how a proxy says that the service behind it is gone or full.
         return (of_http(status) == Code::Unavailable).then_some(HealthSignal::Unavailable);
     };
-    Some(HealthSignal::of(Code::from_bytes(code.as_bytes())))
+    Some(HealthSignal::of(code))
 }
