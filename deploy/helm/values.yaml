@@ -44,6 +44,7 @@ secrets: []
 # One proxy for many pods. Each replica batches only the calls that it receives, so run few.
 gateway:
   enabled: true
+  # "" or null leaves the number to an autoscaler.
   replicas: 2
   port: 1229
   # A cluster IP balances connections, not calls. A headless Service resolves to every ready pod,

@@ -300,6 +300,13 @@ def test_a_release_has_room_for_reused_values(render, tmp_path, size, is_gzipped
     assert len(base64.b64encode(gzip.compress(release))) <= 1 << 20
 
 
+@pytest.mark.parametrize("value, replicas", [("null", "absent"), ("", "absent"), (0, 0), (3, 3)])
+def test_an_autoscaler_can_own_the_replicas(render, value, replicas):
+    objects = render(f"--set=gateway.replicas={value}")
+    assert objects["Deployment", "ferry-gateway"]["spec"].get("replicas", "absent") == replicas
+    assert objects["PodDisruptionBudget", "ferry-gateway"]["spec"]["maxUnavailable"] == 1
+
+
 def test_equal_files_share_a_snapshot(render):
     assert mounted(render("--set=gateway.replicas=5,image.tag=next")) == mounted(render())
 

@@ -32,7 +32,9 @@ apiVersion: apps/v1
 kind: Deployment
 metadata: {{- $metadata }}
 spec:
+  {{- if not (has $gateway.replicas (list nil "")) }}
   replicas: {{ $gateway.replicas }}
+  {{- end }}
   {{- if $gateway.headless }}
   # Clients look a name up at most every 30 s, and DNS may cache it for another 30 s.
   minReadySeconds: 60
