@@ -380,7 +380,7 @@ async fn the_live_page_lists_busy_methods_first_says_why_they_are_unbatched_and_
     assert_sound(&shown);
     let why = text(&shown, "unbatched");
     assert!(
-        why.contains("metadata: {identity: [") && why.contains("x-unknown]}"),
+        why.contains("x-unknown: a call with this key is forwarded unbatched"),
         "{why}"
     );
     assert!(why.contains("DeleteSession: 1 entries"), "{why}");

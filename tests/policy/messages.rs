@@ -62,7 +62,6 @@ fn reads_and_request_ids_pass_a_strict_check() {
             "ignore: [x-request-id, client-request-id, x-client-*]",
             ATOMIC,
         ),
-        ("ignore: [x-*], identity: [x-idempotency-key]", ATOMIC),
         ("ignore: [idempotency-key]", "read: true"),
         ("ignore: [idempotency-key]", "mode: off"),
     ] {

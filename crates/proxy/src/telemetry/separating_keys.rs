@@ -336,7 +336,10 @@ mod tests {
     fn every_key_that_sends_calls_alone_is_named() {
         let found = found(OtherMetadata::Alone);
         assert_eq!(found.len(), 4, "{found:?}");
-        assert!(found[1].ends_with("{ignore: [x-span]}"), "{found:?}");
+        assert!(
+            found[1].starts_with("x-span: a call with this key"),
+            "{found:?}"
+        );
         assert!(found[3].ends_with("x-org, x-version]}"), "{found:?}");
     }
 }
