@@ -76,6 +76,8 @@ pub use model::shadow::{PartitionLimitOf, Shadow, ShadowBatch, ShadowCall, Shado
 #[doc(hidden)]
 pub use model::standalone::{Cut, Flight, Standalone, Step};
 #[doc(hidden)]
+pub use schedule::latest::Obstacles;
+#[doc(hidden)]
 pub use schedule::merging::{NotMerging, Reasons};
 #[doc(hidden)]
 pub use schedule::scheduler::Windowing;

@@ -20,12 +20,13 @@ use crate::batch::{
     admit::leavers::Leavers,
     admit::unsent::{UnsentCounter, UnsentOfKind},
     admit::waiter::Waiter,
-    schedule::merging::{Latest, NotMerging, Reasons},
+    schedule::latest::{BatchNote, Latest, Obstacles},
+    schedule::merging::{NotMerging, Reasons},
     wakeup::Wakeup,
     weight::{Amount, FULL},
     window::largest::LargestBatch,
 };
-use crate::{limit, lock::lock};
+use crate::{clock, limit, lock::lock};
 
 /// After this many batches of other partitions, the partition that is answered soonest and
 /// the one whose batches take longest are all but forgotten.
@@ -139,6 +140,7 @@ impl Queue {
                     ..KindState::default()
                 })
             });
+            lock(&kind.merging).forget_keys();
             Arc::clone(kind)
         });
         let own = own.collect();
@@ -258,12 +260,18 @@ impl Queue {
         Waiter { leavers, since }
     }
 
-    pub(crate) fn note_batch(&self, kind: usize, why_not: Option<NotMerging>, reasons: Reasons) {
-        let mut latest = lock(&self.kinds[kind].merging);
-        latest.note(why_not);
-        if reasons.calls > 0 {
-            latest.last = Some(reasons);
-        }
+    pub(crate) fn note_batch(&self, now: Instant, kind: usize, note: BatchNote) {
+        lock(&self.kinds[kind].merging).note(now, note);
+    }
+
+    /// What has lately kept apart the calls of the kind with this `name`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn obstacles(&self, name: &str) -> Obstacles {
+        let kinds = self.shared.kinds();
+        kinds.get(name).map_or_else(Obstacles::default, |kind| {
+            lock(&kind.merging).obstacles(clock::now())
+        })
     }
 
     /// The reasons for the last batch of the kind with this `name`.
@@ -279,7 +287,7 @@ impl Queue {
     pub fn why_not_merging(&self, name: &str) -> Option<NotMerging> {
         let kinds = self.shared.kinds();
         kinds.get(name).map_or(Some(NotMerging::NoCalls), |kind| {
-            lock(&kind.merging).why_not()
+            lock(&kind.merging).why_not(clock::now())
         })
     }
 

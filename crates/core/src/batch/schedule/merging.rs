@@ -14,13 +14,10 @@ const EXCEPTIONS: u64 = 10;
 /// How long the finding holds. Calls that do not wait cannot show that they would merge.
 const HOLDS: Duration = Duration::from_secs(1);
 
-/// A kind of call counts as merging for this number of batches after one that merged calls.
-const RECENT_BATCHES: u8 = 16;
-
 /// Why the latest batches of a kind held one call each.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum NotMerging {
-    /// There has been no batch.
+    /// There has been no batch lately.
     #[default]
     NoCalls,
     /// The upstream shows no queue that would make merging worth its delay.
@@ -45,29 +42,6 @@ pub struct Reasons {
     pub until_due: Duration,
     /// How long it then waited for a permit.
     pub until_permit: Duration,
-}
-
-/// What the latest batches of a kind were like.
-#[derive(Debug, Default)]
-pub(crate) struct Latest {
-    why_not: NotMerging,
-    merging_for: u8,
-    pub(crate) last: Option<Reasons>,
-}
-
-impl Latest {
-    pub(crate) const fn note(&mut self, why_not: Option<NotMerging>) {
-        match why_not {
-            Some(why) => {
-                (self.why_not, self.merging_for) = (why, self.merging_for.saturating_sub(1))
-            }
-            None => self.merging_for = RECENT_BATCHES,
-        }
-    }
-
-    pub(crate) fn why_not(&self) -> Option<NotMerging> {
-        (self.merging_for == 0).then_some(self.why_not)
-    }
 }
 
 #[derive(Debug, Default)]
