@@ -6,6 +6,7 @@ mod about;
 mod clients;
 mod controls;
 mod host;
+pub(crate) mod hot_key;
 mod last_batch;
 mod not_merging;
 mod page;

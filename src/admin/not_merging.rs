@@ -7,6 +7,15 @@ use super::plan::MethodCounts;
 
 const LINGER: &str = "set window: {close: fixed, linger: 20ms}";
 
+/// Describes the method's hot key, if it has had one in the last half minute.
+pub(super) fn hot_key(method: &Method, counts: &MethodCounts) -> Option<String> {
+    if method.mode == Mode::Enforce && counts.obstacles.has_hot_key {
+        super::hot_key::describe(method)
+    } else {
+        None
+    }
+}
+
 pub(super) fn why(method: &Method, counts: &MethodCounts) -> Option<String> {
     if method.mode != Mode::Enforce {
         return Some(
@@ -21,11 +30,12 @@ pub(super) fn why(method: &Method, counts: &MethodCounts) -> Option<String> {
     // A linger is no cure for a quota if the calls already merge behind one.
     let merges_by_linger = method.window.close == Close::Fixed && counts.not_merging.is_none();
     Some(match (counts.not_merging, &counts.per_call_key) {
+        (Some(NotMerging::NoCalls), _) if counts.last_batch.is_some() => "it has sent no batch in the last 30 seconds".into(),
         (Some(NotMerging::NoCalls), _) if counts.alone.is_empty() => "it has had no call yet".into(),
         (Some(NotMerging::NoCalls), _) => "all of its calls were unbatched".into(),
         (Some(_), Some(key)) => format!("its calls differ in the metadata {key}").trim_end_matches('.').into(),
-        (Some(NotMerging::NoCompany), _) if counts.alone.contains_key("unmerged") => {
-            "calls that waited together could not share a batch: they differed in their metadata or in fields outside the entries, or had the same key".into()
+        (Some(NotMerging::NoCompany), _) if counts.obstacles.was_futile => {
+            "calls that waited together could not share a batch: they differed in their metadata or in fields outside the entries".into()
         }
         _ if counts.is_over_quota && !merges_by_linger => format!("the upstream keeps refusing single calls with RESOURCE_EXHAUSTED; if it has a quota on requests, {cure}"),
         (None, _) => return None,

@@ -10,7 +10,7 @@ use axum::{
     http::{HeaderMap, StatusCode},
     response::{IntoResponse, Response},
 };
-use ferry_layers::batch::{NotMerging, Reasons};
+use ferry_layers::batch::{NotMerging, Obstacles, Reasons};
 use ferry_policy::{self as policy, Mode};
 use ferry_proxy::{
     learned::MethodKnowledge,
@@ -25,6 +25,8 @@ use super::controls::{Controls, Shared, bearer};
 pub(crate) struct MethodCounts {
     #[serde(skip)]
     pub(crate) not_merging: Option<NotMerging>,
+    #[serde(skip)]
+    pub(crate) obstacles: Obstacles,
     #[serde(skip)]
     pub(crate) knowledge: Option<Arc<MethodKnowledge>>,
     #[serde(skip)]
@@ -54,10 +56,12 @@ struct MethodPlan {
     method: String,
     /// Its current mode.
     mode: &'static str,
-    /// Whether its latest batches merged calls, and if not, why.
+    /// Whether its batches of the last half minute merged calls.
     merging: bool,
     /// A method that merges has this too, if some of its calls do not.
     why_not_merging: Option<String>,
+    /// Whether `why_not_merging` names a hot key.
+    hot_key: bool,
     /// Why its last batch left when it did, and what limited it.
     last_batch: Option<String>,
     /// Audits by their result.
@@ -196,13 +200,20 @@ fn plans(controls: &Controls, token: Option<&[u8]>) -> Plans {
     let separating_keys = (controls.separating)();
     let methods = policy.methods.iter().map(|method| {
         let counts = (controls.counts)(&method.path);
-        let why_not_merging = super::not_merging::why(method, &counts);
+        let hot_key = super::not_merging::hot_key(method, &counts);
         let knowledge = counts.knowledge.as_ref();
         let held = knowledge.and_then(|it| it.why_not_merging(may_see_data));
         let may_merge = held.is_none() || knowledge.is_some_and(|it| it.may_merge());
         let stop = policy
             .stop(&method.path)
             .and_then(|_| policy::notice(&policy, &method.path));
+        // A suspension for one identity must not hide the hot key of the others.
+        let why_not_merging = match (held, &hot_key) {
+            (Some(held), Some(hot_key)) => Some(format!("{held}; {hot_key}")),
+            (Some(held), None) => Some(held),
+            (None, Some(hot_key)) => Some(hot_key.clone()),
+            (None, None) => super::not_merging::why(method, &counts),
+        };
         MethodPlan {
             method: method.path[1..].to_owned(),
             mode: method.mode.name(),
@@ -211,7 +222,8 @@ fn plans(controls: &Controls, token: Option<&[u8]>) -> Plans {
                 && may_merge
                 && method.mode == Mode::Enforce
                 && counts.not_merging.is_none(),
-            why_not_merging: stop.or(held).or(why_not_merging),
+            hot_key: stop.is_none() && hot_key.is_some(),
+            why_not_merging: stop.or(why_not_merging),
             last_batch: counts.last_batch.map(super::last_batch::describe),
             audits: knowledge.and_then(|it| it.audits()),
             counts,

@@ -12,7 +12,7 @@ use std::{
 };
 
 use ferry_layers::{
-    batch::{BatchLayer, NotMerging, Queue, Timeout},
+    batch::{BatchLayer, NotMerging, Obstacles, Queue, Timeout},
     clock::now,
     limit::{LimitLayer, LimitView},
     lock::lock,
@@ -336,6 +336,15 @@ impl Assembly {
         unsent
     }
 
+    /// What has lately kept the calls of `path` apart, in any group.
+    pub(super) fn obstacles(&self, path: &str) -> Obstacles {
+        self.lanes
+            .iter()
+            .filter_map(|lane| lock(&lane.queue).clone())
+            .map(|queue| queue.obstacles(path))
+            .fold(Obstacles::default(), Obstacles::or)
+    }
+
     /// What was counted of the calls of `path`.
     pub(super) fn counts(&self, path: &str) -> MethodCounts {
         let queues = self
@@ -349,6 +358,7 @@ impl Assembly {
         MethodCounts {
             knowledge: self.evidence.of(path),
             last_batch,
+            obstacles: self.obstacles(path),
             per_call_key: lock(&self.separating).per_call_key(path),
             ..self.counters.counts(path, reason.flatten())
         }
@@ -456,6 +466,7 @@ impl MethodCounters {
         let observed = lock(&self.observed).get(path).cloned();
         MethodCounts {
             not_merging,
+            obstacles: Obstacles::default(),
             knowledge: None,
             last_batch: None,
             per_call_key: None,

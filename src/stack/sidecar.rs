@@ -1,7 +1,10 @@
 //! A sidecar's policy while it runs: put into force, watched for changes, and shown on the
 //! admin pages.
 
-use std::sync::{Arc, Weak};
+use std::{
+    collections::HashSet,
+    sync::{Arc, Weak},
+};
 
 use arc_swap::ArcSwap;
 use ferry_base::{telemetry::CertificateExpiry, transport::ServerTls};
@@ -129,7 +132,7 @@ impl Sidecar {
                 tokio::join!(
                     watched.watch(),
                     keep_reflected(&watched, &in_force, has_lost_field),
-                    keep_warning_of_unsent(&reported)
+                    keep_warning(&reported, &watched)
                 );
             }),
         })
@@ -165,12 +168,23 @@ impl Sidecar {
     }
 }
 
-async fn keep_warning_of_unsent(assembly: &Weak<Assembly>) {
+/// Warns of unsent calls, and once for each method of a key on which calls queue.
+async fn keep_warning(assembly: &Weak<Assembly>, live: &ReloadablePolicy) {
+    let mut warned = HashSet::new();
     loop {
         tokio::time::sleep(UnsentCalls::POLL_EVERY).await;
         let Some(assembly) = assembly.upgrade() else {
             return;
         };
         assembly.warn_of_unsent();
+        for method in &live.policy().methods {
+            if !warned.contains(&method.path)
+                && assembly.obstacles(&method.path).queues_on_key
+                && let Some(finding) = crate::admin::hot_key::describe(method)
+            {
+                tracing::warn!("{}: {finding}", &method.path[1..]);
+                warned.insert(method.path.clone());
+            }
+        }
     }
 }

@@ -7,6 +7,7 @@ mod empty_parts;
 mod envelopes;
 mod forecast;
 mod histories;
+mod hot_keys;
 mod models;
 mod new_fields;
 mod old_replies;

@@ -1,0 +1,59 @@
+//! Names the fields of a hot key and its remedy, for `/plan` and the log. A key's value is never known here.
+
+use std::collections::BTreeSet;
+
+use ferry_layers::wire::{KeyUse, Plan, rules::Matching};
+use ferry_policy::Method;
+
+/// Describes a hot key of `method`; `None` if its rule keeps no keys apart.
+pub(crate) fn describe(method: &Method) -> Option<String> {
+    let keys = unique_keys(&method.plan);
+    if keys.is_empty() {
+        return None;
+    }
+    let keys = Vec::from_iter(keys).join(", or the same ");
+    let remedy = if !method.plan.rules().read {
+        format!(
+            "Only if the batch method applies its entries one after another, let them merge with \
+             `ferry verify --allow-writes --write --sequential {}`; see \
+             docs/reference/verify.md#writes-to-one-key",
+            &method.path[1..]
+        )
+    } else if method.plan.keys() == KeyUse::Distinct {
+        "If the batch method accepts a key twice, remove on_duplicate_key".to_owned()
+    } else {
+        "If the batch method answers every entry, and in order, set reply.match: position"
+            .to_owned()
+    };
+    Some(format!(
+        "many calls have the same {keys} (a hot key), and a batch holds each key only once. {remedy}"
+    ))
+}
+
+/// The keys that may occur only once in a batch, each by the names of its fields.
+fn unique_keys(plan: &Plan) -> BTreeSet<String> {
+    let rules = plan.rules();
+    let matched: Vec<&String> = match &rules.matching {
+        _ if rules.deduplicates() || rules.generated_id.is_some() => Vec::new(),
+        Matching::Key(pairs) => pairs.iter().map(|pair| &pair.entry.name).collect(),
+        // These keep calls apart once the upstream has reordered a reply.
+        Matching::Position(clues) if plan.keys() != KeyUse::Distinct => clues
+            .iter()
+            .filter(|clue| clue.identifies && !clue.is_whole_entry)
+            .map(|clue| &clue.key.entry.name)
+            .collect(),
+        Matching::Position(_) | Matching::Index(_) => Vec::new(),
+    };
+    let mut keys = vec![matched];
+    if plan.keys() == KeyUse::Distinct {
+        keys.push(plan.entry_key().iter().collect());
+    }
+    let name = |field: &String| match field.as_str() {
+        "" | "." => plan.batched_name().to_owned(),
+        _ => field.clone(),
+    };
+    keys.into_iter()
+        .filter(|fields| !fields.is_empty())
+        .map(|fields| Vec::from_iter(fields.into_iter().map(name)).join(" and "))
+        .collect()
+}
