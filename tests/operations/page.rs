@@ -431,17 +431,18 @@ async fn the_live_page_while_shedding_names_the_reason_in_words_and_not_by_colou
 
 #[tokio::test]
 #[ignore = "needs Chromium"]
-async fn the_live_page_with_the_upstream_refusing_lists_the_failed_batches() {
+async fn the_live_page_with_the_upstream_refusing_lists_the_batches_and_shows_no_outage() {
     let upstream = Upstream::answering().await;
     // The sidecar finds its upstream ready; from then on every batch is refused.
-    let sidecar = hurried(upstream.address).await;
+    let policy = policy_file(ANY, ANY, &one_at_a_time(upstream.address));
+    let sidecar = Sidecar::with_policy(&policy).await;
     for _ in 0..100_000 {
         upstream.refuse(refusal());
     }
     let loading = Loading::start(sidecar.address, "page-");
     let look = Look {
-        until: "document.getElementById('ghosts').textContent !== '–' \
-                && /failed with FAILED_PRECONDITION/.test(document.getElementById('recent').textContent)",
+        until: "/FAILED_PRECONDITION/.test(document.getElementById('own-errors').textContent) \
+                && /answered with FAILED_PRECONDITION/.test(document.getElementById('recent').textContent)",
         dark: true,
         picture: "upstream-refusing-dark",
         ..Look::default()
@@ -450,6 +451,45 @@ async fn the_live_page_with_the_upstream_refusing_lists_the_failed_batches() {
     loading.stop();
     assert_sound(&shown);
     assert!(text(&shown, "recent").contains("CreateSession"), "{shown}");
+    assert_eq!(text(&shown, "state"), "ready");
+    assert_eq!(text(&shown, "failed"), "0/s");
+    assert!(!text(&shown, "words").contains('✕'), "{shown}");
+}
+
+#[tokio::test]
+#[ignore = "needs Chromium"]
+async fn the_live_page_names_a_hot_key_and_tells_a_bad_token_from_a_failure() {
+    let upstream = Upstream::answering().await;
+    let policy = policy_file(ANY, ANY, &one_at_a_time(upstream.address));
+    let rule = "    batched_field: sessions\n";
+    let keyed = format!("{rule}    on_duplicate_key: next_batch\n");
+    let sidecar = Sidecar::with_policy(&policy.replacen(rule, &keyed, 1)).await;
+    let line = Line::open(sidecar.address).await;
+    let calls = tokio::spawn(async move {
+        loop {
+            upstream.refuse(tonic::Status::unauthenticated("expired"));
+            upstream.refuse(tonic::Status::internal("broken"));
+            join_all((0..40).map(|_| line.ask(grpc(CREATE), old_form("secret", b"s")))).await;
+            tokio::time::sleep(Duration::from_millis(300)).await;
+        }
+    });
+    let look = Look {
+        until: "/same client_id/.test(document.getElementById('sentence').textContent) \
+                && /UNAUTHENTICATED/.test(document.getElementById('own-errors').textContent) \
+                && /INTERNAL/.test(document.getElementById('trouble').textContent) \
+                && /failed with INTERNAL/.test(document.getElementById('recent').textContent)",
+        picture: "hot-key",
+        ..Look::default()
+    };
+    let shown = look.at(sidecar.admin).await;
+    calls.abort();
+    assert_sound(&shown);
+    assert!(!text(&shown, "sentence").contains("linger"), "{shown}");
+    assert!(
+        !text(&shown, "trouble").contains("UNAUTHENTICATED"),
+        "{shown}"
+    );
+    assert!(!text(&shown, "words").contains("secret"), "{shown}");
 }
 
 #[tokio::test]

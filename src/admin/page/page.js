@@ -168,8 +168,8 @@
     }, 0);
   }
 
-  // Errors that concern one caller's own request. They count as failed, but are no sign of trouble.
-  const OWN_ERRORS = ["invalid_argument", "not_found", "already_exists", "permission_denied", "failed_precondition", "aborted", "out_of_range"];
+  // Errors that concern one caller's own request. A healthy service returns them, so they are no failures.
+  const OWN_ERRORS = ["invalid_argument", "not_found", "already_exists", "permission_denied", "failed_precondition", "aborted", "out_of_range", "unauthenticated"];
   // Which of these a timeout gets depends on whether the client or ferry notices it first.
   const GONE = ["cancelled", "deadline_exceeded"];
 
@@ -186,6 +186,7 @@
   function figures(before, after, want = {}) {
     const seconds = (after.at - before.at) / 1000;
     const byCode = errors(before, after, want), answered = byCode.filter(([code]) => !GONE.includes(code));
+    const failures = answered.filter(([code]) => !OWN_ERRORS.includes(code));
     const limited = (outcome) => rate(before, after, "ferry_limited_calls_total", { ...want, outcome });
     const mean = (name) => {
       const count = sum(after.series, name + "_count", want) - sum(before.series, name + "_count", want);
@@ -196,7 +197,8 @@
     const forwards = !want.method && !rate(before, after, "ferry_entry_seconds_count") && rate(before, after, "ferry_forwarded_seconds_count") > 0;
     const latency = forwards ? "ferry_forwarded_seconds" : "ferry_entry_seconds";
     return {
-      seconds, out, forwards, answered,
+      seconds, out, forwards, failures,
+      own: answered.filter(([code]) => OWN_ERRORS.includes(code)),
       ended: rate(before, after, "ferry_calls_total", want),
       ok: rate(before, after, "ferry_calls_total", { ...want, code: "ok" }),
       // Calls, not entries: a call that brings a hundred entries saves no proposal by that.
@@ -211,7 +213,7 @@
       forwarded: rate(before, after, "ferry_forwarded_total"),
       again: ["retry", "bisect", "isolate"].reduce((all, reason) => all + rate(before, after, "ferry_batches_again_total", { reason }), 0),
       errors: total(byCode),
-      failed: total(answered.filter(([code]) => !OWN_ERRORS.includes(code))),
+      failed: total(failures),
       gone: total(byCode.filter(([code]) => GONE.includes(code))),
       cancelled: rate(before, after, "ferry_entries_cancelled_total", want) + limited("left") + limited("expired"),
     };
@@ -221,6 +223,8 @@
 
   const LITTLE_SAVED = 25; // per cent, below which the headline says why
   let planned = null; // the last answer of /plan
+
+  const verdict = (one) => ` ${short(one.method)} is ${one.merging ? "merging in part" : "not merging"}: ${one.why_not_merging}.`;
 
   // Why most calls do not merge, as a sentence; empty if that is not known.
   function whyNot(before, after) {
@@ -235,7 +239,7 @@
     const [[reason, unbatched] = ["", 0]] = values(after.series, "ferry_entries_alone_total", "reason")
       .map((reason) => [reason, of("ferry_entries_alone_total", { method, reason })]).sort((a, b) => b[1] - a[1]);
     if (2 * unbatched > callsOf(busiest) && !(reason === "unmerged" && busiest.why_not_merging)) return ` Most calls of ${short(method)} are unbatched, because ${REASONS[reason] || "of their encoding or content"}.`;
-    return busiest.why_not_merging ? ` ${short(method)} is ${busiest.merging ? "merging in part" : "not merging"}: ${busiest.why_not_merging}.` : "";
+    return busiest.why_not_merging && !busiest.hot_key ? verdict(busiest) : "";
   }
 
   // Idle methods, and algorithms other than little, have no such series.
@@ -266,12 +270,13 @@
     const share = Math.floor(1000 * (now.ok / all)) / 10;
     if (all > 0) success.replaceChildren(element("b", `${number(share, 1)}\u00a0%`), ` of calls succeed: ${rateText(now.ok)} of ${rateText(all)} a second.`);
     else success.replaceChildren(stalled ? element("b", "Calls are waiting, and none was answered.") : "No gRPC call has ended.");
-    success.dataset.state = stalled || mostlyFail(now) ? "bad" : now.errors > 0 ? "warn" : "";
-    const failed = total(now.answered), lines = [];
+    success.dataset.state = stalled || mostlyFail(now) ? "bad" : now.failed + now.gone > 0 ? "warn" : now.errors > 0 ? "neutral" : "";
+    const failed = now.failed, lines = [];
     const shed = now.shed > 0 ? ` Of these, ${rateText(Math.min(now.shed, failed))} are refused for load.` : "";
-    if (failed > 0) lines.push(`✕ ${rateText(failed)} calls a second fail: ${byStatus(now.answered)}.${shed}`);
+    if (failed > 0) lines.push(`✕ ${rateText(failed)} calls a second fail: ${byStatus(now.failures)}.${shed}`);
     if (now.gone > 0) lines.push(`✕ ${rateText(now.gone)} callers a second leave or time out. Their writes may still be applied.`);
     say("trouble", lines.join("\n"));
+    say("own-errors", now.own.length ? `${rateText(total(now.own))} calls a second get an answer about their request or credentials, which is no outage: ${byStatus(now.own)}.` : "");
   }
 
   // Each endpoint with its state. The embedded store has none, and is shown by its `name`.
@@ -320,6 +325,8 @@
         : `${idle ? "Idle: no" : "No"} ${node ? "call was answered" : "batch was sent"} in the last ten seconds.`);
     }
     if (saved < LITTLE_SAVED) sentence.append(whyNot(before, after));
+    // Calls can queue on one key however well the others merge.
+    if (planned) sentence.append(...planned.methods.filter((one) => one.hot_key).map(verdict));
     const most = Math.max(calls, out, 1e-9);
     byId("bar-in").style.width = `${(100 * calls) / most}%`;
     byId("bar-out").style.width = `${(100 * out) / most}%`;
@@ -342,8 +349,8 @@
     say("shed", thousands(now.shed) + "/s");
     say("shed-note", perReason.map(([reason, value]) => `${reason} ${thousands(value)}/s`).join(", ") || "none refused for load");
     byId("tile-shed").dataset.state = now.shed > 0 ? "bad" : "";
-    say("failed", thousands(total(now.answered)) + "/s");
-    say("failed-note", byStatus(now.answered) || (now.gone > 0 ? "apart from timeouts" : "none"));
+    say("failed", thousands(now.failed) + "/s");
+    say("failed-note", byStatus(now.failures) || (now.gone > 0 ? "apart from timeouts" : "none"));
     byId("tile-failed").dataset.state = now.failed > 0 ? "bad" : "";
     say("cancelled", rateText(now.gone) + "/s");
     say("cancelled-note", now.gone > 0 ? `${rateText(Math.min(now.cancelled, now.gone))}/s dropped unsent; the rest may be applied` : "none");
@@ -546,8 +553,9 @@
     at.replaceChildren(...(told.length ? told.slice(0, 50) : [null]).map((one) => {
       if (!one) return element("p", "None recorded.");
       const parts = Object.entries(one.seconds || {}).map(([stage, value]) => `${stage} ${time(value)}`).join(" · ");
-      const told = element("p", "", one.outcome === "committed" ? {} : { class: "failed" });
-      const what = one.outcome === "committed" ? "slow" : `✕ failed with ${one.status}:`;
+      const isOwn = OWN_ERRORS.includes(one.status?.toLowerCase());
+      const told = element("p", "", one.outcome === "committed" || isOwn ? {} : { class: "failed" });
+      const what = one.outcome === "committed" ? "slow" : isOwn ? `answered with ${one.status}:` : `✕ failed with ${one.status}:`;
       told.append(element("b", `${what} ${short(one.method)}`), `, ${one.entries} entries, ${time(one.seconds_ago)} ago: ${parts}`);
       return told;
     }));
