@@ -122,3 +122,21 @@ async fn a_stub_costs_one_batch_and_a_trial_under_fixed_batching() {
         &server.same(&ferry, "Create", &keys("k", 4)).await
     ));
 }
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_bad_token_brings_no_advice_on_the_policy() {
+    for code in [Code::Unauthenticated, Code::PermissionDenied] {
+        for (rule, name) in [(CREATE, "Create"), (GET, "Get")] {
+            let server = Server::of_records(move |_, _| Err(code)).await;
+            let ferry = server.behind(&[rule, BY_POSITION]).await;
+            for _ in 0..5 {
+                server.same(&ferry, name, &keys("k", 4)).await;
+            }
+            let why = why_not_merging(&ferry).await;
+            assert!(why.contains("its credentials"), "{why}");
+            let said = why + &ferry.said();
+            assert!(!said.contains("in the policy"), "{said}");
+        }
+    }
+}

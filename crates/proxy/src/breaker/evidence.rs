@@ -1,7 +1,7 @@
 //! What the upstream's answers show against merging, and whom that concerns. PURE.
 
 use ferry_layers::wire::frame::STATUS_NAMES;
-use tonic::Status;
+use tonic::{Code, Status};
 
 use super::{codes::Codes, terms::Trigger};
 
@@ -43,6 +43,8 @@ pub(crate) struct Evidence {
     said: Option<String>,
     /// The key of the policy that would help.
     key: Option<&'static str>,
+    /// The upstream rejected the caller's credentials, which no key of the policy can change.
+    is_unauthenticated: bool,
     /// The errors of single calls that would fail a batch.
     pub(super) fatal: Codes,
 }
@@ -54,6 +56,7 @@ impl Evidence {
             what: what.into(),
             said: None,
             key: None,
+            is_unauthenticated: false,
             fatal: Codes::default(),
         }
     }
@@ -76,6 +79,7 @@ impl Evidence {
                 STATUS_NAMES[status.code() as usize]
             ),
             said: Some(quoted(status.message())),
+            is_unauthenticated: status.code() == Code::Unauthenticated,
             ..self
         }
     }
@@ -87,6 +91,7 @@ impl Evidence {
             text = format!("{text} {said}");
         }
         match self.key {
+            Some(_) if self.is_unauthenticated => format!("{text}; check the caller's credentials"),
             Some(key) => format!("{text}; see {key} in the policy"),
             None => text,
         }
@@ -100,6 +105,14 @@ pub(super) fn quoted(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_expired_token_names_no_setting() {
+        let evidence = Evidence::new(Trigger::Failures, "batches keep failing")
+            .with_status(&Status::unauthenticated("expired"))
+            .see("on_error.bisect");
+        assert!(!evidence.describe(true).contains("policy"));
+    }
 
     #[test]
     fn the_upstreams_words_are_only_for_those_who_may_see_data() {

@@ -103,8 +103,12 @@ impl Methods {
     /// It has denied this `scope`. A client's role may list only the methods that the client calls.
     pub(crate) fn on_denied(&self, scope: Scope, status: &Status) {
         if !self.permitted.contains(scope.identity) {
-            let evidence = Evidence::new(Trigger::Denied, "all its batches have failed");
-            self.report(scope, evidence.with_status(status).see("call"));
+            // No setting helps, and the other callers still merge.
+            let what = "its credentials are invalid or do not cover the batch method, since all its batches have failed";
+            self.report(
+                scope,
+                Evidence::new(Trigger::Denied, what).with_status(status),
+            );
         }
     }
 
