@@ -46,6 +46,9 @@ fn a_write_that_loses_its_idempotency_key_fails_a_strict_check() {
         "ignore: [idem*]",
         "ignore: [shop-idempotency-*]",
         "call_ids: [x-idempotency-key]",
+        "identity: [authorization, Idempotency-Key]",
+        "identity: [x-dedup-id]",
+        "ignore: [x-*], identity: [x-idempotency-key]",
     ] {
         let (passes, said) = check(&policy(metadata, ATOMIC));
         assert!(
@@ -63,6 +66,8 @@ fn reads_and_request_ids_pass_a_strict_check() {
             ATOMIC,
         ),
         ("ignore: [idempotency-key]", "read: true"),
+        ("identity: [idempotency-key]", "read: true"),
+        ("identity: [authorization, x-api-key]", ATOMIC),
         ("ignore: [idempotency-key]", "mode: off"),
     ] {
         let (passes, said) = check(&policy(metadata, rule));

@@ -19,7 +19,7 @@ pub fn warnings(policy: &Policy) -> Vec<String> {
         .collect()
 }
 
-/// A warning for each name under `metadata` that keeps the idempotency key of a write from the upstream.
+/// A warning for each name under `metadata` that defeats the idempotency key of a write.
 pub(crate) fn dropped_idempotency_keys(policy: &Policy) -> Vec<String> {
     let mut methods = policy.methods.iter();
     let Some(write) = methods.find(|method| method.mode != Mode::Off && !method.plan.rules().read)
@@ -27,7 +27,13 @@ pub(crate) fn dropped_idempotency_keys(policy: &Policy) -> Vec<String> {
         return Vec::new();
     };
     let mut warnings = Vec::new();
-    for (list, role) in [("ignore", Role::Ignored), ("call_ids", Role::Id)] {
+    let dropped = "which a batch then drops";
+    let shared = "with which a call can then share a batch with its own retry";
+    for (list, role, effect) in [
+        ("ignore", Role::Ignored, dropped),
+        ("call_ids", Role::Id, dropped),
+        ("identity", Role::Identity, shared),
+    ] {
         for name in policy.metadata.written(role) {
             let finding = if is_idempotency_key(&name) {
                 "looks like an idempotency key".to_owned()
@@ -37,8 +43,9 @@ pub(crate) fn dropped_idempotency_keys(policy: &Policy) -> Vec<String> {
                 continue;
             };
             warnings.push(format!(
-                "metadata.{list}: {name} {finding}, which a batch then drops, so a retried write such as {} \
-                 can be applied twice; remove it from the list",
+                "metadata.{list}: {name} {finding}, {effect}, so a retried write such as {} \
+                 can be applied twice; remove it from the list, and for a header of your own set \
+                 metadata.other: alone",
                 &write.path[1..]
             ));
         }
