@@ -29,7 +29,8 @@ const CURES: [(&str, &str); 5] = [
     ("too_large", "Raise max_message_bytes if they exceed it"),
     (
         "unbatchable_if",
-        "Remove that condition only if such calls can safely share a batch",
+        "Remove that condition only if such calls can safely share a batch. Keep it if its field \
+         is an idempotency key",
     ),
 ];
 

@@ -27,10 +27,14 @@ const MAX_NAME_BYTES: usize = 128;
 /// A key is per call if this many calls in a row had different values.
 const PER_CALL_RUN: usize = 32;
 const PER_CALL: &str = "nearly every call has its own value, so none share a batch";
-/// Words in the names of keys that a service needs in order to answer correctly.
-const NEEDED: [&str; 10] = [
-    "auth", "token", "key", "secret", "cookie", "session", "password", "tenant", "cert", "user",
+/// A key is constant, and so names no single write, if this many calls had the same value and none another.
+const CONSTANT_RUN: usize = 32;
+/// Words in the names of credentials. Idempotency keys have such names too, as in `x-payment-key`.
+const OF_CREDENTIALS: [&str; 8] = [
+    "auth", "token", "key", "secret", "cookie", "session", "password", "cert",
 ];
+/// Words in the names of other keys that say who is calling.
+const OF_CALLERS: [&str; 2] = ["tenant", "user"];
 
 /// How the names of call ids end. A server may require such a key, so batches should carry one.
 const ID_ENDINGS: [&str; 3] = ["id", "id-bin", "ref"];
@@ -50,6 +54,7 @@ pub struct SeparatingKeys {
 struct Seen {
     /// The hashes of its latest values, as long as none has come again.
     run: HashSet<u64>,
+    calls: usize,
     varies: bool,
     is_per_call: bool,
     is_logged: bool,
@@ -170,7 +175,7 @@ impl SeparatingKeys {
             }
             () => return None,
         };
-        let is_needed = NEEDED.iter().any(|word| name.contains(word));
+        let has_any = |words: &[&str]| words.iter().any(|word| name.contains(word));
         let extended = |key: &str, role| {
             let written = self.rules.written(role).into_iter();
             let written = String::from_iter(written.map(|other| format!("{other:?}, ")));
@@ -186,19 +191,23 @@ impl SeparatingKeys {
                  These calls must stay apart.",
                 None,
             ),
-            () if is_alone && !seen.is_per_call => (
-                "List it under metadata.ignore if the upstream does not need it, even to recognise a retry. \
-                 To batch calls with equal values, write:",
+            () if is_alone && !seen.varies && seen.calls >= CONSTANT_RUN => (
+                "Its value has not changed so far. If it is no idempotency key, batch calls with equal values:",
                 Some(identity()),
             ),
-            () if is_needed && seen.is_per_call => (
-                "It looks like a credential or an idempotency key, which no batch can stand in for. \
-                 Only clients that reuse its value will batch. If it only names a call, list it under \
-                 metadata.call_ids.",
+            // `other: alone` is how a policy protects an idempotency key, which may have any name.
+            () if is_alone => (
+                "If it is an idempotency key, by which the upstream recognises a retry, change nothing. \
+                 For any other header, see docs/troubleshooting.md#a-header-keeps-calls-apart.",
                 None,
             ),
-            () if is_needed => (
-                "It seems to say who is calling. To confirm that, write:",
+            () if has_any(&OF_CREDENTIALS) || has_any(&OF_CALLERS) && seen.is_per_call => (
+                "If it is a credential, that is intended, and only clients that reuse its value will batch. \
+                 If it is an idempotency key, see docs/reference/guarantees.md#idempotency-keys.",
+                None,
+            ),
+            () if has_any(&OF_CALLERS) => (
+                "It seems to say who is calling. If so, and it is no idempotency key, write:",
                 Some(identity()),
             ),
             () if ID_ENDINGS.iter().any(|ending| name.ends_with(ending)) => (
@@ -206,8 +215,9 @@ impl SeparatingKeys {
                 Some(extended("call_ids", Role::Id)),
             ),
             () => (
-                "If it only names a call, list it under metadata.call_ids. If the upstream does not \
-                 need it, even to recognise a retry, set this key of the metadata section:",
+                "If the upstream recognises a retry by it, set metadata.other: alone and list it nowhere. \
+                 Otherwise, if it only names a call, list it under metadata.call_ids. If the upstream does \
+                 not need it at all, set this key of the metadata section:",
                 Some(extended("ignore", Role::Ignored)),
             ),
         };
@@ -222,6 +232,7 @@ impl SeparatingKeys {
 
 impl Seen {
     fn add(&mut self, hash: u64) {
+        self.calls = self.calls.saturating_add(1);
         if !self.run.insert(hash) {
             self.run.retain(|held| *held == hash);
             self.is_per_call = false;
@@ -322,6 +333,30 @@ mod tests {
                 for n in 0..2 * PER_CALL_RUN {
                     let mut headers = HeaderMap::new();
                     headers.insert(name, n.into());
+                    keys.on_call("/t.S/One", &headers);
+                    for finding in keys.found() {
+                        assert!(!finding.to_string().contains("metadata"), "{finding}");
+                    }
+                }
+                assert_eq!(keys.found().len(), 1);
+            }
+        }
+    }
+
+    #[test]
+    fn no_list_is_offered_for_a_users_own_retry_key_or_token() {
+        for (other, name) in [
+            (OtherMetadata::Alone, "x-payment-key"),
+            (OtherMetadata::Alone, "x-transfer-id"),
+            (OtherMetadata::Alone, "x-once"),
+            (OtherMetadata::Identity, "x-payment-key"),
+            (OtherMetadata::Identity, "x-auth-token"),
+        ] {
+            for attempts in [1, 3] {
+                let keys = SeparatingKeys::new(MetadataRules::new(&["authorization"], &[], other));
+                for n in 0..100 {
+                    let mut headers = HeaderMap::new();
+                    headers.insert(name, (n / attempts).into());
                     keys.on_call("/t.S/One", &headers);
                     for finding in keys.found() {
                         assert!(!finding.to_string().contains("metadata"), "{finding}");
