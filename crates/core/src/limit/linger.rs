@@ -78,6 +78,8 @@ impl LingerBound {
                     rtt,
                 });
             }
+            // If a small batch takes as long, this one was only sent too late.
+            Outcome::TimedOut if self.smallest.is_some_and(|small| rtt < small.rtt) => {}
             Outcome::TimedOut if sample.entries > 1 => {
                 if timeout.is_none() {
                     self.left_after = Some(rtt);
