@@ -54,3 +54,30 @@ fn a_serial_server_is_protected_after_a_bad_day() {
         }
     }
 }
+
+#[test]
+fn jitter_does_not_pass_for_one_worker_for_good() {
+    let load = "rate: 30, deadline_s: 0.5, jitter: 0.2";
+    let yaml = format!(
+        "{{proxies: 1, cheap_entries: true, seconds: 30, loads: [{{{load}, from_s: 15, fixed_ms: 280}}, \
+         {{{load}, from_s: 5, until_s: 15, fixed_ms: 280}}, {{{load}, until_s: 5, fixed_ms: 30}}]}}"
+    );
+    let path = Path::Sidecars {
+        limiter: &|| anchors::limiter("little"),
+        max_wait: None,
+    };
+    let failed = |seed| seen_by_load(&serde_yaml::from_str(&yaml).unwrap(), path, seed)[0].failed;
+    let failed = Vec::from_iter((0..20).map(failed));
+    assert!(failed.iter().sum::<f64>() / 20.0 < 0.04, "{failed:?}");
+}
+
+#[test]
+fn one_workers_jitter_and_entries_raise_nothing() {
+    for cost in ["fixed_ms: 50, entry_ms: 6", "fixed_ms: 200"] {
+        let seen = seen(&format!(
+            "{{proxies: 1, seconds: 60, upstream: {{workers: 1, finishes: true}}, \
+             loads: [{{rate: 100, {cost}, jitter: 0.2, deadline_s: 1}}]}}"
+        ))[0];
+        assert!(seen.failed < 0.01 && seen.p50_ms < 350.0, "{cost}: {seen}");
+    }
+}
