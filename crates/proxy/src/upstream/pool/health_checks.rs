@@ -45,6 +45,8 @@ const POLL_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_EVERY: Duration = Duration::from_secs(1);
 /// The pause while there are none, or while polls are futile.
 const POLL_RARELY: Duration = Duration::from_secs(60);
+/// Each unanswered round lengthens the pause by this factor.
+const BACKOFF: u32 = 4;
 /// Pauses vary by this fraction either way, so that a fleet does not poll in step.
 const JITTER: f64 = 0.2;
 
@@ -128,30 +130,34 @@ pub(super) async fn poll_health(pool: &ConnectionPool, services: PolledServices)
     // `services` has the senders, so no receiver here fails.
     let mut names = services.names.subscribe();
     _ = names.wait_for(|all| !all.is_empty()).await;
-    let mut backoff = POLL_EVERY;
+    let (mut backoff, mut has_lost_connection) = (POLL_EVERY, false);
     loop {
         let connection = pool.first_connection().await;
         let mut used = services.next_use();
         let all = names.borrow_and_update().clone();
         let round = poll_round(pool, &connection, &all).await;
         let state = Arc::clone(&connection.state);
+        let is_lost = round == Round::Unanswered && connection.is_closed();
         drop(connection);
-        if round == Round::Unanswered {
-            sleep(backoff.mul_f64(1.0 + JITTER * fastrand::f64())).await;
-            backoff = (2 * backoff).min(POLL_RARELY);
-            continue;
+        // If that recurs, the poll itself ends the connections.
+        let is_lost_again = std::mem::replace(&mut has_lost_connection, is_lost) && is_lost;
+        if round != Round::Unanswered {
+            backoff = POLL_EVERY;
         }
-        backoff = POLL_EVERY;
+        let pause = jittered(backoff);
+        if round == Round::Unanswered {
+            backoff = (BACKOFF * backoff).min(POLL_RARELY);
+        }
         let is_needed = async {
-            sleep(jittered(POLL_EVERY)).await;
+            sleep(pause).await;
             _ = used.changed().await;
         };
         tokio::select! {
-            () = is_needed, if round == Round::Answered => {}
+            () = is_needed, if round != Round::Refused => {}
             () = sleep(jittered(POLL_RARELY)) => {}
             _ = names.changed() => {}
             // The next connection may reach another replica. But a server may also close each one after its first call.
-            _ = async { tokio::join!(state.closed(), sleep(POLL_EVERY / 2)) } => {}
+            _ = async { tokio::join!(state.closed(), sleep(POLL_EVERY / 2)) }, if !is_lost_again => {}
         }
     }
 }
@@ -173,8 +179,8 @@ async fn poll_round(
         pool.not_serving.set(service, is_covered, &pool.target);
         match answer {
             Some(Err(Code::Unimplemented | Code::Unauthenticated | Code::PermissionDenied)) => {}
+            None | Some(Err(Code::DeadlineExceeded | Code::Cancelled)) => is_silent = true,
             Some(_) => has_answer = true,
-            None => is_silent = true,
         }
         if connection.is_closed() {
             break;
@@ -237,6 +243,7 @@ async fn ask(
     let request = Request::post(uri.build().ok()?)
         .header(header::CONTENT_TYPE, "application/grpc")
         .header(header::TE, "trailers")
+        .header("grpc-timeout", format!("{}S", POLL_TIMEOUT.as_secs()))
         .header(header::USER_AGENT, "ferry");
     let (answer, mut to) = calls.send_request(request.body(()).ok()?, false).ok()?;
     let service = service.to_owned();
