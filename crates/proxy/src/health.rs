@@ -17,7 +17,7 @@ use ferry_layers::lock::lock;
 use futures_util::{Stream, stream};
 use tokio::{
     sync::watch,
-    time::{MissedTickBehavior, interval},
+    time::{MissedTickBehavior, interval, timeout},
 };
 use tonic::{Request, Response, Status, service::Routes};
 use tonic_health::pb::{
@@ -40,6 +40,9 @@ const REQUEST: usize = 4 << 10;
 
 /// How often ferry checks whether those who watch must be told of a change.
 const CHECK_EVERY: Duration = Duration::from_millis(200);
+
+/// The endpoints are polled within this time once a client watches.
+const NEXT_POLL: Duration = Duration::from_secs(2);
 
 /// Whether calls are served.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -182,7 +185,8 @@ impl Health for HealthService {
         // The last status that was sent, if any. The outer option is `None` once the drain was
         // reported, which ends the stream: if it went on, it would hold up the drain.
         let last_sent: Option<Option<ServingStatus>> = Some(None);
-        let states = self.watcher.subscribe();
+        let mut states = self.watcher.subscribe();
+        self.watcher.refresh(&service, &mut states).await;
         let changes = stream::unfold(
             (last_sent, states, (Arc::clone(&self.watcher), service)),
             |(last_sent, mut states, service)| async move {
@@ -223,6 +227,23 @@ impl StateWatcher {
         *shared = Some(sender);
         tokio::spawn(Arc::clone(self).poll_state());
         states
+    }
+
+    /// Waits for the next poll if the endpoints serve again. The last one may be a minute old, and a client
+    /// fails its calls as soon as it hears NOT_SERVING.
+    async fn refresh(&self, service: &str, states: &mut watch::Receiver<ServingState>) {
+        let is_current = |state: &ServingState| {
+            *state == ServingState::Draining
+                || self.services.status(service, *state) == ServingStatus::Serving
+        };
+        let state = *states.borrow();
+        if let Known::ToUpstream(upstream) = &self.services
+            && !is_current(&state)
+            && let Some(upstream) = upstream()
+            && upstream.check_health(service).await == Some(ServingStatus::Serving)
+        {
+            _ = timeout(NEXT_POLL, states.wait_for(is_current)).await;
+        }
     }
 
     async fn poll_state(self: Arc<Self>) {
