@@ -3,7 +3,7 @@
 
 use std::sync::{
     Arc, Mutex, Weak,
-    atomic::{AtomicUsize, Ordering::Relaxed},
+    atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
 };
 
 use ferry_layers::lock::lock;
@@ -16,6 +16,7 @@ static CONNECTED: AtomicUsize = AtomicUsize::new(0);
 pub(crate) struct Connected {
     /// Its connection to each address that it has called.
     pins: Mutex<Vec<Weak<()>>>,
+    is_dismissed: AtomicBool,
 }
 
 /// The clients that are pinned to one upstream connection. Each holds a weak reference, so neither
@@ -34,7 +35,17 @@ impl Connected {
         CONNECTED.fetch_add(1, Relaxed);
         Self {
             pins: Mutex::default(),
+            is_dismissed: AtomicBool::new(false),
         }
+    }
+
+    /// Has its connection send GOAWAY, by its next periodic check.
+    pub(crate) fn dismiss(&self) {
+        self.is_dismissed.store(true, Relaxed);
+    }
+
+    pub(crate) fn is_dismissed(&self) -> bool {
+        self.is_dismissed.load(Relaxed)
     }
 
     pub(crate) fn count() -> usize {

@@ -188,6 +188,30 @@ async fn an_idle_ferry_checks_once_and_again_with_the_next_call() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
+async fn a_new_watch_hears_no_stale_status() {
+    let (a, b) = (replica("a").await, replica("b").await);
+    for replica in [&a, &b] {
+        replica.health.set_service_status("", NotServing).await;
+    }
+    let ferry = before([&a, &b], "").await;
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    a.health.set_service_status("", Serving).await;
+    let channel = Endpoint::from_shared(format!("http://{}", ferry.address())).unwrap();
+    let watch = HealthClient::new(channel.connect_lazy())
+        .watch(HealthCheckRequest::default())
+        .await;
+    let first = watch
+        .unwrap()
+        .into_inner()
+        .message()
+        .await
+        .unwrap()
+        .unwrap();
+    assert_eq!(first.status(), ServingStatus::Serving);
+}
+
+#[tokio::test]
 async fn one_setting_switches_the_checks_off() {
     let (a, b) = (replica("a").await, replica("b").await);
     a.health.set_service_status("", NotServing).await;
@@ -254,4 +278,47 @@ async fn a_forwarded_watch_follows_a_goaway() {
     replace(b, &c).await;
     c.health.set_service_status("shop", NotServing).await;
     assert_eq!(next().await, ServingStatus::NotServing);
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_watch_whose_token_has_expired_stays_where_it_is() {
+    let (old, listener) = (replica("old").await, TcpListener::bind(ANY).await.unwrap());
+    let (new, (refused, mut refusals)) = (
+        listener.local_addr().unwrap(),
+        tokio::sync::mpsc::unbounded_channel(),
+    );
+    let expired = tonic::service::InterceptorLayer::new(move |_| {
+        _ = refused.send(());
+        Err(Status::unauthenticated("expired"))
+    });
+    let refusing = Server::builder()
+        .layer(expired)
+        .add_service(health_reporter().1);
+    tokio::spawn(refusing.serve_with_incoming(TcpIncoming::from(listener)));
+    let target = Arc::new(Mutex::new(old.address));
+    let endpoints = &format!("'http://{}'", balancer(Arc::clone(&target)).await);
+    let ferry = Sidecar::start(
+        ANY,
+        Keys {
+            endpoints,
+            ..PATIENT
+        },
+    )
+    .await;
+    let channel = Endpoint::from_shared(format!("http://{}", ferry.address())).unwrap();
+    let mut health = HealthClient::new(channel.connect_lazy());
+    let mut watch = health
+        .watch(HealthCheckRequest::default())
+        .await
+        .unwrap()
+        .into_inner();
+    watch.message().await.unwrap();
+
+    *target.lock().unwrap() = new;
+    old.stop.send(()).unwrap();
+    soon("the move is refused", refusals.recv()).await;
+    old.health.set_service_status("", NotServing).await;
+    let next = soon("a status", watch.message()).await.unwrap().unwrap();
+    assert_eq!(next.status(), ServingStatus::NotServing);
 }

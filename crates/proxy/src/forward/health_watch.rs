@@ -19,10 +19,13 @@ use http::{Request, Response, StatusCode};
 use http_body::{Body as _, Frame};
 use http_body_util::Full;
 use tokio::time::{Instant, sleep_until};
-use tonic::Status;
+use tonic::{Code, Status};
 
 use super::idle_stream::MessageCounter;
-use crate::upstream::{RemoteClient, ReplyBody, pool::status_in};
+use crate::{
+    connected::Connected,
+    upstream::{RemoteClient, ReplyBody, pool::status_in},
+};
 
 const PATH: &str = "/grpc.health.v1.Health/Watch";
 const ENCODING: &str = "grpc-encoding";
@@ -39,11 +42,16 @@ pub(super) struct WatchRequest {
     /// `None` once it is too large.
     body: Mutex<Option<Vec<u8>>>,
     deadline: Option<Instant>,
+    from: Arc<Connected>,
 }
 
 impl WatchRequest {
     /// `None` for any other method.
-    pub(super) fn of<B>(request: &Request<B>, deadline: Option<Instant>) -> Option<Arc<Self>> {
+    pub(super) fn of<B>(
+        request: &Request<B>,
+        deadline: Option<Instant>,
+        from: &Arc<Connected>,
+    ) -> Option<Arc<Self>> {
         (request.uri().path() == PATH).then(|| {
             let mut head = Request::new(());
             head.method_mut().clone_from(request.method());
@@ -54,6 +62,7 @@ impl WatchRequest {
                 head,
                 body: Mutex::new(Some(Vec::new())),
                 deadline,
+                from: Arc::clone(from),
             })
         })
     }
@@ -74,6 +83,7 @@ impl WatchRequest {
     ) -> Box<Watch> {
         let client = client.downgrade(&response.body().origin);
         let encoding = response.headers().get(ENCODING).cloned();
+        let from = Arc::clone(&self.from);
         let reopen = move || {
             let body = Full::new(Bytes::from(lock(&self.body).clone()?));
             let request = self.head.clone().map(|()| body);
@@ -98,6 +108,7 @@ impl WatchRequest {
         Box::new(Watch {
             reopen: Box::new(reopen),
             state: State::open(response.body(), Instant::now()),
+            from,
             last: Vec::new(),
             has_moved: false,
         })
@@ -108,6 +119,7 @@ impl WatchRequest {
 pub(super) struct Watch {
     reopen: Box<dyn Fn() -> Option<Reopening> + Send + Sync>,
     state: State,
+    from: Arc<Connected>,
     /// The latest data that the client got, if it was whole messages, and whether the stream has moved since.
     last: Vec<u8>,
     has_moved: bool,
@@ -116,7 +128,10 @@ pub(super) struct Watch {
 enum State {
     /// Ready when the stream is to move.
     Open(BoxFuture<'static, ()>),
-    Moving(Reopening),
+    Moving {
+        reopening: Reopening,
+        has_ended: bool,
+    },
     /// It cannot be opened again.
     Fixed,
 }
@@ -144,8 +159,24 @@ impl Watch {
             let closed = match &mut self.state {
                 State::Open(closed) => closed,
                 State::Fixed => return Pin::new(body).poll_frame(cx),
-                State::Moving(reopening) => {
-                    *body = ready!(reopening.poll_unpin(cx))?;
+                State::Moving {
+                    reopening,
+                    has_ended,
+                } => {
+                    let reopened = ready!(reopening.poll_unpin(cx));
+                    // The first request's token may have expired. Only the client has a new one.
+                    let is_refused = |status: &Status| {
+                        matches!(
+                            status.code(),
+                            Code::Unauthenticated | Code::PermissionDenied
+                        )
+                    };
+                    if reopened.as_ref().is_err_and(is_refused) && !*has_ended {
+                        self.from.dismiss();
+                        self.state = State::Fixed;
+                        continue;
+                    }
+                    *body = reopened?;
                     self.state = State::open(body, Instant::now() + MOVE_EVERY);
                     self.has_moved = true;
                     continue;
@@ -182,7 +213,10 @@ impl Watch {
                 return polled;
             };
             tracing::debug!("moving a health watch to a new connection");
-            self.state = State::Moving(reopening);
+            self.state = State::Moving {
+                reopening,
+                has_ended: polled.is_ready(),
+            };
         }
     }
 }

@@ -252,7 +252,7 @@ impl Forwarder {
                     request.extensions_mut().insert(Arc::clone(&from.connected));
                 }
                 // A Watch that moves does not wait through an outage: its client must hear of that.
-                let watch = WatchRequest::of(&request, deadline);
+                let watch = WatchRequest::of(&request, deadline, &from.connected);
                 let mut request = request.map(|body| unanswered.count(body, watch.clone()));
                 if sending.waits_for_ready {
                     request.extensions_mut().insert(WaitsForReady);

@@ -179,7 +179,8 @@ impl<'a, C: Future + Unpin, S: Future> Lifecycle<'a, C, S> {
             if unwanted {
                 self.client.refuse(Refusal::Idle);
             }
-            let is_dismissed = unwanted || self.client.is_old();
+            let is_dismissed =
+                unwanted || self.client.is_old() || self.client.connected.is_dismissed();
             if is_dismissed || drain.as_mut().poll(cx).is_ready() {
                 let asked = Instant::now();
                 let hands_over = !is_dismissed && self.client.clients().is_inherited();
