@@ -29,6 +29,8 @@ const EJECTION_MAX: Duration = Duration::from_secs(4);
 
 /// A pool fails clearly more than another if their shares of errors differ by this many percentage points.
 const MORE_ERRORS: u32 = 15;
+/// Or if it alone has reached this share, since callers may get mostly NOT_FOUND from a healthy pool.
+const ONLY_ERRORS: u32 = 99;
 /// It then wins this percentage of their draws at most: a little less than is fair, since it has had more.
 const FAILING_WINS: usize = 40;
 
@@ -78,7 +80,9 @@ pub(super) fn choose(
     drawn.sort_by_key(|(_, load)| load.unanswered);
     let [(least, own), (other, rival)] = drawn;
     let errors = own.errors.zip(rival.errors);
-    let fails_more = errors.is_some_and(|(own, rival)| own >= rival + MORE_ERRORS);
+    let fails_more = errors.is_some_and(|(own, rival)| {
+        own >= rival + MORE_ERRORS || own >= ONLY_ERRORS && rival < ONLY_ERRORS
+    });
     let is_ahead = own.unanswered < rival.unanswered;
     if fails_more && is_ahead && !rival.is_stalled && below(100) >= FAILING_WINS {
         return Some(other);
@@ -217,7 +221,7 @@ mod tests {
             draws.filter(|chosen| *chosen == Some(0)).count()
         };
         let (busy, frozen) = (pool(Ready::Yes, 5), stalled(Ready::Yes, 5));
-        for failing in [[100, 0, 0], [100, 60, 60], [30, 0, 0]] {
+        for failing in [[100, 0, 0], [100, 60, 60], [99, 95, 95], [30, 0, 0]] {
             assert!((500..1_000).contains(&wins(failing.map(Some), busy)));
             assert!(wins(failing.map(Some), frozen) > 1_800);
         }
