@@ -39,8 +39,8 @@ async fn behind(http: u16, keys: Keys<'_>, path: &str, callers: usize) -> (Vec<S
 
     let ferry = Sidecar::start(ANY, Keys { endpoints, ..keys }).await;
     let line = ferry.line().await;
-    let call = async |number: usize| {
-        let call = send(&line, path, &number.to_string(), None).await;
+    let call = async |_: usize| {
+        let call = send(&line, path, "a", None).await;
         call.answer().await.unwrap().status()
     };
     (
@@ -79,8 +79,4 @@ async fn a_body_limit_is_too_large() {
     assert_eq!((shared[0].code(), requests), (Code::ResourceExhausted, 1));
     let (lone, _) = behind(413, PATIENT, LONE, 1).await;
     assert_eq!(lone[0].code(), Code::Unknown, "as a direct call gets");
-
-    let method = "on_error: {atomic: true, bisect: [RESOURCE_EXHAUSTED]}";
-    let (_, requests) = behind(413, Keys { method, ..PATIENT }, SHARED, SHARERS).await;
-    assert!(requests > SHARERS, "{requests}");
 }

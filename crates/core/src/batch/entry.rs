@@ -288,6 +288,13 @@ impl<Req> Batch<Req> {
         lock(&self.handed_over.0.verdicts).blamed = Some(in_bytes.into());
     }
 
+    /// Reports that it exceeds a configured limit on a request's bytes.
+    #[doc(hidden)]
+    pub fn report_body_limit(&self) {
+        self.report_too_large(true);
+        lock(&self.handed_over.0.verdicts).is_certain = true;
+    }
+
     /// Waits until `below` is ready to send a part of this batch again, under the limit of its kind.
     #[doc(hidden)]
     pub async fn until_ready<S: Service<Self>>(&self, below: &mut S) -> Result<(), S::Error> {

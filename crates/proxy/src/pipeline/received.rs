@@ -94,6 +94,13 @@ where
         _ if response.status() == http::StatusCode::PAYLOAD_TOO_LARGE => {
             return Err(Unread::Refused(not_grpc(response.status())));
         }
+        // A further tier has met that status.
+        Some(status) if status.message() == crate::call::codes::HTTP_TOO_LARGE => {
+            return Err(Unread::Refused(Status::new(
+                status.code(),
+                status.message(),
+            )));
+        }
         Some(status) => {
             let metadata = ReplyMetadata {
                 headers: None,

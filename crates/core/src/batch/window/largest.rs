@@ -29,6 +29,8 @@ pub(crate) struct Verdicts {
     has_invalid: bool,
     /// Which of the two sizes its error blames, if the policy knows that.
     pub(crate) blamed: Option<usize>,
+    /// The refusal can only be a configured limit, so an early probe would just fail more callers.
+    pub(crate) is_certain: bool,
 }
 
 impl Verdicts {
@@ -101,11 +103,16 @@ impl LargestBatch {
         let at = beyond.or(verdicts.blamed).unwrap_or(0);
         let before = self.bounds[at];
         let refused = before.map_or(size[at], |it| it.refused.min(size[at]));
+        let first_hold = if verdicts.is_certain {
+            MAX_HOLD
+        } else {
+            FIRST_HOLD
+        };
         self.bounds[at] = Some(Bound {
             most: self.taken[at].max(refused / 2).max(1),
             refused,
             since: now,
-            hold: before.map_or(FIRST_HOLD, |it| match now - it.since < it.hold {
+            hold: before.map_or(first_hold, |it| match now - it.since < it.hold {
                 true => it.hold,
                 false => (it.hold * BACKOFF).min(MAX_HOLD),
             }),
@@ -205,6 +212,24 @@ mod tests {
             largest.learn(now + FIRST_HOLD, verdicts(16, true), true);
         }
         assert_eq!(largest.most()[0], 20);
+    }
+
+    #[test]
+    fn a_certain_limit_is_probed_rarely_although_calls_wait() {
+        let (mut largest, now) = (LargestBatch::default(), Instant::now());
+        largest.learn(
+            now,
+            Verdicts {
+                is_certain: true,
+                blamed: Some(1),
+                ..verdicts(32, false)
+            },
+            true,
+        );
+        largest.learn(now + MAX_HOLD / 2, verdicts(16, true), true);
+        assert_eq!(largest.most(), [u64::MAX, 16]);
+        largest.learn(now + MAX_HOLD, verdicts(16, true), true);
+        assert_eq!(largest.most()[1], 20);
     }
 
     #[test]
