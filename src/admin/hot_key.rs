@@ -35,6 +35,7 @@ fn unique_keys(plan: &Plan) -> BTreeSet<String> {
     let rules = plan.rules();
     let matched: Vec<&String> = match &rules.matching {
         _ if rules.deduplicates() || rules.generated_id.is_some() => Vec::new(),
+        Matching::Key(_) if rules.is_sequential => Vec::new(),
         Matching::Key(pairs) => pairs.iter().map(|pair| &pair.entry.name).collect(),
         // These keep calls apart once the upstream has reordered a reply.
         Matching::Position(clues) if plan.keys() != KeyUse::Distinct => clues

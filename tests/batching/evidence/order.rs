@@ -294,3 +294,76 @@ async fn a_key_of_two_fields_in_order_allows_two_spellings_and_follows_moved_par
         assert!(seen.len() < slots.len(), "{seen:?}");
     }
 }
+
+const SEQUENTIAL: &str = "entry_key: [.], on_duplicate_key: sequential, sort: true";
+
+/// The answers to creates of these `ids`, where each part has its key's count. `edit` gets a batch's parts.
+async fn counted(
+    settings: &str,
+    ids: &[&str],
+    edit: fn(&mut Vec<Value>),
+) -> (Vec<Result<u64, Code>>, usize) {
+    let mut stored = Vec::new();
+    let server = Server::of_records(move |method, asked| {
+        if super::ids(asked).contains(&"bad".into()) {
+            return Err(Code::InvalidArgument);
+        }
+        let mut parts = Vec::new();
+        for id in super::ids(asked) {
+            stored.push(id.clone());
+            let count = stored.iter().filter(|other| **other == id).count();
+            parts.push(json!({"id": id, "body": count.to_string()}));
+        }
+        if method == "Create" {
+            return Ok(parts.remove(0));
+        }
+        edit(&mut parts);
+        Ok(json!({"records": parts}))
+    })
+    .await;
+    let ferry = server
+        .behind(&[CREATE, SEQUENTIAL, "cheap_entries: true", settings])
+        .await;
+    let asked = Vec::from_iter(ids.iter().map(|id| json!({"id": id})));
+    let answers = server.ask(ferry.address, "Create", &asked).await;
+    let count = |reply: Value| reply["body"].as_str().unwrap().parse().unwrap();
+    (
+        answers
+            .into_iter()
+            .map(|answer| answer.map(count))
+            .collect(),
+        server.take_seen().len(),
+    )
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn sequential_writes_of_one_key_each_get_a_part_or_fail() {
+    for in_order in [true, false] {
+        let reply = format!(
+            "reply: {{subresponse_field: records, match: {{key: {{.: id}}, in_order: {in_order}}}}}"
+        );
+        let counts_of_b = async |settings: &str, other, edit| {
+            let (mut answers, requests) = counted(settings, &["b", other, "b", "b"], edit).await;
+            answers.remove(1).ok();
+            let mut counts = Vec::from_iter(answers.into_iter().flatten());
+            counts.sort_unstable();
+            (counts, requests)
+        };
+        let harmless: [fn(&mut Vec<Value>); 3] =
+            [|_| {}, |all| all.rotate_left(1), |all| _ = all.remove(0)];
+        for edit in harmless {
+            assert_eq!(counts_of_b(&reply, "a", edit).await, (vec![1, 2, 3], 1));
+        }
+        assert_eq!(
+            counts_of_b(&reply, "a", |all| all[2] = json!({})).await,
+            (vec![1, 3], 1)
+        );
+        assert_eq!(
+            counts_of_b(&reply, "a", |all| _ = all.pop()).await,
+            (vec![], 1)
+        );
+        let bisecting = format!("{reply}, on_error: {{atomic: true, bisect: [INVALID_ARGUMENT]}}");
+        assert_eq!(counts_of_b(&bisecting, "bad", |_| {}).await.0, [1, 2, 3]);
+    }
+}

@@ -479,7 +479,8 @@ fn alone_if(plan: &Plan) -> String {
         let within = |field: &&String| field.starts_with(&*list);
         let mixed = plan.discriminators().iter().filter(within);
         rules.extend(mixed.map(|field| format!("its entries differ in {field}")));
-        if plan.keys() == KeyUse::Distinct || matches!(plan.rules().matching, Matching::Key(_)) {
+        let is_by_key = matches!(plan.rules().matching, Matching::Key(_));
+        if plan.keys() == KeyUse::Distinct || is_by_key && !plan.rules().is_sequential {
             rules.push("it has one key twice".into());
         }
         if plan.other_fields().any(|field| field.choice.is_some()) {

@@ -4,6 +4,7 @@
 
 pub(crate) mod broadcast;
 mod descriptors;
+mod duplicates;
 mod embedded;
 mod equal;
 mod inherit;
@@ -15,7 +16,7 @@ mod standing;
 use std::sync::Arc;
 
 use ferry_base::command::Kind as Write;
-use ferry_layers::wire::{KeyUse, Lift, Plan, Require, Shape, rules::Rules};
+use ferry_layers::wire::{Lift, Plan, Require, Shape, rules::Rules};
 use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 
 use self::{
@@ -227,7 +228,7 @@ fn plan(
         .as_ref()
         .map_or(file.selector.at, |call| call.at);
     let reply = reply::check(file, at, method, form, found);
-    let use_of_keys = key_use(file, found);
+    let use_of_keys = duplicates::key_use(file, found);
     let bounds = max_field_bytes(file, entry, found);
     let (keys, required) = (scalar(keys?, file, found)?, required?);
     for (field, name) in required.iter().zip(&file.require) {
@@ -289,6 +290,7 @@ fn plan(
     rules.entry_numbers = Place::root(form.batched.kind()).number_wire();
     rules.lifts_element = lifts_element;
     rules.takes_both_forms = takes_both_forms;
+    rules.is_sequential = duplicates::is_sequential(file, &rules, found)?;
     rules.sort_by = sort::fields(file, form, &rules, found)?;
     rules.entries_holder.clone_from(&form.holder);
     call_id::resolve(file, (method, form), (&mut reply, &mut rules), found)?;
@@ -357,21 +359,6 @@ fn set_exits(file: &MethodFile, calls_another: bool, write: Option<Write>, rules
     rules.saves_offsets = file.selector.value == Write::SaveOffsetData.selector();
     rules.lone_path = (file.form.unwraps_lone).then(|| format!("/{}", file.selector.value));
     rules.own_path = calls_another.then(|| format!("/{}", file.selector.value));
-}
-
-/// What the keys are used for. If each may occur only once in a batch, the method must have
-/// some.
-fn key_use(file: &MethodFile, found: &mut Found) -> Option<KeyUse> {
-    let At { value, at } = &file.form.keys;
-    match value {
-        KeyUse::Distinct if file.entry_key.is_empty() => {
-            let what = "next_batch: needs entry_key; name the fields that form an entry's key, or write [.] for a string or a number";
-            found.add(*at, format!("{}.on_duplicate_key: {what}", file.path))
-        }
-        KeyUse::Distinct => Some(KeyUse::Distinct),
-        _ if file.ordered => Some(KeyUse::Note),
-        keys => Some(*keys),
-    }
 }
 
 /// The size bounds of the entry's fields, by field number.

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use ferry_base::command::Kind;
 use ferry_layers::{
     batch::{KindSettings, QueueSettings, WindowSettings},
-    wire::{FieldState, KeyUse, Plan, rules::Audit},
+    wire::{FieldState, Plan, rules::Audit},
 };
 
 use super::{
@@ -19,7 +19,11 @@ use super::{
 use crate::yaml::{At, Found, Keys, Position, Section, Takes::*, Value, key, names, units};
 
 const LONE_CALLS: [(&str, bool); 2] = [("batched", false), ("unchanged", true)];
-const KEY_USES: [(&str, KeyUse); 2] = [("keep", KeyUse::Ignore), ("next_batch", KeyUse::Distinct)];
+const KEY_USES: [(&str, Duplicates); 3] = [
+    ("keep", Duplicates::Keep),
+    ("next_batch", Duplicates::NextBatch),
+    ("sequential", Duplicates::Sequential),
+];
 const STATES: [(&str, FieldState); 2] = [
     ("present", FieldState::Present),
     ("empty", FieldState::Empty),
@@ -122,8 +126,9 @@ pub(crate) static METHOD: Keys = Keys::new(&[
         .default("keep")
         .example("next_batch")
         .help(
-            "keep: two entries with the same key may share a batch. next_batch: the second one \
-             waits for the next batch.",
+            "keep: two entries with the same key may share a batch, unless parts are matched by it. \
+             next_batch: the second one waits for the next batch. sequential: they share a batch, since \
+             the server checks, applies and answers them one after the other.",
         ),
     key("sort", Flag).default("false").example("true").help(
         "true: a batch has its calls in the order of their entry_key, or else of the key under reply.match, \
@@ -328,7 +333,7 @@ pub(crate) struct FormFile {
     pub(crate) share: Vec<(At<String>, At<String>)>,
     pub(crate) discriminators: Vec<At<String>>,
     pub(crate) alone_if: Vec<(At<String>, FieldState)>,
-    pub(crate) keys: At<KeyUse>,
+    pub(crate) keys: At<Duplicates>,
     pub(crate) max_field_bytes: Vec<(At<String>, usize)>,
     /// Where the file says that the method is a read.
     pub(crate) read: Option<Position>,
@@ -430,6 +435,14 @@ impl FormFile {
             reply: reply::read(method, found),
         }
     }
+}
+
+/// `on_duplicate_key`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Duplicates {
+    Keep,
+    NextBatch,
+    Sequential,
 }
 
 fn sizes(method: &Section<'_>, found: &mut Found) -> Vec<(At<String>, usize)> {

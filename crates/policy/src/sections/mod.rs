@@ -46,7 +46,7 @@ pub use listen::{AddressOverrides, Listen};
 pub use metadata::{Classify, MetadataRules, OtherMetadata, Role, application_baggage};
 #[cfg(test)]
 pub(crate) use method::METHOD;
-pub(crate) use method::{LiftFile, MethodFile};
+pub(crate) use method::{Duplicates, LiftFile, MethodFile};
 pub use method::{Method, Mode};
 pub use node::{NodeAdmin, NodeFile};
 pub use on_error::{OnError, Retry};

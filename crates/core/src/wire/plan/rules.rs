@@ -30,6 +30,8 @@ pub struct Rules {
     pub is_inferred: bool,
     /// Parts usually follow the order of the entries, so that key only has to show when they do not.
     pub is_in_order: bool,
+    /// The upstream applies and answers the entries of one key in their order, so they may share a batch.
+    pub is_sequential: bool,
     /// How entries and parts are encoded, if they are numbers.
     pub entry_numbers: Option<WireType>,
     /// See `entry_numbers`.

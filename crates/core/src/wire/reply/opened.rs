@@ -9,7 +9,7 @@ use bytes::{Bytes, BytesMut};
 use super::{
     doubt::Doubt,
     fit::{Fit, Trust, fit, fit_inferred},
-    pairing::{Owned, Paired, by_index, by_key, is_echoed, mark_spellings},
+    pairing::{Order, Owned, Paired, by_index, by_key, is_echoed, mark_spellings},
     split::{EntryStatus, Failure, unclear},
 };
 use crate::wire::{
@@ -94,8 +94,12 @@ impl<'a> Opened<'a> {
             Matching::Index(index) => Some(by_index(index, sent, parts).map_err(malformed)?),
             Matching::Key(key) => {
                 let may_fail = !plan.rules.statuses.is_empty();
-                let mut owned = by_key(key, &all(), parts, may_fail, plan.rules.is_in_order, doubt)
-                    .map_err(malformed)?;
+                let order = Order {
+                    of_all: plan.rules.is_in_order,
+                    of_each_key: plan.rules.is_sequential,
+                };
+                let mut owned =
+                    by_key(key, &all(), parts, may_fail, order, doubt).map_err(malformed)?;
                 if plan.rules.is_inferred && pieces.len() > 1 {
                     let paired = Paired {
                         owned,
@@ -162,7 +166,7 @@ impl<'a> Opened<'a> {
             statuses.keeps_order = keeps_order(&statuses.owned);
         }
         // A caller of the list's own method gets its placeholder, as it would directly.
-        if plan.rules.read
+        if (plan.rules.read || plan.rules.is_sequential)
             && plan.wrap().is_some()
             && opened.parts.iter().any(|part| part.is_empty())
         {
@@ -567,7 +571,14 @@ impl<'r> Statuses<'r> {
         }
         self.owned = match &self.list.matching {
             Matching::Index(index) => by_index(index, sent, &self.elements)?,
-            Matching::Key(key) => by_key(key, &entries(), &self.elements, true, false, &mut None)?,
+            Matching::Key(key) => by_key(
+                key,
+                &entries(),
+                &self.elements,
+                true,
+                Order::default(),
+                &mut None,
+            )?,
             Matching::Position(_) if self.elements.len() == sent => {
                 (0..sent).map(Owned::Part).collect()
             }

@@ -54,15 +54,24 @@ pub(super) fn by_index(
     Ok(owned)
 }
 
+/// Which parts the policy expects in the order of their entries.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Order {
+    /// All parts, so that a part with an unknown key answers the entry in its place.
+    pub(super) of_all: bool,
+    /// The parts with equal keys.
+    pub(super) of_each_key: bool,
+}
+
 /// The parts of each of `entries`, by the key that the policy names. `may_fail` says whether a
 /// part can report a failure, which must not be overlooked for lack of a key. Sets `doubt` if the
-/// keys do not add up. If the server `is_in_order`, a part with an unknown key answers the entry in its place.
+/// keys do not add up.
 pub(super) fn by_key(
     key: &[KeyPair],
     entries: &[&[u8]],
     parts: &[&[u8]],
     may_fail: bool,
-    is_in_order: bool,
+    order: Order,
     doubt: &mut Option<Doubt>,
 ) -> Result<Vec<Owned>, Malformed> {
     let column = match key {
@@ -84,7 +93,8 @@ pub(super) fn by_key(
         // Joined fields have no likeness, so another spelling would pass for a move.
         _ => column.has_displaced_key(),
     };
-    if is_in_order && entries.len() == parts.len() && column.is_distinct() && !has_moved_part() {
+    let has_no_ties = || order.of_each_key || column.is_distinct();
+    if order.of_all && entries.len() == parts.len() && has_no_ties() && !has_moved_part() {
         return Ok((0..entries.len()).map(Owned::Part).collect());
     }
     // Parts without a key that stand in the places of their entries are placeholders.
@@ -92,7 +102,7 @@ pub(super) fn by_key(
     if entries.len() == parts.len()
         && column.pairs().all(in_place)
         && (column.parts.iter().all(|key| !key.is_empty()) || column.has_one_match())
-        && column.is_distinct()
+        && has_no_ties()
     {
         return Ok((0..entries.len()).map(Owned::Part).collect());
     }
@@ -102,6 +112,11 @@ pub(super) fn by_key(
     let mut pairing = Pairing::new(entries, parts);
     let all = (0..entries.len()).collect();
     pairing.refine(all, parts_to_match.collect(), &[&column], false);
+    if order.of_each_key {
+        pairing.pair_ties_in_order(&column);
+        *doubt = pairing.doubt(&[&column]);
+        return Ok(pairing.owned);
+    }
     *doubt = pairing.doubt(&[&column]);
     // Of two entries with one key, an upstream may look at only one. Only reads can get here.
     let mut first = HashMap::new();
@@ -386,6 +401,31 @@ impl<'a> Pairing<'a> {
             entries,
             parts,
             owned: vec![Owned::Unclear; entries.len()],
+        }
+    }
+
+    /// Gives the entries of a repeated key its parts in turn. If some are missing, nothing says whose.
+    fn pair_ties_in_order(&mut self, column: &Column<'_>) {
+        let mut groups: HashMap<_, (Vec<_>, Vec<_>)> = HashMap::new();
+        for (entry, key) in column.entries.iter().enumerate() {
+            groups.entry(key).or_default().0.push(entry);
+        }
+        for (part, key) in column
+            .parts
+            .iter()
+            .enumerate()
+            .filter(|(_, key)| !key.is_empty())
+        {
+            groups.entry(key).or_default().1.push(part);
+        }
+        for (entries, parts) in groups.values().filter(|(entries, _)| entries.len() > 1) {
+            for (turn, &entry) in entries.iter().enumerate() {
+                if entries.len() == parts.len() {
+                    self.owned[entry] = Owned::Part(parts[turn]);
+                } else if self.owned[entry] != Owned::Nothing {
+                    self.owned[entry] = Owned::Unclear;
+                }
+            }
         }
     }
 

@@ -119,7 +119,9 @@ impl Plan {
     /// have one of them twice: the reply could not tell such entries apart.
     pub(crate) fn match_keys(&self, piece: &Piece) -> Option<Keys> {
         let (fields, is_guessed): (Vec<_>, _) = match &self.rules.matching {
-            Matching::Key(_) if self.rules.generated_id.is_some() => return None,
+            Matching::Key(_) if self.rules.generated_id.is_some() || self.rules.is_sequential => {
+                return None;
+            }
             Matching::Key(pairs) => (pairs.iter().map(|pair| &pair.entry).collect(), false),
             Matching::Position(clues) if piece.learned.reorders() => {
                 let clues = clues.iter().filter(|clue| clue.identifies);

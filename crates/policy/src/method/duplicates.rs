@@ -1,0 +1,54 @@
+//! Resolves `on_duplicate_key`.
+
+use ferry_layers::wire::{
+    KeyUse,
+    rules::{Matching, Rules},
+};
+
+use crate::{
+    sections::{Duplicates, MethodFile},
+    yaml::Found,
+};
+
+const NEEDS_KEY: &str = "needs entry_key; name the fields that form an entry's key, or write [.] for a string or a number";
+
+/// What the keys are used for. If each may occur only once in a batch, the method must have some.
+pub(super) fn key_use(file: &MethodFile, found: &mut Found) -> Option<KeyUse> {
+    match file.form.keys.value {
+        Duplicates::NextBatch if file.entry_key.is_empty() => {
+            refuse(file, "next_batch", NEEDS_KEY, found)
+        }
+        Duplicates::NextBatch => Some(KeyUse::Distinct),
+        _ if file.ordered => Some(KeyUse::Note),
+        Duplicates::Keep | Duplicates::Sequential => Some(KeyUse::Ignore),
+    }
+}
+
+/// Whether the setting is `sequential`. Reports a reply that could not answer a key twice.
+pub(super) fn is_sequential(file: &MethodFile, rules: &Rules, found: &mut Found) -> Option<bool> {
+    if file.form.keys.value != Duplicates::Sequential {
+        return Some(false);
+    }
+    let lists_by_key = rules
+        .status_lists
+        .iter()
+        .any(|list| matches!(list.matching, Matching::Key(_)));
+    let why = if rules.read {
+        "applies only to writes; remove it"
+    } else if file.entry_key.is_empty() {
+        // The key keeps the halves of a bisected batch in order.
+        NEEDS_KEY
+    } else if (rules.is_map || lists_by_key) && rules.generated_id.is_none() {
+        "the reply names entries only by their key, so it cannot tell two of one key apart; use next_batch"
+    } else {
+        return Some(true);
+    };
+    refuse(file, "sequential", why, found)
+}
+
+fn refuse<T>(file: &MethodFile, value: &str, why: &str, found: &mut Found) -> Option<T> {
+    found.add(
+        file.form.keys.at,
+        format!("{}.on_duplicate_key: {value}: {why}", file.path),
+    )
+}
