@@ -7,6 +7,7 @@ pub(super) mod notes;
 mod recordings;
 mod refusals;
 mod safety;
+mod sequential;
 mod troubles;
 
 use serde_json::{Value, json};

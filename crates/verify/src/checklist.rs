@@ -5,7 +5,7 @@ use std::fmt;
 use ferry_layers::wire::rules::Matching;
 use ferry_policy::{Method, Mode};
 
-use crate::{decide::advice::Advice, options::Options, report::Findings};
+use crate::{decide::advice::Advice, options::Options, report::Findings, sequential};
 
 /// The most characters of a value that a line shows.
 const SHOWN_CHARS: usize = 120;
@@ -99,6 +99,9 @@ impl Checklist<'_> {
                     &split.name
                 }
             ));
+        }
+        if plan.rules().is_sequential {
+            checks.push("writes to one key merge, as you have promised".into());
         }
         checks.extend(found.legacy.map(String::from));
         if found.isolates_errors && found.shares_call_errors {
@@ -213,6 +216,9 @@ impl fmt::Display for Checklist<'_> {
                 self.passed()
                     .join(if self.is_brief { "; " } else { "\n  ✓ " })
             )?;
+            if let Some(fields) = sequential::separating_fields(self.rule) {
+                writeln!(to, "  calls with the same {fields} do not share a batch")?;
+            }
         }
         for line in self.differences() {
             writeln!(to, "  {line}")?;

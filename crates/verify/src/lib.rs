@@ -25,6 +25,7 @@ mod record;
 mod refusal_answers;
 mod report;
 mod samples;
+mod sequential;
 mod session;
 mod speed;
 mod summary;

@@ -17,6 +17,7 @@ use crate::{
     lacks,
     passes::{Answers, has_succeeded},
     report::Findings,
+    sequential,
     session::{Session, Tried, Verdict},
     trials::proxy::Proxy,
 };
@@ -310,6 +311,8 @@ async fn settle<'a>(
         subject.notes.append(&mut conclusion.warnings);
         conclusion = tried.case().conclude(&draft, None);
     }
+    let merging = sequential::settle(session, &tried, &draft, &mut conclusion).await?;
+    subject.added.extend(merging);
     subject.obstacle = conclusion.obstacles.first().cloned();
     for doubt in &conclusion.doubts {
         subject.on_doubt(doubt.clone());

@@ -16,6 +16,7 @@ use super::{
     lab::{Lab, MAX_SAMPLES},
     large_reads::{self, LargeReads, batch_name},
     proxy::Proxy,
+    sequences,
     trial::{Entry, Purpose, Reply, Trial},
 };
 use crate::samples::{
@@ -109,9 +110,14 @@ pub(crate) fn max_records(samples: &Samples, rule: &Method, is_timed: bool) -> u
         WINDOWS_SENT + REFUSED_WINDOWS + 1
     };
     let window = windows * (rule.window.max_entries.get() as usize).min(MAX_CALLS);
+    let repeated = if rule.plan.rules().read {
+        0
+    } else {
+        sequences::MAX_CALLS
+    };
     let timed = if is_timed { Survey::MAX_CALLS } else { 0 };
     let deleted = usize::from(samples.all().any(|sample| sample.effect == Effect::Delete));
-    (1 + deleted) * (small + window + timed) * records_a_call(samples, &rule.path[1..])
+    (1 + deleted) * (small + repeated + window + timed) * records_a_call(samples, &rule.path[1..])
 }
 
 impl Evidence {
@@ -187,6 +193,17 @@ impl Evidence {
         }
         self.counters = lab.server.patiently(async || lab.counters().await).await?;
         lab.learn_again().await
+    }
+
+    /// The calls with one changed value that were tried, each with its template. Accepted ones come first.
+    pub(super) fn changes(&self) -> Vec<(usize, &Oddity)> {
+        let mut odd = Vec::from_iter(
+            self.odd
+                .iter()
+                .filter(|odd| matches!(odd.oddity, Oddity::Changed(..))),
+        );
+        odd.sort_by_key(|odd| odd.model.twin.is_none());
+        odd.iter().map(|odd| (odd.template, &odd.oddity)).collect()
     }
 
     pub(crate) fn needs_following(&self) -> bool {

@@ -14,6 +14,7 @@ pub(crate) mod overwrites;
 pub(crate) mod pace;
 pub(crate) mod proxy;
 pub(crate) mod reply_values;
+pub(crate) mod sequences;
 pub(crate) mod server;
 mod siblings;
 mod survival;

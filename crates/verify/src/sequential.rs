@@ -1,0 +1,137 @@
+//! Writes to one key: what keeping them apart costs, and the promise that lets them merge.
+
+use anyhow::Result;
+use ferry_layers::wire::{KeyUse, rules::Matching};
+use ferry_policy::Method;
+
+use crate::{
+    decide::{
+        advice::Advice,
+        conclusion::{Conclusion, setting},
+    },
+    edit::{draft::Draft, policy_file::Setting},
+    session::{Session, Tried},
+    trials::sequences::{self, Sequences},
+};
+
+const ON_DUPLICATE_KEY: &str = "on_duplicate_key";
+
+/// Names the fields in which two writes must differ to share a batch, if `rule` has any.
+pub(crate) fn separating_fields(rule: &Method) -> Option<String> {
+    let (plan, rules) = (&rule.plan, rule.plan.rules());
+    if rules.read || rules.is_sequential {
+        return None;
+    }
+    let mut keys = Vec::new();
+    if plan.keys() == KeyUse::Distinct {
+        keys.push(plan.entry_key().join(" and "));
+    }
+    if let (Matching::Key(pairs), None) = (&rules.matching, rules.generated_id) {
+        keys.push(Vec::from_iter(pairs.iter().map(|pair| &*pair.entry.name)).join(" and "));
+    }
+    for key in keys.iter_mut().filter(|key| matches!(&key[..], "" | ".")) {
+        *key = "key".into();
+    }
+    keys.dedup();
+    (!keys.is_empty()).then(|| keys.join(", or the same "))
+}
+
+/// Runs the trials with a repeated key, once the other settings are in `draft`, and adds their result to the
+/// `conclusion`. Returns the settings to write for a new promise.
+pub(crate) async fn settle(
+    session: &Session<'_>,
+    tried: &Tried<'_>,
+    draft: &Draft<'_>,
+    conclusion: &mut Conclusion,
+) -> Result<Vec<Setting>> {
+    let selector = tried.lab.selector();
+    let rule = draft.rule(selector);
+    let (is_written, is_promised) = (
+        rule.plan.rules().is_sequential,
+        session.promises.is_sequential(rule),
+    );
+    let could_merge = separating_fields(rule).is_some() && (is_promised || !tried.is_preset);
+    if !(is_written || could_merge)
+        || !conclusion.obstacles.is_empty()
+        || conclusion.needs_promise
+        || tried.evidence.trials.is_empty()
+    {
+        return Ok(Vec::new());
+    }
+    let merging = settings(draft, selector, "sequential");
+    let apart = draft.with(selector, &settings(draft, selector, "next_batch"));
+    let verdict = match (apart, draft.with(selector, &merging)) {
+        (Ok(apart), Ok(merged)) => {
+            let rules = [&apart, &merged].map(|draft| draft.rule(selector));
+            // The earlier trials must still pass, such as one whose call got an empty part.
+            match tried.case().judge(&merged).flaws.first() {
+                Some(flaw) => Sequences::Differ(flaw.reason()),
+                None => {
+                    Box::pin(sequences::run(
+                        &tried.lab,
+                        &tried.evidence,
+                        rules[0],
+                        rules[1],
+                    ))
+                    .await?
+                }
+            }
+        }
+        (Err(error), _) | (_, Err(error)) => Sequences::Differ(error.to_string()),
+    };
+    let why = match verdict {
+        Sequences::Agree if is_promised && !is_written => return Ok(merging),
+        Sequences::Agree => {
+            conclusion.offers_sequential = !is_written;
+            return Ok(Vec::new());
+        }
+        Sequences::Differ(how) if is_written => {
+            refute(&how, conclusion);
+            return Ok(Vec::new());
+        }
+        Sequences::Differ(how) => {
+            format!("a trial refutes --sequential, so writes to one key stay apart: {how}")
+        }
+        Sequences::Unknown(why) => {
+            format!("merging the writes to one key could not be tried: {why}")
+        }
+    };
+    if is_written || is_promised {
+        conclusion.advice.push(Advice::note(why, None));
+    }
+    Ok(Vec::new())
+}
+
+fn refute(how: &str, conclusion: &mut Conclusion) {
+    let why = format!("{ON_DUPLICATE_KEY} does not fit the server: {how}");
+    conclusion.obstacles.push(why.clone());
+    conclusion.advice.push(Advice {
+        fails: true,
+        is_required: true,
+        is_unsafe: true,
+        ..Advice::note(why, Some(format!("{ON_DUPLICATE_KEY}: next_batch")))
+    });
+}
+
+/// `on_duplicate_key` with this `value`, and the key of `reply.match` as `entry_key` if the rule lacks one.
+fn settings(draft: &Draft<'_>, selector: &str, value: &str) -> Vec<Setting> {
+    let mut settings = Vec::new();
+    if !draft.has(selector, "entry_key")
+        && let Some(matching) = draft.file.get(selector, "reply.match")
+        && let Some(pairs) = matching["key"].as_object()
+    {
+        let fields = Vec::from_iter(pairs.keys().cloned()).join(", ");
+        settings.push(setting("entry_key", format!("[{fields}]"), ""));
+    }
+    settings.push(setting(ON_DUPLICATE_KEY, value, ""));
+    settings
+}
+
+/// The lines that offer the promise for the batch `method`. `again` repeats this verification.
+pub(crate) fn offer(method: &str, again: &str) -> [String; 3] {
+    [
+        format!("Does {method} check and apply each entry against the state that the one before left, and answer in order?"),
+        "  Writes to one key could then merge. A wrong yes allows an overdraft: two withdrawals both see the old balance.".into(),
+        format!("  If so: {again} --sequential {method}"),
+    ]
+}
