@@ -51,7 +51,7 @@ gateway:
   # for clients that balance calls themselves.
   headless: false
   # A changed policy rolls the pods, so that an invalid one fails `helm upgrade --atomic`. Old pods
-  # keep theirs, in a snapshot (docs/kubernetes.md, "Upgrades and rollbacks").
+  # keep theirs, in a snapshot (deploy/helm/README.md, "Upgrades and rollbacks").
   # With true, running pods reload it instead, and nothing checks it before the next pod starts.
   hotReload: false
   # No CPU limit, since throttling delays every call. The memory limit fits the default guards

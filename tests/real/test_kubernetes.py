@@ -364,7 +364,7 @@ def test_the_manuals_command_removes_only_old_snapshots(release):
         apply(release, policy, NO_POD)
     assert snapshots(release) == policies
 
-    page = (harness.ROOT / "docs/kubernetes.md").read_text()
+    page = (harness.ROOT / "deploy/helm/README.md").read_text()
     command = page.split("```sh\n")[1].split("```")[0].replace("ferry", release)
     command = command.replace("kubectl", f"kubectl --context={CONTEXT} --namespace={NAMESPACE}")
     subprocess.run(["sh", "-c", command], check=True)
