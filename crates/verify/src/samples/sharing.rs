@@ -364,7 +364,7 @@ impl fmt::Display for Separator {
             ),
             Self::UnbatchableHeader(name) if may_be_secret(name) || only_routes(name) => write!(
                 to,
-                "they have the header {name}; to batch calls that agree in it, list it under metadata.identity"
+                "they have the header {name}; to batch calls that agree in it, list it under metadata.identity, unless it is an idempotency key"
             ),
             Self::UnbatchableHeader(name) => write!(
                 to,
