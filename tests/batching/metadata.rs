@@ -71,8 +71,11 @@ async fn the_log_and_the_plan_name_every_key_that_keeps_calls_apart_and_no_value
         })
         .await;
         for key in ["x-one", "x-two"] {
-            assert!(
+            // Under `other: alone`, such a header may be an idempotency key.
+            assert!(plan.contains(key), "{plan}");
+            assert_eq!(
                 plan.contains(&format!("metadata: {{ignore: [{key}]}}")),
+                rules.is_empty(),
                 "{plan}"
             );
             assert_eq!(sidecar.said().matches(&format!("apart: {key}")).count(), 1);
