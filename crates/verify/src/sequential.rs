@@ -66,6 +66,9 @@ pub(crate) async fn settle(
             // The earlier trials must still pass, such as one whose call got an empty part.
             match tried.case().judge(&merged).flaws.first() {
                 Some(flaw) => Sequences::Differ(flaw.reason()),
+                None if reorders(tried, &merged) => {
+                    Sequences::Differ("the server does not answer each entry in order".into())
+                }
                 None => {
                     Box::pin(sequences::run(
                         &tried.lab,
@@ -102,6 +105,17 @@ pub(crate) async fn settle(
     Ok(Vec::new())
 }
 
+/// Whether the trials pass only because parts are found by their key, which cannot tell two of one key apart.
+fn reorders(tried: &Tried<'_>, draft: &Draft<'_>) -> bool {
+    let selector = tried.lab.selector();
+    let rules = draft.rule(selector).plan.rules();
+    matches!(rules.matching, Matching::Key(_))
+        && rules.generated_id.is_none()
+        && draft
+            .with(selector, &[setting("reply.match", "position", "")])
+            .is_ok_and(|by_position| !tried.case().judge(&by_position).divides_rightly())
+}
+
 fn refute(how: &str, conclusion: &mut Conclusion) {
     let why = format!("{ON_DUPLICATE_KEY} does not fit the server: {how}");
     conclusion.obstacles.push(why.clone());
@@ -130,7 +144,7 @@ fn settings(draft: &Draft<'_>, selector: &str, value: &str) -> Vec<Setting> {
 /// The lines that offer the promise for the batch `method`. `again` repeats this verification.
 pub(crate) fn offer(method: &str, again: &str) -> [String; 3] {
     [
-        format!("Does {method} check and apply each entry against the state that the one before left, and answer in order?"),
+        format!("Does {method} check and apply each entry against the state that the one before left, and answer each in order?"),
         "  Writes to one key could then merge. A wrong yes allows an overdraft: two withdrawals both see the old balance.".into(),
         format!("  If so: {again} --sequential {method}"),
     ]

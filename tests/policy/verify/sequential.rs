@@ -32,6 +32,9 @@ enum Repeats {
     GetFinal(&'static str),
     StoredOnce,
     StoredBackwards,
+    SwapTickets,
+    /// It keeps their order, but not that of the accounts.
+    Grouped,
 }
 
 #[derive(Default)]
@@ -67,10 +70,17 @@ impl Ledger {
                 (Repeats::GetFinal(field), Some(first)) => {
                     entries[first][field] = entries[place][field].clone()
                 }
+                (Repeats::SwapTickets, Some(first)) => {
+                    entries[place]["ticket"] =
+                        std::mem::replace(&mut entries[first]["ticket"], ticket.into());
+                }
                 (Repeats::StoredOnce, Some(_)) => book.dedup(),
                 (Repeats::StoredBackwards, Some(_)) => book.reverse(),
                 _ => {}
             }
+        }
+        if repeats == Repeats::Grouped {
+            entries.sort_by_key(|entry| entry["accountId"].to_string());
         }
         Ok(entries)
     }
@@ -164,6 +174,8 @@ async fn a_trial_refutes_the_promise() {
         GetFinal("ticket"),
         StoredOnce,
         StoredBackwards,
+        SwapTickets,
+        Grouped,
     ] {
         let desk = staged(repeats, "").await;
         let out = write(&desk, "").await;

@@ -17,6 +17,7 @@ use super::{
 };
 use crate::samples::{
     oddity::{Oddity, leaves},
+    run::as_text,
     sharing::dotted,
 };
 
@@ -216,6 +217,12 @@ fn difference(lab: &Lab<'_>, evidence: &Evidence, trial: &Trial, rule: &Method) 
     }
     // A field that varies, such as an offset, is not compared. It must still differ where it does otherwise.
     let [one, other] = two_parts(lab, trial, rule)?;
+    if let Some(field) = falling_counter(trial, [&one, &other]) {
+        return Some(format!(
+            "{}: the later call gets the lower {field}",
+            trial.name
+        ));
+    }
     let distinct = two_parts(lab, evidence.trials.first()?, rule)?;
     let differs = |[one, other]: [&Answer; 2], pointer: &str| {
         one.reply().pointer(pointer) != other.reply().pointer(pointer)
@@ -231,6 +238,24 @@ fn difference(lab: &Lab<'_>, evidence: &Evidence, trial: &Trial, rule: &Method) 
         trial.name,
         dotted(&pointer)
     ))
+}
+
+/// A number that has risen with each direct call, and would go on rising if the two `parts` were exchanged.
+fn falling_counter(trial: &Trial, parts: [&Answer; 2]) -> Option<String> {
+    let expected = trial.entries.iter().flat_map(|entry| &entry.expected);
+    let twins = trial.entries.iter().flat_map(|entry| &entry.twin);
+    let direct = expected.chain(twins).map(|outcome| &outcome.answer);
+    let answers = Vec::from_iter(direct.chain([parts[1], parts[0]]));
+    let (pointer, _) = leaves(parts[0].reply()).into_iter().find(|(pointer, _)| {
+        let number = |answer: &&Answer| {
+            as_text(answer.reply().pointer(pointer)?)?
+                .parse::<i128>()
+                .ok()
+        };
+        Option::<Vec<_>>::from_iter(answers.iter().map(number))
+            .is_some_and(|numbers| numbers.is_sorted_by(|one, next| one < next))
+    })?;
+    Some(dotted(&pointer))
 }
 
 fn two_parts(lab: &Lab<'_>, trial: &Trial, rule: &Method) -> Option<[Answer; 2]> {
