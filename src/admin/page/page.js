@@ -186,7 +186,10 @@
   function figures(before, after, want = {}) {
     const seconds = (after.at - before.at) / 1000;
     const byCode = errors(before, after, want), answered = byCode.filter(([code]) => !GONE.includes(code));
-    const failures = answered.filter(([code]) => !OWN_ERRORS.includes(code));
+    // If every answer refuses its credentials, a shared token has probably expired.
+    const isLockedOut = answered.every(([code]) => code === "unauthenticated") && !rate(before, after, "ferry_calls_total", { ...want, code: "ok" });
+    const isOwn = ([code]) => OWN_ERRORS.includes(code) && !isLockedOut;
+    const failures = answered.filter((pair) => !isOwn(pair));
     const limited = (outcome) => rate(before, after, "ferry_limited_calls_total", { ...want, outcome });
     const mean = (name) => {
       const count = sum(after.series, name + "_count", want) - sum(before.series, name + "_count", want);
@@ -198,7 +201,7 @@
     const latency = forwards ? "ferry_forwarded_seconds" : "ferry_entry_seconds";
     return {
       seconds, out, forwards, failures,
-      own: answered.filter(([code]) => OWN_ERRORS.includes(code)),
+      own: answered.filter(isOwn),
       ended: rate(before, after, "ferry_calls_total", want),
       ok: rate(before, after, "ferry_calls_total", { ...want, code: "ok" }),
       // Calls, not entries: a call that brings a hundred entries saves no proposal by that.
