@@ -203,7 +203,7 @@ impl SeparatingKeys {
             ),
             () if has_any(&OF_CREDENTIALS) || has_any(&OF_CALLERS) && seen.is_per_call => (
                 "If it is a credential, that is intended, and only clients that reuse its value will batch. \
-                 If it is an idempotency key, see docs/reference/guarantees.md#idempotency-keys.",
+                 If it is an idempotency key, see docs/errors.md#idempotency-keys.",
                 None,
             ),
             () if has_any(&OF_CALLERS) => (
@@ -211,7 +211,8 @@ impl SeparatingKeys {
                 Some(identity()),
             ),
             () if ID_ENDINGS.iter().any(|ending| name.ends_with(ending)) => (
-                "If it only names a call, and identifies neither a caller nor a retry, set this key of the metadata section:",
+                "If the upstream recognises a retry by it, set metadata.other: alone and list it nowhere. \
+                 If it only names a call, and identifies neither a caller nor a retry, set this key of the metadata section:",
                 Some(extended("call_ids", Role::Id)),
             ),
             () => (
