@@ -27,7 +27,7 @@ pub(super) static ON_ERROR: Keys = Keys::new(&[
         ),
     key("bisect_codes", Codes)
         .example("[2000, 2017]")
-        .help("The same for numbers of grpc-status that are the service's own, above 16."),
+        .help("Further statuses to bisect: the service's own numbers of grpc-status, above 16."),
     key("unbatch_on", Maps(&UNBATCH))
         .example("[{message: request is too large, lower: max_bytes}]")
         .help(
