@@ -275,6 +275,34 @@ async fn an_answer_that_no_setting_expresses_leaves_the_method_observed() {
 
 #[tokio::test]
 #[ignore = "slow"]
+async fn a_drafted_list_of_refusals_needs_a_key_or_an_index() {
+    let ids = "repeated string failed_ids = 2;";
+    let errors = "message Error { string id = 1; string why = 2; } repeated Error errors = 2;";
+    for (outer, list, status, mode) in [
+        (ids, "failed_ids", "", "observe"),
+        (errors, "errors", "", "observe"),
+        (ids, "failed_ids", ", status: {key: .}", "enforce"),
+        (errors, "errors", ", status: {key: id}", "enforce"),
+    ] {
+        let desk = ledger("", [json!({}), json!({})], outer).await;
+        let drafted = format!(
+            "unwrap: entry, match: {{key: {{id: entry.id}}}}, status_field: {list}{status}"
+        );
+        let policy = desk.read("policy.yaml").replace("unwrap: entry", &drafted);
+        desk.write("policy.yaml", &policy);
+        let (rule, out) =
+            written(&desk, &format!("--atomic Put --refusals Put={list}:empty")).await;
+        assert_eq!(rule["mode"], mode, "{out}");
+        assert_eq!(
+            out.contains("with status.index or status.key"),
+            mode == "observe",
+            "{out}"
+        );
+    }
+}
+
+#[tokio::test]
+#[ignore = "slow"]
 async fn an_enforced_rule_keeps_merging_while_the_question_is_open() {
     let desk = verdicts().await;
     desk.write(

@@ -18,10 +18,11 @@ mod settings;
 
 use std::collections::BTreeSet;
 
+use ferry_layers::wire::rules::Matching;
 use ferry_policy::{FieldRole, ReplyField};
 use prost_reflect::{EnumValueDescriptor, Kind, MessageDescriptor};
 
-use self::settings::ReplySettings;
+use self::settings::{ReplySettings, unmatched_list};
 use super::{
     advice::Advice,
     conclusion::{Inquiry, lines},
@@ -51,6 +52,14 @@ impl Replies<'_> {
         self.fields
             .iter()
             .any(|found| found.path == path && shows_failure(found))
+    }
+
+    /// Whether the list at `path` had no element in any trial.
+    fn is_always_empty(&self, path: &str) -> bool {
+        self.fields.iter().any(|found| {
+            let mut values = found.successes.iter().chain(found.failures.keys());
+            found.path == path && values.all(|value| *value == Seen::Absent)
+        })
     }
 }
 
@@ -500,9 +509,21 @@ impl<'c, 'd> Inquiry<'c, 'd> {
                 ));
             }
         }
-        let errors = &draft.rule(selector).plan.rules().errors;
+        let rules = draft.rule(selector).plan.rules();
+        // A list that was always empty may hold only the refused entries. Positions would not match those,
+        // so one refusal would fail its whole batch.
+        for list in &rules.status_lists {
+            let mut signs = decisions.signs.iter();
+            if matches!(list.matching, Matching::Position(_))
+                && replies.is_always_empty(&list.name)
+                && signs.any(|sign| is_within(&sign.path, &list.name))
+            {
+                return Err(unmatched_list(&list.name));
+            }
+        }
         let is_passed_on = |sign: &&Sign| {
-            errors
+            rules
+                .errors
                 .iter()
                 .any(|error| error.is_copied && is_within(&sign.path, &error.name))
         };

@@ -52,6 +52,13 @@ fn items(value: Value) -> Vec<Value> {
     }
 }
 
+/// Why a `list` of refusals cannot be read, with the remedy.
+pub(super) fn unmatched_list(list: &str) -> String {
+    format!(
+        "no setting says which entries the refusals in {list} belong to; if the reply has parts, name it under reply.status_field, with status.index or status.key"
+    )
+}
+
 impl<'a> ReplySettings<'a> {
     pub(super) fn of(draft: &Draft<'_>, selector: &str, roles: &'a Roles<'a>) -> Self {
         let get = |path| draft.file.get(selector, path);
@@ -265,9 +272,7 @@ impl<'a> ReplySettings<'a> {
                 || values.is_some_and(|found| !found.failures.is_empty())
                     && self.roles.is_read(list);
             if self.status_field.is_some() || self.roles.part.is_none() || !is_located {
-                return Err(format!(
-                    "no setting says which entries the refusals in {list} belong to; if the reply has parts, name it under reply.status_field, with status.index or status.key"
-                ));
+                return Err(unmatched_list(list));
             }
             self.status_field = Some(list.clone());
             describe(&mut self.status);
