@@ -67,7 +67,10 @@ impl Sign {
             outer = field.kind();
             steps.push(field);
         }
+        let mut last = steps.last().into_iter();
+        let is_plain = last.any(|field| !field.supports_presence() && !field.is_list());
         let stored = match stored {
+            Stored::Empty if is_code(&outer) && is_plain => Stored::Codes(vec![0]),
             Stored::Codes(codes) if !is_code(&outer) && codes == [0] => Stored::Empty,
             Stored::Codes(_) if !is_code(&outer) => Stored::Unlisted,
             other => other,

@@ -303,6 +303,15 @@ async fn a_drafted_list_of_refusals_needs_a_key_or_an_index() {
 
 #[tokio::test]
 #[ignore = "slow"]
+async fn a_number_that_is_empty_if_stored_is_zero() {
+    let desk = ledger("int32 f = 2;", [json!({}), json!({"f": 9})], "").await;
+    let (rule, out) = written(&desk, "--atomic Put --refusals Put=results.f:empty").await;
+    assert_eq!(rule["mode"], "enforce", "{out}");
+    assert_eq!(rule["reply"]["status"]["ok"], json!([0]));
+}
+
+#[tokio::test]
+#[ignore = "slow"]
 async fn an_enforced_rule_keeps_merging_while_the_question_is_open() {
     let desk = verdicts().await;
     desk.write(

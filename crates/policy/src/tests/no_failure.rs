@@ -140,6 +140,17 @@ fn any_field_of_a_part_can_be_a_further_status() {
 }
 
 #[test]
+fn a_code_of_zero_fails_where_no_code_is_ok() {
+    for (kind, other) in [("Verdict", "V1"), ("int32", "1"), ("bool", "true")] {
+        let part = format!("message Why {{ {kind} reason = 1; }} Why why = 2;");
+        let rule = rule(&part, "", "status_field: why.reason, status: {ok: []}").unwrap();
+        for refused in ["why {}", &format!("why {{reason: {other}}}")] {
+            assert_eq!(successes(&rule, ["", refused, ""]), [true, false], "{kind}");
+        }
+    }
+}
+
+#[test]
 fn a_text_that_must_be_empty_fails_whatever_it_is_called() {
     for name in ["status", "error", "note"] {
         let rule = rule(

@@ -5,7 +5,7 @@ use ferry_layers::wire::{
     frame::STATUS_NAMES,
     rules::{Fails, Path, StatusRule, SuccessCode, ValueType},
 };
-use prost_reflect::{EnumDescriptor, Kind};
+use prost_reflect::{EnumDescriptor, FieldDescriptor, Kind};
 
 use crate::{
     method::descriptors::Place,
@@ -203,9 +203,13 @@ impl Candidate<'_> {
         let has_success = file.ok.is_some() || enums(&code).any(|own| success_of(own).is_some());
         let mut members = self.place.steps.last().into_iter();
         let is_member = members.any(|f| f.containing_oneof().is_some_and(|o| !o.is_synthetic()));
+        // A code without presence is not sent if it is 0, and under `ok: []` that is a failure too.
+        let shows_presence = !is_scalar
+            || file.code.is_empty()
+                && (code.is_empty() || own.steps.iter().any(FieldDescriptor::supports_presence));
         rule.fails = match (code.is_empty(), is_scalar) {
             (true, true) if file.must_be_absent() && is_text(&own) => Fails::IfFilled,
-            _ if file.must_be_absent() && (file.code.is_empty() || !is_scalar) => Fails::IfPresent,
+            _ if file.must_be_absent() && shows_presence => Fails::IfPresent,
             _ if is_standard || has_success => Fails::ByCode,
             _ if self.only_if_failed || is_member && self.is_error() => Fails::IfPresent,
             (false, true) => Fails::ByCode,
