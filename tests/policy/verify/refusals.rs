@@ -312,6 +312,21 @@ async fn a_number_that_is_empty_if_stored_is_zero() {
 
 #[tokio::test]
 #[ignore = "slow"]
+async fn a_code_takes_the_place_of_a_drafted_text() {
+    let parts = [json!({}), json!({"code": 9, "error": "frozen"})];
+    let desk = ledger("int32 code = 2; string error = 3;", parts, "").await;
+    let drafted = "unwrap: entry, status_field: error";
+    let policy = desk.read("policy.yaml").replace("unwrap: entry", drafted);
+    desk.write("policy.yaml", &policy);
+    write_samples(&desk, &["a", "b", "frozen"]);
+    let (rule, out) = written(&desk, "").await;
+    assert_eq!(rule["mode"], "enforce", "{out}");
+    assert_eq!(rule["reply"]["status_field"], "code");
+    assert_eq!(rule["reply"]["status"], json!({"ok": [0], "else": "same"}));
+}
+
+#[tokio::test]
+#[ignore = "slow"]
 async fn an_enforced_rule_keeps_merging_while_the_question_is_open() {
     let desk = verdicts().await;
     desk.write(

@@ -9,7 +9,7 @@ use super::{Roles, is_within};
 use crate::{
     decide::conclusion::setting,
     edit::{draft::Draft, policy_file::Setting},
-    refusal_answers::{Sign, Stored},
+    refusal_answers::{Sign, Stored, is_code},
     trials::reply_values::{FieldValues, Seen},
 };
 
@@ -117,6 +117,7 @@ impl<'a> ReplySettings<'a> {
                 .chain(cleared.iter().copied()),
         );
         new.remove_guesses(&decided, &targets);
+        new.make_room_for_code(&signs, &targets);
         new.name_standard_statuses(&decided);
         for (place, sign) in signs.iter().enumerate() {
             let values = fields.iter().find(|found| found.path == sign.path);
@@ -173,12 +174,32 @@ impl<'a> ReplySettings<'a> {
             is_guess && !targets.contains(&status) && decided.iter().any(reads)
         };
         if self.status_path().is_some_and(|path| is_stale(&path)) {
-            self.status_field = None;
-            self.status
-                .retain(|key, value| key == "else" && value == "OK");
+            self.remove_status_field();
         }
         self.errors
             .retain(|error| !error["field"].as_str().is_some_and(is_stale));
+    }
+
+    /// Frees `status_field` of a guessed text or flag if the first of the `signs` is a code of the same part.
+    /// That setting is read first, so callers would never get the code.
+    fn make_room_for_code(&mut self, signs: &[&Sign], targets: &[&str]) {
+        let (Some(first), Some(status)) = (signs.first(), self.status_path()) else {
+            return;
+        };
+        let (roles, kind) = (self.roles, first.field().kind());
+        let is_code_in_part = is_code(&kind) && kind != Kind::Bool && roles.is_in_part(&first.path);
+        let is_later_guess = roles.is_in_part(&status)
+            && roles.at(&status).is_some_and(|line| line.source.is_guess())
+            && targets.iter().position(|target| *target == status) > Some(0);
+        if is_code_in_part && is_later_guess {
+            self.remove_status_field();
+        }
+    }
+
+    fn remove_status_field(&mut self) {
+        self.status_field = None;
+        self.status
+            .retain(|key, value| key == "else" && value == "OK");
     }
 
     /// Names the statuses of a standard type that the rule reads anyway, so that `check` has no warning for them.
