@@ -327,6 +327,22 @@ async fn a_code_takes_the_place_of_a_drafted_text() {
 
 #[tokio::test]
 #[ignore = "slow"]
+async fn an_absent_message_gets_no_status_from_the_refusals_of_another_field() {
+    let fields = "message Receipt { Kind f = 1; } Receipt receipt = 2; int32 code = 3;";
+    let parts = [json!({"receipt": {"f": "K1"}}), json!({"code": 9})];
+    let desk = ledger(fields, parts, "").await;
+    write_samples(&desk, &["a", "b", "frozen"]);
+    written(&desk, "").await;
+    let (rule, out) = written(&desk, "--refusals Put=results.receipt.f:K1").await;
+    assert_eq!(rule["mode"], "enforce", "{out}");
+    assert_eq!(
+        rule["reply"]["errors"],
+        json!([{"field": "results.receipt.f", "ok": ["K1"], "absent_is_zero": true, "else": "UNKNOWN"}])
+    );
+}
+
+#[tokio::test]
+#[ignore = "slow"]
 async fn an_enforced_rule_keeps_merging_while_the_question_is_open() {
     let desk = verdicts().await;
     desk.write(

@@ -1,5 +1,7 @@
 //! Turns what is known about the fields of a reply into settings under `reply`.
 
+use std::collections::BTreeSet;
+
 use ferry_layers::wire::frame::STATUS_NAMES;
 use ferry_policy::{FieldRole, RoleSource};
 use prost_reflect::{FieldDescriptor, Kind};
@@ -273,8 +275,14 @@ impl<'a> ReplySettings<'a> {
         let needs_holder = values.is_some()
             && sign.steps.len() > root_steps + 1
             && matches!(&sign.stored, Stored::Codes(stored) if !stored.contains(&0));
+        let mut failures = Vec::from_iter(values.iter().flat_map(|found| &found.failures));
+        let is_further = self.status_path().is_some_and(|first| first != target);
+        if is_further {
+            // A refusal that another status reports may just have left this field unset.
+            failures.retain(|(value, _)| !value.is_default());
+        }
         let describe = |keys: &mut Keys| {
-            describe(keys, sign, (target, list.is_some()), values);
+            describe(keys, sign, (target, list.is_some()), &failures);
             keys.remove("absent_is_zero");
             keys.extend(needs_holder.then(|| ("absent_is_zero".to_owned(), json!(true))));
         };
@@ -371,11 +379,12 @@ impl<'a> ReplySettings<'a> {
 }
 
 /// Writes into the `keys` of the status at `target` which values of `sign` mean stored, and what the others become.
+/// `failures` are its values beside refused entries, with the statuses of single calls.
 fn describe(
     keys: &mut Keys,
     sign: &Sign,
     (target, is_list): (&str, bool),
-    values: Option<&FieldValues>,
+    failures: &[(&Seen, &BTreeSet<String>)],
 ) {
     let field = sign.field();
     let named = |number: i64| {
@@ -406,10 +415,10 @@ fn describe(
         return;
     }
 
-    let failures = values.iter().flat_map(|found| &found.failures);
     let seen = Vec::from_iter(
         failures
-            .flat_map(|(value, statuses)| statuses.iter().map(move |status| (value, &**status))),
+            .iter()
+            .flat_map(|&(value, statuses)| statuses.iter().map(move |status| (value, &**status))),
     );
     let is_grpc_code = |(value, status): &(&Seen, &str)| matches!(value, Seen::Number(number) if usize::try_from(*number).is_ok_and(|code| STATUS_NAMES.get(code) == Some(status)));
     let mut codes = Keys::new();
