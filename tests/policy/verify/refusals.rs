@@ -343,6 +343,18 @@ async fn an_absent_message_gets_no_status_from_the_refusals_of_another_field() {
 
 #[tokio::test]
 #[ignore = "slow"]
+async fn a_value_that_is_named_like_a_status_keeps_it() {
+    let fields = "enum R { DONE = 0; UNAVAILABLE = 1; OWNER_NOT_FOUND = 2; HELD = 3; } R f = 2;";
+    let desk = ledger(fields, [json!({}), json!({"f": "HELD"})], "").await;
+    let (rule, out) = written(&desk, "--atomic Put --refusals Put=results.f:DONE").await;
+    assert_eq!(rule["mode"], "enforce", "{out}");
+    let written = "ok: [DONE], codes: {1: UNAVAILABLE, 2: NOT_FOUND}, else: UNKNOWN";
+    let policy = desk.read("policy.yaml");
+    assert!(policy.contains(written), "{policy}");
+}
+
+#[tokio::test]
+#[ignore = "slow"]
 async fn an_enforced_rule_keeps_merging_while_the_question_is_open() {
     let desk = verdicts().await;
     desk.write(

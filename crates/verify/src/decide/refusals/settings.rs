@@ -22,13 +22,6 @@ const PLAIN_REFUSALS: [&str; 4] = [
     "PERMISSION_DENIED",
     "OUT_OF_RANGE",
 ];
-/// The further statuses that an enum's value gets if it has their name.
-const OWN_REFUSALS: [&str; 4] = [
-    "NOT_FOUND",
-    "ALREADY_EXISTS",
-    "RESOURCE_EXHAUSTED",
-    "ABORTED",
-];
 
 type Keys = Map<String, Value>;
 
@@ -437,13 +430,17 @@ fn describe(
             otherwise = Some("same")
         }
         kind => {
-            // A name chooses only among errors, and where the owner can see it.
+            // A name chooses only among errors, and where the owner can see it. The policy has the number,
+            // so that it still loads after a rollback to a release without that value.
             for value in kind.as_enum().iter().flat_map(|all| all.values()) {
-                let mut statuses = PLAIN_REFUSALS.iter().chain(&OWN_REFUSALS);
-                if let Some(status) = statuses.find(|status| value.name().ends_with(*status))
-                    && !stored.contains(&value.number().into())
+                let number = i64::from(value.number());
+                let is_seen = seen.iter().any(|(own, _)| **own == Seen::Number(number));
+                let mut errors = STATUS_NAMES.iter().filter(|status| **status != "OK");
+                if let Some(status) = errors.find(|status| value.name().ends_with(*status))
+                    && !stored.contains(&number)
+                    && !is_seen
                 {
-                    codes.insert(value.name().to_owned(), json!(status));
+                    codes.insert(number.to_string(), json!(status));
                 }
             }
             for (value, status) in &seen {
