@@ -355,6 +355,45 @@ async fn a_value_that_is_named_like_a_status_keeps_it() {
 
 #[tokio::test]
 #[ignore = "slow"]
+async fn a_standard_status_accounts_for_a_list_of_failures() {
+    let proto = "import 'google/protobuf/any.proto';
+         service S { rpc Put(Entry) returns (Nothing); rpc PutAll(Entries) returns (Reply); rpc Get(Id) returns (Entry); }
+         message Id { string id = 1; } message Entry { string id = 1; string account = 2; }
+         message Entries { repeated Entry entries = 1; } message Nothing {}
+         message Status { int32 code = 1; string message = 2; repeated google.protobuf.Any details = 3; }
+         message Failure { int32 index = 1; Status status = 2; } message Reply { repeated Failure failures = 1; }";
+    let rule = "selector: t.S/Put\ncall: t.S/PutAll\nbatched_field: entries\n\
+                reply: {subresponse_field: failures, match: {index: index}, missing: empty, status_field: status}";
+    let records = Mutex::new(BTreeMap::new());
+    let desk = staged(proto, rule, move |method, asked| {
+        let mut records = records.lock().unwrap();
+        let entries = match method {
+            "Get" => {
+                let record = records.get(&asked["id"].to_string());
+                return record.cloned().ok_or(Code::NotFound);
+            }
+            "Put" => vec![asked],
+            _ => asked["entries"].as_array().cloned().unwrap_or_default(),
+        };
+        records.extend(
+            entries
+                .into_iter()
+                .map(|entry| (entry["id"].to_string(), entry)),
+        );
+        Ok(json!({}))
+    })
+    .await;
+    write_samples(&desk, &["a", "b"]);
+    let (rule, out) = written(&desk, "--atomic Put").await;
+    assert!(
+        rule["mode"] == "enforce" && !out.contains(QUESTION),
+        "{out}"
+    );
+    assert!(rule["reply"]["no_failure"].is_null(), "{rule}");
+}
+
+#[tokio::test]
+#[ignore = "slow"]
 async fn an_enforced_rule_keeps_merging_while_the_question_is_open() {
     let desk = verdicts().await;
     desk.write(

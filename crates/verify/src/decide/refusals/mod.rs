@@ -153,8 +153,11 @@ impl<'a> Roles<'a> {
     /// Whether nothing needs to be known about a field beyond what the rule and the trials say.
     fn is_settled(&self, found: &FieldValues) -> bool {
         let path = &*found.path;
+        // Parts that only refused entries have are a field of their own, since valid calls had none.
+        let is_parts = self.part.as_deref() == Some(path);
         let is_described_inside = |line: &ReplyField| {
-            line.is_accounted_for && line.decides.is_some() && is_within(&line.path, path)
+            let is_status = line.decides.is_some() || is_parts && line.role == FieldRole::Status;
+            line.is_accounted_for && is_status && is_within(&line.path, path)
         };
         let is_copied_error = |line: &ReplyField| {
             line.role == FieldRole::BatchError
