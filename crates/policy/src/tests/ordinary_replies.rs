@@ -158,6 +158,27 @@ fn a_listed_reason_gets_its_own_status() {
 }
 
 #[test]
+fn a_refused_write_takes_no_part_from_others_with_its_key() {
+    let proto = "service S { rpc Put(Row) returns (Row); rpc PutAll(Rows) returns (Reply); }
+        message Row { string id = 1; int32 balance = 2; } message Rows { repeated Row rows = 1; }
+        message Failure { int32 index = 1; int32 code = 2; }
+        message Reply { repeated Row rows = 1; repeated Failure failures = 2; }";
+    let keys = "selector: t.S/Put, call: t.S/PutAll, batched_field: rows, entry_key: [id], \
+        on_duplicate_key: sequential, reply: {subresponse_field: rows, match: {key: {id: id}}, \
+        status_field: failures, status: {else: same}}";
+    let rule = Batched::of_proto(proto, keys).unwrap();
+    let reply = "rows {id: 'a' balance: 1} rows {id: 'a' balance: 2} failures {index: 1 code: 9}";
+    assert_eq!(
+        rule.split(&["id: 'a'"; 3], reply),
+        [
+            rule.reply("id: 'a' balance: 1"),
+            Answer::Status(9),
+            rule.reply("id: 'a' balance: 2")
+        ]
+    );
+}
+
+#[test]
 fn a_read_may_list_only_its_failures() {
     let keys = "read: true, reply: {subresponse_field: results, match: {index: index}, missing: empty, \
                 status_field: ., status: {code: [status_code]}}";

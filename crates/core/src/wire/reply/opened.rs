@@ -90,6 +90,15 @@ impl<'a> Opened<'a> {
             statuses.read(sent, all).map_err(malformed)?;
         }
         let parts = &opened.parts;
+        // Some services leave out the parts of entries that a list of statuses reports.
+        let survivors = || opened.survivors(sent).filter(|s| s.len() == parts.len());
+        let answered = |survivors: &Option<Vec<usize>>| {
+            let all = all();
+            match survivors {
+                None => all,
+                Some(survivors) => survivors.iter().map(|entry| all[*entry]).collect(),
+            }
+        };
         opened.owned = match opened.matching {
             Matching::Index(index) => Some(by_index(index, sent, parts).map_err(malformed)?),
             Matching::Key(key) => {
@@ -98,8 +107,13 @@ impl<'a> Opened<'a> {
                     of_all: plan.rules.is_in_order,
                     of_each_key: plan.rules.is_sequential,
                 };
-                let mut owned =
-                    by_key(key, &all(), parts, may_fail, order, doubt).map_err(malformed)?;
+                // Entries of one key take its parts in turn, so a refused one without a part has no turn.
+                let survivors = order.of_each_key.then(survivors).flatten();
+                let mut owned = by_key(key, &answered(&survivors), parts, may_fail, order, doubt)
+                    .map_err(malformed)?;
+                if let Some(survivors) = survivors {
+                    owned = spread(owned, &survivors, sent);
+                }
                 if plan.rules.is_inferred && pieces.len() > 1 {
                     let paired = Paired {
                         owned,
@@ -116,15 +130,8 @@ impl<'a> Opened<'a> {
                 Some(vec![Owned::Nothing; sent])
             }
             Matching::Position(clues) => {
-                // Some services leave out the parts of entries that a list of statuses reports.
-                let survivors = opened.survivors(sent).filter(|s| s.len() == parts.len());
-                let answered = || match &survivors {
-                    None => all(),
-                    Some(survivors) => {
-                        let all = all();
-                        survivors.iter().map(|entry| all[*entry]).collect()
-                    }
-                };
+                let survivors = survivors();
+                let answered = || answered(&survivors);
                 let owned =
                     by_clues(clues, learned, trust, answered, parts, doubt).map_err(malformed)?;
                 match (survivors, owned) {
@@ -137,12 +144,8 @@ impl<'a> Opened<'a> {
                     }
                     (None, owned) => owned,
                     (Some(survivors), owned) => {
-                        let mut all = vec![Owned::Nothing; sent];
-                        for (place, entry) in survivors.into_iter().enumerate() {
-                            let own = owned.as_ref().map(|owned| owned[place].clone());
-                            all[entry] = own.unwrap_or(Owned::Part(place));
-                        }
-                        Some(all)
+                        let in_place = || (0..parts.len()).map(Owned::Part).collect();
+                        Some(spread(owned.unwrap_or_else(in_place), &survivors, sent))
                     }
                 }
             }
@@ -461,6 +464,15 @@ impl<'a> Opened<'a> {
             *reply = holder.replace(reply, Some(&kept)).into();
         }
     }
+}
+
+/// The parts of all `sent` entries, of which only the `survivors` have these.
+fn spread(owned: Vec<Owned>, survivors: &[usize], sent: usize) -> Vec<Owned> {
+    let mut all = vec![Owned::Nothing; sent];
+    for (entry, own) in survivors.iter().zip(owned) {
+        all[*entry] = own;
+    }
+    all
 }
 
 /// The parts of each entry, if the `clues` say more than the positions do. `entries` is called
