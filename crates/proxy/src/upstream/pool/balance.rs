@@ -211,7 +211,10 @@ mod tests {
     #[test]
     fn quick_errors_win_no_calls_unless_all_pools_have_them() {
         let wins = |errors: [Option<u32>; 3], busy: Load| {
-            let pools = [pool(Ready::Yes, 0), busy, busy];
+            // Its errors are quick, and its successes as slow as the others'.
+            let successes = 100 - u64::from(errors[0].unwrap());
+            let failing = pool(Ready::Yes, (busy.unanswered * successes).div_ceil(100));
+            let pools = [failing, busy, busy];
             let load = |place: usize| Load {
                 errors: errors[place],
                 ..pools[place]
@@ -225,7 +228,7 @@ mod tests {
             assert!((500..1_000).contains(&wins(failing.map(Some), busy)));
             assert!(wins(failing.map(Some), frozen) > 1_800);
         }
-        assert_eq!(wins([90, 85, 95].map(Some), busy), wins([Some(0); 3], busy));
+        assert!(wins([90, 85, 95].map(Some), busy) > 1_800);
         assert!(wins([Some(100), None, None], busy) > 1_800);
     }
 
