@@ -14,7 +14,7 @@
 //! answered UNAVAILABLE, whose connection broke under a call, or that has failed several calls
 //! in a row, is ejected for a while and then given one call, whose answer decides whether it
 //! gets more. Other errors may be the callers' fault, so they eject nothing. But a pool with clearly more of
-//! them than its rival gains nothing by having fewer calls.
+//! them than its rival gains nothing by the calls that those errors have spared it.
 //!
 //! A frozen upstream fails no call, so it is never ejected. If it led a cluster, its followers are,
 //! during the election. So while most pools are unhealthy, one that has stalled ranks below them.
@@ -79,15 +79,28 @@ pub(super) fn choose(
     }
     drawn.sort_by_key(|(_, load)| load.unanswered);
     let [(least, own), (other, rival)] = drawn;
-    let errors = own.errors.zip(rival.errors);
-    let fails_more = errors.is_some_and(|(own, rival)| {
-        own >= rival + MORE_ERRORS || own >= ONLY_ERRORS && rival < ONLY_ERRORS
-    });
-    let is_ahead = own.unanswered < rival.unanswered;
-    if fails_more && is_ahead && !rival.is_stalled && below(100) >= FAILING_WINS {
+    if is_ahead_by_errors(own, rival) && !rival.is_stalled && below(100) >= FAILING_WINS {
         return Some(other);
     }
     Some(least)
+}
+
+/// Whether a pool has fewer unanswered calls than its `rival` only because it fails more of them quickly.
+///
+/// An overloaded rival answers seldom, so its share of errors may be outdated. Its queue still counts.
+fn is_ahead_by_errors(own: Load, rival: Load) -> bool {
+    let (Some(errors), Some(rival_errors)) = (own.errors, rival.errors) else {
+        return false;
+    };
+    if own.unanswered >= rival.unanswered {
+        return false;
+    }
+    if errors >= ONLY_ERRORS {
+        return rival_errors < ONLY_ERRORS;
+    }
+    // The calls that a pool would have with the next one, if its errors took as long as its successes.
+    let calls = |load: Load, errors: u32| (load.unanswered + 1) as f64 / f64::from(100 - errors);
+    errors >= rival_errors + MORE_ERRORS && calls(own, errors) >= calls(rival, rival_errors)
 }
 
 /// Two indices below `count`, which differ unless there is only one.
@@ -230,6 +243,20 @@ mod tests {
         }
         assert!(wins([90, 85, 95].map(Some), busy) > 1_800);
         assert!(wins([Some(100), None, None], busy) > 1_800);
+    }
+
+    #[test]
+    fn errors_send_no_calls_to_an_overloaded_pool() {
+        for (errors, queued) in [(30, 1), (50, 2), (80, 5)] {
+            let load = |place: usize| Load {
+                errors: Some([errors, 0][place]),
+                ..pool(Ready::Yes, [0, queued][place])
+            };
+            let mut rng = fastrand::Rng::with_seed(1);
+            for _ in 0..100 {
+                assert_eq!(choose(2, load, |below| rng.usize(..below)), Some(0));
+            }
+        }
     }
 
     #[test]
