@@ -132,3 +132,26 @@ fn a_linger_keeps_together_what_gains_nothing_by_a_split() {
         assert_eq!(later.count(), 30, "{settings} {cost}");
     }
 }
+
+#[test]
+fn a_linger_splits_no_later_burst_that_a_slow_server_answers_in_time() {
+    for workers in [1, 100] {
+        for cost in [
+            "fixed_ms: 900, entry_ms: 60",
+            "fixed_ms: 700, entry_ms: 40",
+            "fixed_ms: 1100",
+        ] {
+            // The server stalls during the fourth burst.
+            let yaml = format!(
+                "{{linger_ms: 100, seconds: 52, \
+                 upstream: {{workers: {workers}, finishes: true, pause: [17, 2.5, 999]}}, \
+                 loads: [{{burst: 12, every_s: 5, from_s: 2, {cost}, jitter: 0.02, deadline_s: 2}}, \
+                         {{burst: 1, every_s: 5, {cost}, deadline_s: 2}}]}}"
+            );
+            for (at, took) in &record(&yaml, None).calls[0] {
+                let may_fail = *at < 6.0 || (16.0..21.0).contains(at);
+                assert!(may_fail || took.is_some(), "{workers}, {cost}: at {at} s");
+            }
+        }
+    }
+}

@@ -2,7 +2,8 @@
 //! seconds. PURE.
 //!
 //! A linger may send no single call for long, so scouts cannot be relied on. This assumes the worst instead:
-//! that latency is proportional to size.
+//! that latency is proportional to size. But the rest of a split batch may wait for a round trip, and pays the
+//! fixed cost again. So a size that was answered in time stays together until such batches time out.
 
 use std::time::Duration;
 
@@ -10,6 +11,8 @@ use super::{Outcome, Sample};
 
 /// A batch may take this fraction of its callers' timeout.
 const AIM_OF_TIMEOUT: f64 = 0.4;
+/// If the first call takes this fraction of the timeout, the pieces of a batch have no time for turns.
+const SLOW_OF_TIMEOUT: f64 = 0.25;
 /// What an entry is assumed to take before the first reply.
 const FIRST_PER_ENTRY: f64 = 0.5;
 /// The timeout of callers without a deadline, until some give up.
@@ -26,8 +29,10 @@ const LEFT_AFTER_RISE: f64 = 1.002;
 pub struct LingerBound {
     /// The least latency for each entry since a batch last took too long.
     per_entry: Option<f64>,
-    /// The entries up to which a smaller batch would be no quicker.
-    as_quick: u32,
+    /// The entries that stay together whatever `per_entry` says.
+    kept: u32,
+    /// Whether a batch has timed out since the last one that succeeded.
+    has_timed_out: bool,
     /// The latest success of the smallest size so far.
     smallest: Option<Success>,
     /// When callers without a deadline last gave up a batch.
@@ -43,8 +48,9 @@ struct Success {
 impl LingerBound {
     /// The most entries of a batch whose callers wait for `timeout`.
     pub(super) fn most(&self, timeout: Option<Duration>) -> u32 {
-        let in_time = self.aim(timeout) / self.per_entry.unwrap_or(FIRST_PER_ENTRY);
-        (in_time as u32).max(self.as_quick).max(1)
+        let in_time =
+            AIM_OF_TIMEOUT * self.seconds(timeout) / self.per_entry.unwrap_or(FIRST_PER_ENTRY);
+        (in_time as u32).max(self.kept).max(1)
     }
 
     /// Whether a reply or a profile has replaced the first assumption.
@@ -57,9 +63,10 @@ impl LingerBound {
         self.per_entry.get_or_insert(latency.as_secs_f64());
     }
 
-    fn aim(&self, timeout: Option<Duration>) -> f64 {
+    /// How long callers wait, whether or not they send a `timeout`.
+    fn seconds(&self, timeout: Option<Duration>) -> f64 {
         let timeout = timeout.map(|timeout| timeout.as_secs_f64());
-        AIM_OF_TIMEOUT * timeout.or(self.left_after).unwrap_or(ASSUMED_TIMEOUT)
+        timeout.or(self.left_after).unwrap_or(ASSUMED_TIMEOUT)
     }
 
     pub(super) fn learn(&mut self, sample: &Sample) {
@@ -69,24 +76,27 @@ impl LingerBound {
         match sample.outcome {
             Outcome::Success => {
                 self.left_after = self.left_after.map(|left| LEFT_AFTER_RISE * left);
-                let is_slow = rtt > self.aim(timeout);
+                let is_slow = rtt > AIM_OF_TIMEOUT * self.seconds(timeout);
                 if is_slow || self.per_entry.is_none_or(|known| per_entry < known) {
                     self.per_entry = Some(per_entry);
                 }
-                self.compare_with_smallest(Success {
-                    entries: sample.entries,
-                    rtt,
-                });
+                let entries = sample.entries;
+                self.keep(Success { entries, rtt }, self.seconds(timeout));
             }
             // If a small batch takes as long, this one was only sent too late.
             Outcome::TimedOut if self.smallest.is_some_and(|small| rtt < small.rtt) => {}
             Outcome::TimedOut if sample.entries > 1 => {
+                // One batch may have met a stall, or have waited for the first reply.
+                let is_first = !std::mem::replace(&mut self.has_timed_out, true);
+                if is_first && self.smallest.is_some() {
+                    return;
+                }
                 if timeout.is_none() {
                     self.left_after = Some(rtt);
                 }
                 let known = self.per_entry.unwrap_or(0.0);
                 self.per_entry = Some(known.max(GIVEN_UP_FACTOR * per_entry));
-                self.as_quick = 0;
+                self.kept = 0;
             }
             // A method that only fails must not keep the first assumption.
             Outcome::Failed if self.smallest.is_none() => self.per_entry = Some(per_entry),
@@ -94,14 +104,19 @@ impl LingerBound {
         }
     }
 
-    fn compare_with_smallest(&mut self, batch: Success) {
+    /// Raises `kept` after a `batch` whose callers wait for `timeout`.
+    fn keep(&mut self, batch: Success, timeout: f64) {
+        if batch.entries > 1 {
+            self.has_timed_out = false;
+        } else if self.smallest.is_none() && batch.rtt > SLOW_OF_TIMEOUT * timeout {
+            self.kept = u32::MAX;
+        }
+        self.kept = self.kept.max(batch.entries);
         let smallest = self.smallest.get_or_insert(batch);
         if batch.entries <= smallest.entries {
             *smallest = batch;
-        } else if batch.rtt > AS_QUICK * smallest.rtt {
-            self.as_quick = self.as_quick.min(batch.entries / 2);
-        } else if batch.entries / 2 >= smallest.entries {
-            self.as_quick = self.as_quick.max(batch.entries.saturating_mul(2));
+        } else if batch.rtt <= AS_QUICK * smallest.rtt && batch.entries / 2 >= smallest.entries {
+            self.kept = self.kept.max(batch.entries.saturating_mul(2));
         }
     }
 }
