@@ -189,6 +189,30 @@ async fn an_idle_ferry_checks_once_and_again_with_the_next_call() {
 
 #[tokio::test]
 #[ignore = "slow"]
+async fn a_bad_gateway_does_not_slow_the_checks() {
+    let (a, mut b) = (replica("a").await, replica("b").await);
+    let listener = TcpListener::bind(ANY).await.unwrap();
+    b.address = listener.local_addr().unwrap();
+    let asked = Arc::clone(&b.asked);
+    let ingress = axum::Router::new().fallback(async move |uri: http::Uri| {
+        asked.lock().unwrap().push(uri.path().to_owned());
+        http::StatusCode::BAD_GATEWAY
+    });
+    let serving = Server::builder().add_routes(Routes::from(ingress));
+    tokio::spawn(serving.serve_with_incoming(TcpIncoming::from(listener)));
+    let ferry = before([&a, &b], "").await;
+    let line = ferry.line().await;
+    // With a backoff, the sixth check would take over two minutes.
+    until("six checks", async || {
+        _ = send(&line, FORWARDED, "a", None).await.answer().await;
+        let asked = b.asked.lock().unwrap();
+        asked.iter().filter(|path| path.ends_with("/Check")).count() >= 6
+    })
+    .await;
+}
+
+#[tokio::test]
+#[ignore = "slow"]
 async fn a_new_watch_hears_no_stale_status() {
     let (a, b) = (replica("a").await, replica("b").await);
     for replica in [&a, &b] {

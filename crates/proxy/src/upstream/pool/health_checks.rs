@@ -229,7 +229,7 @@ async fn check(pool: &ConnectionPool, service: &str) -> Option<ServingStatus> {
     }
 }
 
-/// Makes one Check. `None` if it ends without a status, or its reply cannot be read.
+/// Makes one Check. `None` if it breaks off, or its reply cannot be read.
 async fn ask(
     connection: &Arc<Connection>,
     target: &Target,
@@ -250,6 +250,10 @@ async fn ask(
     let message = HealthCheckRequest { service }.encode_to_vec();
     to.send_data(framed(&message), true).ok()?;
     let (head, mut replies) = answer.await.ok()?.into_parts();
+    // A proxy in front of a replica that restarts answers so. Its connection stays open, so only polls see the return.
+    if head.status.is_server_error() && status_in(&head.headers).is_none() {
+        return Some(Err(Code::Unknown));
+    }
     let mut come = BytesMut::new();
     while let Some(bytes) = replies.data().await {
         let bytes = bytes.ok()?;
