@@ -191,6 +191,7 @@ async fn a_text_beside_a_failing_flag_fails_no_call() {
         rule["mode"] == "enforce" && rule["reply"]["errors"].is_null(),
         "{out}"
     );
+    assert!(out.contains("all its refusals get one status"), "{out}");
     assert!(
         rule["reply"]["no_failure"]
             .as_array()

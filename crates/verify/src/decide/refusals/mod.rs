@@ -434,6 +434,14 @@ impl<'c, 'd> Inquiry<'c, 'd> {
                 self.conclusion.warnings.push(why);
             }
         }
+        if let [sign] = &decisions.signs[..]
+            && matches!(sign.field().kind(), Kind::Bool | Kind::String | Kind::Bytes)
+        {
+            self.conclusion.warnings.push(format!(
+                "{} has no code, so all its refusals get one status; if clients tell refusals apart, as by retrying UNAVAILABLE, keep the method observed",
+                sign.path
+            ));
+        }
         self.judgement = judgement;
         self.draft = draft;
         self.conclusion.settings.extend(settings);
