@@ -124,6 +124,11 @@ impl Sign {
         Self::new(path, reply, stored).map(Some)
     }
 
+    /// Whether it shows only that an entry was refused, and has no code for the reason.
+    pub(crate) fn is_flag_or_text(&self) -> bool {
+        matches!(self.field().kind(), Kind::Bool | Kind::String | Kind::Bytes)
+    }
+
     pub(crate) fn field(&self) -> &FieldDescriptor {
         self.steps.last().expect("a path has a step")
     }

@@ -313,6 +313,25 @@ async fn a_number_that_is_empty_if_stored_is_zero() {
 
 #[tokio::test]
 #[ignore = "slow"]
+async fn a_state_leaves_a_drafted_error_message_in_place() {
+    let fields =
+        "Kind state = 2; message Err { int32 code = 1; string message = 2; } Err error = 3;";
+    let parts = [
+        json!({"state": "K1"}),
+        json!({"state": "K2", "error": {"code": 9}}),
+    ];
+    let desk = ledger(fields, parts, "").await;
+    let drafted = "unwrap: entry, status_field: error";
+    let policy = desk.read("policy.yaml").replace("unwrap: entry", drafted);
+    desk.write("policy.yaml", &policy);
+    let answers = "--refusals Put=results.state:K1 --refusals Put=results.error:empty";
+    let (rule, out) = written(&desk, &format!("--atomic Put {answers}")).await;
+    assert_eq!(rule["mode"], "enforce", "{out}");
+    assert_eq!(rule["reply"]["status_field"], "error");
+}
+
+#[tokio::test]
+#[ignore = "slow"]
 async fn a_code_takes_the_place_of_a_drafted_text() {
     let parts = [json!({}), json!({"code": 9, "error": "frozen"})];
     let desk = ledger("int32 code = 2; string error = 3;", parts, "").await;

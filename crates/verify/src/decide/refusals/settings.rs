@@ -183,10 +183,13 @@ impl<'a> ReplySettings<'a> {
         };
         let (roles, kind) = (self.roles, first.field().kind());
         let is_code_in_part = is_code(&kind) && kind != Kind::Bool && roles.is_in_part(&first.path);
-        let is_later_guess = roles.is_in_part(&status)
-            && roles.at(&status).is_some_and(|line| line.source.is_guess())
-            && targets.iter().position(|target| *target == status) > Some(0);
-        if is_code_in_part && is_later_guess {
+        let is_guess = roles.is_in_part(&status)
+            && roles.at(&status).is_some_and(|line| line.source.is_guess());
+        let mut later = signs.iter().zip(targets).skip(1);
+        let lacks_code = later.any(|(sign, target)| {
+            *target == status && sign.path == status && sign.is_flag_or_text()
+        });
+        if is_code_in_part && is_guess && lacks_code {
             self.remove_status_field();
         }
     }
