@@ -434,8 +434,8 @@ impl<'c, 'd> Inquiry<'c, 'd> {
                 self.conclusion.warnings.push(why);
             }
         }
-        if let [sign] = &decisions.signs[..]
-            && matches!(sign.field().kind(), Kind::Bool | Kind::String | Kind::Bytes)
+        if let Some(sign) = decisions.signs.first()
+            && decisions.signs.iter().all(Sign::is_flag_or_text)
         {
             self.conclusion.warnings.push(format!(
                 "{} has no code, so all its refusals get one status; if clients tell refusals apart, as by retrying UNAVAILABLE, keep the method observed",
