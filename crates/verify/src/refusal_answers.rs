@@ -67,10 +67,7 @@ impl Sign {
             outer = field.kind();
             steps.push(field);
         }
-        let mut last = steps.last().into_iter();
-        let is_plain = last.any(|field| !field.supports_presence() && !field.is_list());
         let stored = match stored {
-            Stored::Empty if is_code(&outer) && is_plain => Stored::Codes(vec![0]),
             Stored::Codes(codes) if !is_code(&outer) && codes == [0] => Stored::Empty,
             Stored::Codes(_) if !is_code(&outer) => Stored::Unlisted,
             other => other,
@@ -99,6 +96,11 @@ impl Sign {
             .as_enum()
             .is_some_and(|all| all.get_value_by_name(values).is_some());
         if values == EMPTY && !is_value {
+            ensure!(
+                !is_code(&field.kind()) || field.supports_presence() || field.is_list(),
+                "{path} is never absent, and its default may be a reason: name its values that mean stored. \
+                 If only refused entries have the message around it, name that message, with {EMPTY}"
+            );
             return Ok(Some(sign));
         }
         ensure!(

@@ -304,15 +304,6 @@ async fn a_drafted_list_of_refusals_needs_a_key_or_an_index() {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn a_number_that_is_empty_if_stored_is_zero() {
-    let desk = ledger("int32 f = 2;", [json!({}), json!({"f": 9})], "").await;
-    let (rule, out) = written(&desk, "--atomic Put --refusals Put=results.f:empty").await;
-    assert_eq!(rule["mode"], "enforce", "{out}");
-    assert_eq!(rule["reply"]["status"]["ok"], json!([0]));
-}
-
-#[tokio::test]
-#[ignore = "slow"]
 async fn a_state_leaves_a_drafted_error_message_in_place() {
     let fields =
         "Kind state = 2; message Err { int32 code = 1; string message = 2; } Err error = 3;";
@@ -436,6 +427,7 @@ async fn a_malformed_answer_is_refused_before_anything_is_sent() {
         ("Put=yes", "must be none, or a field"),
         ("Put=results.g:1", "it has entry, f"),
         ("Put=results.f:K9", "one of K0, K1, K2, K3"),
+        ("Put=results.f:empty", "is never absent"),
         ("Put=results.entry:1", "is a message"),
         ("Get=none", "must be a write of the policy"),
     ] {
