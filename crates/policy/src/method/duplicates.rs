@@ -2,7 +2,7 @@
 
 use ferry_layers::wire::{
     KeyUse,
-    rules::{Matching, Rules},
+    rules::{Matching, Missing, Rules},
 };
 
 use crate::{
@@ -33,12 +33,15 @@ pub(super) fn is_sequential(file: &MethodFile, rules: &Rules, found: &mut Found)
         .status_lists
         .iter()
         .any(|list| matches!(list.matching, Matching::Key(_)));
+    // Such parts may list only the failures.
+    let omits_parts = matches!(rules.matching, Matching::Key(_))
+        && (file.form.reply.missing.iter()).any(|missing| missing.value == Missing::Empty);
     let why = if rules.read {
         "applies only to writes; remove it"
     } else if file.entry_key.is_empty() {
         // The key keeps the halves of a bisected batch in order.
         NEEDS_KEY
-    } else if (rules.is_map || lists_by_key) && rules.generated_id.is_none() {
+    } else if (rules.is_map || lists_by_key || omits_parts) && rules.generated_id.is_none() {
         "the reply names entries only by their key, so it cannot tell two of one key apart; use next_batch"
     } else {
         return Some(true);

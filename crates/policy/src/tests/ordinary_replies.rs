@@ -179,6 +179,28 @@ fn a_refused_write_takes_no_part_from_others_with_its_key() {
 }
 
 #[test]
+fn failures_that_are_listed_by_key_rule_out_sequential_writes() {
+    let proto = "service S { rpc Put(Row) returns (Nothing); rpc PutAll(Rows) returns (Reply); }
+        message Row { string id = 1; } message Rows { repeated Row rows = 1; } message Nothing {}
+        message Failure { string id = 1; int32 index = 2; int32 code = 3; }
+        message Reply { repeated Failure failures = 1; }";
+    let rule = |matching: &str| {
+        let keys = format!(
+            "selector: t.S/Put, call: t.S/PutAll, batched_field: rows, entry_key: [id], \
+             on_duplicate_key: sequential, \
+             reply: {{subresponse_field: failures, match: {matching}, missing: empty, status_field: .}}"
+        );
+        Batched::of_proto(proto, &keys).err()
+    };
+    let error = rule("{key: {id: id}}").unwrap();
+    assert!(
+        error.contains("cannot tell two of one key apart"),
+        "{error}"
+    );
+    assert_eq!(rule("{index: index}"), None);
+}
+
+#[test]
 fn a_read_may_list_only_its_failures() {
     let keys = "read: true, reply: {subresponse_field: results, match: {index: index}, missing: empty, \
                 status_field: ., status: {code: [status_code]}}";
