@@ -155,3 +155,15 @@ fn a_linger_splits_no_later_burst_that_a_slow_server_answers_in_time() {
         }
     }
 }
+
+#[test]
+fn a_lingers_batch_grows_with_its_bursts_at_a_slow_server() {
+    let cost = "every_s: 5, fixed_ms: 400, entry_ms: 30, jitter: 0.02, deadline_s: 2";
+    let yaml = format!(
+        "{{linger_ms: 100, seconds: 80, upstream: {{workers: 1, finishes: true}}, \
+         loads: [{{burst: 42, from_s: 20, {cost}}}, {{burst: 8, until_s: 18, {cost}}}]}}"
+    );
+    for (at, took) in &record(&yaml, None).calls[0] {
+        assert!(*at < 34.0 || took.is_some(), "at {at} s");
+    }
+}

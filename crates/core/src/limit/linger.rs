@@ -11,12 +11,14 @@ use super::{Outcome, Sample};
 
 /// A batch may take this fraction of its callers' timeout.
 const AIM_OF_TIMEOUT: f64 = 0.4;
-/// If the first call takes this fraction of the timeout, the pieces of a batch have no time for turns.
-const SLOW_OF_TIMEOUT: f64 = 0.25;
+/// Batches that exceed that aim and succeed may grow until they take this fraction of the timeout.
+const MOST_OF_TIMEOUT: f64 = 0.9;
 /// What an entry is assumed to take before the first reply.
 const FIRST_PER_ENTRY: f64 = 0.5;
 /// The timeout of callers without a deadline, until some give up.
 const ASSUMED_TIMEOUT: f64 = 10.0;
+/// If the first call takes this fraction of the timeout, the pieces of a batch cannot wait for each other.
+const SLOW_OF_TIMEOUT: f64 = 0.25;
 /// A batch that was given up is assumed to have needed this multiple of its time.
 const GIVEN_UP_FACTOR: f64 = 4.0;
 /// Splitting gains nothing if a batch is within this factor of the latency of one with half its entries.
@@ -112,6 +114,10 @@ impl LingerBound {
             self.kept = u32::MAX;
         }
         self.kept = self.kept.max(batch.entries);
+        if batch.rtt > AIM_OF_TIMEOUT * timeout {
+            let fitting = MOST_OF_TIMEOUT * timeout / batch.rtt * f64::from(batch.entries);
+            self.kept = self.kept.max(fitting as u32);
+        }
         let smallest = self.smallest.get_or_insert(batch);
         if batch.entries <= smallest.entries {
             *smallest = batch;
