@@ -242,6 +242,10 @@ mod tests {
             assert!(wins(failing.map(Some), frozen) > 1_800);
         }
         assert!(wins([90, 85, 95].map(Some), busy) > 1_800);
+        assert_eq!(
+            wins([90, 85, 95].map(Some), busy),
+            wins([Some(90); 3], busy)
+        );
         assert!(wins([Some(100), None, None], busy) > 1_800);
     }
 
