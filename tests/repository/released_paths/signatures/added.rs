@@ -1,9 +1,9 @@
-//! The items that the releases 1a4f3e68 and 79242617 added, in the notation of the parent module.
+//! The items that the releases 1a4f3e68, 79242617 and dd4d9120 added, in the notation of the parent module.
 //!
 //! With them, the lists also cover the releases 1712c2e0, 760e0fb8, 00a74c69, 0986ff6d and 03eec9a8:
 //! every item that those added is `#[doc(hidden)]`.
 
-use std::ops::RangeInclusive;
+use std::{num::NonZeroU32, ops::RangeInclusive};
 
 use ferry::proto::cluster;
 
@@ -69,6 +69,7 @@ methods! {
         F: Future<Output = Result<Vec<R>, E>> + Send + 'static] batch::Builder<T, K> {
         backpressure(batch::Builder<T, K>, usize) -> batch::Builder<T, K>;
         build::<R, E, F>(batch::Builder<T, K>, Run) -> batch::Batched<T, R, E, K>;
+        fixed_linger(batch::Builder<T, K>, Duration) -> batch::Builder<T, K>;
         key::<L>(batch::Builder<T, K>, Key) -> batch::Builder<T, L>;
         limit(batch::Builder<T, K>, limit::LimitSettings) -> batch::Builder<T, K>;
         linger(batch::Builder<T, K>, Duration) -> batch::Builder<T, K>;
@@ -78,6 +79,8 @@ methods! {
         batch::Batched<T, R, E, K> {
         submit(&batch::Batched<T, R, E, K>, T) await -> Result<R, batch::BatchError<Arc<E>>>;
     }
+    [C] [] limit::LimitLayer<C> { set_proxies(&limit::LimitLayer<C>, Option<NonZeroU32>) -> (); }
+    [] [] limit::Limiter { expect_proxies(&mut This, Option<NonZeroU32>) -> (); }
     [] [] dyn limit::Rule {
         entries(&This, Option<Duration>) -> RangeInclusive<u32>;
         for_other_kinds(&This) -> Option<Box<This>>;
