@@ -1,52 +1,154 @@
-//! A proxy between ferry and the service answers batches in plain HTTP.
+//! A proxy between ferry and the service answers batches with an HTTP error.
 
 use std::{
     convert::Infallible,
-    sync::{
-        Arc,
-        atomic::{AtomicUsize, Ordering::SeqCst},
-    },
+    fs,
+    net::SocketAddr,
+    sync::{Arc, Mutex},
 };
 
-use futures_util::future::join_all;
-use http::Response;
+use bytes::Bytes;
+use futures_util::{future::join_all, stream};
+use http::{HeaderMap, Request, Response};
+use http_body::Frame;
+use http_body_util::{BodyExt, StreamBody};
+use prost::Message;
 use tokio::net::TcpListener;
 use tonic::{
     Code, Status,
+    body::Body,
     service::Routes,
     transport::{Server, server::TcpIncoming},
 };
 
-use super::sidecar::{Keys, LONE, PATIENT, SHARED, SHARERS, Sidecar, send};
-use crate::support::served::ANY;
+use super::sidecar::{Keys, LONE, MANY, PATIENT, SHARED, SHARERS, Sidecar, send};
+use crate::support::{
+    policies,
+    served::{ANY, Served},
+};
 
-/// What the `callers` of `path` get from an ingress that answers with `http`, and its number of requests.
-async fn behind(http: u16, keys: Keys<'_>, path: &str, callers: usize) -> (Vec<Status>, usize) {
-    let listener = TcpListener::bind(ANY).await.unwrap();
-    let endpoints = &format!("'http://{}'", listener.local_addr().unwrap());
-    let requests = Arc::new(AtomicUsize::new(0));
-    let counted = Arc::clone(&requests);
-    let answer = tower::service_fn(move |_| {
-        counted.fetch_add(1, SeqCst);
-        let response = Response::builder().status(http).body(String::new());
-        std::future::ready(Ok::<_, Infallible>(response.unwrap()))
-    });
-    let routes = Routes::default()
-        .into_axum_router()
-        .fallback_service(answer);
-    let server = Server::builder().add_routes(routes.into());
-    tokio::spawn(server.serve_with_incoming(TcpIncoming::from(listener)));
+const GATEWAYS_TEXT: &str = "from the gateway";
+const READ: Keys = Keys {
+    method: "read: true",
+    ..PATIENT
+};
 
-    let ferry = Sidecar::start(ANY, Keys { endpoints, ..keys }).await;
+/// An HTTP status, and the gRPC status beside it.
+type Error = (u16, Option<Code>);
+
+#[derive(Message)]
+struct Items {
+    #[prost(bytes = "vec", repeated, tag = "1")]
+    items: Vec<Vec<u8>>,
+}
+
+/// An ingress in front of a service that answers with the request.
+struct Ingress {
+    address: SocketAddr,
+    sizes: Arc<Mutex<Vec<usize>>>,
+}
+
+impl Ingress {
+    /// It gives `error` to requests with more than `most` entries.
+    async fn start(error: Error, most: usize) -> Self {
+        let listener = TcpListener::bind(ANY).await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let sizes = Arc::<Mutex<Vec<_>>>::default();
+        let seen = Arc::clone(&sizes);
+        let answer = tower::service_fn(move |request: Request<axum::body::Body>| {
+            let seen = Arc::clone(&seen);
+            async move {
+                let is_batch = request.uri().path() == MANY;
+                let body = request.into_body().collect().await.unwrap().to_bytes();
+                let size = if is_batch {
+                    Items::decode(&body[5..]).unwrap().items.len()
+                } else {
+                    1
+                };
+                seen.lock().unwrap().push(size);
+                Ok::<_, Infallible>(if size > most { fail(error) } else { echo(body) })
+            }
+        });
+        let routes = Routes::default()
+            .into_axum_router()
+            .fallback_service(answer);
+        let server = Server::builder().add_routes(routes.into());
+        tokio::spawn(server.serve_with_incoming(TcpIncoming::from(listener)));
+        Self { address, sizes }
+    }
+
+    /// The entries of each request so far.
+    fn sizes(&self) -> Vec<usize> {
+        self.sizes.lock().unwrap().clone()
+    }
+}
+
+fn fail((http, code): Error) -> Response<Body> {
+    let mut response = match code {
+        Some(code) => Status::new(code, GATEWAYS_TEXT).into_http(),
+        None => Response::default(),
+    };
+    *response.status_mut() = http.try_into().unwrap();
+    response
+}
+
+fn echo(body: Bytes) -> Response<Body> {
+    let mut trailers = HeaderMap::new();
+    trailers.insert(Status::GRPC_STATUS, 0.into());
+    let frames = [Frame::data(body), Frame::trailers(trailers)].map(Ok::<_, Infallible>);
+    Response::new(Body::new(StreamBody::new(stream::iter(frames))))
+}
+
+/// A second tier, which sends each batch of a sidecar on as a batch of its own.
+async fn tier(to: SocketAddr) -> Served {
+    let home = tempfile::tempdir().unwrap();
+    fs::write(home.path().join("echo.proto"), include_str!("echo.proto")).unwrap();
+    let policy = policies::newest(&format!(
+        "listen: [{{address: '127.0.0.1:0'}}]
+admin: {{address: '127.0.0.1:0'}}
+upstream: {{endpoints: ['http://{to}'], batch_timeout: 100s}}
+metadata: {{identity: [{}]}}
+descriptors: [echo.proto]
+methods:
+  - {{selector: echo.Echo/Many, batched_field: items,
+     reply: {{subresponse_field: items, match: position}},
+     window: {{close: fixed, linger: 1ms}}, queue: {{max_wait: 50s}}}}",
+        super::echo::CASE
+    ));
+    fs::write(home.path().join("policy.yaml"), policy).unwrap();
+    Served::of_file(&home.path().join("policy.yaml")).await
+}
+
+/// What the `callers` of `path` get through a sidecar in front of `to`.
+async fn through(to: SocketAddr, keys: Keys<'_>, path: &str, callers: usize) -> Vec<Status> {
+    let ferry = Sidecar::start(to, keys).await;
     let line = ferry.line().await;
     let call = async |_: usize| {
         let call = send(&line, path, "a", None).await;
         call.answer().await.unwrap().status()
     };
-    (
-        join_all((0..callers).map(call)).await,
-        requests.load(SeqCst),
-    )
+    join_all((0..callers).map(call)).await
+}
+
+/// What the `callers` of `path` get from an ingress that answers with `http`, and its number of requests.
+async fn behind(http: u16, keys: Keys<'_>, path: &str, callers: usize) -> (Vec<Status>, usize) {
+    let ingress = Ingress::start((http, None), 0).await;
+    let statuses = through(ingress.address, keys, path, callers).await;
+    (statuses, ingress.sizes().len())
+}
+
+/// The one status that the callers of a shared batch get through this number of `tiers`, and the
+/// entries of each request at the ingress.
+async fn shared(error: Error, most: usize, keys: Keys<'_>, tiers: usize) -> (Status, Vec<usize>) {
+    let ingress = Ingress::start(error, most).await;
+    let second = tier(ingress.address).await;
+    let to = [ingress.address, second.address()][tiers - 1];
+    let mut statuses = through(to, keys, SHARED, SHARERS).await;
+    let first = statuses.remove(0);
+    for other in statuses {
+        assert_eq!(other.code(), first.code(), "{other}");
+    }
+    (first, ingress.sizes())
 }
 
 #[tokio::test]
@@ -69,6 +171,41 @@ async fn a_bad_gateway_is_a_lost_connection() {
                 let is_marked = status.metadata().contains_key("ferry-outcome-unknown");
                 assert_eq!(is_marked, code == Code::Unavailable);
             }
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_gateways_status_is_passed_on_and_bisects_no_write() {
+    let keys = Keys {
+        method: "on_error: {atomic: true, bisect: [INVALID_ARGUMENT, ABORTED]}",
+        ..PATIENT
+    };
+    for tiers in [1, 2] {
+        for (http, code) in [
+            (504, Code::DeadlineExceeded),
+            (502, Code::Internal),
+            (502, Code::Unavailable),
+            (502, Code::InvalidArgument),
+            (504, Code::Aborted),
+            (502, Code::Unimplemented),
+            (413, Code::ResourceExhausted),
+            (413, Code::Internal),
+        ] {
+            let (status, sizes) = shared((http, Some(code)), 1, keys, tiers).await;
+            assert_eq!((status.code(), status.message()), (code, GATEWAYS_TEXT));
+            assert_eq!(sizes, [SHARERS], "{http}, {code:?}, {tiers} tiers");
+            assert!(!status.metadata().contains_key("ferry-http-status"));
+        }
+    }
+}
+
+#[tokio::test]
+async fn reads_are_bisected_whatever_status_stands_beside_413() {
+    for tiers in [1, 2] {
+        for code in [None, Some(Code::ResourceExhausted), Some(Code::Unavailable)] {
+            let (status, _) = shared((413, code), 2, READ, tiers).await;
+            assert_eq!(status.code(), Code::Ok, "{status}");
         }
     }
 }

@@ -4,10 +4,12 @@
 use http::HeaderMap;
 use tonic::{Code, Status};
 
+use super::{Failure, GatewayError};
+
 /// How servers in C++, Go, Java and Rust say that they will not handle a message because of its size.
 const TOO_LARGE: [&str; 3] = ["larger than max", "too large", "exceeds maximum size"];
 
-/// What ferry says for HTTP 413. gRPC maps that to UNKNOWN, so a second tier has only this text to go by.
+/// What ferry says for HTTP 413. gRPC maps that to UNKNOWN, and a second tier of release 0.1.8 sends only this text.
 pub(crate) const HTTP_TOO_LARGE: &str =
     "the upstream answered with HTTP 413: the request is too large";
 
@@ -65,6 +67,7 @@ pub(crate) fn is_too_large(status: &Status) -> bool {
     matches!(status.code(), Code::ResourceExhausted | Code::OutOfRange)
         && TOO_LARGE.iter().any(|text| status.message().contains(text))
         || status.message() == HTTP_TOO_LARGE
+        || Failure::of(status).gateway_error() == Some(GatewayError::TooLarge)
 }
 
 /// Whether `status` refuses the caller's credentials, or what they allow.

@@ -10,6 +10,7 @@ use tonic::{Code, Status, metadata::MetadataValue};
 
 use super::{
     codes::{Topic, is_too_large},
+    gateway::{GatewayError, GatewayFailure},
     tee::Tee,
 };
 use crate::call::ReplyMetadata;
@@ -27,6 +28,9 @@ pub(crate) enum Cause {
         sent: Option<ReplyMetadata>,
         form: Asked,
     },
+    /// A proxy between ferry and the service answered with HTTP 413, 502 or 504.
+    #[error("a gateway's HTTP error")]
+    Gateway(GatewayFailure),
     /// UNIMPLEMENTED from a method that has not succeeded on this connection. The batch had no effect:
     /// a probe got the same, it was a read, or the policy says so.
     #[error("the server lacks the batch method")]
@@ -117,10 +121,23 @@ impl<'a> Failure<'a> {
         Topic::of(self.status.code())
     }
 
-    /// How the upstream was asked, if the status is its own.
+    /// How the upstream was asked, if the status is its own. A gateway's refusal of the request's size counts as such.
     pub(crate) const fn asked(self) -> Option<Asked> {
         match self.cause {
             Some(Cause::Upstream { form, .. }) => Some(*form),
+            Some(Cause::Gateway(GatewayFailure {
+                error: GatewayError::TooLarge,
+                form,
+                ..
+            })) => Some(*form),
+            _ => None,
+        }
+    }
+
+    /// The HTTP error with which a gateway answered.
+    pub(crate) const fn gateway_error(self) -> Option<GatewayError> {
+        match self.cause {
+            Some(Cause::Gateway(gateway)) => Some(gateway.error),
             _ => None,
         }
     }
@@ -193,6 +210,6 @@ pub(crate) fn is_from_upstream(status: &Status) -> bool {
 #[doc(hidden)]
 pub fn is_transient(status: &Status) -> bool {
     let failure = Failure::of(status);
-    failure.topic().is_transient() && !is_too_large(status)
+    (failure.topic().is_transient() || failure.gateway_error().is_some()) && !is_too_large(status)
         || matches!(failure.cause, Some(Cause::Lost(_) | Cause::LostBeyond(_)))
 }

@@ -5,6 +5,7 @@ mod barrier;
 pub(crate) mod codes;
 mod decoders;
 mod failure;
+mod gateway;
 mod grpc_timeout;
 mod identities;
 pub mod inflate;
@@ -45,6 +46,7 @@ pub(crate) use failure::{
     Asked, Cause, Failure, OUTCOME_UNKNOWN, as_direct, cause, is_from_upstream,
 };
 pub use failure::{from_upstream, is_transient};
+pub(crate) use gateway::{GatewayError, GatewayFailure};
 pub use grpc_timeout::timeout;
 pub(crate) use log_id::{LogId, batch_span};
 pub use record::{CallRecord, CallRecords, EXPLAIN, TRACEPARENT, explained};

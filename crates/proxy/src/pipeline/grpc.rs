@@ -202,6 +202,7 @@ impl RemoteBatches {
             method,
             compressor,
             suspect,
+            is_idempotent,
             ..
         } = &*self.methods[batch.requests[0].method];
         // The upstream is told when the last caller stops waiting; whether it can
@@ -221,6 +222,7 @@ impl RemoteBatches {
             suspect: self.tracker.is_none().then_some(suspect),
             dropped: &self.dropped,
             sending,
+            is_idempotent: *is_idempotent,
         };
         let answer = async {
             match &self.tracker {

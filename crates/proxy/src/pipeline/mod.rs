@@ -7,6 +7,7 @@ mod cancel;
 mod compress;
 mod deliver;
 mod direct;
+mod gateway_answer;
 mod grpc;
 mod model_config;
 mod partition;

@@ -60,6 +60,7 @@ impl Probe<'_> {
                 Err(
                     Unread::Broken(_)
                     | Unread::Cut(..)
+                    | Unread::Gateway(_)
                     | Unread::TooLarge(_)
                     | Unread::Streams
                     | Unread::Unfinished(_),

@@ -15,6 +15,7 @@ use tokio::time::timeout;
 use tonic::{Code, Status};
 use tower::BoxError;
 
+use super::gateway_answer::GatewayAnswer;
 use crate::{
     call::{
         DECODERS, ReplyMetadata,
@@ -46,8 +47,9 @@ pub(super) struct Received {
 pub(super) enum Unread {
     /// The reply has at least this many bytes, which is more than its bound.
     TooLarge(usize),
-    /// A plain HTTP status refuses the path, the credentials or the size.
+    /// A plain HTTP status refuses the path or the credentials.
     Refused(Status),
+    Gateway(Box<GatewayAnswer>),
     /// It is not one message, of a method that may stream.
     Streams,
     /// It is that of an equal read, and is not awaited. Its response still has the headers and the rest.
@@ -86,21 +88,11 @@ where
     B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin,
 {
     let encoding = Encoding::of(response.headers());
-    let (status, body, metadata) = match status_in(response.headers()) {
-        // Some proxies add a gRPC status to these, which says less.
-        _ if matches!(response.status().as_u16(), 502 | 504) => {
-            return Err(not_grpc(response.status()).into());
-        }
-        _ if response.status() == http::StatusCode::PAYLOAD_TOO_LARGE => {
-            return Err(Unread::Refused(not_grpc(response.status())));
-        }
-        // A further tier has met that status.
-        Some(status) if status.message() == crate::call::codes::HTTP_TOO_LARGE => {
-            return Err(Unread::Refused(Status::new(
-                status.code(),
-                status.message(),
-            )));
-        }
+    let in_headers = status_in(response.headers());
+    if let Some(answer) = GatewayAnswer::take(response, in_headers.as_ref()) {
+        return Err(Unread::Gateway(Box::new(answer)));
+    }
+    let (status, body, metadata) = match in_headers {
         Some(status) => {
             let metadata = ReplyMetadata {
                 headers: None,

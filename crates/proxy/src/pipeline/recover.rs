@@ -7,7 +7,7 @@ use ferry_policy::{Method, OnError, Retry};
 use tonic::{Code, Status};
 
 use crate::call::{
-    Asked, Cause, Failure,
+    Asked, Cause, Failure, GatewayError,
     codes::{Topic, is_too_large},
 };
 use crate::call::{Unbatched, rpc_status::Throttle};
@@ -170,15 +170,10 @@ impl MethodErrors {
         let is_rejected = match failure.cause {
             Some(Cause::RejectedInReply) => true,
             Some(Cause::ReplyTooLarge) => self.is_read(),
-            Some(Cause::Upstream { code: number, .. }) => {
-                let is_retried = self.on_error.retry.iter().any(|it| it.on.contains(&code));
-                let blames_read = failure.topic().may_blame_entries() && !is_retried
-                    || is_too_large(failure.status);
-                self.on_error.bisect.contains(&code)
-                    || self
-                        .rules()
-                        .is_some_and(|it| it.bisect_codes.contains(number))
-                    || self.is_read() && blames_read
+            Some(Cause::Upstream { code: number, .. }) => self.is_rejection(failure, *number),
+            // After HTTP 502 or 504, the batch may have been applied.
+            Some(Cause::Gateway(gateway)) if gateway.error == GatewayError::TooLarge => {
+                self.is_rejection(failure, code as i32)
             }
             _ => false,
         };
@@ -187,6 +182,19 @@ impl MethodErrors {
             (false, Code::Unavailable) => Effect::NotTaken,
             (false, _) => Effect::Unknown,
         }
+    }
+
+    /// Whether the upstream's status, which has this `number`, refuses a batch because of some of its entries.
+    fn is_rejection(&self, failure: Failure<'_>, number: i32) -> bool {
+        let code = failure.status.code();
+        let is_retried = self.on_error.retry.iter().any(|it| it.on.contains(&code));
+        let blames_read =
+            failure.topic().may_blame_entries() && !is_retried || is_too_large(failure.status);
+        self.on_error.bisect.contains(&code)
+            || self
+                .rules()
+                .is_some_and(|it| it.bisect_codes.contains(&number))
+            || self.is_read() && blames_read
     }
 
     /// Why the callers' own calls are to be sent in the place of a batch, if they are.
@@ -198,7 +206,7 @@ impl MethodErrors {
             Cause::NoPart | Cause::NoBatchMethod => true,
             Cause::Unmatched { .. } => is_read,
             Cause::ReplyTooLarge => is_read && !is_shared,
-            Cause::Upstream { .. } => {
+            _ if failure.asked().is_some() => {
                 let rules = self.rules()?;
                 let says = |text: &str| failure.status.message().contains(text);
                 // The caller's own method may word the error of a read differently.

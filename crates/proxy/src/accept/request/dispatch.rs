@@ -731,7 +731,15 @@ impl<S: Submit> Dispatcher<S> {
                     error => error,
                 };
                 metrics.on_error(&error, refused, entries);
-                (relayed::failure(error, shed, metadata, to), outcome, reason)
+                let gateway_error = Failure::of_part(&error).and_then(Failure::gateway_error);
+                let mut response = relayed::failure(error, shed, metadata, to);
+                // Only a call of several entries can be another ferry's shared batch.
+                if entries > 1
+                    && let Some(error) = gateway_error
+                {
+                    error.mark(response.headers_mut());
+                }
+                (response, outcome, reason)
             }
         };
         let unbatched = record.and_then(CallRecord::unbatched);

@@ -16,7 +16,7 @@ use tonic::{Status, body::Body};
 use super::response::{self, GRPC, OK, ResponseBody, hold_large};
 use crate::{
     call::{
-        Asked, Cause, ReplyMetadata, cause,
+        Asked, Cause, GatewayFailure, ReplyMetadata, cause,
         status::{self, PUSHBACK, ShedAnswer},
     },
     clients::ClientConnection,
@@ -80,11 +80,18 @@ pub(super) fn failure(
         status = Status::with_metadata(status.code(), message, status.metadata().clone());
     }
     let metadata = match cause(&status) {
-        Some(Cause::Upstream {
-            sent: Some(sent),
-            form,
-            ..
-        }) => {
+        Some(
+            Cause::Upstream {
+                sent: Some(sent),
+                form,
+                ..
+            }
+            | Cause::Gateway(GatewayFailure {
+                sent: Some(sent),
+                form,
+                ..
+            }),
+        ) => {
             let mut metadata = sent.clone();
             let pushback = status.metadata().as_ref().get(PUSHBACK);
             if let Some(jittered) =

@@ -32,6 +32,7 @@ where
         suspect: None,
         compressor: &Compressor::default(),
         sending: Sending::default(),
+        is_idempotent: false,
         method: &BatchMethod {
             path: "/s.S/Set".into(),
             plan: Arc::clone(&Policy::embedded().methods[0].plan),
@@ -222,7 +223,7 @@ async fn a_batch_that_envoy_had_passed_on_and_lost_is_never_unavailable() {
 async fn a_proxys_status_of_grpc_counts_unless_the_proxy_may_have_lost_the_batch() {
     // As nginx answers with UNAUTHENTICATED and UNAVAILABLE, and Kong if it has no server, or
     // has lost the one that it had asked.
-    for (http, said, told) in [(204, 16, 16), (204, 14, 2), (503, 14, 14), (502, 13, 2)] {
+    for (http, said, told) in [(204, 16, 16), (204, 14, 2), (503, 14, 14), (502, 14, 2)] {
         let mut answer = Status::new(tonic::Code::from(said), "why").into_http::<Full<Bytes>>();
         *answer.status_mut() = http::StatusCode::from_u16(http).expect("a status");
         let status = read_reply(&mut answer, 1 << 10)

@@ -148,7 +148,7 @@ pub(super) fn of_http(status: StatusCode) -> Code {
 pub(crate) fn not_grpc(status: StatusCode) -> Status {
     let text = |what: &str| format!("the upstream answered with HTTP {status}: {what}");
     match status.as_u16() {
-        502 | 504 => Cause::Lost(None).of(Status::unknown(text("the batch may have taken effect"))),
+        502 | 504 => Status::unknown(text("the batch may have taken effect")),
         429 | 503 => Status::unavailable(text("it is not accepting calls")),
         413 => Status::unknown(HTTP_TOO_LARGE),
         _ => Status::new(of_http(status), text("is it a gRPC service?")),
