@@ -153,8 +153,9 @@ async fn shared(error: Error, most: usize, keys: Keys<'_>, tiers: usize) -> (Sta
 
 #[tokio::test]
 async fn a_bad_gateway_is_a_lost_connection() {
-    let method = "on_error: {retry: {attempts: 3, on: [UNAVAILABLE], idempotent: true}}";
-    for http in [502, 504] {
+    let method = "lone_call: batched,
+        on_error: {retry: {attempts: 3, on: [UNAVAILABLE], idempotent: true}}";
+    for (http, path, callers) in [(502, SHARED, SHARERS), (502, LONE, 1), (504, LONE, 1)] {
         for (upstream, code) in [
             (PATIENT.upstream, Code::Unavailable),
             ("idempotent: [echo.Echo/Forwarded]", Code::Unknown),
@@ -164,7 +165,7 @@ async fn a_bad_gateway_is_a_lost_connection() {
                 method,
                 ..PATIENT
             };
-            let (statuses, requests) = behind(http, keys, SHARED, SHARERS).await;
+            let (statuses, requests) = behind(http, keys, path, callers).await;
             assert_eq!(requests, 1, "ferry resends no write");
             for status in statuses {
                 assert_eq!(status.code(), code, "{status}");
