@@ -177,6 +177,23 @@ async fn a_bad_gateway_is_a_lost_connection() {
 }
 
 #[tokio::test]
+async fn shared_writes_that_outlast_a_gateway_are_unknown_unless_idempotent() {
+    let idempotent = Keys {
+        upstream: "idempotent: [echo.Echo/Shared]",
+        ..PATIENT
+    };
+    for tiers in [1, 2] {
+        for said in [None, Some(Code::Unavailable)] {
+            for (keys, code) in [(PATIENT, Code::Unknown), (idempotent, Code::Unavailable)] {
+                let (status, sizes) = shared((504, said), 1, keys, tiers).await;
+                assert_eq!(status.code(), code, "{status}, {tiers} tiers");
+                assert_eq!(sizes, [SHARERS]);
+            }
+        }
+    }
+}
+
+#[tokio::test]
 async fn a_gateways_status_is_passed_on_and_bisects_no_write() {
     let keys = Keys {
         method: "on_error: {atomic: true, bisect: [INVALID_ARGUMENT, ABORTED]}",

@@ -20,6 +20,7 @@ pub(super) struct GatewayAnswer {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Failed {
     pub(super) form: Asked,
+    pub(super) entries: u32,
     /// It is a read, or its method is idempotent.
     pub(super) may_repeat: bool,
     /// It is one copy of equal calls, each of which would have got the same answer.
@@ -57,7 +58,7 @@ impl GatewayAnswer {
     /// for a write that may have been applied, that status is subject to the rules of a lost connection.
     pub(super) fn into_status(self, batch: Failed) -> Status {
         let Self { error, said } = self;
-        let (said, sent) = said.unzip();
+        let (said, mut sent) = said.unzip();
         let own = not_grpc(error.http());
         let status = match (error, said) {
             (GatewayError::TooLarge, Some(said)) => said,
@@ -68,6 +69,11 @@ impl GatewayAnswer {
             (GatewayError::TooLarge, None) => own,
             (_, Some(said)) if said.code() != Code::Unavailable || batch.may_repeat => said,
             (_, None) if batch.may_repeat => Status::unavailable(own.message()),
+            // Its size may be the cause, so a retry would meet the same, and the service may apply each attempt.
+            (GatewayError::Timeout, _) if batch.entries > 1 => {
+                sent = None;
+                own
+            }
             _ => return Cause::Lost(sent).of(own),
         };
         let failure = GatewayFailure {
