@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 const FIRST_HOLD: Duration = Duration::from_secs(2);
 const MAX_HOLD: Duration = Duration::from_secs(64);
 const BACKOFF: u32 = 4;
-/// A probe is larger than the batch before by its size divided by this.
+/// A probe is larger than the batch before by its size divided by this, and by at least one call.
 const GROWTH: u64 = 4;
 /// A size that the upstream has taken before is suspected after this number of refusals in a row.
 const STRIKES: u32 = 3;
@@ -23,6 +23,8 @@ type Size = [u64; 2];
 pub(crate) struct Verdicts {
     /// The largest that it took.
     taken: Option<Size>,
+    /// The calls of that batch.
+    taken_calls: u64,
     /// The smallest of several calls that it refused.
     refused: Option<Size>,
     /// It refused a single call.
@@ -36,7 +38,11 @@ pub(crate) struct Verdicts {
 impl Verdicts {
     pub(crate) fn add(&mut self, size: Size, calls: usize, is_taken: bool) {
         match (is_taken, calls) {
-            (true, _) => self.taken = self.taken.max(Some(size)),
+            (true, _) if self.taken < Some(size) => {
+                self.taken = Some(size);
+                self.taken_calls = calls as u64;
+            }
+            (true, _) => {}
             (false, 1) => self.has_invalid = true,
             (false, _) => self.refused = Some(self.refused.map_or(size, |it| it.min(size))),
         }
@@ -85,7 +91,7 @@ impl LargestBatch {
     /// A batch has ended with these `verdicts`. `calls_wait` if others stand in line for a permit.
     pub(crate) fn learn(&mut self, now: Instant, verdicts: Verdicts, calls_wait: bool) {
         if let Some(size) = verdicts.taken {
-            self.on_taken(now, size, calls_wait);
+            self.on_taken(now, size, verdicts.taken_calls, calls_wait);
         }
         let Some(size) = verdicts.refused.filter(|_| !verdicts.has_invalid) else {
             return;
@@ -120,7 +126,7 @@ impl LargestBatch {
         });
     }
 
-    fn on_taken(&mut self, now: Instant, size: Size, calls_wait: bool) {
+    fn on_taken(&mut self, now: Instant, size: Size, calls: u64, calls_wait: bool) {
         if size[0] >= self.struck {
             self.strikes = 0;
         }
@@ -132,7 +138,8 @@ impl LargestBatch {
                 && size * 2 > bound.most
             {
                 // Batches that were in flight together take one step, not one each.
-                bound.most = bound.most.max(size + size.div_ceil(GROWTH));
+                let step = size.div_ceil(calls.clamp(1, GROWTH));
+                bound.most = bound.most.max(size + step);
             }
         }
     }
@@ -202,6 +209,30 @@ mod tests {
         let mut verdicts = Verdicts::default();
         verdicts.add([entries; 2], entries as usize, is_taken);
         verdicts
+    }
+
+    #[test]
+    fn each_step_admits_a_further_call() {
+        // Calls of one large entry under a bound on bytes, and of 50 entries under one on entries.
+        for (call, blamed) in [([1, 3_000], 1), ([50, 500], 0)] {
+            let (mut largest, now) = (LargestBatch::default(), Instant::now());
+            let batch = |calls: u64, is_taken| {
+                let mut verdicts = Verdicts {
+                    blamed: Some(blamed),
+                    ..Verdicts::default()
+                };
+                verdicts.add(call.map(|size| calls * size), calls as usize, is_taken);
+                verdicts
+            };
+            for calls in [8, 4, 2] {
+                largest.learn(now, batch(calls, false), true);
+            }
+            assert_eq!(largest.most()[blamed], call[blamed]);
+            largest.learn(now + MAX_HOLD, batch(1, true), true);
+            assert_eq!(largest.most()[blamed], 2 * call[blamed]);
+            largest.learn(now + MAX_HOLD, batch(2, true), true);
+            assert!(!largest.is_bounded());
+        }
     }
 
     #[test]

@@ -91,13 +91,14 @@ impl LearnedSize {
         self.replied.load(Relaxed)
     }
 
-    /// Notes that the reply to `entries` had `bytes`, where `bound` is allowed.
-    pub fn on_reply(&self, entries: u32, bytes: usize, bound: usize) {
+    /// Notes that the reply to `entries` of this number of `calls` had `bytes`, where `bound` is allowed.
+    pub fn on_reply(&self, entries: u32, calls: usize, bytes: usize, bound: usize) {
         let each = bytes.div_ceil(entries.max(1) as usize).max(1);
         let fit = u32::try_from(bound / HEADROOM / each).unwrap_or(u32::MAX);
         let before = self.replied.load(Relaxed);
-        // Only a batch that has reached the bound shows that a larger one may fit.
-        let grown = match entries >= before {
+        let of_call = (entries as usize / calls.max(1)).max(1);
+        // Only a batch without room for a further call shows that a larger one may fit.
+        let grown = match entries as usize + of_call > before as usize {
             true => before.saturating_add((before / GROWTH).max(1)),
             false => before,
         };
@@ -117,15 +118,25 @@ mod tests {
     #[test]
     fn large_parts_bound_the_next_batch_at_once_and_small_ones_lift_the_bound_slowly() {
         let size = LearnedSize::default();
-        size.on_reply(400, 400 << 10, 64 << 10);
+        size.on_reply(400, 400, 400 << 10, 64 << 10);
         assert_eq!(size.max_entries(), 32);
-        size.on_reply(1, 1, 64 << 10);
+        size.on_reply(1, 1, 1, 64 << 10);
         assert_eq!(size.max_entries(), 32);
-        size.on_reply(32, 32, 64 << 10);
+        size.on_reply(32, 32, 32, 64 << 10);
         assert_eq!(size.max_entries(), 34);
         size.on_too_large(34);
         assert_eq!(size.max_entries(), 17);
-        size.on_reply(1, 1 << 20, 64 << 10);
+        size.on_reply(1, 1, 1 << 20, 64 << 10);
         assert_eq!(size.max_entries(), 1);
+    }
+
+    #[test]
+    fn the_bound_grows_with_calls_that_cannot_fill_it() {
+        let size = LearnedSize::default();
+        size.on_too_large(30);
+        for _ in 0..5 {
+            size.on_reply(10, 1, 10, 64 << 10);
+        }
+        assert_eq!(size.max_entries(), 20);
     }
 }
