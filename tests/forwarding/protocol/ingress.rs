@@ -230,8 +230,8 @@ async fn reads_are_bisected_whatever_status_stands_beside_413() {
 
 #[tokio::test]
 async fn a_body_limit_is_too_large() {
-    let (shared, requests) = behind(413, PATIENT, SHARED, SHARERS).await;
-    assert_eq!((shared[0].code(), requests), (Code::ResourceExhausted, 1));
+    let (shared, sizes) = shared((413, None), 2, PATIENT, 2).await;
+    assert_eq!((shared.code(), sizes.len()), (Code::ResourceExhausted, 1));
     let (lone, _) = behind(413, PATIENT, LONE, 1).await;
     assert_eq!(lone[0].code(), Code::Unknown, "as a direct call gets");
 }
