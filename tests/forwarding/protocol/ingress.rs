@@ -229,6 +229,14 @@ async fn reads_are_bisected_whatever_status_stands_beside_413() {
 }
 
 #[tokio::test]
+async fn writes_are_resent_in_halves_after_a_plain_413() {
+    let (status, mut sizes) = shared((413, None), 2, PATIENT, 1).await;
+    assert_eq!(status.code(), Code::Ok, "{status}");
+    sizes.sort_unstable();
+    assert_eq!(sizes, [1, 2, 3], "the service got each write once");
+}
+
+#[tokio::test]
 async fn a_body_limit_is_too_large() {
     let (shared, sizes) = shared((413, None), 2, PATIENT, 2).await;
     assert_eq!((shared.code(), sizes.len()), (Code::ResourceExhausted, 1));

@@ -295,6 +295,13 @@ impl<Req> Batch<Req> {
         lock(&self.handed_over.0.verdicts).is_certain = true;
     }
 
+    /// Reports that it is resent in halves, after a refusal that `took` this long.
+    #[doc(hidden)]
+    pub fn report_bisected(&self, took: Duration) {
+        let mut verdicts = lock(&self.handed_over.0.verdicts);
+        verdicts.bisected_after.get_or_insert(took);
+    }
+
     /// Waits until `below` is ready to send a part of this batch again, under the limit of its kind.
     #[doc(hidden)]
     pub async fn until_ready<S: Service<Self>>(&self, below: &mut S) -> Result<(), S::Error> {

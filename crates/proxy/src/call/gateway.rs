@@ -52,6 +52,8 @@ impl GatewayError {
 #[derive(Clone, Debug)]
 pub(crate) struct GatewayFailure {
     pub(crate) error: GatewayError,
+    /// The answer had that HTTP status itself, and no `grpc-status`.
+    pub(crate) is_plain: bool,
     /// The gateway's trailers, if the callers get its `grpc-status`.
     pub(crate) sent: Option<ReplyMetadata>,
     pub(crate) form: Asked,

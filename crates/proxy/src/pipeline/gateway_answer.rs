@@ -12,6 +12,8 @@ use crate::{
 #[derive(Debug)]
 pub(super) struct GatewayAnswer {
     pub(super) error: GatewayError,
+    /// It has no `grpc-status`, not even another ferry's.
+    is_plain: bool,
     /// The gateway's own gRPC status, and the trailers that hold it.
     pub(super) said: Option<(Status, ReplyMetadata)>,
 }
@@ -50,14 +52,22 @@ impl GatewayAnswer {
             };
             (status.clone(), metadata)
         });
-        Some(Self { error, said })
+        Some(Self {
+            error,
+            is_plain: status.is_none(),
+            said,
+        })
     }
 
     /// The status for the callers of `batch`. gRPC's rule is that a `grpc-status` counts, whatever the HTTP status:
     /// <https://github.com/grpc/grpc/blob/master/doc/http-grpc-status-mapping.md>. Clients retry UNAVAILABLE, so
     /// for a write that may have been applied, that status is subject to the rules of a lost connection.
     pub(super) fn into_status(self, batch: Failed) -> Status {
-        let Self { error, said } = self;
+        let Self {
+            error,
+            is_plain,
+            said,
+        } = self;
         let (said, mut sent) = said.unzip();
         let own = not_grpc(error.http());
         let status = match (error, said) {
@@ -78,6 +88,7 @@ impl GatewayAnswer {
         };
         let failure = GatewayFailure {
             error,
+            is_plain,
             sent,
             form: batch.form,
         };

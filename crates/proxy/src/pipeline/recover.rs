@@ -32,6 +32,8 @@ pub(super) struct Attempts {
     pub(super) calls: usize,
     /// How many attempts they have had as they are now.
     pub(super) made: u32,
+    /// An attempt before those, with a larger batch, may have been applied.
+    pub(super) may_be_applied: bool,
     /// The call has left its batch for good.
     pub(super) is_unbatched: bool,
     /// The time that is left for all further attempts.
@@ -88,6 +90,11 @@ pub(super) fn recover(
         Recovery::Answer
     } else if matches!(failure.cause, Some(Cause::NoOwnMethod(_))) {
         Recovery::Convert
+    } else if is_shared
+        && !is_copy
+        && let Some(split) = method.split_for_size(failure, attempts)
+    {
+        split
     } else if let Some(pause) = method.pause_before_retry(failure, attempts) {
         Recovery::Retry(pause)
     } else if !is_shared || is_copy {
@@ -126,6 +133,7 @@ pub fn resends_apart(method: &Method, status: &Status) -> bool {
     let last_attempt = Attempts {
         calls: 2,
         made: u32::MAX,
+        may_be_applied: false,
         is_unbatched: false,
         remains: Duration::MAX,
         jitter: 0.0,
@@ -220,6 +228,23 @@ impl MethodErrors {
             _ => false,
         };
         is_unanswered.then_some(Unbatched::Unanswered)
+    }
+
+    /// How a shared batch is split, if a gateway may have failed it for its size.
+    fn split_for_size(&self, failure: Failure<'_>, attempts: &Attempts) -> Option<Recovery> {
+        let Some(Cause::Gateway(gateway)) = failure.cause else {
+            return None;
+        };
+        match gateway.error {
+            GatewayError::TooLarge => {
+                // The service has not had the whole request. With a `grpc-status`, the 413 may be
+                // a translation of the service's own error.
+                let is_unary = self.rules().is_none_or(|rules| rules.stream.is_none());
+                let is_first = attempts.made == 1 && !attempts.may_be_applied;
+                (gateway.is_plain && is_unary && is_first).then_some(Recovery::Bisect)
+            }
+            GatewayError::BadGateway | GatewayError::Timeout => None,
+        }
     }
 
     /// How long to wait before the same calls are sent again, if the policy and the time allow that.

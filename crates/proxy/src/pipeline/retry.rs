@@ -286,6 +286,7 @@ impl<S: Below> Recovering<S> {
         let attempts = Attempts {
             calls,
             made,
+            may_be_applied: share.unknown.is_some(),
             is_unbatched: share.unbatched.is_some(),
             remains: share.remains(),
             jitter: fastrand::f64(),

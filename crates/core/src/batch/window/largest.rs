@@ -2,7 +2,8 @@
 //!
 //! A refusal is proven to be about size if all parts of the batch then succeed. A batch that may not
 //! be resent proves nothing, so the next ones shrink on suspicion. Either bound is probed upwards.
-//! Such a probe may fail callers, so it is rare unless calls wait for want of larger batches.
+//! Such a probe may fail callers, so it is rare unless calls wait for want of larger batches. If they do,
+//! and a refused probe is bisected, probes come every few seconds.
 
 use std::time::{Duration, Instant};
 
@@ -10,6 +11,10 @@ use std::time::{Duration, Instant};
 const FIRST_HOLD: Duration = Duration::from_secs(2);
 const MAX_HOLD: Duration = Duration::from_secs(64);
 const BACKOFF: u32 = 4;
+/// The longest hold while calls wait, if a refused probe is bisected and so only delays its callers.
+const BISECTED_HOLD: Duration = Duration::from_secs(8);
+/// That hold may also last this multiple of the time that the refusal took, which a probe may waste again.
+const HOLD_OF_REFUSAL: u32 = 8;
 /// A probe is larger than the batch before by its size divided by this, and by at least one call.
 const GROWTH: u64 = 4;
 /// A size that the upstream has taken before is suspected after this number of refusals in a row.
@@ -31,8 +36,10 @@ pub(crate) struct Verdicts {
     has_invalid: bool,
     /// Which of the two sizes its error blames, if the policy knows that.
     pub(crate) blamed: Option<usize>,
-    /// The refusal can only be a configured limit, so an early probe would just fail more callers.
+    /// The refusal can only be a configured limit, so an early probe would be refused too.
     pub(crate) is_certain: bool,
+    /// How long the refusal took, if the batch was then resent in halves.
+    pub(crate) bisected_after: Option<Duration>,
 }
 
 impl Verdicts {
@@ -55,15 +62,20 @@ struct Bound {
     refused: u64,
     since: Instant,
     hold: Duration,
+    /// The longest that it holds while calls wait.
+    backlog_hold: Duration,
     /// The refused batch was not resent, so its callers got the error.
     is_suspected: bool,
 }
 
 impl Bound {
     fn may_grow(&self, now: Instant, calls_wait: bool) -> bool {
-        let hold = match self.is_suspected && !calls_wait {
-            true => MAX_HOLD,
-            false => self.hold,
+        let hold = if calls_wait {
+            self.hold.min(self.backlog_hold)
+        } else if self.is_suspected {
+            MAX_HOLD
+        } else {
+            self.hold
         };
         now - self.since >= hold
     }
@@ -109,7 +121,7 @@ impl LargestBatch {
         let at = beyond.or(verdicts.blamed).unwrap_or(0);
         let before = self.bounds[at];
         let refused = before.map_or(size[at], |it| it.refused.min(size[at]));
-        let first_hold = if verdicts.is_certain {
+        let first_hold = if verdicts.is_certain && verdicts.bisected_after.is_none() {
             MAX_HOLD
         } else {
             FIRST_HOLD
@@ -122,6 +134,9 @@ impl LargestBatch {
                 true => it.hold,
                 false => (it.hold * BACKOFF).min(MAX_HOLD),
             }),
+            backlog_hold: verdicts
+                .bisected_after
+                .map_or(MAX_HOLD, |took| BISECTED_HOLD.max(took * HOLD_OF_REFUSAL)),
             is_suspected: verdicts.taken.is_none() && verdicts.blamed.is_none(),
         });
     }
@@ -261,6 +276,35 @@ mod tests {
         assert_eq!(largest.most(), [u64::MAX, 16]);
         largest.learn(now + MAX_HOLD, verdicts(16, true), true);
         assert_eq!(largest.most()[1], 20);
+    }
+
+    /// The seconds that a bound holds after many refusals, each of which was bisected after `took`.
+    fn longest_hold(took: Duration, calls_wait: bool) -> u64 {
+        let (mut largest, mut now) = (LargestBatch::default(), Instant::now());
+        let refusal = Verdicts {
+            is_certain: true,
+            blamed: Some(1),
+            bisected_after: Some(took),
+            ..verdicts(32, false)
+        };
+        for _ in 0..5 {
+            now += MAX_HOLD;
+            largest.learn(now, refusal, calls_wait);
+        }
+        let has_grown = |seconds: &u64| {
+            let later = now + Duration::from_secs(*seconds);
+            largest.learn(later, verdicts(16, true), calls_wait);
+            largest.most()[1] > 16
+        };
+        (0..).find(has_grown).unwrap()
+    }
+
+    #[test]
+    fn a_bisected_probe_comes_within_seconds_if_it_is_cheap_and_calls_wait() {
+        let quick = Duration::from_millis(5);
+        assert_eq!(longest_hold(quick, true), 8);
+        assert_eq!(longest_hold(quick, false), 64);
+        assert_eq!(longest_hold(Duration::from_secs(30), true), 64);
     }
 
     #[test]

@@ -3,13 +3,13 @@
 use std::{collections::HashSet, sync::atomic::Ordering::Relaxed};
 
 use bytes::Bytes;
-use ferry_layers::{batch::BatchError, lock::lock, wire::KeyUse};
+use ferry_layers::{batch::BatchError, clock::now, lock::lock, wire::KeyUse};
 use futures_util::future::{join, join_all};
 use tonic::Status;
 
 use super::{Below, Parts, Recovering, attempt::Share};
 use crate::{
-    call::{Call, Unbatched, codes::Topic, rpc_status::Throttle},
+    call::{Call, Failure, GatewayError, Unbatched, codes::Topic, rpc_status::Throttle},
     pipeline::{
         prune::{split_reply, subset},
         record_calls::answer_early,
@@ -30,6 +30,11 @@ impl<S: Below> Recovering<S> {
         }
         lock(&self.blame).on_rejected(status.code());
         self.report_refused(&share);
+        self.batch.report_bisected(now() - self.sent);
+        if Failure::of(status).gateway_error() == Some(GatewayError::TooLarge) {
+            // Batches become smaller until they fit, so this one is no cost of merging.
+            self.upstream_calls.fetch_sub(1, Relaxed);
+        }
         obey(status, &share).await;
         let middle = places.start + places.len() / 2;
         let (first, second) = self.batch.requests[places.clone()].split_at(places.len() / 2);

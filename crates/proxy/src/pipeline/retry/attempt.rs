@@ -12,7 +12,7 @@ use tonic::Status;
 
 use super::{Below, Recovering};
 use crate::{
-    call::{BatchReply, Call, CallRecord, Cause, Failure, Unbatched, receipt},
+    call::{BatchReply, Call, CallRecord, Cause, Failure, Unbatched, codes::is_too_large, receipt},
     pipeline::{
         prune::{expand_reply, still_waiting, subset},
         recover::Effect,
@@ -116,7 +116,10 @@ impl<S: Below> Recovering<S> {
         permission.ended(match &made.answer {
             Ok(_) => true,
             // An upstream that rejects the batch is at work.
-            Err(status) => self.errors().effect(Failure::of(status)) == Effect::Rejected,
+            Err(status) => {
+                is_too_large(status)
+                    || self.errors().effect(Failure::of(status)) == Effect::Rejected
+            }
         });
         Some(made)
     }
