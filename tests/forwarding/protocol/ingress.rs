@@ -21,8 +21,9 @@ use tonic::{
     transport::{Server, server::TcpIncoming},
 };
 
-use super::sidecar::{Keys, LONE, MANY, PATIENT, SHARED, SHARERS, Sidecar, send};
+use super::sidecar::{Keys, LONE, MANY, PATIENT, SHARED, SHARERS, Sidecar, item};
 use crate::support::{
+    client::grpc,
     policies,
     served::{ANY, Served},
 };
@@ -107,33 +108,36 @@ async fn tier(to: SocketAddr) -> Served {
         "listen: [{{address: '127.0.0.1:0'}}]
 admin: {{address: '127.0.0.1:0'}}
 upstream: {{endpoints: ['http://{to}'], batch_timeout: 100s}}
-metadata: {{identity: [{}]}}
 descriptors: [echo.proto]
 methods:
   - {{selector: echo.Echo/Many, batched_field: items,
      reply: {{subresponse_field: items, match: position}},
-     window: {{close: fixed, linger: 1ms}}, queue: {{max_wait: 50s}}}}",
-        super::echo::CASE
+     window: {{close: fixed, linger: 1ms}}, queue: {{max_wait: 50s}}}}"
     ));
     fs::write(home.path().join("policy.yaml"), policy).unwrap();
     Served::of_file(&home.path().join("policy.yaml")).await
 }
 
-/// What the `callers` of `path` get through a sidecar in front of `to`.
-async fn through(to: SocketAddr, keys: Keys<'_>, path: &str, callers: usize) -> Vec<Status> {
-    let ferry = Sidecar::start(to, keys).await;
+/// What the `callers` of `path` get from `ferry`. Each has a key of its own.
+async fn burst(ferry: &Sidecar, path: &str, callers: usize) -> Vec<Status> {
     let line = ferry.line().await;
-    let call = async |_: usize| {
-        let call = send(&line, path, "a", None).await;
-        call.answer().await.unwrap().status()
+    let call = async |caller: usize| {
+        let request = item(&caller.to_string(), 8);
+        line.ask(grpc(path), request).await.status()
     };
     join_all((0..callers).map(call)).await
+}
+
+/// The codes that the callers of one full window get.
+async fn codes(ferry: &Sidecar) -> Vec<Code> {
+    let statuses = burst(ferry, SHARED, SHARERS).await;
+    statuses.iter().map(Status::code).collect()
 }
 
 /// What the `callers` of `path` get from an ingress that answers with `http`, and its number of requests.
 async fn behind(http: u16, keys: Keys<'_>, path: &str, callers: usize) -> (Vec<Status>, usize) {
     let ingress = Ingress::start((http, None), 0).await;
-    let statuses = through(ingress.address, keys, path, callers).await;
+    let statuses = burst(&Sidecar::start(ingress.address, keys).await, path, callers).await;
     (statuses, ingress.sizes().len())
 }
 
@@ -143,7 +147,8 @@ async fn shared(error: Error, most: usize, keys: Keys<'_>, tiers: usize) -> (Sta
     let ingress = Ingress::start(error, most).await;
     let second = tier(ingress.address).await;
     let to = [ingress.address, second.address()][tiers - 1];
-    let mut statuses = through(to, keys, SHARED, SHARERS).await;
+    let mut statuses = burst(&Sidecar::start(to, keys).await, SHARED, SHARERS).await;
+    assert_eq!(ingress.sizes()[0], SHARERS, "the calls have merged");
     let first = statuses.remove(0);
     for other in statuses {
         assert_eq!(other.code(), first.code(), "{other}");
@@ -191,6 +196,48 @@ async fn shared_writes_that_outlast_a_gateway_are_unknown_unless_idempotent() {
             }
         }
     }
+}
+
+#[tokio::test]
+async fn reads_that_outlast_a_gateway_together_are_split() {
+    let retried = Keys {
+        method: "read: true, on_error: {retry: {attempts: 3, on: [UNAVAILABLE], idempotent: true}}",
+        ..PATIENT
+    };
+    for tiers in [1, 2] {
+        for said in [None, Some(Code::DeadlineExceeded), Some(Code::Unavailable)] {
+            for keys in [READ, retried] {
+                let (status, sizes) = shared((504, said), 1, keys, tiers).await;
+                assert_eq!(status.code(), Code::Ok, "{status}, {tiers} tiers");
+                assert!(!sizes[1..].contains(&SHARERS), "{sizes:?}");
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn after_a_split_later_reads_leave_in_smaller_batches() {
+    let ingress = Ingress::start((504, None), 1).await;
+    let ferry = Sidecar::start(ingress.address, READ).await;
+    for _ in 0..2 {
+        assert_eq!(codes(&ferry).await, [Code::Ok; SHARERS]);
+    }
+    let full = ingress.sizes().into_iter().filter(|size| *size == SHARERS);
+    assert_eq!(full.count(), 1);
+}
+
+#[tokio::test]
+async fn an_outage_behind_a_gateway_costs_one_more_read_and_keeps_batches_full() {
+    let ingress = Ingress::start((504, None), 0).await;
+    let ferry = Sidecar::start(ingress.address, READ).await;
+    for _ in 0..20 {
+        assert_eq!(codes(&ferry).await, [Code::Unavailable; SHARERS]);
+    }
+    let (full, lone): (Vec<_>, Vec<_>) = ingress.sizes().iter().partition(|size| **size == SHARERS);
+    assert_eq!(full, [SHARERS; 20]);
+    assert!(lone.iter().all(|size: &usize| *size == 1), "{lone:?}");
+    // The allowance is one entry in seven, beside the few that it starts with.
+    assert!(lone.len() <= 20 * SHARERS / 7 + 5, "{lone:?}");
 }
 
 #[tokio::test]

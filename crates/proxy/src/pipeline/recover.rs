@@ -36,10 +36,21 @@ pub(super) struct Attempts {
     pub(super) may_be_applied: bool,
     /// The call has left its batch for good.
     pub(super) is_unbatched: bool,
+    pub(super) lone_read: LoneRead,
     /// The time that is left for all further attempts.
     pub(super) remains: Duration,
     /// A random number from 0 to 1.
     pub(super) jitter: f64,
+}
+
+/// What became of one read that was sent by itself after its batch got HTTP 504.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum LoneRead {
+    Untried,
+    /// The service answers, so the batch may have been too large.
+    Served,
+    /// It failed too, or could not be sent.
+    Failed,
 }
 
 /// What a failure says that the upstream did.
@@ -60,6 +71,8 @@ pub(super) enum Recovery {
     /// The calls are resent together after this delay.
     Retry(Duration),
     Bisect,
+    /// One read is sent by itself, to tell a batch that takes too long from an outage.
+    TryOne,
     /// A few reads are sent apart, to see whether the status is about their keys.
     Isolate,
     /// Each call is sent as its caller's own.
@@ -135,6 +148,7 @@ pub fn resends_apart(method: &Method, status: &Status) -> bool {
         made: u32::MAX,
         may_be_applied: false,
         is_unbatched: false,
+        lone_read: LoneRead::Served,
         remains: Duration::MAX,
         jitter: 0.0,
     };
@@ -243,6 +257,11 @@ impl MethodErrors {
                 let is_first = attempts.made == 1 && !attempts.may_be_applied;
                 (gateway.is_plain && is_unary && is_first).then_some(Recovery::Bisect)
             }
+            GatewayError::Timeout if self.is_read() => match attempts.lone_read {
+                LoneRead::Untried => Some(Recovery::TryOne),
+                LoneRead::Served => Some(Recovery::Bisect),
+                LoneRead::Failed => None,
+            },
             GatewayError::BadGateway | GatewayError::Timeout => None,
         }
     }

@@ -43,7 +43,7 @@ use self::{
 use super::{
     audit,
     record_calls::answer_early,
-    recover::{Attempts, Effect, MethodErrors, Recovery, recover},
+    recover::{Attempts, Effect, LoneRead, MethodErrors, Recovery, recover},
     retry_budget::RetryBudget,
     timeout::BatchTimeout,
     write_session::WriteSession,
@@ -206,6 +206,7 @@ where
             end,
             unknown: None,
             unbatched: None,
+            lone_read: LoneRead::Untried,
         };
         Either::Right(Box::pin(recovering.run(share, first)))
     }
@@ -288,6 +289,7 @@ impl<S: Below> Recovering<S> {
             made,
             may_be_applied: share.unknown.is_some(),
             is_unbatched: share.unbatched.is_some(),
+            lone_read: share.lone_read,
             remains: share.remains(),
             jitter: fastrand::f64(),
         };
@@ -342,6 +344,13 @@ impl<S: Below> Recovering<S> {
                         continue;
                     }
                     Recovery::Bisect => self.bisect(share, &status).await,
+                    Recovery::TryOne => {
+                        let Some(parts) = self.bisect_if_served(&share, &status).await else {
+                            share.lone_read = LoneRead::Failed;
+                            continue;
+                        };
+                        parts
+                    }
                     Recovery::Isolate => self.isolate(share, status).await,
                     Recovery::Singly(why) => {
                         self.book_unbatching(&status);

@@ -15,7 +15,7 @@ use crate::{
     call::{BatchReply, Call, CallRecord, Cause, Failure, Unbatched, codes::is_too_large, receipt},
     pipeline::{
         prune::{expand_reply, still_waiting, subset},
-        recover::Effect,
+        recover::{Effect, LoneRead},
         timeout::{given_up, unanswered},
     },
 };
@@ -41,6 +41,7 @@ pub(super) struct Share {
     pub(super) unknown: Option<Status>,
     /// Why its one call leaves as its caller's own, if it does.
     pub(super) unbatched: Option<Unbatched>,
+    pub(super) lone_read: LoneRead,
 }
 
 impl Share {

@@ -1,4 +1,5 @@
-//! Finds out whether a shared read is unavailable or throttled because of some of its keys.
+//! Finds out whether a shared read is unavailable or throttled because of some of its keys, or has
+//! outlasted a gateway because of its size.
 //!
 //! A few of its calls are sent apart, and the rest only if one of those succeeds. Batching is the
 //! remedy for overload, so all of that is paid from an allowance. It is paid back if the failures
@@ -21,6 +22,7 @@ use crate::{
     pipeline::{
         prune::{split_reply, still_waiting},
         record_calls::answer_early,
+        recover::LoneRead,
     },
 };
 
@@ -115,6 +117,38 @@ impl<S: Below> Recovering<S> {
             .zip(found)
             .for_each(|(place, part)| parts[place - range.start] = part);
         parts
+    }
+
+    /// Sends one read of `share`, whose batch got HTTP 504 as this `status`, and bisects the others if
+    /// that one is served. `None` if it is not: in an outage, bisection would double the calls.
+    pub(super) async fn bisect_if_served(&self, share: &Share, status: &Status) -> Option<Parts> {
+        let batch = &self.batch;
+        let allowance = &self.rules.methods[batch.requests[0].method].allowance;
+        let waiting = Vec::from_iter(still_waiting(batch, &share.places));
+        let place = fastrand::choice(waiting)?;
+        // The other half of the time lets the callers get `status` before their deadlines.
+        let patience = share.remains() / 2;
+        let may_resend = matches!(Throttle::of(status), Throttle::After(pause) if pause < patience);
+        if !allowance.is_left() || !may_resend {
+            return None;
+        }
+        let mut lone = share.part(place..place + 1);
+        lone.end -= patience;
+        obey(status, &lone).await;
+        let cost = COST * i64::from(batch.requests[place].piece.entries());
+        allowance.0.fetch_add(cost, Relaxed);
+        let own = self.send_apart(lone, status).await;
+        if is_down(&own) {
+            return None;
+        }
+        allowance.earn(cost);
+        let rest = Share {
+            lone_read: LoneRead::Served,
+            ..share.clone()
+        };
+        let mut parts = self.bisect(rest, status).await;
+        parts[place - share.places.start] = own;
+        Some(parts)
     }
 
     /// The answer to the one call of `share` by itself, or the `shared` status if it cannot be sent.
