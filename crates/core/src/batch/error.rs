@@ -4,6 +4,10 @@ use std::{any::Any, error::Error, fmt, sync::Arc, time::Duration};
 
 use tower::BoxError;
 
+/// The longest that a shed caller is asked to stay away. After a stall, the backlog's estimated time
+/// reflects the stall, and not the upstream as it is now.
+const MAX_RETRY_AFTER: Duration = Duration::from_secs(2);
+
 /// Why an entry was refused for load, before it was proposed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
@@ -40,7 +44,7 @@ pub enum BatchError<E> {
     Shed {
         /// Why it was refused.
         reason: ShedReason,
-        /// The time in which the present backlog will have drained: try again after that.
+        /// The time in which the present backlog will have drained, but at most two seconds: try again after that.
         retry_after: Duration,
     },
     /// The caller's deadline passed. If the batch had been sent by then, its effect is unknown.
@@ -70,6 +74,16 @@ pub enum BatchError<E> {
     /// The batch was lost on its way, by a panic below for example: its effect is unknown.
     #[error("the batch was lost: whether it took effect is unknown")]
     Unanswered,
+}
+
+impl<E> BatchError<E> {
+    /// The error of an entry that is shed while the backlog needs `drain_time` to leave.
+    pub(crate) fn shed(reason: ShedReason, drain_time: Duration) -> Self {
+        Self::Shed {
+            reason,
+            retry_after: drain_time.min(MAX_RETRY_AFTER),
+        }
+    }
 }
 
 /// Adapts a [`BatchError`] to `?` and to tower's layers, and prints its cause.
@@ -117,6 +131,12 @@ impl<E: fmt::Debug + fmt::Display + 'static> Error for WithCause<E> {}
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_shed_caller_is_asked_to_wait_for_seconds_at_most() {
+        let shed = BatchError::<()>::shed(ShedReason::Deadline, Duration::from_secs(34));
+        assert!(shed.to_string().ends_with("try again in 2000 ms"), "{shed}");
+    }
 
     #[test]
     fn what_the_upstream_said_is_the_source_of_what_a_caller_hears() {

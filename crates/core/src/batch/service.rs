@@ -292,10 +292,7 @@ where
                 return BatchError::Closed;
             }
             self.rules.shed(&partition, weight.entries, reason);
-            BatchError::Shed {
-                reason,
-                retry_after,
-            }
+            BatchError::shed(reason, retry_after)
         })?;
         let arrival = Arrival {
             at: now,

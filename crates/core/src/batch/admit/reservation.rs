@@ -72,10 +72,7 @@ impl<Req, C: Coalesce<Req>> Reservation<Req, C> {
     pub fn shed<E>(self) -> BatchError<E> {
         let reason = ShedReason::QueueWait;
         self.rules.shed(&self.partition, self.entries, reason);
-        BatchError::Shed {
-            reason,
-            retry_after: self.queue.drain_time(),
-        }
+        BatchError::shed(reason, self.queue.drain_time())
     }
 }
 

@@ -45,10 +45,9 @@ pub(crate) fn shed_doomed<Req, C: Coalesce<Req>, P, E>(
     let reason = ShedReason::Deadline;
     let retry_after = queue.drain_time();
     for held in doomed {
-        held.entry.reply.send(Err(BatchError::Shed {
-            reason,
-            retry_after,
-        }));
+        held.entry
+            .reply
+            .send(Err(BatchError::shed(reason, retry_after)));
     }
     // Last, since it may panic.
     rules.shed(partition, entries, reason);
@@ -86,10 +85,7 @@ pub(crate) fn shed_overdue<Req, C: Coalesce<Req>, P, E>(
             cancelled += 1;
         } else {
             shed += u64::from(weight.entries);
-            entry.reply.send(Err(BatchError::Shed {
-                reason,
-                retry_after,
-            }));
+            entry.reply.send(Err(BatchError::shed(reason, retry_after)));
         }
     }
     if shed > 0 {
