@@ -9,14 +9,33 @@ const BACKLOGGED_FOR: Duration = Duration::from_secs(1);
 /// A slow server alone causes shorter waits.
 const OVERLOAD_WAIT: Duration = Duration::from_secs(1);
 const OVERLOAD_LATENCIES: u32 = 4;
+/// Overload is lasting once calls have kept arriving for this long, and all had such a wait.
+const LASTING_AFTER: Duration = Duration::from_secs(2);
 /// The newest latency is one part in this number of the mean.
 const SMOOTHING: u32 = 4;
+
+/// How far the upstream is from carrying single calls.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Overload {
+    /// A call has waited long. It may be part of a burst that the upstream serves in time.
+    Brief,
+    /// Calls are shed, or have found a long queue for some time.
+    Lasting,
+}
+
+/// Calls that have waited long, each of which arrived before the one before it had left.
+#[derive(Clone, Copy, Debug)]
+struct Spell {
+    first_arrived: Instant,
+    last_left: Instant,
+}
 
 #[derive(Debug, Default)]
 pub(crate) struct Backlog {
     until: Option<Instant>,
     /// The mean latency of batches of one.
     latency: Option<Duration>,
+    spell: Option<Spell>,
 }
 
 impl Backlog {
@@ -33,9 +52,25 @@ impl Backlog {
         self.latency = Some((mean * (SMOOTHING - 1) + took) / SMOOTHING);
     }
 
-    /// Patient callers are shed late or never, so their wait must show overload too.
-    pub(super) fn is_overload(&self, waited: Duration) -> bool {
-        self.latency
-            .is_some_and(|latency| waited >= OVERLOAD_WAIT.max(latency * OVERLOAD_LATENCIES))
+    /// The overload that a call shows which leaves `now`, and has `waited`. Patient callers are shed
+    /// late or never, so their wait must show it too.
+    pub(super) fn overload(&mut self, now: Instant, waited: Duration) -> Option<Overload> {
+        if waited < OVERLOAD_WAIT.max(self.latency? * OVERLOAD_LATENCIES) {
+            return None;
+        }
+        let arrived = now.checked_sub(waited).unwrap_or(now);
+        let first_arrived = match self.spell {
+            Some(spell) if arrived <= spell.last_left => spell.first_arrived,
+            _ => arrived,
+        };
+        self.spell = Some(Spell {
+            first_arrived,
+            last_left: now,
+        });
+        if arrived >= first_arrived + LASTING_AFTER {
+            Some(Overload::Lasting)
+        } else {
+            Some(Overload::Brief)
+        }
     }
 }

@@ -7,6 +7,7 @@
 use std::time::{Duration, Instant};
 
 use super::{
+    backlog::Overload,
     event::{Answer, COST_OF_FAILURE, Event, Harm},
     evidence::{Evidence, Level},
     suspension::Suspension,
@@ -20,7 +21,7 @@ const UNDISPUTED: Duration = Duration::from_secs(2);
 /// How long strikes do not count after overload has ended a suspension. Otherwise an overloaded
 /// upstream would lose its batches again at once.
 const RESPITE: Duration = Duration::from_secs(30);
-/// The least time between two trials of a stub.
+/// The least time between two trials of a stub, or of a batch method that denies an identity.
 const BETWEEN_TRIALS: Duration = Duration::from_secs(30);
 /// Under overload it is at most one part in this number of the suspension. A trial then risks one call, while many are shed.
 const OVERLOADED_SHARE: u32 = 60;
@@ -87,6 +88,11 @@ impl Backoff {
         self.debt
             .as_ref()
             .is_some_and(|debt| debt.probe == Probe::Due)
+    }
+
+    /// Whether its latest suspension was for denied batches, and none has been served since.
+    pub(super) fn was_denied(&self) -> bool {
+        self.latest.as_ref().map(Suspension::exit) == Some(Exit::Access)
     }
 
     /// Whether it has nothing left to remember.
@@ -186,7 +192,9 @@ impl Backoff {
             Event::Permitted if self.schedule == Trigger::Denied.terms().schedule => {
                 self.forget(now)
             }
-            Event::Reconnected => self.on_change(now, BETWEEN_TRIALS),
+            Event::Reconnected if self.exit(now) == Some(Exit::Change) => {
+                self.end_after(now, BETWEEN_TRIALS);
+            }
             Event::Probing if self.wants_probe() => self.set_probe(Probe::Unasked),
             Event::Saved(_) if may_pay && self.has_parts() => self.debt = None,
             Event::Saved(calls) if may_pay => {
@@ -223,19 +231,29 @@ impl Backoff {
     }
 
     /// The upstream cannot carry single calls.
-    pub(super) fn on_overload(&mut self, now: Instant) {
-        if self.suspension(now).map(Suspension::exit) == Some(Exit::Overload) {
-            self.latest = None;
-            self.last = now;
-            self.respite_until = now + RESPITE;
+    pub(super) fn on_overload(&mut self, now: Instant, overload: Overload) {
+        match (self.exit(now), overload) {
+            (Some(Exit::Overload), _) => {
+                self.latest = None;
+                self.last = now;
+                self.respite_until = now + RESPITE;
+            }
+            // A role that lacks the batch method loses a call with each trial, so a burst is not enough.
+            (Some(Exit::Change), _) | (Some(Exit::Access), Overload::Lasting) => {
+                self.end_after(now, BETWEEN_TRIALS.min(self.length / OVERLOADED_SHARE));
+            }
+            _ => {}
         }
-        self.on_change(now, BETWEEN_TRIALS.min(self.length / OVERLOADED_SHARE));
     }
 
-    /// Ends a suspension that waits for a change, once it has lasted for `least`. A relapse still doubles it.
-    fn on_change(&mut self, now: Instant, least: Duration) {
-        if self.suspension(now).map(Suspension::exit) == Some(Exit::Change)
-            && now + self.length >= self.last + least
+    /// What else than time ends the suspension that holds `now`.
+    fn exit(&self, now: Instant) -> Option<Exit> {
+        self.suspension(now).map(Suspension::exit)
+    }
+
+    /// Ends the suspension if it has lasted for `least`. A relapse still doubles it.
+    fn end_after(&mut self, now: Instant, least: Duration) {
+        if now + self.length >= self.last + least
             && let Some(latest) = &mut self.latest
         {
             latest.until = Some(now);

@@ -66,6 +66,8 @@ pub(crate) enum Admission {
     InDebt,
     /// The next call leaves unchanged, to show whether the upstream has an outage.
     Probe,
+    /// A suspension for denied batches has ended. One call tries the batch method before any share it.
+    Trial,
     Suspended(Trigger),
     /// They are suspended, but may merge while the backlog lasts.
     Waived(Trigger),

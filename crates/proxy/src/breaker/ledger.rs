@@ -10,7 +10,7 @@ use std::{
 };
 
 use super::{
-    backlog::Backlog,
+    backlog::{Backlog, Overload},
     backoff::Backoff,
     event::{Admission, Event, Harm},
     evidence::{Level, Scope},
@@ -61,8 +61,8 @@ impl Ledger {
     pub(super) fn admit(&mut self, now: Instant, scope: Scope, waited: Duration) -> Admission {
         self.sweep(now);
         let is_backlogged = self.backlog.on_wait(now, waited);
-        if self.backlog.is_overload(waited) {
-            self.for_each(scope, |backoff| backoff.on_overload(now));
+        if let Some(overload) = self.backlog.overload(now, waited) {
+            self.for_each(scope, |backoff| backoff.on_overload(now, overload));
         }
         let of = |level| {
             self.backoffs
@@ -75,6 +75,7 @@ impl Ledger {
                 Admission::Waived(widest.evidence.trigger)
             }
             Some(widest) => Admission::Suspended(widest.evidence.trigger),
+            None if all().any(Backoff::was_denied) => Admission::Trial,
             None if all().any(Backoff::wants_probe) => Admission::Probe,
             None if of(Level::Partition(scope.partition)).any(Backoff::is_in_debt) => {
                 Admission::InDebt
@@ -91,7 +92,7 @@ impl Ledger {
             Event::Latency(took) => self.backlog.on_latency(*took),
             Event::Shed => {
                 for backoff in self.backoffs.values_mut() {
-                    backoff.on_overload(now);
+                    backoff.on_overload(now, Overload::Lasting);
                 }
             }
             _ => self.for_each(scope, |backoff| backoff.on(now, event)),

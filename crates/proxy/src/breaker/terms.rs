@@ -68,6 +68,7 @@ pub(super) enum Exit {
     /// Single calls fail too, so this is an outage.
     Outage,
     /// The batch method serves the identity, or its single calls were denied too and no longer are.
+    /// One call tries that when the suspension ends, which it does early under lasting overload.
     Access,
     /// The upstream cannot carry the single calls.
     Overload,

@@ -15,7 +15,7 @@ pub(crate) enum Passage {
     Usual,
     /// In the batch form, so that its reply tests a guess.
     Test,
-    /// In the batch form, so that its reply tests a guess and shows whether the batch method is implemented.
+    /// In the batch form, so that its reply tests a guess and shows whether the batch method is implemented and permitted.
     Trial,
     /// As the caller's own call.
     Unchanged,
@@ -39,7 +39,7 @@ impl Knowledge {
         }
         let standing = self.standing(waited);
         match self.breaker.admit(&scope, waited) {
-            Admission::Probe | Admission::Suspended(_) => 1,
+            Admission::Probe | Admission::Trial | Admission::Suspended(_) => 1,
             _ if self.methods.needs_trial(scope) => 1,
             Admission::Free | Admission::InDebt | Admission::Waived(_) => {
                 standing.max_entries.unwrap_or(1)
@@ -52,7 +52,8 @@ impl Knowledge {
         if self.subject.stop.is_some() {
             return Passage::Suspended(Trigger::Descriptors);
         }
-        let otherwise = match self.breaker.admit(&scope, Duration::ZERO) {
+        let admission = self.breaker.admit(&scope, Duration::ZERO);
+        let otherwise = match admission {
             Admission::Suspended(cause) | Admission::Waived(cause) => {
                 return Passage::Suspended(cause);
             }
@@ -60,12 +61,12 @@ impl Knowledge {
                 self.breaker.on(scope, &Event::Probing);
                 return Passage::Unchanged;
             }
-            Admission::InDebt => Passage::Unchanged,
+            Admission::InDebt | Admission::Trial => Passage::Unchanged,
             Admission::Free => Passage::Usual,
         };
         let standing = self.standing(Duration::ZERO);
         let has_lone_path = self.subject.plan.rules().lone_path.is_some();
-        if self.methods.needs_trial(scope) {
+        if admission == Admission::Trial || self.methods.needs_trial(scope) {
             // A trial may fail its call, so a call that has no use for batches makes none.
             let needs_batches = company == Company::Waiting || !has_lone_path;
             return if needs_batches && self.methods.begin_trial() {

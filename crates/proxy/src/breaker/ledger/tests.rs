@@ -227,6 +227,43 @@ fn a_denied_identity_is_held_unless_its_own_calls_were_denied_too() {
 }
 
 #[test]
+fn under_overload_a_denied_identity_gets_trials_that_back_off_to_30_s() {
+    let (mut books, own) = (Books::new(), scope(1, 1));
+    books.deny(own);
+    for pause in [1, 2, 4, 8, 16, 30, 30] {
+        books.deny(own);
+        let denied = books.now;
+        while !books.merges(own) {
+            books.now += SECOND;
+            books.note(own, &Event::Shed);
+        }
+        assert_eq!((books.now - denied).as_secs(), pause);
+        assert_eq!(books.admit(own), Admission::Trial);
+    }
+    books.note(own, &Event::Permitted);
+    assert_eq!(books.admit(own), Admission::Free);
+}
+
+#[test]
+fn a_burst_risks_no_call_of_a_denied_identity_but_a_lasting_queue_does() {
+    // A call leaves every 100 ms. They arrive in bursts of 50 every 6 s, or twice as fast as they leave.
+    let in_bursts = |call: u32| (call / 50 * 6_000, call / 50 * 6_000 + call % 50 * 100);
+    let steadily = |call: u32| (call * 50, call * 100);
+    for (times, is_tried) in [(in_bursts as fn(_) -> _, false), (steadily, true)] {
+        let (mut books, own) = (Books::new(), scope(1, 1));
+        books.deny(own);
+        books.deny(own);
+        books.note(own, &Event::Latency(SECOND / 10));
+        let mut admissions = (0..200).map(times).map(|(arrived_ms, left_ms)| {
+            let waited = (left_ms - arrived_ms) * SECOND / 1_000;
+            let now = books.now + left_ms * SECOND / 1_000;
+            books.ledger.admit(now, own, waited)
+        });
+        assert_eq!(admissions.any(|it| it == Admission::Trial), is_tried);
+    }
+}
+
+#[test]
 fn doubt_in_a_second_partition_holds_the_method() {
     let mut books = Books::new();
     let rounds = [(0, 0), (601, 0), (1, 600), (1, 1_200), (601, 0)];
