@@ -1,6 +1,7 @@
 //! A model merges only if each input row has one output row of a fixed shape.
 
 use super::*;
+use crate::support::until;
 
 const INFER: &str = "selector: inference.GRPCInferenceService/ModelInfer, read: true, batched_field: inputs, tensors: kserve";
 
@@ -63,4 +64,39 @@ async fn each_model_has_its_own_breaker() {
             );
         }
     }
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_failed_request_for_the_configuration_is_repeated() {
+    const MAX_ROWS: usize = 4;
+    let home = tempfile::tempdir().unwrap();
+    let proto = home.path().join("inference.proto");
+    let text = std::fs::read_to_string(root().join("proto/kserve/inference.proto")).unwrap();
+    let text = text.replace(
+        "  rpc ModelInfer",
+        "  rpc ModelConfig(ConfigRequest) returns (ConfigReply);\n  rpc ModelInfer",
+    );
+    let messages = "message ConfigRequest { string name = 1; }
+        message ConfigReply { Config config = 1; }
+        message Config { int32 max_batch_size = 4; }";
+    std::fs::write(&proto, text + messages).unwrap();
+    let mut failure = Some(Code::Internal);
+    let mut server = Server::start(&proto, move |method, asked| match method {
+        "ModelConfig" => failure
+            .take()
+            .map_or(Ok(json!({"config": {"max_batch_size": MAX_ROWS}})), Err),
+        _ => infer(method, asked),
+    })
+    .await;
+    server.descriptors.clear();
+    let ferry = server.behind(&[INFER]).await;
+    let call = |row| json!({"model_name": "plain", "inputs": tensor(&[row], 1)});
+    let calls = Vec::from_iter((0..3 * MAX_ROWS).map(call));
+    let rows = |request: &Value| request["inputs"][0]["shape"][0].as_str()?.parse().ok();
+    until("batches have the configured size", async || {
+        let seen = server.same(&ferry, "ModelInfer", &calls).await;
+        seen.iter().filter_map(rows).max() == Some(MAX_ROWS)
+    })
+    .await;
 }

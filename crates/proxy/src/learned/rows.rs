@@ -99,7 +99,7 @@ impl ModelRows {
     pub(crate) fn claim_config_request(&self) -> bool {
         self.is_one_model
             && !self.breaker.suspends_all()
-            && lock(&self.state).model.claim_config_request()
+            && lock(&self.state).model.claim_config_request(now())
     }
 
     pub(crate) fn on_config(&self, answer: ConfigAnswer) {
@@ -108,7 +108,7 @@ impl ModelRows {
             self.breaker
                 .on(Scope::default, &Event::failed(0, now(), evidence));
         }
-        if lock(&self.state).model.on_config(answer) {
+        if lock(&self.state).model.on_config(now(), answer) {
             let notices = &self.breaker.notices;
             tracing::info!(
                 "{}: {}the server refuses ModelConfig, so only single calls show whether it can merge",

@@ -185,7 +185,7 @@ impl RemoteBatches {
         }
         match answer {
             Ok(reply) => {
-                model_config::ask_once(&self.client, first);
+                model_config::ask_if_due(&self.client, first);
                 Ok(reply)
             }
             Err(lost)

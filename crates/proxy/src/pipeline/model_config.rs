@@ -11,11 +11,9 @@ use crate::{
 };
 
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// The pause after an attempt that may succeed later.
-const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// Asks for the model of a `call` that has succeeded, with its credentials, unless that is known.
-pub(super) fn ask_once(client: &RemoteClient, call: &Call) {
+/// Asks for the model of a `call` that has succeeded, with its credentials, if a request is due.
+pub(super) fn ask_if_due(client: &RemoteClient, call: &Call) {
     let Some(knowledge) = call.knowledge() else {
         return;
     };
@@ -50,9 +48,6 @@ pub(super) fn ask_once(client: &RemoteClient, call: &Call) {
                 .map_or_else(ConfigAnswer::Unfit, ConfigAnswer::Rows),
             Err(status) => of_failure(Failure::of(&status)),
         };
-        if matches!(answer, ConfigAnswer::Refused | ConfigAnswer::Lost) {
-            tokio::time::sleep(RETRY_AFTER).await;
-        }
         if let Some(rows) = &knowledge.rows {
             rows.on_config(answer);
         }
@@ -64,7 +59,7 @@ fn of_failure(failure: Failure<'_>) -> ConfigAnswer {
         (Some(Cause::Lost(_) | Cause::Unreachable), _) | (_, Topic::Time) => ConfigAnswer::Lost,
         // Triton also says UNAVAILABLE where it reserves the method for administrators.
         (_, Topic::Outage | Topic::Overload) => ConfigAnswer::Refused,
-        // The server does not offer it.
-        _ => ConfigAnswer::Rows(u32::MAX),
+        (_, Topic::Feature) => ConfigAnswer::Absent,
+        _ => ConfigAnswer::Failed,
     }
 }
