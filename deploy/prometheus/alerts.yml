@@ -193,7 +193,7 @@ groups:
         for: 10m
         labels: {severity: ticket}
         annotations:
-          summary: "merging of {{ $labels.method }} is suspended ({{ $labels.cause }})"
+          summary: "merging of {{ $labels.method }} is suspended ({{ $labels.cause }}); after a wrong answer, only SIGHUP ends that"
           cure: "docs/reference/alerts.md#ferrymergingsuspended"
       # The upstream may carry its load only in batches, so this does not wait for long.
       - alert: FerryRuleStopped

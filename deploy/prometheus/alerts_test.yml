@@ -392,7 +392,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, method: /s/M, cause: audit}
             exp_annotations:
-              summary: "merging of /s/M is suspended (audit)"
+              summary: "merging of /s/M is suspended (audit); after a wrong answer, only SIGHUP ends that"
               cure: "docs/reference/alerts.md#ferrymergingsuspended"
   - name: memory alerts when it stays above 60 % of a budget
     interval: 1m

@@ -31,6 +31,8 @@ async fn a_lasting_difference_opens_the_breaker() {
     for mode in ["enforce", "observe"] {
         let (result, ferry) = audit(&server, &format!("audit: true, mode: {mode}")).await;
         let why = why_not_merging(&ferry).await;
+        assert!(why.contains("until ferry gets SIGHUP"), "{why}");
+        ferry.until_said("until ferry gets SIGHUP").await;
         assert!(
             result == "different" && why.contains("differ in reply.labels;"),
             "{result}: {why}"

@@ -114,7 +114,7 @@ impl Breaker {
             };
             let end = match suspension.until {
                 Some(_) => "for a while",
-                None => "until the policy is reloaded",
+                None => "until ferry gets SIGHUP or POST /reload",
             };
             let evidence = suspension.evidence.describe(may_see_data);
             let prefix = &self.notices.prefix;
