@@ -9,6 +9,7 @@ mod cold_start;
 mod compression;
 mod evidence;
 mod fairness;
+mod incidents;
 mod linger;
 mod merging;
 mod metadata;
