@@ -583,8 +583,8 @@ impl RemoteClient {
                     // Ferry has reset it, because its caller broke off the request.
                     false if !error.is_remote() && !error.is_library() => {}
                     false => {
-                        picked.pool.errors.count(true);
                         let code = call_error.status.code();
+                        picked.pool.errors.count(code);
                         picked.pool.report(HealthSignal::of(code));
                     }
                 }

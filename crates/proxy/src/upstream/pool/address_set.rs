@@ -293,6 +293,12 @@ fn choose<'a>(pools: &'a [Arc<MaintainedPool>], method: &str) -> Option<&'a Arc<
     let place = balance::choose(
         pools.len(),
         |place| pools[place].pool.load(method),
+        |own, rival| {
+            pools[own]
+                .pool
+                .errors
+                .is_shared_by(&pools[rival].pool.errors)
+        },
         |below| fastrand::usize(..below),
     );
     let chosen = &pools[place?];

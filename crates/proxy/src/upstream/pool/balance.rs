@@ -14,7 +14,8 @@
 //! answered UNAVAILABLE, whose connection broke under a call, or that has failed several calls
 //! in a row, is ejected for a while and then given one call, whose answer decides whether it
 //! gets more. Other errors may be the callers' fault, so they eject nothing. But a pool with clearly more of
-//! them than its rival gains nothing by the calls that those errors have spared it.
+//! them than its rival gains nothing by the calls that those errors have spared it, unless the rival
+//! now returns the same errors about as often (`shared_errors.rs`).
 //!
 //! A frozen upstream fails no call, so it is never ejected. If it led a cluster, its followers are,
 //! during the election. So while most pools are unhealthy, one that has stalled ranks below them.
@@ -61,10 +62,12 @@ pub(crate) struct Load {
 }
 
 /// Chooses an index below `count`; `None` if `count` is 0. A readier pool wins however many
-/// calls it has. `below(n)` returns a random number below `n`.
+/// calls it has. `are_errors_shared(a, b)` is whether pool `b` returns the errors of pool `a` about as often.
+/// `below(n)` returns a random number below `n`.
 pub(super) fn choose(
     count: usize,
     load: impl Fn(usize) -> Load,
+    are_errors_shared: impl Fn(usize, usize) -> bool,
     mut below: impl FnMut(usize) -> usize,
 ) -> Option<usize> {
     if count < 2 {
@@ -79,7 +82,11 @@ pub(super) fn choose(
     }
     drawn.sort_by_key(|(_, load)| load.unanswered);
     let [(least, own), (other, rival)] = drawn;
-    if is_ahead_by_errors(own, rival) && !rival.is_stalled && below(100) >= FAILING_WINS {
+    if is_ahead_by_errors(own, rival)
+        && !rival.is_stalled
+        && below(100) >= FAILING_WINS
+        && !are_errors_shared(least, other)
+    {
         return Some(other);
     }
     Some(least)
@@ -190,6 +197,7 @@ mod tests {
             choose(
                 count,
                 |place| pools[place],
+                |_, _| false,
                 |below| draw.next().expect("it is a cycle") % below,
             )
         };
@@ -209,8 +217,8 @@ mod tests {
         let up = pool(Ready::Yes, 99);
         assert_eq!(all(&[down, ejected, up, down]), [2; 12]);
         assert_eq!(all(&[down, ejected, down, down]), [1; 12]);
-        assert_eq!(choose(1, |_| down, |_| 0), Some(0));
-        assert_eq!(choose(0, |_| down, |_| 0), None);
+        assert_eq!(choose(1, |_| down, |_, _| false, |_| 0), Some(0));
+        assert_eq!(choose(0, |_| down, |_, _| false, |_| 0), None);
     }
 
     #[test]
@@ -233,7 +241,8 @@ mod tests {
                 ..pools[place]
             };
             let mut rng = fastrand::Rng::with_seed(1);
-            let draws = (0..3_000).map(|_| choose(3, load, |below| rng.usize(..below)));
+            let draws =
+                (0..3_000).map(|_| choose(3, load, |_, _| false, |below| rng.usize(..below)));
             draws.filter(|chosen| *chosen == Some(0)).count()
         };
         let (busy, frozen) = (pool(Ready::Yes, 5), stalled(Ready::Yes, 5));
@@ -258,7 +267,10 @@ mod tests {
             };
             let mut rng = fastrand::Rng::with_seed(1);
             for _ in 0..100 {
-                assert_eq!(choose(2, load, |below| rng.usize(..below)), Some(0));
+                assert_eq!(
+                    choose(2, load, |_, _| false, |below| rng.usize(..below)),
+                    Some(0)
+                );
             }
         }
     }

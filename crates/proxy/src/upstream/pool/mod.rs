@@ -18,6 +18,7 @@ mod method_endpoints;
 mod passive_health;
 mod recent_calls;
 mod resets;
+mod shared_errors;
 
 pub(crate) use backpressure::Backpressure;
 #[cfg(test)]

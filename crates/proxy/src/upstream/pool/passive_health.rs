@@ -6,16 +6,21 @@
 //! takes no calls is recognized however it says so. Callers still receive the answer
 //! unchanged.
 
-use std::sync::{
-    Arc, Weak,
-    atomic::{AtomicU32, AtomicUsize, Ordering},
+use std::{
+    collections::VecDeque,
+    sync::{
+        Arc, Mutex, Weak,
+        atomic::{AtomicU32, AtomicUsize, Ordering},
+    },
 };
 
+use ferry_layers::lock::lock;
 use http::{HeaderMap, StatusCode};
 use tonic::{Code, Status};
 
 use super::{
     call_error::of_http, connection_pool::ConnectionPool, endpoint_picker::EndpointPicker,
+    shared_errors::are_shared,
 };
 use crate::call::codes::Topic;
 
@@ -89,13 +94,16 @@ impl Failures {
 pub(crate) struct ErrorShare {
     per_million: AtomicU32,
     answers: AtomicU32,
+    /// The statuses of the latest answers, from the oldest on.
+    statuses: Mutex<VecDeque<Code>>,
 }
 
 impl ErrorShare {
     /// It is a mean over about this number of answers.
     const ANSWERS: u32 = 64;
 
-    pub(crate) fn count(&self, is_error: bool) {
+    pub(crate) fn count(&self, code: Code) {
+        let is_error = code != Code::Ok;
         let mut answers = self.answers.load(Ordering::Relaxed);
         if answers < Self::ANSWERS {
             answers += 1;
@@ -105,7 +113,22 @@ impl ErrorShare {
         let share = (before * (answers - 1) + 1_000_000 * u32::from(is_error)) / answers;
         if share != before {
             self.per_million.store(share, Ordering::Relaxed);
+        } else if share == 0 && answers == Self::ANSWERS {
+            // The list holds only successes, and most calls need not take its lock.
+            return;
         }
+        let mut statuses = lock(&self.statuses);
+        if statuses.len() == Self::ANSWERS as usize {
+            statuses.pop_front();
+        }
+        statuses.push_back(code);
+    }
+
+    /// Whether the address of `rival` returns the same errors about as often.
+    pub(super) fn is_shared_by(&self, rival: &Self) -> bool {
+        // A copy, so that no thread holds two of these locks.
+        let own = Vec::from_iter(lock(&self.statuses).iter().copied());
+        are_shared(&own, lock(&rival.statuses).make_contiguous())
     }
 
     pub(super) fn percent(&self) -> Option<u32> {
@@ -120,7 +143,9 @@ impl PickedEndpoint {
         let code = crate::http2::field(headers, &Status::GRPC_STATUS);
         let code = code.map(|code| Code::from_bytes(code.as_bytes()));
         if code.is_some() || status != StatusCode::OK {
-            self.pool.errors.count(code != Some(Code::Ok));
+            self.pool
+                .errors
+                .count(code.unwrap_or_else(|| of_http(status)));
         }
         if let Some(signal) = signal_of(status, code) {
             self.report(signal);
