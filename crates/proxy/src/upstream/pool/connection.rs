@@ -106,6 +106,10 @@ impl ConnectionState {
         is_news
     }
 
+    pub(super) fn is_closed(&self) -> bool {
+        self.is_closed.load(Ordering::Acquire)
+    }
+
     /// Waits until it takes no more calls.
     pub(crate) async fn closed(&self) {
         let closing = pin!(self.closing.notified());
@@ -262,7 +266,7 @@ impl Connection {
     }
 
     pub(crate) fn is_closed(&self) -> bool {
-        self.state.is_closed.load(Ordering::Acquire)
+        self.state.is_closed()
     }
 
     pub(super) fn carried(&self) -> usize {

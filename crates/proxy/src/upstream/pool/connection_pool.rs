@@ -429,7 +429,7 @@ impl ConnectionPool {
         self.set_connections(first.iter().chain(used).cloned().collect());
     }
 
-    fn add(&self, connection: Connection) {
+    pub(super) fn add(&self, connection: Connection) {
         let mut connections = Vec::clone(&self.connections.load());
         connections.push(Arc::new(connection));
         self.set_connections(connections);

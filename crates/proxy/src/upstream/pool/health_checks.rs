@@ -4,6 +4,8 @@
 //! NOT_SERVING counts, and no call waits for a reply: the policy does not say that the upstream has a
 //! health service.
 
+mod pauses;
+
 use std::{
     collections::BTreeSet,
     sync::{
@@ -21,13 +23,14 @@ use http::{Request, Uri, header};
 use prost::Message as _;
 use tokio::{
     sync::watch,
-    time::{sleep, timeout},
+    time::{Instant, sleep, timeout},
 };
 use tonic::Code;
 use tonic_health::pb::{
     HealthCheckRequest, HealthCheckResponse, health_check_response::ServingStatus,
 };
 
+use self::pauses::{Outcome, POLL_EVERY, POLL_RARELY, Pauses, Round};
 use super::{
     call_error::status_in, connection::Connection, connection_pool::ConnectionPool, dial::Target,
 };
@@ -41,12 +44,6 @@ const MAX_NAME_BYTES: usize = 256;
 const MAX_REPLY_BYTES: usize = 1 << 10;
 /// How long an address has to answer a poll. A server may go on working on one that ferry has given up.
 const POLL_TIMEOUT: Duration = Duration::from_secs(5);
-/// The pause between two rounds of polls while there are calls.
-const POLL_EVERY: Duration = Duration::from_secs(1);
-/// The pause while there are none, or while polls are futile.
-const POLL_RARELY: Duration = Duration::from_secs(60);
-/// Each unanswered round lengthens the pause by this factor.
-const BACKOFF: u32 = 4;
 /// Pauses vary by this fraction either way, so that a fleet does not poll in step.
 const JITTER: f64 = 0.2;
 
@@ -115,50 +112,44 @@ impl NotServing {
     }
 }
 
-/// How a round of polls went.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Round {
-    Answered,
-    /// The server has no health service, or none that ferry may call.
-    Refused,
-    /// A poll hung or broke off. Each may cost the server a thread or a connection.
-    Unanswered,
-}
-
 /// Polls the `services` at the address of `pool`, one at a time, until this is dropped.
 pub(super) async fn poll_health(pool: &ConnectionPool, services: PolledServices) {
     // `services` has the senders, so no receiver here fails.
     let mut names = services.names.subscribe();
     _ = names.wait_for(|all| !all.is_empty()).await;
-    let (mut backoff, mut has_lost_connection) = (POLL_EVERY, false);
+    let mut pauses = Pauses::default();
+    let (mut has_lost_connection, mut was_closed) = (false, false);
     loop {
         let connection = pool.first_connection().await;
         let mut used = services.next_use();
         let all = names.borrow_and_update().clone();
         let round = poll_round(pool, &connection, &all).await;
         let state = Arc::clone(&connection.state);
-        let is_lost = round == Round::Unanswered && connection.is_closed();
+        let is_lost = round.outcome == Outcome::Unanswered && connection.is_closed();
         drop(connection);
         // If that recurs, the poll itself ends the connections.
         let is_lost_again = std::mem::replace(&mut has_lost_connection, is_lost) && is_lost;
-        if round != Round::Unanswered {
-            backoff = POLL_EVERY;
-        }
-        let pause = jittered(backoff);
-        if round == Round::Unanswered {
-            backoff = (BACKOFF * backoff).min(POLL_RARELY);
-        }
+        let pause = pauses.after(round);
+        // A server that keeps replacing its connections must not get a slow Check on each.
+        let is_slow = round.outcome == Outcome::Answered && pause > POLL_EVERY;
+        let pause = jittered(pause);
+        let min_pause = if is_slow && was_closed {
+            pause
+        } else {
+            POLL_EVERY / 2
+        };
         let is_needed = async {
             sleep(pause).await;
             _ = used.changed().await;
         };
         tokio::select! {
-            () = is_needed, if round != Round::Refused => {}
+            () = is_needed, if round.outcome != Outcome::Refused => {}
             () = sleep(jittered(POLL_RARELY)) => {}
             _ = names.changed() => {}
             // The next connection may reach another replica. But a server may also close each one after its first call.
-            _ = async { tokio::join!(state.closed(), sleep(POLL_EVERY / 2)) }, if !is_lost_again => {}
+            _ = async { tokio::join!(state.closed(), sleep(min_pause)) }, if !is_lost_again => {}
         }
+        was_closed = state.is_closed();
     }
 }
 
@@ -171,12 +162,14 @@ async fn poll_round(
     connection: &Arc<Connection>,
     services: &[Arc<str>],
 ) -> Round {
-    let (mut has_answer, mut is_silent) = (false, false);
+    let began = Instant::now();
+    let (mut has_answer, mut is_silent, mut is_not_serving) = (false, false, false);
     for service in services {
         let answer = timeout(POLL_TIMEOUT, ask(connection, &pool.target, service)).await;
         let answer = answer.ok().flatten();
         let is_covered = answer == Some(Ok(ServingStatus::NotServing));
         pool.not_serving.set(service, is_covered, &pool.target);
+        is_not_serving |= is_covered;
         match answer {
             Some(Err(Code::Unimplemented | Code::Unauthenticated | Code::PermissionDenied)) => {}
             None | Some(Err(Code::DeadlineExceeded | Code::Cancelled)) => is_silent = true,
@@ -186,12 +179,17 @@ async fn poll_round(
             break;
         }
     }
-    if has_answer {
-        Round::Answered
+    let outcome = if has_answer {
+        Outcome::Answered
     } else if is_silent {
-        Round::Unanswered
+        Outcome::Unanswered
     } else {
-        Round::Refused
+        Outcome::Refused
+    };
+    Round {
+        outcome,
+        took: began.elapsed(),
+        is_not_serving,
     }
 }
 
@@ -271,3 +269,6 @@ async fn ask(
         code => Err(code),
     })
 }
+
+#[cfg(test)]
+mod tests;

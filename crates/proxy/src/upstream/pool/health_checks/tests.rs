@@ -1,0 +1,182 @@
+//! What the poller asks of a health service, and what it learns, in virtual time.
+
+use std::sync::Mutex;
+
+use bytes::Bytes;
+use ferry_layers::{lock::lock, wire::frame::framed};
+use h2::server::SendResponse;
+use http::{
+    HeaderMap, Response,
+    uri::{Authority, Scheme},
+};
+use prost::Message as _;
+use tokio::io::duplex;
+use tonic::Status;
+use tonic_health::pb::HealthCheckResponse;
+
+use super::{
+    super::{
+        connection_pool::{PoolEvents, PoolSettings},
+        dial::Address,
+    },
+    *,
+};
+
+const SECOND: Duration = Duration::from_secs(1);
+const MS: Duration = Duration::from_millis(1);
+
+/// What a method of the health service does.
+#[derive(Clone, Copy, Debug)]
+enum Does {
+    /// It reports the status after this time.
+    Answer(Duration),
+    Fail(Code),
+}
+
+const QUICK: Does = Does::Answer(MS);
+const ABSENT: Does = Does::Fail(Code::Unimplemented);
+
+struct Service {
+    check: Does,
+    watch: Does,
+    status: ServingStatus,
+    checks: usize,
+    watches: usize,
+    open_watches: usize,
+}
+
+/// A health service, and a pool that polls it.
+struct Replica {
+    service: Arc<Mutex<Service>>,
+    pool: Arc<ConnectionPool>,
+    services: PolledServices,
+}
+
+impl Replica {
+    async fn start(check: Does, watch: Does) -> Self {
+        let target = Target {
+            address: Address::Tcp(([127, 0, 0, 1], 9).into()),
+            name: "replica".into(),
+            scheme: Scheme::HTTP,
+            authority: Authority::from_static("replica"),
+            tls: None,
+        };
+        let events = PoolEvents::default();
+        let services = events.polled.clone();
+        services.add("");
+        let pool = ConnectionPool::new(target, PoolSettings::default(), events);
+        let service = Arc::new(Mutex::new(Service {
+            check,
+            watch,
+            status: ServingStatus::Serving,
+            checks: 0,
+            watches: 0,
+            open_watches: 0,
+        }));
+        let replica = Self {
+            service,
+            pool: Arc::clone(&pool),
+            services: services.clone(),
+        };
+        replica.reconnect().await;
+        tokio::spawn(async move { poll_health(&pool, services).await });
+        replica
+    }
+
+    /// Replaces the pool's connection by a new one in memory.
+    async fn reconnect(&self) {
+        for connection in self.pool.open_connections() {
+            self.pool.lose(&connection);
+        }
+        let ((near, far), service) = (duplex(1 << 16), Arc::clone(&self.service));
+        tokio::spawn(async move {
+            let mut server = h2::server::handshake(far).await.unwrap();
+            while let Some(Ok((request, respond))) = server.accept().await {
+                let service = Arc::clone(&service);
+                tokio::spawn(async move {
+                    let is_watch = request.uri().path().ends_with("/Watch");
+                    serve(&service, is_watch, respond).await;
+                    drop(request);
+                });
+            }
+        });
+        let connection = Connection::open(Box::new(near), "replica".into(), None, || {});
+        self.pool.add(connection.await.unwrap());
+    }
+
+    /// Lets `time` pass with ten calls a second.
+    async fn traffic(&self, time: Duration) {
+        let end = Instant::now() + time;
+        while Instant::now() < end {
+            self.services.on_use();
+            sleep(100 * MS).await;
+        }
+    }
+
+    fn stop_serving(&self) {
+        lock(&self.service).status = ServingStatus::NotServing;
+    }
+
+    fn is_avoided(&self) -> bool {
+        self.pool.not_serving.covers("")
+    }
+}
+
+async fn serve(service: &Mutex<Service>, is_watch: bool, mut respond: SendResponse<Bytes>) {
+    let does = {
+        let mut service = lock(service);
+        if is_watch {
+            service.watches += 1;
+            service.watch
+        } else {
+            service.checks += 1;
+            service.check
+        }
+    };
+    match does {
+        Does::Answer(time) => sleep(time).await,
+        Does::Fail(code) => return crate::upstream::stub::fail(respond, &Status::new(code, "")),
+    }
+    let Ok(mut body) = respond.send_response(Response::new(()), false) else {
+        return;
+    };
+    let status = lock(service).status.into();
+    _ = body.send_data(
+        framed(&HealthCheckResponse { status }.encode_to_vec()),
+        false,
+    );
+    if is_watch {
+        lock(service).open_watches += 1;
+        _ = std::future::poll_fn(|cx| body.poll_reset(cx)).await;
+        lock(service).open_watches -= 1;
+    } else {
+        _ = body.send_trailers(HeaderMap::from_iter([(Status::GRPC_STATUS, 0.into())]));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_costly_check_is_made_seldom() {
+    for (check, expected) in [(QUICK, 50..76), (Does::Answer(250 * MS), 6..11)] {
+        let replica = Replica::start(check, QUICK).await;
+        replica.traffic(50 * SECOND).await;
+        replica.stop_serving();
+        replica.traffic(10 * SECOND).await;
+        assert!(replica.is_avoided());
+        let service = lock(&replica.service);
+        assert!(expected.contains(&service.checks), "{}", service.checks);
+        assert_eq!(service.watches, 0);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_the_first_of_many_new_connections_hastens_a_costly_check() {
+    let replica = Replica::start(Does::Answer(250 * MS), ABSENT).await;
+    replica.traffic(SECOND).await;
+    replica.stop_serving();
+    for _ in 0..30 {
+        replica.reconnect().await;
+        replica.traffic(2 * SECOND).await;
+        assert!(replica.is_avoided());
+    }
+    assert!(lock(&replica.service).checks <= 12);
+}
