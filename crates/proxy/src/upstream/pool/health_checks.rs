@@ -1,10 +1,12 @@
 //! Polls what each of several addresses says of its own health, and asks them for a client's Check.
 //!
-//! ferry opens no Watch, since a synchronous server spends a thread on each stream. Only an explicit
+//! ferry keeps no Watch open, since a synchronous server spends a thread on each stream. Only an explicit
 //! NOT_SERVING counts, and no call waits for a reply: the policy does not say that the upstream has a
 //! health service.
 
+mod ask;
 mod pauses;
+mod source;
 
 use std::{
     collections::BTreeSet,
@@ -16,34 +18,26 @@ use std::{
 };
 
 use arc_swap::ArcSwap;
-use bytes::BytesMut;
-use ferry_layers::wire::frame::{HEADER, framed};
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
-use http::{Request, Uri, header};
-use prost::Message as _;
 use tokio::{
     sync::watch,
-    time::{Instant, sleep, timeout},
+    time::{sleep, timeout},
 };
 use tonic::Code;
-use tonic_health::pb::{
-    HealthCheckRequest, HealthCheckResponse, health_check_response::ServingStatus,
-};
+use tonic_health::pb::health_check_response::ServingStatus;
 
-use self::pauses::{Outcome, POLL_EVERY, POLL_RARELY, Pauses, Round};
-use super::{
-    call_error::status_in, connection::Connection, connection_pool::ConnectionPool, dial::Target,
+use self::{
+    ask::{Method, ask},
+    pauses::{Outcome, POLL_EVERY, POLL_RARELY, Pauses, Round},
+    source::{Answer, Source},
 };
+use super::{connection::Connection, connection_pool::ConnectionPool, dial::Target};
 
-const CHECK: &str = "/grpc.health.v1.Health/Check";
 /// How long an address has to answer a client's Check. A kubelet waits for a second.
 const CHECK_TIMEOUT: Duration = Duration::from_millis(800);
 /// The most services that are polled, and the longest name. Clients choose them.
 const MAX_SERVICES: usize = 8;
 const MAX_NAME_BYTES: usize = 256;
-const MAX_REPLY_BYTES: usize = 1 << 10;
-/// How long an address has to answer a poll. A server may go on working on one that ferry has given up.
-const POLL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pauses vary by this fraction either way, so that a fleet does not poll in step.
 const JITTER: f64 = 0.2;
 
@@ -118,12 +112,13 @@ pub(super) async fn poll_health(pool: &ConnectionPool, services: PolledServices)
     let mut names = services.names.subscribe();
     _ = names.wait_for(|all| !all.is_empty()).await;
     let mut pauses = Pauses::default();
+    let mut sources = vec![Source::default(); MAX_SERVICES];
     let (mut has_lost_connection, mut was_closed) = (false, false);
     loop {
         let connection = pool.first_connection().await;
         let mut used = services.next_use();
         let all = names.borrow_and_update().clone();
-        let round = poll_round(pool, &connection, &all).await;
+        let round = poll_round(pool, &connection, &all, &mut sources).await;
         let state = Arc::clone(&connection.state);
         let is_lost = round.outcome == Outcome::Unanswered && connection.is_closed();
         drop(connection);
@@ -161,19 +156,20 @@ async fn poll_round(
     pool: &ConnectionPool,
     connection: &Arc<Connection>,
     services: &[Arc<str>],
+    sources: &mut [Source],
 ) -> Round {
-    let began = Instant::now();
+    let mut took = Duration::ZERO;
     let (mut has_answer, mut is_silent, mut is_not_serving) = (false, false, false);
-    for service in services {
-        let answer = timeout(POLL_TIMEOUT, ask(connection, &pool.target, service)).await;
-        let answer = answer.ok().flatten();
-        let is_covered = answer == Some(Ok(ServingStatus::NotServing));
+    for (service, source) in services.iter().zip(sources) {
+        let polled = source.poll(connection, &pool.target, service).await;
+        let is_covered = polled.answer == Answer::Verdict(ServingStatus::NotServing);
         pool.not_serving.set(service, is_covered, &pool.target);
         is_not_serving |= is_covered;
-        match answer {
-            Some(Err(Code::Unimplemented | Code::Unauthenticated | Code::PermissionDenied)) => {}
-            None | Some(Err(Code::DeadlineExceeded | Code::Cancelled)) => is_silent = true,
-            Some(_) => has_answer = true,
+        took += polled.took;
+        match polled.answer {
+            Answer::Absent | Answer::Refused => {}
+            Answer::Silent => is_silent = true,
+            Answer::Verdict(_) | Answer::Failed => has_answer = true,
         }
         if connection.is_closed() {
             break;
@@ -188,7 +184,7 @@ async fn poll_round(
     };
     Round {
         outcome,
-        took: began.elapsed(),
+        took,
         is_not_serving,
     }
 }
@@ -219,55 +215,12 @@ pub(crate) async fn check_health(
 /// `None` if the address does not say.
 async fn check(pool: &ConnectionPool, service: &str) -> Option<ServingStatus> {
     let connection = pool.first_connection().await;
-    match ask(&connection, &pool.target, service).await? {
+    match ask(&connection, &pool.target, Method::Check, service).await? {
         Ok(said) => Some(said),
         Err(Code::NotFound) => Some(ServingStatus::ServiceUnknown),
         Err(Code::Unavailable) => Some(ServingStatus::NotServing),
         Err(_) => None,
     }
-}
-
-/// Makes one Check. `None` if it breaks off, or its reply cannot be read.
-async fn ask(
-    connection: &Arc<Connection>,
-    target: &Target,
-    service: &str,
-) -> Option<Result<ServingStatus, Code>> {
-    let (mut calls, _taken) = connection.take_own()?;
-    let uri = Uri::builder()
-        .scheme(target.scheme.clone())
-        .authority(target.authority.clone())
-        .path_and_query(CHECK);
-    let request = Request::post(uri.build().ok()?)
-        .header(header::CONTENT_TYPE, "application/grpc")
-        .header(header::TE, "trailers")
-        .header("grpc-timeout", format!("{}S", POLL_TIMEOUT.as_secs()))
-        .header(header::USER_AGENT, "ferry");
-    let (answer, mut to) = calls.send_request(request.body(()).ok()?, false).ok()?;
-    let service = service.to_owned();
-    let message = HealthCheckRequest { service }.encode_to_vec();
-    to.send_data(framed(&message), true).ok()?;
-    let (head, mut replies) = answer.await.ok()?.into_parts();
-    // A proxy in front of a replica that restarts answers so. Its connection stays open, so only polls see the return.
-    if head.status.is_server_error() && status_in(&head.headers).is_none() {
-        return Some(Err(Code::Unknown));
-    }
-    let mut come = BytesMut::new();
-    while let Some(bytes) = replies.data().await {
-        let bytes = bytes.ok()?;
-        replies.flow_control().release_capacity(bytes.len()).ok()?;
-        come.extend_from_slice(&bytes);
-        if come.len() > MAX_REPLY_BYTES {
-            return None;
-        }
-    }
-    let trailers = replies.trailers().await.ok()?.unwrap_or(head.headers);
-    Some(match status_in(&trailers)?.code() {
-        Code::Ok => Ok(HealthCheckResponse::decode(come.get(HEADER..)?)
-            .ok()?
-            .status()),
-        code => Err(code),
-    })
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use http::{
     uri::{Authority, Scheme},
 };
 use prost::Message as _;
-use tokio::io::duplex;
+use tokio::{io::duplex, time::Instant};
 use tonic::Status;
 use tonic_health::pb::HealthCheckResponse;
 
@@ -34,6 +34,7 @@ enum Does {
 }
 
 const QUICK: Does = Does::Answer(MS);
+const HANGS: Does = Does::Answer(Duration::from_secs(3_600));
 const ABSENT: Does = Does::Fail(Code::Unimplemented);
 
 struct Service {
@@ -179,4 +180,72 @@ async fn only_the_first_of_many_new_connections_hastens_a_costly_check() {
         assert!(replica.is_avoided());
     }
     assert!(lock(&replica.service).checks <= 12);
+}
+
+#[tokio::test(start_paused = true)]
+async fn watch_stands_in_for_an_unusable_check() {
+    for (check, max_checks) in [
+        (Does::Fail(Code::Unauthenticated), 2),
+        (Does::Fail(Code::PermissionDenied), 2),
+        (Does::Answer(2 * SECOND), 2),
+        (HANGS, 2),
+        (Does::Fail(Code::Unavailable), 130),
+        (Does::Fail(Code::Internal), 130),
+    ] {
+        let replica = Replica::start(check, QUICK).await;
+        for _ in 0..20 {
+            for status in [ServingStatus::NotServing, ServingStatus::Serving] {
+                lock(&replica.service).status = status;
+                replica.traffic(2_500 * MS).await;
+                let is_down = status == ServingStatus::NotServing;
+                assert_eq!(replica.is_avoided(), is_down, "{check:?}");
+                assert!(lock(&replica.service).open_watches <= 1, "{check:?}");
+            }
+        }
+        assert!(lock(&replica.service).checks <= max_checks, "{check:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_check_counts_where_watch_is_of_no_use() {
+    for watch in [ABSENT, HANGS, Does::Fail(Code::Unauthenticated)] {
+        let replica = Replica::start(Does::Answer(4 * SECOND), watch).await;
+        replica.stop_serving();
+        replica.traffic(5 * SECOND).await;
+        assert!(replica.is_avoided(), "{watch:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn futile_methods_are_called_seldom() {
+    let refused = Does::Fail(Code::Unauthenticated);
+    for (check, watch, max_checks, max_watches) in [
+        (ABSENT, QUICK, 3, 0),
+        (refused, refused, 3, 3),
+        (refused, ABSENT, 3, 3),
+        (HANGS, HANGS, 4, 4),
+        (Does::Fail(Code::Unavailable), ABSENT, 130, 2),
+        (Does::Fail(Code::Unavailable), HANGS, 130, 2),
+    ] {
+        let replica = Replica::start(check, watch).await;
+        replica.traffic(100 * SECOND).await;
+        assert!(!replica.is_avoided());
+        let service = lock(&replica.service);
+        assert!(service.checks <= max_checks, "{check:?} {watch:?}");
+        assert!(service.watches <= max_watches, "{check:?} {watch:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_check_that_works_again_ends_the_watches() {
+    for (check, within) in [(Does::Fail(Code::Unavailable), 2), (HANGS, 60)] {
+        let replica = Replica::start(check, QUICK).await;
+        replica.traffic(5 * SECOND).await;
+        lock(&replica.service).check = QUICK;
+        replica.traffic(within * SECOND).await;
+        lock(&replica.service).watches = 0;
+        replica.traffic(10 * SECOND).await;
+        let service = lock(&replica.service);
+        assert_eq!((service.watches, service.open_watches), (0, 0), "{check:?}");
+    }
 }

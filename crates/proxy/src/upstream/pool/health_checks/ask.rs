@@ -1,0 +1,91 @@
+//! Makes one call of `grpc.health.v1` at one address.
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::BytesMut;
+use ferry_layers::wire::frame::{HEADER, framed};
+use http::{Request, Uri, header};
+use prost::Message as _;
+use tonic::Code;
+use tonic_health::pb::{
+    HealthCheckRequest, HealthCheckResponse, health_check_response::ServingStatus,
+};
+
+use crate::upstream::pool::{Connection, Target, status_in};
+
+/// How long an address has to answer a poll. A server may go on working on one that ferry has given up.
+pub(super) const POLL_TIMEOUT: Duration = Duration::from_secs(5);
+/// The longest reply that is read.
+const MAX_REPLY_BYTES: usize = 1 << 10;
+
+/// A method of the health service.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Method {
+    Check,
+    /// It is cancelled after its first message, since a synchronous server spends a thread on each stream.
+    Watch,
+}
+
+impl Method {
+    const fn path(self) -> &'static str {
+        match self {
+            Self::Check => "/grpc.health.v1.Health/Check",
+            Self::Watch => "/grpc.health.v1.Health/Watch",
+        }
+    }
+}
+
+/// Asks for the status of `service`. `None` if the call breaks off, or its reply cannot be read.
+pub(super) async fn ask(
+    connection: &Arc<Connection>,
+    target: &Target,
+    method: Method,
+    service: &str,
+) -> Option<Result<ServingStatus, Code>> {
+    let (mut calls, _taken) = connection.take_own()?;
+    let uri = Uri::builder()
+        .scheme(target.scheme.clone())
+        .authority(target.authority.clone())
+        .path_and_query(method.path());
+    let request = Request::post(uri.build().ok()?)
+        .header(header::CONTENT_TYPE, "application/grpc")
+        .header(header::TE, "trailers")
+        .header("grpc-timeout", format!("{}S", POLL_TIMEOUT.as_secs()))
+        .header(header::USER_AGENT, "ferry");
+    let (answer, mut to) = calls.send_request(request.body(()).ok()?, false).ok()?;
+    let service = service.to_owned();
+    let message = HealthCheckRequest { service }.encode_to_vec();
+    to.send_data(framed(&message), true).ok()?;
+    let (head, mut replies) = answer.await.ok()?.into_parts();
+    // A proxy in front of a replica that restarts answers so. Its connection stays open, so only polls see the return.
+    if head.status.is_server_error() && status_in(&head.headers).is_none() {
+        return Some(Err(Code::Unknown));
+    }
+    let mut come = BytesMut::new();
+    while let Some(bytes) = replies.data().await {
+        let bytes = bytes.ok()?;
+        replies.flow_control().release_capacity(bytes.len()).ok()?;
+        come.extend_from_slice(&bytes);
+        if come.len() > MAX_REPLY_BYTES {
+            return None;
+        }
+        if method == Method::Watch
+            && let Some(status) = first_status(&come)
+        {
+            // Dropping the stream's handles resets it with CANCEL.
+            return Some(Ok(status));
+        }
+    }
+    let trailers = replies.trailers().await.ok()?.unwrap_or(head.headers);
+    Some(match status_in(&trailers)?.code() {
+        Code::Ok => Ok(first_status(&come)?),
+        code => Err(code),
+    })
+}
+
+/// The status in the first message of a reply, once all of that message has come.
+fn first_status(reply: &[u8]) -> Option<ServingStatus> {
+    let ([_, length @ ..], rest) = reply.split_first_chunk::<HEADER>()?;
+    let message = rest.get(..u32::from_be_bytes(*length) as usize)?;
+    Some(HealthCheckResponse::decode(message).ok()?.status())
+}
