@@ -47,8 +47,8 @@ use crate::{
     learned::Company,
     memory,
     upstream::{
-        GRPC_TIMEOUT, LeaderHint, LeaderTracker, MAX_REDIRECTS, RemoteClient, RequestBody,
-        lost_leader, no_leader,
+        EarliestDeadline, GRPC_TIMEOUT, LeaderHint, LeaderTracker, MAX_REDIRECTS, RemoteClient,
+        RequestBody, lost_leader, no_leader,
         pool::{RECENT, is_connection_lost},
     },
 };
@@ -373,6 +373,13 @@ async fn send_once(
             .and_then(|record| record.client.clone())
     {
         request.extensions_mut().insert(caller);
+    }
+    if client.has_stale_health()
+        && let Some(earliest) = batch.requests.iter().filter_map(|call| call.deadline).min()
+    {
+        request
+            .extensions_mut()
+            .insert(EarliestDeadline(earliest.into()));
     }
     let begun = Instant::now();
     let sent = client.send_as(

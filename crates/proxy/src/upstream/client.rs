@@ -71,6 +71,10 @@ pub struct RemoteClient {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct WaitsForReady;
 
+/// An extension of a batch's request: the earliest of its callers' deadlines.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct EarliestDeadline(pub(crate) Instant);
+
 impl RemoteClient {
     /// A client of `endpoints`, with `tls` for those of `https`.
     ///
@@ -413,6 +417,11 @@ impl RemoteClient {
         self.latest().is_connected()
     }
 
+    /// Whether a call that is sent now may wait for a health check.
+    pub(crate) fn has_stale_health(&self) -> bool {
+        self.latest().has_stale_health()
+    }
+
     /// Waits until some endpoint has a connection. Only the first in line looks, and the others
     /// follow in their order. One that `has_failed` in spite of a connection pauses first.
     pub(crate) async fn until_connected(&self, has_failed: bool) {
@@ -476,12 +485,22 @@ impl RemoteClient {
         deadline: Option<Instant>,
         before_send: &mut impl BeforeSend<B>,
     ) -> Result<StartedCall, CallError> {
+        let awaits_health = self.has_stale_health();
+        if awaits_health {
+            let earliest = head.extensions.get::<EarliestDeadline>();
+            let deadline = earliest
+                .map(|earliest| earliest.0)
+                .into_iter()
+                .chain(deadline)
+                .min();
+            Box::pin(self.latest().refresh_health(deadline)).await;
+        }
         let mut closed = 0;
         loop {
             let asked = head.extensions.get::<Origin>().and_then(Origin::ready);
             let is_asked_for = asked.is_some();
             let ready = asked.or_else(|| self.latest().ready(head.uri.path()));
-            let mut waits = ready.is_none();
+            let mut waits = awaits_health || ready.is_none();
             let (picked, mut connection) = match ready {
                 Some(ready) => ready,
                 None => {

@@ -18,7 +18,7 @@ mod survey;
 pub use body::ReplyBody;
 pub(crate) use body::RequestBody;
 pub use client::RemoteClient;
-pub(crate) use client::{GRPC_TIMEOUT, WaitsForReady};
+pub(crate) use client::{EarliestDeadline, GRPC_TIMEOUT, WaitsForReady};
 pub use exchange::Replies;
 pub(crate) use late_end::read_late_end;
 pub use leader::{LeaderCall, LeaderTracker};

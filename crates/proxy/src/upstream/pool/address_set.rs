@@ -147,6 +147,11 @@ impl AddressSet {
         self.events.polled.on_use();
     }
 
+    /// Whether the health verdict of an address is stale.
+    pub(super) fn has_stale_health(&self) -> bool {
+        self.events.polled.has_stale()
+    }
+
     pub(super) fn all_pools(&self) -> Vec<Arc<ConnectionPool>> {
         let pools = self.pools.load();
         pools.iter().map(|it| Arc::clone(&it.pool)).collect()

@@ -34,6 +34,7 @@ use super::{
     connection::Connection,
     connection_pool::{ConnectionPool, PoolSettings},
     dial::Target,
+    health_checks::until_fresh,
     method_endpoints::MethodEndpoints,
     passive_health::{HealthSignal, PickedEndpoint},
 };
@@ -152,6 +153,21 @@ impl EndpointPicker {
 
     fn on_use(&self) {
         self.address_sets.iter().for_each(|set| set.on_use());
+    }
+
+    /// Whether a call should await [`Self::refresh_health`] before it is given an endpoint.
+    pub(crate) fn has_stale_health(&self) -> bool {
+        self.address_sets.iter().any(|set| set.has_stale_health())
+    }
+
+    /// Has stale verdicts polled, and waits for that as long as a call with this `deadline` can afford.
+    pub(crate) async fn refresh_health(&self, deadline: Option<Instant>) {
+        self.on_use();
+        let pools = self.pools();
+        // With one address, no verdict changes where the call goes.
+        if pools.len() > 1 {
+            until_fresh(&pools, deadline).await;
+        }
     }
 
     fn next_serving(&self, at: usize) -> Option<usize> {

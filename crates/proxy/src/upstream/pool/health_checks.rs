@@ -1,18 +1,19 @@
 //! Polls what each of several addresses says of its own health, and asks them for a client's Check.
 //!
 //! ferry keeps no Watch open, since a synchronous server spends a thread on each stream. Only an explicit
-//! NOT_SERVING counts, and no call waits for a reply: the policy does not say that the upstream has a
+//! NOT_SERVING counts, and no call waits for a first reply: the policy does not say that the upstream has a
 //! health service.
 
 mod ask;
 mod pauses;
 mod source;
+mod staleness;
 
 use std::{
     collections::BTreeSet,
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     time::Duration,
 };
@@ -26,10 +27,12 @@ use tokio::{
 use tonic::Code;
 use tonic_health::pb::health_check_response::ServingStatus;
 
+pub(super) use self::staleness::{Staleness, until_fresh};
 use self::{
     ask::{Method, ask},
     pauses::{Outcome, POLL_EVERY, POLL_RARELY, Pauses, Round},
     source::{Answer, Source},
+    staleness::{MAX_WAIT, STALE_AFTER, refresh},
 };
 use super::{connection::Connection, connection_pool::ConnectionPool, dial::Target};
 
@@ -49,6 +52,8 @@ pub(super) struct PolledServices {
     used: watch::Sender<()>,
     /// Whether a poller has yet to hear of a use. Most calls only read this.
     awaits_use: Arc<AtomicBool>,
+    /// How many addresses have a stale verdict. Most calls only read this, too.
+    stale: Arc<AtomicUsize>,
 }
 
 impl PolledServices {
@@ -67,6 +72,11 @@ impl PolledServices {
         {
             self.used.send_replace(());
         }
+    }
+
+    /// Whether a call may have to wait for a fresh verdict.
+    pub(super) fn has_stale(&self) -> bool {
+        self.stale.load(Ordering::Relaxed) > 0
     }
 
     /// A receiver that changes with the next use.
@@ -114,11 +124,17 @@ pub(super) async fn poll_health(pool: &ConnectionPool, services: PolledServices)
     let mut pauses = Pauses::default();
     let mut sources = vec![Source::default(); MAX_SERVICES];
     let (mut has_lost_connection, mut was_closed) = (false, false);
+    let mut stale = None;
     loop {
-        let connection = pool.first_connection().await;
-        let mut used = services.next_use();
-        let all = names.borrow_and_update().clone();
-        let round = poll_round(pool, &connection, &all, &mut sources).await;
+        let may_be_slow = stale.is_none();
+        let next_round = async {
+            let connection = pool.first_connection().await;
+            let used = services.next_use();
+            let all = names.borrow_and_update().clone();
+            let round = poll_round(pool, &connection, &all, &mut sources, may_be_slow).await;
+            (connection, used, round)
+        };
+        let (connection, mut used, round) = refresh(stale.take(), next_round).await;
         let state = Arc::clone(&connection.state);
         let is_lost = round.outcome == Outcome::Unanswered && connection.is_closed();
         drop(connection);
@@ -135,6 +151,15 @@ pub(super) async fn poll_health(pool: &ConnectionPool, services: PolledServices)
         };
         let is_needed = async {
             sleep(pause).await;
+            if timeout(STALE_AFTER.saturating_sub(pause), used.changed())
+                .await
+                .is_ok()
+            {
+                return;
+            }
+            if round.has_verdict && round.took <= MAX_WAIT {
+                stale = Some(pool.staleness.begin(round.took, &services.stale));
+            }
             _ = used.changed().await;
         };
         tokio::select! {
@@ -157,13 +182,18 @@ async fn poll_round(
     connection: &Arc<Connection>,
     services: &[Arc<str>],
     sources: &mut [Source],
+    may_be_slow: bool,
 ) -> Round {
     let mut took = Duration::ZERO;
-    let (mut has_answer, mut is_silent, mut is_not_serving) = (false, false, false);
+    let (mut has_answer, mut is_silent) = (false, false);
+    let (mut has_verdict, mut is_not_serving) = (false, false);
     for (service, source) in services.iter().zip(sources) {
-        let polled = source.poll(connection, &pool.target, service).await;
+        let polled = source
+            .poll(connection, &pool.target, service, may_be_slow)
+            .await;
         let is_covered = polled.answer == Answer::Verdict(ServingStatus::NotServing);
         pool.not_serving.set(service, is_covered, &pool.target);
+        has_verdict |= polled.answer.is_verdict();
         is_not_serving |= is_covered;
         took += polled.took;
         match polled.answer {
@@ -185,6 +215,7 @@ async fn poll_round(
     Round {
         outcome,
         took,
+        has_verdict,
         is_not_serving,
     }
 }

@@ -31,6 +31,8 @@ pub(super) enum Outcome {
 pub(super) struct Round {
     pub(super) outcome: Outcome,
     pub(super) took: Duration,
+    /// Whether the address gave the status of any service.
+    pub(super) has_verdict: bool,
     /// Whether the address said NOT_SERVING of any service.
     pub(super) is_not_serving: bool,
 }
@@ -78,6 +80,7 @@ mod tests {
             let round = Round {
                 outcome,
                 took: Duration::from_millis(ms),
+                has_verdict: true,
                 is_not_serving,
             };
             pauses.after(round).as_millis()

@@ -71,14 +71,18 @@ pub(super) struct Source {
 }
 
 impl Source {
+    /// Polls `service`. While Watch stands in, Check is tried again only in a poll that `may_be_slow`.
     pub(super) async fn poll(
         &mut self,
         connection: &Arc<Connection>,
         target: &Target,
         service: &str,
+        may_be_slow: bool,
     ) -> Polled {
         let call = |method| timed(connection, target, method, service);
-        if self.retry_check_at.is_some_and(|at| Instant::now() < at) {
+        if let Some(at) = self.retry_check_at
+            && (Instant::now() < at || !may_be_slow)
+        {
             let watched = call(Method::Watch).await;
             if watched.answer.is_verdict() {
                 return watched;

@@ -114,6 +114,17 @@ impl Replica {
         }
     }
 
+    /// How long a call with this `timeout` waits for a verdict.
+    async fn call(&self, timeout: Option<Duration>) -> Duration {
+        let began = Instant::now();
+        self.services.on_use();
+        if self.services.has_stale() {
+            let deadline = timeout.map(|timeout| began + timeout);
+            until_fresh(std::slice::from_ref(&self.pool), deadline).await;
+        }
+        began.elapsed()
+    }
+
     fn stop_serving(&self) {
         lock(&self.service).status = ServingStatus::NotServing;
     }
@@ -247,5 +258,64 @@ async fn a_check_that_works_again_ends_the_watches() {
         replica.traffic(10 * SECOND).await;
         let service = lock(&replica.service);
         assert_eq!((service.watches, service.open_watches), (0, 0), "{check:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn calls_after_a_pause_meet_a_fresh_verdict() {
+    for check in [
+        QUICK,
+        Does::Answer(80 * MS),
+        Does::Fail(Code::Unavailable),
+        HANGS,
+    ] {
+        // The second pause ends between two idle rounds, when a hanging Check is due for another try.
+        for pause in [5, 80] {
+            let replica = Replica::start(check, QUICK).await;
+            sleep(pause * SECOND).await;
+            replica.stop_serving();
+            let call = async || {
+                replica.call(None).await;
+                assert!(replica.is_avoided(), "{check:?} after {pause} s");
+            };
+            tokio::join!(call(), call());
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_call_waits_for_a_verdict_that_would_be_late() {
+    for (check, timeout) in [
+        (Does::Answer(150 * MS), None),
+        (Does::Answer(20 * MS), Some(150 * MS)),
+        (Does::Fail(Code::Unavailable), None),
+        (ABSENT, None),
+        (HANGS, None),
+    ] {
+        let replica = Replica::start(check, ABSENT).await;
+        sleep(30 * SECOND).await;
+        assert_eq!(replica.call(timeout).await, Duration::ZERO, "{check:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_check_that_begins_to_hang_delays_calls_briefly_and_once() {
+    let replica = Replica::start(QUICK, ABSENT).await;
+    replica.stop_serving();
+    sleep(5 * SECOND).await;
+    lock(&replica.service).check = HANGS;
+    let waits = tokio::join!(replica.call(Some(200 * MS)), replica.call(None));
+    assert_eq!(waits, (20 * MS, MAX_WAIT));
+    sleep(MS).await;
+    assert_eq!(replica.call(None).await, Duration::ZERO);
+    assert!(replica.is_avoided(), "the old verdict holds");
+}
+
+#[tokio::test(start_paused = true)]
+async fn steady_traffic_never_waits() {
+    let replica = Replica::start(Does::Answer(20 * MS), ABSENT).await;
+    for _ in 0..200 {
+        assert_eq!(replica.call(None).await, Duration::ZERO);
+        sleep(SECOND).await;
     }
 }
