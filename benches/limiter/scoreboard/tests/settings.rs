@@ -99,10 +99,10 @@ fn no_call_outwaits_max_wait_in_a_stall() {
 
 #[test]
 fn a_linger_splits_a_batch_that_would_miss_its_deadline() {
-    let seen = seen(
-        "{linger_ms: 5, seconds: 30, \
-         loads: [{burst: 40, every_s: 3, fixed_ms: 10, entry_ms: 100, deadline_s: 3}]}",
-    )[0];
+    let yaml = "{linger_ms: 5, seconds: 30, \
+                loads: [{burst: 40, every_s: 3, fixed_ms: 10, entry_ms: 100, deadline_s: 3}]}";
+    // The first burst stays whole, since the linger may serve a quota.
+    let seen = Seen::of(&record(yaml, None).calls[0], 1.0, 30.0);
     assert!(seen.failed < 0.02, "{seen}");
 }
 
