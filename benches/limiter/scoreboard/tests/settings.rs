@@ -1,6 +1,8 @@
 //! The default rule under a linger or a `max_wait` that is written by hand.
 
-use super::{fleet::Record, *};
+use ferry_layers::limit::Profile;
+
+use super::{fleet::Record, scenario::Verified, *};
 
 fn record(yaml: &str, max_wait: Option<Duration>) -> Record {
     let path = Path::Sidecars {
@@ -165,5 +167,99 @@ fn a_lingers_batch_grows_with_its_bursts_at_a_slow_server() {
     );
     for (at, took) in &record(&yaml, None).calls[0] {
         assert!(*at < 34.0 || took.is_some(), "at {at} s");
+    }
+}
+
+/// Bursts of these `sizes`, 6 s apart, in which each call has the keys of `call`.
+fn bursts(sizes: &[usize], call: &str, profile: Option<Profile>) -> Record {
+    let burst = |(place, size)| {
+        let from_s = 6 * place;
+        format!("{{burst: {size}, from_s: {from_s}, every_s: 999, {call}}}")
+    };
+    let loads = Vec::from_iter(sizes.iter().enumerate().map(burst)).join(", ");
+    let yaml = format!("{{linger_ms: 50, loads: [{loads}]}}");
+    let scenario = Scenario {
+        verified: vec![Verified {
+            cheap_entries: false,
+            profile,
+        }],
+        ..serde_yaml::from_str(&yaml).unwrap()
+    };
+    let path = Path::Sidecars {
+        limiter: &|| anchors::limiter("little"),
+        max_wait: None,
+    };
+    fleet::run(&scenario, path, 1)
+}
+
+fn batch_sizes(record: &Record) -> Vec<usize> {
+    record.batches.iter().map(|batch| batch.calls).collect()
+}
+
+/// The places of the bursts in which a call failed.
+fn failed_bursts(record: &Record) -> Vec<usize> {
+    let has_failed = |burst: &usize| record.calls[*burst].iter().any(|call| call.1.is_none());
+    (0..record.calls.len()).filter(has_failed).collect()
+}
+
+fn profile(millis: u64, entry_cost: f64) -> Profile {
+    Profile::new(64, Duration::from_millis(millis), entry_cost, 0.0)
+}
+
+#[test]
+fn a_linger_keeps_quick_bursts_whole_for_a_quota() {
+    for sizes in [
+        &[1, 1, 1, 50, 50][..],
+        &[200, 200],
+        &[2, 5, 20, 100, 400],
+        &[1, 2, 300, 1, 400],
+    ] {
+        for cost in [
+            "fixed_ms: 300",
+            "fixed_ms: 900",
+            "fixed_ms: 200, entry_ms: 2",
+        ] {
+            for untold in [false, true] {
+                let call = format!("{cost}, deadline_s: 5, untold: {untold}");
+                assert_eq!(batch_sizes(&bursts(sizes, &call, None)), sizes, "{call}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_written_entry_cost_keeps_the_first_burst_whole() {
+    for (millis, entry_cost) in [(300, 0.0), (300, 0.02), (2_600, 0.0), (2_600, 0.01)] {
+        let entry_ms = entry_cost * millis as f64;
+        let call = format!("fixed_ms: {millis}, entry_ms: {entry_ms}, jitter: 0, deadline_s: 5");
+        let record = bursts(&[50, 50], &call, Some(profile(millis, entry_cost)));
+        assert_eq!(batch_sizes(&record), [50, 50], "{call}");
+    }
+}
+
+#[test]
+fn a_profile_splits_a_costly_first_burst() {
+    let costly = profile(110, 0.9);
+    for profile in [costly, costly.without_entry_cost()] {
+        for sizes in [&[40, 40][..], &[1, 2, 40]] {
+            let record = bursts(sizes, "fixed_ms: 10, entry_ms: 100", Some(profile));
+            assert_eq!(failed_bursts(&record), [0; 0], "{profile:?}, {sizes:?}");
+        }
+    }
+}
+
+#[test]
+fn small_bursts_show_that_a_large_one_is_costly() {
+    for sizes in [&[1, 2, 40][..], &[3, 8, 40], &[14, 40]] {
+        let record = bursts(sizes, "fixed_ms: 10, entry_ms: 100, jitter: 0.02", None);
+        assert_eq!(failed_bursts(&record), [0; 0], "{sizes:?}");
+    }
+}
+
+#[test]
+fn only_the_first_costly_burst_fails() {
+    for (sizes, first) in [(&[40, 40, 40, 40][..], 0), (&[1, 40, 40, 40], 1)] {
+        let record = bursts(sizes, "fixed_ms: 10, entry_ms: 100", None);
+        assert_eq!(failed_bursts(&record), [first], "{sizes:?}");
     }
 }

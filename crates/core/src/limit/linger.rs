@@ -1,20 +1,27 @@
 //! How many entries a linger may keep in one batch without risking their deadlines. All times are in
 //! seconds. PURE.
 //!
-//! A linger may send no single call for long, so scouts cannot be relied on. This assumes the worst instead:
+//! A linger may serve a quota of requests, so its batch stays whole unless the [`Forecast`] says that it will be slow.
+//!
+//! A linger may send no single call for long, so scouts cannot size the pieces. This assumes the worst instead:
 //! that latency is proportional to size. But the rest of a split batch may wait for a round trip, and pays the
 //! fixed cost again. So a size that was answered in time stays together until such batches time out.
 
-use std::time::Duration;
+mod forecast;
 
-use super::{Outcome, Sample};
+use std::time::{Duration, Instant};
+
+use self::forecast::Forecast;
+use super::{Outcome, Profile, Sample};
 
 /// A batch may take this fraction of its callers' timeout.
 const AIM_OF_TIMEOUT: f64 = 0.4;
 /// Batches that exceed that aim and succeed may grow until they take this fraction of the timeout.
 const MOST_OF_TIMEOUT: f64 = 0.9;
-/// What an entry is assumed to take before the first reply.
-const FIRST_PER_ENTRY: f64 = 0.5;
+/// The round trips that the last piece of a split batch may need: one to wait, and its own.
+const SPLIT_ROUND_TRIPS: f64 = 2.0;
+/// Before the first success, the proxy reports a cancelled batch as failed, but holds it for this many seconds.
+const CANCELLED_LASTS: f64 = 1.0;
 /// The timeout of callers without a deadline, until some give up.
 const ASSUMED_TIMEOUT: f64 = 10.0;
 /// If the first call takes this fraction of the timeout, the pieces of a batch cannot wait for each other.
@@ -29,6 +36,11 @@ const LEFT_AFTER_RISE: f64 = 1.002;
 /// What replies have shown of the batches that are answered in time.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct LingerBound {
+    forecast: Forecast,
+    profile: Option<Profile>,
+    /// The oldest batch in flight that is larger than `kept`. Its timeout is reported only when its permit
+    /// returns, which is too late for the next burst.
+    untried: Option<Untried>,
     /// The least latency for each entry since a batch last took too long.
     per_entry: Option<f64>,
     /// The entries that stay together whatever `per_entry` says.
@@ -42,27 +54,56 @@ pub struct LingerBound {
 }
 
 #[derive(Clone, Copy, Debug)]
+struct Untried {
+    entries: u32,
+    sent: Instant,
+}
+
+#[derive(Clone, Copy, Debug)]
 struct Success {
     entries: u32,
     rtt: f64,
 }
 
 impl LingerBound {
-    /// The most entries of a batch whose callers wait for `timeout`.
-    pub(super) fn most(&self, timeout: Option<Duration>) -> u32 {
-        let in_time =
-            AIM_OF_TIMEOUT * self.seconds(timeout) / self.per_entry.unwrap_or(FIRST_PER_ENTRY);
+    /// How many of the entries that a linger has `gathered` stay together, if their callers wait for `timeout`.
+    pub(super) fn most(&self, now: Instant, gathered: u32, timeout: Option<Duration>) -> u32 {
+        let timeout = self.seconds(timeout);
+        if self.is_quick(now, gathered, timeout) {
+            gathered
+        } else {
+            self.piece(timeout).min(gathered)
+        }
+    }
+
+    /// Starts from the policy's `profile`.
+    pub(super) fn expect(&mut self, profile: Option<Profile>) {
+        self.profile = profile;
+        self.forecast.expect(profile);
+        if let Some(profile) = profile {
+            self.per_entry
+                .get_or_insert(profile.latency().as_secs_f64());
+        }
+    }
+
+    /// Whether a batch of `entries` is expected within the aim, or in time and no later than its pieces.
+    fn is_quick(&self, now: Instant, entries: u32, timeout: f64) -> bool {
+        // A profile without a cost is the setting for entries that may cost anything.
+        if self.profile.is_some_and(|known| !known.has_entry_cost()) {
+            return false;
+        }
+        let if_split = SPLIT_ROUND_TRIPS * self.forecast.latency(1);
+        let allowed = if_split.clamp(AIM_OF_TIMEOUT * timeout, MOST_OF_TIMEOUT * timeout);
+        let is_overdue = |batch: Untried| (now - batch.sent).as_secs_f64() > allowed;
+        self.forecast.latency(entries) <= allowed && !self.untried.is_some_and(is_overdue)
+    }
+
+    /// The most entries that are answered within `timeout` whatever they cost.
+    fn piece(&self, timeout: f64) -> u32 {
+        let in_time = self
+            .per_entry
+            .map_or(0.0, |per_entry| AIM_OF_TIMEOUT * timeout / per_entry);
         (in_time as u32).max(self.kept).max(1)
-    }
-
-    /// Whether a reply or a profile has replaced the first assumption.
-    pub(super) const fn is_known(&self) -> bool {
-        self.per_entry.is_some()
-    }
-
-    /// Begins as if a single call had taken a profile's `latency`.
-    pub(super) fn expect(&mut self, latency: Duration) {
-        self.per_entry.get_or_insert(latency.as_secs_f64());
     }
 
     /// How long callers wait, whether or not they send a `timeout`.
@@ -71,11 +112,27 @@ impl LingerBound {
         timeout.or(self.left_after).unwrap_or(ASSUMED_TIMEOUT)
     }
 
+    /// A linger's batch of `entries` leaves `now`.
+    pub(super) fn on_sent(&mut self, now: Instant, entries: u32) {
+        if entries > self.kept.max(1) {
+            self.untried.get_or_insert(Untried { entries, sent: now });
+        }
+    }
+
+    /// A batch has ended, perhaps by a shortcut. A success as large as the untried one also stands for that.
+    pub(super) fn on_ended(&mut self, sample: &Sample) {
+        let is_success = sample.outcome == Outcome::Success;
+        self.untried.take_if(|batch| {
+            batch.sent == sample.sent || is_success && sample.entries >= batch.entries
+        });
+    }
+
     pub(super) fn learn(&mut self, sample: &Sample) {
+        self.on_ended(sample);
         let rtt = sample.rtt().as_secs_f64();
         let timeout = sample.patience.map(super::Patience::length);
         let per_entry = rtt / f64::from(sample.entries.max(1));
-        match sample.outcome {
+        match self.outcome_of(sample) {
             Outcome::Success => {
                 self.left_after = self.left_after.map(|left| LEFT_AFTER_RISE * left);
                 let is_slow = rtt > AIM_OF_TIMEOUT * self.seconds(timeout);
@@ -83,26 +140,47 @@ impl LingerBound {
                     self.per_entry = Some(per_entry);
                 }
                 let entries = sample.entries;
+                if is_slow && entries > 1 && self.profile.is_none() {
+                    self.forecast.suspect(per_entry);
+                }
+                self.forecast.learn(Success { entries, rtt });
                 self.keep(Success { entries, rtt }, self.seconds(timeout));
             }
             // If a small batch takes as long, this one was only sent too late.
             Outcome::TimedOut if self.smallest.is_some_and(|small| rtt < small.rtt) => {}
             Outcome::TimedOut if sample.entries > 1 => {
-                // One batch may have met a stall, or have waited for the first reply.
+                // One batch of a safe size may have met a stall.
                 let is_first = !std::mem::replace(&mut self.has_timed_out, true);
-                if is_first && self.smallest.is_some() {
+                let was_safe = sample.entries <= self.piece(self.seconds(timeout));
+                if is_first && was_safe && self.smallest.is_some() {
                     return;
                 }
                 if timeout.is_none() {
                     self.left_after = Some(rtt);
                 }
                 let known = self.per_entry.unwrap_or(0.0);
-                self.per_entry = Some(known.max(GIVEN_UP_FACTOR * per_entry));
+                let per_entry = known.max(GIVEN_UP_FACTOR * per_entry);
+                self.per_entry = Some(per_entry);
+                self.forecast = Forecast::proportional(per_entry);
                 self.kept = 0;
             }
-            // A method that only fails must not keep the first assumption.
+            // A method that only fails must not keep an assumption.
             Outcome::Failed if self.smallest.is_none() => self.per_entry = Some(per_entry),
             _ => {}
+        }
+    }
+
+    /// Counts a failure as a timeout if its callers may have cancelled it. Otherwise bursts that are too
+    /// large would never be split, since none of them succeeds.
+    fn outcome_of(&self, sample: &Sample) -> Outcome {
+        let may_be_cancelled = sample.outcome == Outcome::Failed
+            && self.smallest.is_none()
+            && sample.patience.is_none()
+            && sample.rtt().as_secs_f64() >= CANCELLED_LASTS;
+        if may_be_cancelled {
+            Outcome::TimedOut
+        } else {
+            sample.outcome
         }
     }
 
@@ -124,5 +202,46 @@ impl LingerBound {
         } else if batch.rtt <= AS_QUICK * smallest.rtt && batch.entries / 2 >= smallest.entries {
             self.kept = self.kept.max(batch.entries.saturating_mul(2));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::limit::HeldBack;
+
+    /// A batch whose callers sent no deadline.
+    fn batch(entries: u32, millis: u64, outcome: Outcome) -> Sample {
+        let sent = Instant::now();
+        Sample {
+            sent,
+            now: sent + Duration::from_millis(millis),
+            entries,
+            in_flight: 1,
+            held_back: HeldBack::Nothing,
+            backlog: 0,
+            patience: None,
+            outcome,
+        }
+    }
+
+    #[test]
+    fn a_cancelled_first_burst_splits_the_next_but_an_error_does_not() {
+        for (millis, most) in [(300, 50), (1_000, 5)] {
+            let mut bound = LingerBound::default();
+            bound.learn(&batch(50, millis, Outcome::Failed));
+            assert_eq!(bound.most(Instant::now(), 50, None), most);
+        }
+    }
+
+    #[test]
+    fn quick_pieces_end_the_split_after_a_stall() {
+        let mut bound = LingerBound::default();
+        bound.learn(&batch(50, 5_000, Outcome::TimedOut));
+        assert_eq!(bound.most(Instant::now(), 50, None), 5);
+        for entries in [5, 30] {
+            bound.learn(&batch(entries, 300, Outcome::Success));
+        }
+        assert_eq!(bound.most(Instant::now(), 250, None), 250);
     }
 }

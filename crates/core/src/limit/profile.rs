@@ -19,6 +19,7 @@ pub struct Profile {
     concurrency: NonZeroU16,
     latency_us: u32,
     entry_cost_parts: u16,
+    has_entry_cost: bool,
     jitter_parts: u16,
 }
 
@@ -31,7 +32,19 @@ impl Profile {
             concurrency: NonZeroU16::new(concurrency).unwrap_or(NonZeroU16::MIN),
             latency_us: latency.as_micros().clamp(1, u32::MAX.into()) as u32,
             entry_cost_parts: parts(entry_cost),
+            has_entry_cost: true,
             jitter_parts: parts(jitter),
+        }
+    }
+
+    /// This profile for a method whose cost of an entry is unknown, which differs from a cost of zero.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn without_entry_cost(self) -> Self {
+        Self {
+            entry_cost_parts: 0,
+            has_entry_cost: false,
+            ..self
         }
     }
 
@@ -62,6 +75,10 @@ impl Profile {
     /// What each further entry adds to a batch, in seconds.
     pub(super) fn entry_seconds(self) -> f64 {
         self.entry_cost() * self.latency().as_secs_f64()
+    }
+
+    pub(super) const fn has_entry_cost(self) -> bool {
+        self.has_entry_cost
     }
 
     pub(super) fn is_cheap(self) -> bool {

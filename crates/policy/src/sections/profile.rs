@@ -24,7 +24,7 @@ static KEYS: Keys = Keys::new(&[
         .example("20ms")
         .help("What a single call takes."),
     key("entry_cost", Fraction)
-        .default("0")
+        .unset("as 0, except that a linger splits a batch as if entries were costly")
         .example("0.1")
         .help("What each further entry adds to a batch, as a fraction of the latency."),
     key("jitter", Fraction)
@@ -38,7 +38,11 @@ pub(super) fn read(item: &Section<'_>, found: &mut Found) -> Option<Profile> {
     let profile = item.section("profile", found)?;
     let concurrency = profile.written_count("concurrency", found);
     let latency = profile.written_duration("latency", found);
-    let entry_cost = profile.fraction("entry_cost", found);
+    let entry_cost = profile.written_fraction("entry_cost", found);
     let jitter = profile.fraction("jitter", found);
-    Some(Profile::new(concurrency?, latency?, entry_cost, jitter))
+    let read = Profile::new(concurrency?, latency?, entry_cost.unwrap_or(0.0), jitter);
+    Some(match entry_cost {
+        Some(_) => read,
+        None => read.without_entry_cost(),
+    })
 }

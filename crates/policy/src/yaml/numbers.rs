@@ -10,7 +10,13 @@ const BOUND: &str = "a declared bound is valid";
 impl Section<'_> {
     /// A number from 0 to 1, or the key's default.
     pub(crate) fn fraction(&self, key: &str, found: &mut Found) -> f64 {
-        let declared = self.asks(key, |takes| matches!(takes, Takes::Fraction));
+        let default = self.keys.key(key).default_by(|it| it.parse().ok());
+        self.written_fraction(key, found).unwrap_or(default)
+    }
+
+    /// A number from 0 to 1; `None` if it is absent or invalid.
+    pub(crate) fn written_fraction(&self, key: &str, found: &mut Found) -> Option<f64> {
+        self.asks(key, |takes| matches!(takes, Takes::Fraction));
         let written = self.read(key, "a number from 0 to 1", found, |value| {
             let number = match value {
                 Value::Fraction(number) => Some(*number),
@@ -20,7 +26,7 @@ impl Section<'_> {
             };
             number.filter(|number| (0.0..=1.0).contains(number))
         });
-        written.map_or_else(|| declared.default_by(|it| it.parse().ok()), |it| it.value)
+        written.map(|number| number.value)
     }
 
     /// Reads a whole number; the default if it is absent or invalid.

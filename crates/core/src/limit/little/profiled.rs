@@ -15,10 +15,10 @@ impl Little {
     pub(super) fn adopt_profile(&mut self, profile: Option<Profile>) {
         self.claims.declare_profile(profile);
         self.share_claims();
+        self.linger.expect(profile);
         let Some(profile) = profile else {
             return;
         };
-        self.linger.expect(profile.latency());
         // Declaring cheap entries asks for a start at the floor.
         if self.claims.has_free_entries() {
             self.entry_cost.forget_pairs();
