@@ -70,6 +70,13 @@ pub(super) fn lines(method: &Method) -> Vec<(&'static str, String)> {
         );
         lines.push(("count", what));
     }
+    for tally in &rules.tallies {
+        let what = format!(
+            "{} sums up the parts; no caller gets OK if it disagrees with them",
+            tally.at.name
+        );
+        lines.push(("count", what));
+    }
     if rules.read && !rules.merges_equal {
         let once = match rules.table {
             None if rules.deduplicates() => "equal entries are sent once; ",

@@ -46,7 +46,7 @@ pub enum FieldRole {
     NoFailure,
     /// A flag or a count that sums up the failures of entries.
     Summary,
-    /// A number of entries, which must show that all have succeeded.
+    /// A number of entries, which must show that all have succeeded, or agree with the parts.
     Count,
     /// A code or a text that belongs to the status of an entry.
     StatusDetail,

@@ -45,10 +45,12 @@ pub(super) fn rule(
     if method.plan.rules().generated_id.is_some() {
         return Err("every sidecar generates the same ids for reply.match".to_owned());
     }
-    if let Some(count) = method.plan.rules().known.counts.first() {
+    let rules = method.plan.rules();
+    let counts = rules.known.counts.iter().map(|count| &count.at);
+    if let Some(count) = counts.chain(rules.tallies.iter().map(|it| &it.at)).next() {
         return Err(format!(
             "every sidecar needs the {} of its own batch",
-            count.at.name
+            count.name
         ));
     }
     let layout = Layout {

@@ -83,6 +83,8 @@ pub struct Rules {
     pub errors: Vec<ErrorRule>,
     /// Where it reports that some of its entries failed.
     pub summaries: Vec<Summary>,
+    /// Numbers beside the parts that must agree with them.
+    pub tallies: Vec<Tally>,
     /// Fields by which a part shows its caller a failure. They only account for `summaries`.
     pub part_errors: Vec<StatusRule>,
     /// Fields that may report failures, and that neither ferry nor a caller reads.
@@ -221,6 +223,28 @@ pub struct Count {
     pub may_be_absent: bool,
     /// A running release encodes no 0, since its field is not optional.
     pub omits_zero: bool,
+}
+
+/// A number beside the parts of a write's reply that sums them up.
+#[derive(Clone, Debug)]
+pub struct Tally {
+    /// Where the reply has it.
+    pub at: Path,
+    /// The entries that it counts.
+    pub of: Tallied,
+    /// Its absence does not mean 0: the field is optional, or a running release lacks it.
+    pub may_be_absent: bool,
+}
+
+/// The entries that a [`Tally`] counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Tallied {
+    /// Those that were stored.
+    Stored,
+    /// Those that were refused.
+    Failed,
+    /// Those that were stored, or else all of them.
+    Processed,
 }
 
 /// What may differ between a batched answer and a single one.

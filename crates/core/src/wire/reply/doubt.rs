@@ -51,6 +51,21 @@ pub enum Doubt {
         /// The number of the batch's entries.
         entries: i64,
     },
+    /// A count and the parts disagree on how many entries were stored.
+    #[error(
+        "a reply has {name} = {value}, but its parts show {stored} of {entries} entries as stored; if that \
+         field does not sum up the parts, remove it from reply.counts"
+    )]
+    Tally {
+        /// The field that counts entries.
+        name: String,
+        /// Its value.
+        value: i64,
+        /// The number of entries that the parts show as stored.
+        stored: i64,
+        /// The number of the batch's entries.
+        entries: i64,
+    },
     /// A row may belong to another caller.
     #[error("a reply does not have one row for each row of its request")]
     Rows,
@@ -66,6 +81,7 @@ impl Doubt {
             Self::UnknownField(_) | Self::UnknownList(_) => "descriptors",
             Self::More(_) => "window.max_entries",
             Self::Count { .. } => "reply.drop",
+            Self::Tally { .. } => "reply.counts",
             Self::Rows => "unbatchable_if",
             Self::Repeated | Self::Unasked | Self::Reordered(_) | Self::Unmatched(_) => {
                 "reply.match"

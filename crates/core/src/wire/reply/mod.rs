@@ -12,6 +12,7 @@ mod rows;
 mod split;
 mod status;
 mod summary;
+mod tally;
 
 pub use split::{Divided, EntryStatus, Failure, Findings, Parts};
 pub use {

@@ -83,7 +83,7 @@ pub struct Findings {
 }
 
 /// A part, while others are still being written to the same buffer.
-type Draft = Result<Range<usize>, Failure>;
+pub(super) type Draft = Result<Range<usize>, Failure>;
 
 impl Plan {
     /// Splits the `reply` to a batch that was merged from `pieces`.
@@ -263,6 +263,7 @@ impl Plan {
             Doubt::of_fields(&within[it.start..it.end], self.rules.known.reply.as_ref())
         });
         unknown = unknown.or_else(|| Doubt::of_envelope(self, reply));
+        let is_complete = is_whole && failed.is_none();
         let missing = match (failed, is_whole) {
             (_, false) => Err(()),
             (Some(_), true) => Ok(Some(Missing::Empty)),
@@ -301,6 +302,13 @@ impl Plan {
             drafts.fill(Err(unclear()));
         }
         *doubt = doubt.take().or(unknown);
+        if is_complete && let Some(tally) = self.wrong_tally(reply, &opened, pieces, &drafts)? {
+            let failure = Failure::Unmatched(format!("the call may have taken effect: {tally}"));
+            for draft in drafts.iter_mut().filter(|draft| draft.is_ok()) {
+                *draft = Err(failure.clone());
+            }
+            doubt.get_or_insert(tally);
+        }
         let out = out.freeze();
         let parts = drafts.into_iter().map(|draft| Ok(out.slice(draft?)));
         let mut parts: Vec<Result<Bytes, Failure>> = parts.collect();

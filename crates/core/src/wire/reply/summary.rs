@@ -163,7 +163,7 @@ impl Plan {
     }
 
     /// How many failures the reply reports for these `entries` of the callers.
-    fn failures_of(&self, opened: &Opened<'_>, entries: Range<usize>) -> usize {
+    pub(super) fn failures_of(&self, opened: &Opened<'_>, entries: Range<usize>) -> usize {
         let of_entry = |entry| {
             let in_parts = match opened.owned(entry).as_ref() {
                 Owned::Nothing | Owned::Unclear => usize::from(self.omits_failed_parts()),

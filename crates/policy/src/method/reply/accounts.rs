@@ -59,7 +59,9 @@ pub(super) fn accounted_by(table: &Table, row: &Row) -> Vec<Place> {
     let whole = vec![row.place.clone()];
     let is_known = matches!(row.source, RoleSource::Policy | RoleSource::StandardType);
     match &row.role {
-        Role::NoFailure | Role::Required(_) | Role::CallId | Role::Columns => whole,
+        Role::NoFailure | Role::Tally(_) | Role::Required(_) | Role::CallId | Role::Columns => {
+            whole
+        }
         Role::Dropped if row.source == RoleSource::Policy => whole,
         Role::ShownError(_) | Role::PassedError(_) if is_known => whole,
         Role::Alternative if table.layout.missing != Some(Missing::Empty) => whole,

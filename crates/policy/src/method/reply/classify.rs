@@ -15,6 +15,7 @@ use super::{
     parts::{Parts, Splitting},
     silence, statuses, summary,
     table::{Layout, Role, Rows, Split, Table},
+    tallies,
 };
 use crate::{
     method::{
@@ -61,6 +62,8 @@ impl Subject<'_> {
             levels: Vec::new(),
             removed: Vec::new(),
         };
+        let unknown = tallies::classify(self.whole, &self.root(), &mut rows);
+        layout.unknown_fields.extend(unknown);
         layout.is_retyped = layout.is_copied && layout.name != self.method.output().full_name();
         if !is_same && file.subresponse.is_none() && layout.columns.is_none() {
             layout.removed = dropped::classify(file, self.method, self.form, &mut rows);
@@ -82,6 +85,7 @@ impl Subject<'_> {
         self.outside_parts(&mut layout, &mut rows, found)?;
         let table = Table { layout, rows };
         no_failure::check(self.whole, &table, found)?;
+        tallies::check(self.whole, &table, found)?;
         Some(table)
     }
 

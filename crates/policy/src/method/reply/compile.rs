@@ -76,6 +76,7 @@ fn add_row(table: &Table, row: &Row, rules: &mut Rules) {
         Role::BatchError(error) => rules.errors.push(error.clone()),
         Role::Summary { summary, .. } => rules.summaries.push(summary.clone()),
         Role::Count(count) => rules.known.counts.push(count.clone()),
+        Role::Tally(tally) => rules.tallies.push(tally.clone()),
         Role::LegacyPart(field) => rules.legacy_reply = Some(field.clone()),
         Role::Suspect => rules.unread_errors.push(table.label(&row.place)),
         Role::More(path) => rules.more.push(path.clone()),

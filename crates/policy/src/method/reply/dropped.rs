@@ -94,7 +94,7 @@ pub(super) fn classify(
 }
 
 /// Whether `kind` is an integer that is not in zigzag encoding, which plans do not decode.
-const fn can_count(kind: &Kind) -> bool {
+pub(super) const fn can_count(kind: &Kind) -> bool {
     matches!(
         kind,
         Kind::Int32

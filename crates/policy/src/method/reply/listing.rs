@@ -27,7 +27,7 @@ impl Lines<'_> {
                 path: place.path().name,
                 role,
                 source,
-                is_passed_on: is_passed_on(self.table, place),
+                is_passed_on: self.table.is_passed_on(place),
                 is_accounted_for: false,
                 is_overlooked: false,
                 decides: None,
@@ -84,13 +84,6 @@ pub(super) fn of(table: &Table, file: &MethodFile) -> Vec<ReplyField> {
     lines.by_numbers.into_values().collect()
 }
 
-fn is_passed_on(table: &Table, place: &Place) -> bool {
-    !table
-        .rows
-        .iter()
-        .any(|row| matches!(row.role, Role::Dropped) && place.is_within(&row.place))
-}
-
 const fn role_of(row: &Row) -> FieldRole {
     match row.role {
         Role::Parts => FieldRole::Parts,
@@ -110,7 +103,7 @@ const fn role_of(row: &Row) -> FieldRole {
         Role::BatchError(_) => FieldRole::BatchError,
         Role::Summary { .. } => FieldRole::Summary,
         Role::Required(_) => FieldRole::Required,
-        Role::Count(_) => FieldRole::Count,
+        Role::Count(_) | Role::Tally(_) => FieldRole::Count,
         Role::Suspect => FieldRole::Suspect,
         Role::More(_) | Role::Unexplained(_) => FieldRole::More,
     }

@@ -24,6 +24,7 @@ mod status_type;
 mod statuses;
 mod summary;
 mod table;
+mod tallies;
 mod warnings;
 
 use ferry_layers::wire::{ReplyShape, rules::Rules};

@@ -17,21 +17,22 @@ pub(super) fn classify(file: &MethodFile, reply: &Place, rows: &mut Rows) -> Vec
     rows.has_no_failure = listed.is_some();
     let mut unknown = Vec::new();
     for path in listed.iter().flatten() {
-        let place = path
-            .value
-            .split('.')
-            .try_fold(reply.clone(), |outer, step| {
-                let message = outer
-                    .message()
-                    .ok_or_else(|| format!("{} has no fields", outer.name()))?;
-                field(message, step).map(|field| outer.child(&field))
-            });
-        match place {
+        match locate(reply, &path.value) {
             Ok(place) => rows.add(place, Role::NoFailure, RoleSource::Policy),
-            Err(why) => unknown.push(format!("{}: {why}", path.value)),
+            Err(why) => unknown.push(format!("reply.no_failure: {}: {why}", path.value)),
         }
     }
     unknown
+}
+
+/// The field of `reply` at this dotted `path`, or why it has none.
+pub(super) fn locate(reply: &Place, path: &str) -> Result<Place, String> {
+    path.split('.').try_fold(reply.clone(), |outer, step| {
+        let message = outer
+            .message()
+            .ok_or_else(|| format!("{} has no fields", outer.name()))?;
+        field(message, step).map(|field| outer.child(&field))
+    })
 }
 
 /// Refuses a listed field by which another setting fails calls.

@@ -5,7 +5,9 @@
 
 use ferry_layers::wire::{
     Fill, ReplyCheck,
-    rules::{self, Count, ErrorRule, LegacyReply, Missing, Path, StatusList, StatusRule, Summary},
+    rules::{
+        self, Count, ErrorRule, LegacyReply, Missing, Path, StatusList, StatusRule, Summary, Tally,
+    },
 };
 
 use prost_reflect::FieldDescriptor;
@@ -29,6 +31,14 @@ impl Table {
             .split
             .iter()
             .any(|split| place.is_within(&split.parts.list))
+    }
+
+    /// Whether callers get the field at `place`.
+    pub(super) fn is_passed_on(&self, place: &Place) -> bool {
+        !self
+            .rows
+            .iter()
+            .any(|row| matches!(row.role, Role::Dropped) && place.is_within(&row.place))
     }
 
     /// How messages name the field at `place`.
@@ -90,7 +100,7 @@ pub(super) struct Layout {
     pub(super) levels: Vec<(Path, Vec<u32>)>,
     /// The top-level fields that are removed from a copy. `reply.drop` may list some that the descriptors lack.
     pub(super) removed: Vec<u32>,
-    /// The paths under `reply.no_failure` that the descriptors lack, each with the reason.
+    /// The paths under `reply.no_failure` and `reply.counts` that the descriptors lack, each as a warning.
     pub(super) unknown_fields: Vec<String>,
 }
 
@@ -183,6 +193,8 @@ pub(super) enum Role {
     Required(ReplyCheck),
     /// A number of entries, which must show that all have succeeded.
     Count(Count),
+    /// A number of entries, which must agree with the parts. It reports no failure of its own.
+    Tally(Tally),
     /// It looks like a status, but is too ambiguous to fail calls by.
     Suspect,
     /// It says that the reply lacks some parts only for now.
@@ -261,11 +273,11 @@ impl Rows {
             || self.reports_no_failure(place)
     }
 
-    /// Whether `reply.no_failure` lists the field at `place`, a message around it, or all fields inside it.
+    /// Whether `reply.no_failure` or `reply.counts` lists the field at `place`, a message around it, or all fields inside it.
     pub(super) fn reports_no_failure(&self, place: &Place) -> bool {
         let listed = || {
             self.iter()
-                .filter(|row| matches!(row.role, Role::NoFailure))
+                .filter(|row| matches!(row.role, Role::NoFailure | Role::Tally(_)))
         };
         listed().any(|row| place.is_within(&row.place))
             || listed().any(|row| row.place.is_within(place))

@@ -27,13 +27,7 @@ pub(super) fn of(table: &Table, file: &MethodFile) -> Vec<String> {
         }
     }
     warnings.extend(of_overlooked(table, file));
-    warnings.extend(
-        table
-            .layout
-            .unknown_fields
-            .iter()
-            .map(|why| format!("reply.no_failure: {why}")),
-    );
+    warnings.extend_from_slice(&table.layout.unknown_fields);
     warnings.extend(of_shared_errors(table, file));
     warnings
 }
