@@ -18,7 +18,7 @@ use super::{
 };
 use crate::wire::{
     encoding::{Kind, Malformed, Step, ValueType, WireType, put_record, records},
-    plan::{ErrorRule, Expected, Missing, Plan, ReplyCheck, SplitError, SplitShape},
+    plan::{ErrorRule, Expected, Missing, Plan, ReplyCheck, SplitError, SplitShape, StatusRule},
     request::{Form, Piece},
 };
 
@@ -277,6 +277,7 @@ impl Plan {
             next = own.end;
             if self.rules.read
                 && let Some(code) = opened.error_code(self, own.clone())
+                && !self.is_plain_miss(shape, &opened, first, code)
             {
                 errors.push((place, code));
             }
@@ -344,6 +345,26 @@ impl Plan {
             }
         }
         self.unexplained_summary(reply, pieces)
+    }
+
+    /// Whether the part of `entry` holds no record, and its flag gives only the `code` that `reply.missing`
+    /// promises for that. Such an error needs no confirmation by a single call.
+    fn is_plain_miss(
+        &self,
+        shape: &SplitShape,
+        opened: &Opened<'_>,
+        entry: usize,
+        code: i32,
+    ) -> bool {
+        let (Some((number, _)), Owned::Part(part)) = (&shape.unwrap, &*opened.owned(entry)) else {
+            return false;
+        };
+        let is_flag = |rule: &StatusRule| rule.otherwise.is_some() && rule.message.is_none();
+        let lacks_record = |part: Cow<'_, [u8]>| matches!(self.field_of(&part, *number), Ok(None));
+        self.rules.missing == Some(Missing::Status(code))
+            && self.rules.status_lists.is_empty()
+            && self.rules.statuses.iter().all(is_flag)
+            && self.part_in(opened.parts[*part]).is_ok_and(lacks_record)
     }
 
     /// Checks that a field of the reply is what it must be.
