@@ -9,7 +9,7 @@ use super::{
     envelope::is_list,
     table::{Role, Row, Split, Table},
 };
-use crate::sections::MethodFile;
+use crate::{Mode, sections::MethodFile};
 
 pub(super) fn of(table: &Table, file: &MethodFile) -> Vec<String> {
     let mut warnings = Vec::from_iter(table.layout.split.iter().flat_map(of_parts));
@@ -29,6 +29,13 @@ pub(super) fn of(table: &Table, file: &MethodFile) -> Vec<String> {
     warnings.extend(of_overlooked(table, file));
     warnings.extend_from_slice(&table.layout.unknown_fields);
     warnings.extend(of_shared_errors(table, file));
+    if file.form.reply.undoes_others && file.mode == Mode::Enforce {
+        warnings.push(
+            "reply.independent is false, so a write gets OK although another's refusal has undone it; \
+             set mode: observe"
+                .into(),
+        );
+    }
     warnings
 }
 
