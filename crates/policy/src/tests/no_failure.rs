@@ -315,3 +315,69 @@ fn an_absent_status_has_the_code_0_only_if_the_policy_says_so() {
         "{fault}"
     );
 }
+
+#[test]
+fn no_caller_gets_ok_if_a_count_disagrees_with_the_parts() {
+    let refused = "status {code: 3}";
+    for (counted, second, value, expected) in [
+        ("stored", "", 2, [true, true]),
+        ("stored", refused, 1, [true, false]),
+        ("stored", "", 0, [false, false]),
+        ("stored", refused, 2, [false, false]),
+        ("failed", "", 0, [true, true]),
+        ("failed", refused, 1, [true, false]),
+        ("failed", "", 1, [false, false]),
+        ("failed", refused, 0, [false, false]),
+        ("processed", refused, 1, [true, false]),
+        ("processed", refused, 2, [true, false]),
+        ("processed", "", 1, [false, false]),
+    ] {
+        let keys = format!("status_field: status, counts: {{n: {counted}}}");
+        let rule = rule("Status status = 2;", "int32 n = 2;", &keys).unwrap();
+        let outer = format!("n: {value}");
+        assert_eq!(
+            successes(&rule, ["", second, &outer]),
+            expected,
+            "{counted} {second} {value}"
+        );
+    }
+}
+
+#[test]
+fn an_absent_optional_count_disagrees_with_nothing() {
+    let rule = rule("", "optional int32 n = 2;", "counts: {n: stored}").unwrap();
+    assert_eq!(successes(&rule, ["", "", ""]), [true, true]);
+    assert_eq!(successes(&rule, ["", "", "n: 0"]), [false, false]);
+}
+
+#[test]
+fn a_count_must_be_a_single_integer_with_a_known_meaning() {
+    for (field, counts, expected) in [
+        (
+            "int32 n = 2;",
+            "n: all",
+            "must be stored, failed or processed",
+        ),
+        ("string n = 2;", "n: stored", "must be a single integer"),
+        (
+            "repeated int32 n = 2;",
+            "n: stored",
+            "must be a single integer",
+        ),
+    ] {
+        let fault = rule("", field, &format!("counts: {{{counts}}}"))
+            .err()
+            .unwrap();
+        assert!(fault.contains(expected), "{fault}");
+    }
+}
+
+#[test]
+fn an_enforced_rule_whose_entries_are_not_independent_gets_a_warning() {
+    for (promise, is_warned) in [("false", true), ("true", false)] {
+        let keys = format!("status_field: status, independent: {promise}");
+        let rule = rule("Status status = 2;", "", &keys).unwrap();
+        let mut all = rule.method.plan.rules().warnings.iter();
+        assert_eq!(all.any(|it| it.contains("reply.independent")), is_warned);
+    }
+}
