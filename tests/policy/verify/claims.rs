@@ -139,7 +139,7 @@ async fn verify_quotes(
         "samples.jsonl",
         &samples.map(|sample| sample.to_string()).join("\n"),
     );
-    written(&desk, "").await
+    written(&desk, "--refusals GetAll=none").await
 }
 
 #[tokio::test]
@@ -342,13 +342,14 @@ async fn files_with_repeats(old: Old, more: &str, repeats: Repeats) -> Desk {
     desk
 }
 
+const INDEPENDENT: &str = "--independent Save";
 const LIFTED: &str = "lift: {fields: {file: files}}\non_error: {atomic: true}";
 
 #[tokio::test]
 #[ignore = "slow"]
 async fn own_statuses_are_enforced_with_an_offer_of_bisection() {
     let desk = files(Old::Absent, "").await;
-    let (rule, out) = written(&desk, "").await;
+    let (rule, out) = written(&desk, INDEPENDENT).await;
     assert!(
         rule["mode"] == "enforce" && rule["on_error"].is_null(),
         "{out}"
@@ -369,7 +370,8 @@ async fn own_statuses_are_enforced_with_an_offer_of_bisection() {
         "{out}"
     );
 
-    let (rule, out) = written(&files(Old::Absent, "on_error: {atomic: false}").await, "").await;
+    let desk = files(Old::Absent, "on_error: {atomic: false}").await;
+    let (rule, out) = written(&desk, INDEPENDENT).await;
     assert!(
         rule["mode"] == "enforce" && !out.contains("--atomic"),
         "{out}"
@@ -385,7 +387,7 @@ async fn bisection_is_not_offered_after_a_refused_batch_was_stored() {
         (Repeats::RefusedAfterSaving, false),
     ] {
         let desk = files_with_repeats(Old::Absent, keys, repeats).await;
-        let (rule, out) = written(&desk, "").await;
+        let (rule, out) = written(&desk, INDEPENDENT).await;
         assert!(
             rule["mode"] == "enforce" && rule["on_error"].is_null(),
             "{out}"
@@ -399,7 +401,11 @@ async fn bisection_is_not_offered_after_a_refused_batch_was_stored() {
 async fn an_old_reply_is_enforced_with_the_servers_way_of_failing() {
     for old in [Old::FailsWithStatus, Old::FailsInReply] {
         let desk = files(old, LIFTED).await;
-        let (rule, out) = written(&desk, "").await;
+        let answer = match old {
+            Old::FailsWithStatus => "--refusals Save=results.error:empty",
+            _ => "",
+        };
+        let (rule, out) = written(&desk, &format!("{INDEPENDENT} {answer}")).await;
         assert!(
             rule["mode"] == "enforce" && rule["reply"]["legacy"] == "result",
             "{old:?}: {out}"
@@ -579,7 +585,7 @@ async fn a_lift_is_advised_only_where_init_would_draft_one() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn lists_merge_after_the_lift_is_removed() {
-    let (rule, out) = written(&files(Old::FailsOtherwise, LIFTED).await, "").await;
+    let (rule, out) = written(&files(Old::FailsOtherwise, LIFTED).await, INDEPENDENT).await;
     assert!(rule["mode"] == "enforce" && rule["lift"].is_null(), "{out}");
     assert!(!out.contains("--ignore"), "{out}");
 }

@@ -56,7 +56,7 @@ async fn ledger(fields: &str, [stored, refused]: [Value; 2], outer: &str) -> Des
     desk
 }
 
-fn write_samples(desk: &Desk, accounts: &[&str]) {
+pub(super) fn write_samples(desk: &Desk, accounts: &[&str]) {
     let mut lines = String::new();
     for method in ["Put", "Get"] {
         for account in accounts {
@@ -70,26 +70,42 @@ fn write_samples(desk: &Desk, accounts: &[&str]) {
     desk.write("samples.jsonl", &lines);
 }
 
+/// The rule after a run with these `answers` and both promises, which must enforce it.
+async fn enforced(desk: &Desk, answers: &[&str]) -> Value {
+    let flags = String::from_iter(answers.iter().map(|it| format!(" --refusals Put={it}")));
+    let (rule, out) = written(desk, &format!("--atomic Put --independent Put{flags}")).await;
+    assert!(
+        rule["mode"] == "enforce" && !out.contains(QUESTION),
+        "{out}"
+    );
+    rule
+}
+
 async fn verdicts() -> Desk {
     ledger("Kind f = 2;", [json!({"f": "K1"}), json!({"f": "K2"})], "").await
 }
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn one_run_answers_both_questions() {
+async fn one_run_answers_all_questions() {
     let desk = verdicts().await;
     let (rule, out) = written(&desk, "").await;
     assert_eq!(rule["mode"], "observe", "{out}");
     for words in [
         &format!("{QUESTION} results.f,"),
         "K1 for valid calls",
-        "Both answers fit one run",
+        "One run can take several answers",
+        "--independent PutAll",
         "a zero id",
     ] {
         assert!(out.contains(words), "{out}");
     }
 
-    let (rule, out) = written(&desk, "--atomic Put --refusals Put=results.f:K1,K3").await;
+    let (rule, out) = written(
+        &desk,
+        "--atomic Put --independent Put --refusals Put=results.f:K1,K3",
+    )
+    .await;
     assert!(
         rule["mode"] == "enforce" && !out.contains(QUESTION),
         "{out}"
@@ -124,8 +140,8 @@ async fn none_clears_all_fields_whatever_their_names() {
     let (rule, out) = written(&desk, "--atomic Put --refusals PutAll=none").await;
     assert_eq!(rule["mode"], "enforce", "{out}");
     let listed = rule["reply"]["no_failure"].as_array().unwrap();
+    assert_eq!(rule["reply"]["counts"], json!({"failed": "failed"}));
     for field in [
-        "failed",
         "results.entry.id",
         "results.rounding_error",
         "results.success",
@@ -137,7 +153,7 @@ async fn none_clears_all_fields_whatever_their_names() {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn a_failed_sample_accounts_only_for_its_own_field() {
+async fn a_failed_sample_only_suggests_an_answer() {
     let desk = ledger(
         "int32 f = 2; bool withheld = 3;",
         [json!({}), json!({"f": 9})],
@@ -147,13 +163,17 @@ async fn a_failed_sample_accounts_only_for_its_own_field() {
     write_samples(&desk, &["a", "b", "frozen"]);
     let (rule, out) = written(&desk, "").await;
     assert!(
-        out.contains(&format!("{QUESTION} results.withheld,")),
+        out.contains(&format!("{QUESTION} results.f or results.withheld,"))
+            && out.contains("answer results.f:0"),
         "{out}"
     );
-    assert_eq!(rule["reply"]["status"], json!({"ok": [0], "else": "same"}));
+    assert!(
+        rule["reply"]["status"].is_null() && rule["reply"]["no_failure"].is_null(),
+        "{rule}"
+    );
 
-    let (rule, out) = written(&desk, "--refusals Put=results.withheld:false").await;
-    assert_eq!(rule["mode"], "enforce", "{out}");
+    let rule = enforced(&desk, &["results.f:0", "results.withheld:false"]).await;
+    assert_eq!(rule["reply"]["status"], json!({"ok": [0], "else": "same"}));
     assert_eq!(
         rule["reply"]["errors"],
         json!([{"field": "results.withheld", "ok": [0]}])
@@ -171,7 +191,7 @@ async fn a_code_comes_before_the_text_beside_it() {
         out.contains(&format!("{QUESTION} results.f or results.hint,")),
         "{out}"
     );
-    let (rule, out) = written(&desk, "--refusals Put=results.hint:empty --refusals Put=results.f:200 --refusals Put=results.f:201").await;
+    let (rule, out) = written(&desk, "--independent Put --refusals Put=results.hint:empty --refusals Put=results.f:200 --refusals Put=results.f:201").await;
     assert!(
         rule["mode"] == "enforce" && rule["reply"]["status_field"] == "f",
         "{out}"
@@ -186,7 +206,7 @@ async fn a_text_beside_a_failing_flag_fails_no_call() {
     let parts = [json!({}), json!({"f": true, "hint": "frozen"})];
     let desk = ledger("bool f = 2; string hint = 3;", parts, "").await;
     write_samples(&desk, &["a", "b", "frozen"]);
-    let (rule, out) = written(&desk, "").await;
+    let (rule, out) = written(&desk, "--independent Put --refusals Put=results.f:false").await;
     assert!(
         rule["mode"] == "enforce" && rule["reply"]["errors"].is_null(),
         "{out}"
@@ -207,7 +227,11 @@ async fn a_refusal_may_leave_out_the_message_around_its_flag() {
     let parts = [json!({"info": {"f": true}}), json!({})];
     let desk = ledger("message Info { bool f = 1; } Info info = 2;", parts, "").await;
     write_samples(&desk, &["a", "b", "frozen"]);
-    let (rule, out) = written(&desk, "--refusals Put=results.info.f:true").await;
+    let (rule, out) = written(
+        &desk,
+        "--independent Put --refusals Put=results.info.f:true",
+    )
+    .await;
     assert_eq!(rule["mode"], "enforce", "{out}");
     assert_eq!(rule["reply"]["status"]["absent_is_zero"], true);
 }
@@ -232,13 +256,17 @@ async fn a_trial_refutes_a_wrong_answer() {
     let desk = verdicts().await;
     write_samples(&desk, &["a", "b", "frozen"]);
     for answer in ["none", "results.f:K1,K2"] {
-        let (rule, out) = written(&desk, &format!("--atomic Put --refusals Put={answer}")).await;
+        let (rule, out) = written(
+            &desk,
+            &format!("--atomic Put --independent Put --refusals Put={answer}"),
+        )
+        .await;
         assert!(
             rule["mode"] == "observe" && rule["reply"]["no_failure"].is_null(),
             "{out}"
         );
     }
-    let (rule, out) = written(&desk, "--refusals Put=results.f:K1").await;
+    let (rule, out) = written(&desk, "--independent Put --refusals Put=results.f:K1").await;
     assert_eq!(rule["mode"], "enforce", "{out}");
     assert_eq!(
         rule["reply"]["status"]["codes"],
@@ -268,7 +296,7 @@ async fn an_answer_that_no_setting_expresses_leaves_the_method_observed() {
                 .iter()
                 .map(|answer| format!(" --refusals Put={answer}")),
         );
-        let (rule, out) = written(&desk, &format!("--atomic Put{flags}")).await;
+        let (rule, out) = written(&desk, &format!("--atomic Put --independent Put{flags}")).await;
         assert_eq!(rule["mode"], "observe", "{out}");
         assert!(out.contains(why) && !out.contains(QUESTION), "{out}");
     }
@@ -291,8 +319,11 @@ async fn a_drafted_list_of_refusals_needs_a_key_or_an_index() {
         );
         let policy = desk.read("policy.yaml").replace("unwrap: entry", &drafted);
         desk.write("policy.yaml", &policy);
-        let (rule, out) =
-            written(&desk, &format!("--atomic Put --refusals Put={list}:empty")).await;
+        let (rule, out) = written(
+            &desk,
+            &format!("--atomic Put --independent Put --refusals Put={list}:empty"),
+        )
+        .await;
         assert_eq!(rule["mode"], mode, "{out}");
         assert_eq!(
             out.contains("with status.index or status.key"),
@@ -316,7 +347,7 @@ async fn a_state_leaves_a_drafted_error_message_in_place() {
     let policy = desk.read("policy.yaml").replace("unwrap: entry", drafted);
     desk.write("policy.yaml", &policy);
     let answers = "--refusals Put=results.state:K1 --refusals Put=results.error:empty";
-    let (rule, out) = written(&desk, &format!("--atomic Put {answers}")).await;
+    let (rule, out) = written(&desk, &format!("--atomic Put --independent Put {answers}")).await;
     assert_eq!(rule["mode"], "enforce", "{out}");
     assert_eq!(rule["reply"]["status_field"], "error");
 }
@@ -330,8 +361,7 @@ async fn a_code_takes_the_place_of_a_drafted_text() {
     let policy = desk.read("policy.yaml").replace("unwrap: entry", drafted);
     desk.write("policy.yaml", &policy);
     write_samples(&desk, &["a", "b", "frozen"]);
-    let (rule, out) = written(&desk, "").await;
-    assert_eq!(rule["mode"], "enforce", "{out}");
+    let rule = enforced(&desk, &["results.code:0", "results.error:empty"]).await;
     assert_eq!(rule["reply"]["status_field"], "code");
     assert_eq!(rule["reply"]["status"], json!({"ok": [0], "else": "same"}));
 }
@@ -343,9 +373,7 @@ async fn an_absent_message_gets_no_status_from_the_refusals_of_another_field() {
     let parts = [json!({"receipt": {"f": "K1"}}), json!({"code": 9})];
     let desk = ledger(fields, parts, "").await;
     write_samples(&desk, &["a", "b", "frozen"]);
-    written(&desk, "").await;
-    let (rule, out) = written(&desk, "--refusals Put=results.receipt.f:K1").await;
-    assert_eq!(rule["mode"], "enforce", "{out}");
+    let rule = enforced(&desk, &["results.code:0", "results.receipt.f:K1"]).await;
     assert_eq!(
         rule["reply"]["errors"],
         json!([{"field": "results.receipt.f", "ok": ["K1"], "absent_is_zero": true, "else": "UNKNOWN"}])
@@ -357,7 +385,11 @@ async fn an_absent_message_gets_no_status_from_the_refusals_of_another_field() {
 async fn a_value_that_is_named_like_a_status_keeps_it() {
     let fields = "enum R { DONE = 0; UNAVAILABLE = 1; OWNER_NOT_FOUND = 2; HELD = 3; } R f = 2;";
     let desk = ledger(fields, [json!({}), json!({"f": "HELD"})], "").await;
-    let (rule, out) = written(&desk, "--atomic Put --refusals Put=results.f:DONE").await;
+    let (rule, out) = written(
+        &desk,
+        "--atomic Put --independent Put --refusals Put=results.f:DONE",
+    )
+    .await;
     assert_eq!(rule["mode"], "enforce", "{out}");
     let written = "ok: [DONE], codes: {1: UNAVAILABLE, 2: NOT_FOUND}, else: UNKNOWN";
     let policy = desk.read("policy.yaml");
@@ -395,7 +427,7 @@ async fn a_standard_status_accounts_for_a_list_of_failures() {
     })
     .await;
     write_samples(&desk, &["a", "b"]);
-    let (rule, out) = written(&desk, "--atomic Put").await;
+    let (rule, out) = written(&desk, "--atomic Put --independent Put").await;
     assert!(
         rule["mode"] == "enforce" && !out.contains(QUESTION),
         "{out}"
