@@ -4,6 +4,7 @@ mod claims;
 mod lacks;
 mod legacy;
 pub(super) mod notes;
+mod owner;
 mod recordings;
 mod refusals;
 mod safety;

@@ -1,4 +1,4 @@
-//! The question about the fields in which a batch reports a refused write, and the owner's answer.
+//! The question about the fields in which a batch reports a refused entry, and the owner's answer.
 
 use anyhow::{Context as _, Result, bail, ensure};
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
@@ -81,7 +81,7 @@ impl Sign {
 
     /// Reads `FIELD:VALUE,VALUE`, or `none`.
     pub(crate) fn parse(text: &str, reply: &MessageDescriptor) -> Result<Option<Self>> {
-        if text == NONE {
+        if [NONE, "no", "n"].contains(&&*text.to_lowercase()) {
             return Ok(None);
         }
         let Some((path, values)) = text.split_once(':') else {
@@ -170,11 +170,17 @@ pub(crate) fn any_of(fields: &[OpenField]) -> String {
 }
 
 /// The question about these `fields`, with a line for each.
-pub(crate) fn question(batch_method: &str, fields: &[OpenField]) -> Vec<String> {
-    let head = format!(
-        "Can {batch_method} report a refused entry in {}, where a single call would get an error status?",
-        any_of(fields)
-    );
+pub(crate) fn question(batch_method: &str, fields: &[OpenField], is_read: bool) -> Vec<String> {
+    let names = any_of(fields);
+    let head = if is_read {
+        format!(
+            "Can {batch_method} mark a part as no answer in {names}, where a single call would get an error or another reply?"
+        )
+    } else {
+        format!(
+            "Can {batch_method} report a refused entry in {names}, where a single call would get an error status?"
+        )
+    };
     let lines = fields
         .iter()
         .map(|field| format!("  {}: {}", field.path, field.seen));
@@ -182,9 +188,15 @@ pub(crate) fn question(batch_method: &str, fields: &[OpenField]) -> Vec<String> 
 }
 
 /// How to answer that question at a terminal.
-pub(crate) fn prompt() -> String {
+pub(crate) fn prompt(is_read: bool) -> String {
     format!(
-        "Type {NONE}, or FIELD:VALUES for each such field, with all its values that mean stored, as in \
-         results.code:0,201 results.note:{EMPTY}"
+        "Type {NONE}, or FIELD:VALUES for each such field, with all its values that mean {}, as in \
+         results.code:0,201 results.note:{EMPTY}",
+        success(is_read)
     )
+}
+
+/// The word for an entry that has succeeded.
+pub(crate) const fn success(is_read: bool) -> &'static str {
+    if is_read { "answered" } else { "stored" }
 }

@@ -74,6 +74,10 @@ pub(in crate::cli) fn vouching(is_own_store: bool) -> Vec<&'static str> {
     vouching.map(|preset| preset.text).collect()
 }
 
+pub(in crate::cli) fn texts() -> Vec<&'static str> {
+    PRESETS.iter().map(|preset| preset.text).collect()
+}
+
 /// Of two for one service, the first is the default.
 pub(super) static PRESETS: [Preset; 13] = [
     preset!("", "bazel-cache"),

@@ -26,7 +26,10 @@ pub(crate) use self::{
 };
 pub use self::{
     keys::{is_idempotency_key, is_request_id, key_rank},
-    replies::{is_clock, is_log_position, is_outcome, may_be_same_value, may_need_all_entries},
+    replies::{
+        counts_refusals, is_clock, is_log_position, is_outcome, may_be_same_value,
+        may_need_all_entries,
+    },
     requests::is_range_word,
     secrets::{may_be_secret, may_hold_secret, only_routes},
 };

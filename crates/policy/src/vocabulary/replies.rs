@@ -217,3 +217,14 @@ mod tests {
         assert!(!may_be_same_value("log_index", "group_id"));
     }
 }
+
+/// Whether a number of this `name` seems to count the entries that were refused. Duplicates and skipped
+/// entries may get OK.
+#[must_use]
+pub fn counts_refusals(name: &str) -> bool {
+    let refused = [
+        "error", "errors", "failed", "failure", "failures", "rejected", "refused",
+    ];
+    loader::counted(name, "batch", "entries") == Some(loader::Counted::Failures)
+        && Name::of(name).has_word(&refused)
+}

@@ -8,7 +8,7 @@ use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, Va
 
 use super::{
     baseline::Baseline,
-    trial::{Purpose, Reply, Trial},
+    trial::{Entry, Purpose, Reply, Trial},
 };
 
 /// A field with fewer distinct values than this may be a code, such as 200 beside 201 and 204.
@@ -53,6 +53,12 @@ pub(crate) struct FieldValues {
     pub(crate) is_echo: bool,
     /// Whether it is the number of the batch's entries.
     pub(crate) follows_size: bool,
+    /// Whether it was the number of the stored entries in every batch.
+    pub(crate) counts_stored: bool,
+    /// Whether it was the number of the refused entries in every batch.
+    pub(crate) counts_refused: bool,
+    /// Whether it was the number of all entries in every batch.
+    pub(crate) counts_all: bool,
 }
 
 impl FieldValues {
@@ -173,6 +179,8 @@ fn is_time(kind: &Kind) -> bool {
 struct Batch {
     is_valid: bool,
     entries: i64,
+    /// The number of the entries whose calls fail directly.
+    refused: i64,
     /// The statuses with which its calls fail directly.
     errors: BTreeSet<String>,
     requests: Fields,
@@ -209,13 +217,12 @@ impl Batch {
             .iter()
             .filter_map(|entry| entry.expected.as_ref());
         let failed = direct.filter(|direct| !direct.answer.is_ok());
+        let is_refused = |entry: &&Entry| entry.expected.iter().any(|it| !it.answer.is_ok());
+        let size = |entry: &Entry| i64::from(entry.call.piece.entries());
         Some(Self {
             is_valid: trial.purpose == Purpose::Valid,
-            entries: trial
-                .entries
-                .iter()
-                .map(|entry| i64::from(entry.call.piece.entries()))
-                .sum(),
+            entries: trial.entries.iter().map(size).sum(),
+            refused: trial.entries.iter().filter(is_refused).map(size).sum(),
             errors: failed
                 .map(|direct| direct.answer.status().0.to_owned())
                 .collect(),
@@ -262,7 +269,14 @@ pub(crate) fn of(
                     .cloned(),
             )
         };
+        let always_counts = |count: fn(&Batch) -> i64| {
+            let mut all = succeeded.iter().copied().chain(&failed);
+            all.all(|batch| batch.reply.get(path) == Some(&[Seen::Number(count(batch))].into()))
+        };
         let mut found = FieldValues {
+            counts_stored: always_counts(|batch| batch.entries - batch.refused),
+            counts_refused: always_counts(|batch| batch.refused),
+            counts_all: always_counts(|batch| batch.entries),
             path: path.clone(),
             field: field.clone(),
             valid: values(&valid),

@@ -1,0 +1,259 @@
+//! What only the owner can say: that entries are independent, what a count means, and how a read is marked.
+
+use std::{collections::BTreeMap, sync::Mutex};
+
+use serde_json::{Value, json};
+use tonic::Code;
+
+use super::{
+    Desk, VERIFY,
+    claims::{staged, written},
+    refusals::write_samples,
+};
+
+const INDEPENDENT: &str = "If PutAll refuses one entry inside an OK reply";
+const PROMISES: &str = "--atomic Put --independent Put";
+
+/// A store that refuses a frozen account in the `status` of its part. If it `rolls_back`, it then stores no
+/// entry. Its reply counts the entries whose parts have no status.
+async fn ledger(rolls_back: bool, outer: &'static str, keys: &str) -> Desk {
+    let proto = format!(
+        "service S {{ rpc Put(Entry) returns (Entry); rpc PutAll(Entries) returns (Reply); rpc Get(Id) returns (Entry); }}
+         message Id {{ string id = 1; }} message Entry {{ string id = 1; string account = 2; }}
+         message Entries {{ repeated Entry entries = 1; }}
+         message Part {{ Entry entry = 1; int32 status = 2; bool held = 3; }}
+         message Reply {{ repeated Part results = 1; {outer} }}"
+    );
+    let rule = format!(
+        "selector: t.S/Put\ncall: t.S/PutAll\nbatched_field: entries\n\
+         reply: {{subresponse_field: results, unwrap: entry, status_field: status, status: {{ok: [0], else: same}}, {keys}}}"
+    );
+    let records = Mutex::new(BTreeMap::new());
+    let desk = staged(&proto, &rule, move |method, asked| {
+        let mut records = records.lock().unwrap();
+        let is_valid = |entry: &&Value| entry["account"] != "frozen";
+        let entries = match method {
+            "Get" => {
+                let record = records.get(&asked["id"].to_string());
+                return record.cloned().ok_or(Code::NotFound);
+            }
+            "Put" if !is_valid(&&asked) => return Err(Code::FailedPrecondition),
+            "Put" => vec![asked.clone()],
+            _ => asked["entries"].as_array().cloned().unwrap_or_default(),
+        };
+        let valid = Vec::from_iter(entries.iter().filter(is_valid));
+        if !rolls_back || valid.len() == entries.len() {
+            records.extend(valid.iter().map(|it| (it["id"].to_string(), (*it).clone())));
+        }
+        if method == "Put" {
+            return Ok(asked);
+        }
+        let part = |entry| json!({"entry": entry, "status": if is_valid(&entry) { 0 } else { 9 }});
+        let mut reply = json!({"results": Vec::from_iter(entries.iter().map(part))});
+        for (name, count) in [("m", valid.len()), ("n", entries.len() - valid.len())] {
+            if outer.contains(&format!(" {name} ")) {
+                reply[name] = json!(count);
+            }
+        }
+        Ok(reply)
+    })
+    .await;
+    write_samples(&desk, &["a", "b"]);
+    desk
+}
+
+const CLEARED: &str = "no_failure: [results.held]";
+
+fn enforce(desk: &Desk) {
+    let policy = desk.read("policy.yaml");
+    desk.write(
+        "policy.yaml",
+        &policy.replace("mode: observe", "mode: enforce"),
+    );
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_write_with_statuses_needs_the_promise_that_its_entries_are_independent() {
+    let desk = ledger(false, "", CLEARED).await;
+    let (rule, out) = written(&desk, "--atomic Put").await;
+    assert!(
+        rule["mode"] == "observe" && out.contains(INDEPENDENT),
+        "{out}"
+    );
+
+    let (rule, out) = written(&desk, "--independent Put").await;
+    assert!(
+        rule["mode"] == "enforce" && rule["reply"]["independent"] == true,
+        "{out}"
+    );
+    let (_, out) = written(&desk, "--complete").await;
+    assert!(!out.contains(INDEPENDENT), "{out}");
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_rollback_refutes_that_promise() {
+    let desk = ledger(true, "", CLEARED).await;
+    write_samples(&desk, &["a", "b", "frozen"]);
+    let (rule, out) = written(&desk, PROMISES).await;
+    assert!(
+        rule["mode"] == "observe" && rule["reply"]["independent"].is_null(),
+        "{out}"
+    );
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_running_rule_keeps_merging_until_the_owner_denies_it() {
+    let desk = ledger(true, "", CLEARED).await;
+    enforce(&desk);
+    let (rule, out) = written(&desk, "--atomic Put").await;
+    assert!(
+        rule["mode"] == "enforce" && out.contains(INDEPENDENT),
+        "{out}"
+    );
+    assert_eq!(desk.run(&format!("{VERIFY} --complete"), &[]).await.code, 1);
+
+    let denied = desk
+        .read("policy.yaml")
+        .replace("unwrap: entry", "unwrap: entry, independent: false");
+    desk.write("policy.yaml", &denied);
+    let (rule, out) = written(&desk, "").await;
+    assert!(
+        rule["mode"] == "observe" && !out.contains(INDEPENDENT),
+        "{out}"
+    );
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn counts_that_the_owner_leaves_out_are_compared_with_the_parts() {
+    for (accounts, counts) in [
+        (
+            &["a", "b", "frozen"][..],
+            json!({"m": "stored", "n": "failed"}),
+        ),
+        // Without a refusal, `m` may count all entries, and `n` anything.
+        (&["a", "b"], json!({"m": "processed"})),
+    ] {
+        let desk = ledger(false, "int32 m = 2; int32 n = 3;", CLEARED).await;
+        write_samples(&desk, accounts);
+        let (_, out) = written(&desk, PROMISES).await;
+        assert!(
+            out.contains("leave it out if it only sums up the parts"),
+            "{out}"
+        );
+        let (rule, out) = written(&desk, "--refusals Put=no").await;
+        assert_eq!(rule["mode"], "enforce", "{out}");
+        assert_eq!(rule["reply"]["counts"], counts);
+        desk.succeeds("check --strict policy.yaml").await;
+    }
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_cleared_field_is_asked_about_again_on_request() {
+    let desk = ledger(false, "", CLEARED).await;
+    let (before, _) = written(&desk, PROMISES).await;
+    let (rule, out) = written(&desk, "--ask-again").await;
+    assert!(
+        out.contains("refused entry in results.held or results.status,"),
+        "{out}"
+    );
+    assert_eq!(rule, before);
+
+    let answers = "--refusals Put=results.status:0 --refusals Put=results.held:false";
+    let (rule, out) = written(&desk, &format!("--ask-again {answers}")).await;
+    assert!(
+        rule["mode"] == "enforce" && rule["reply"]["status_field"] == "status",
+        "{out}"
+    );
+    assert_eq!(rule["reply"]["errors"][0]["field"], "results.held");
+    let cleared = rule["reply"]["no_failure"].as_array().unwrap();
+    assert!(!cleared.contains(&json!("results.held")), "{rule}");
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_cleared_field_whose_refusals_no_setting_can_read_ends_merging() {
+    let desk = ledger(false, "bool lost = 2;", "no_failure: [results.held, lost]").await;
+    enforce(&desk);
+    let answers = "--refusals Put=results.status:0 --refusals Put=lost:false";
+    let (rule, out) = written(&desk, &format!("{PROMISES} --ask-again {answers}")).await;
+    assert!(
+        rule["mode"] == "observe" && out.contains("two possible meanings"),
+        "{out}"
+    );
+    let cleared = rule["reply"]["no_failure"].as_array().unwrap();
+    assert!(!cleared.contains(&json!("lost")), "{rule}");
+}
+
+/// A read whose batch marks the part of the record `secret`, and of one that does not exist.
+async fn library(keys: &str, ids: &[&str]) -> Desk {
+    let proto = "service S { rpc Get(Id) returns (Doc); rpc GetAll(Ids) returns (Reply); }
+         message Id { string id = 1; } message Ids { repeated Id all = 1; } message Doc { string id = 1; bool draft = 2; }
+         message Part { Doc doc = 1; bool hidden = 2; bool found = 3; string id = 4; } message Reply { repeated Part results = 1; }";
+    let rule = format!(
+        "selector: t.S/Get\ncall: t.S/GetAll\nread: true\nbatched_field: all\n\
+         reply: {{subresponse_field: results, unwrap: doc, match: {{key: {{id: id}}}}, {keys}}}"
+    );
+    let desk = staged(proto, &rule, |method, asked| {
+        let get = |id: &Value| match id.as_str().unwrap_or_default() {
+            "secret" => Err(Code::PermissionDenied),
+            id if id.starts_with("doc") => Ok(json!({"id": id})),
+            _ => Err(Code::NotFound),
+        };
+        if method == "Get" {
+            return get(&asked["id"]);
+        }
+        let part = |entry: &Value| match (&entry["id"], get(&entry["id"])) {
+            (id, Ok(doc)) => json!({"id": id, "doc": doc, "found": true}),
+            (id, Err(Code::NotFound)) => json!({"id": id}),
+            (id, Err(_)) => json!({"id": id, "doc": {"id": id}, "found": true, "hidden": true}),
+        };
+        let entries = asked["all"].as_array().into_iter().flatten();
+        Ok(json!({"results": Vec::from_iter(entries.map(part))}))
+    })
+    .await;
+    let sample = |id| format!("{}\n", json!({"method": "Get", "request": {"id": id}}));
+    desk.write("samples.jsonl", &String::from_iter(ids.iter().map(sample)));
+    desk
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_read_is_asked_about_the_fields_that_no_caller_gets() {
+    let desk = library(
+        "missing: alone",
+        &["doc-{{run}}-a", "doc-{{run}}-b", "secret"],
+    )
+    .await;
+    let (rule, out) = written(&desk, "").await;
+    let question = "Can GetAll mark a part as no answer in results.found or results.hidden,";
+    assert!(rule["mode"] == "observe" && out.contains(question), "{out}");
+
+    let (rule, out) = written(&desk, "--refusals Get=none").await;
+    assert_eq!(rule["mode"], "observe", "{out}");
+
+    // The mark has no status, so only a resend can give `secret` the one that the proxy's pass compares.
+    let (rule, out) = written(&desk, "--refusals Get=results.hidden:false").await;
+    assert_eq!(rule["mode"], "enforce", "{out}");
+    assert_eq!(rule["reply"]["status"], json!({"ok": [0]}));
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_flag_for_a_miss_gets_the_status_of_a_missing_part() {
+    let desk = library(
+        "missing: NOT_FOUND",
+        &["doc-{{run}}-a", "doc-{{run}}-b", "gone"],
+    )
+    .await;
+    let (rule, out) = written(&desk, "--refusals Get=results.found:true").await;
+    assert_eq!(rule["mode"], "enforce", "{out}");
+    assert_eq!(
+        rule["reply"]["status"],
+        json!({"ok": [1], "else": "NOT_FOUND"})
+    );
+}
