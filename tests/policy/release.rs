@@ -249,6 +249,25 @@ async fn a_legacy_write_has_an_unknown_outcome_if_the_releases_read_its_reply_di
     }
 }
 
+#[tokio::test]
+async fn a_reflected_rule_has_its_warning_logged_once() {
+    const RULE: &str = "{selector: t.S/Add, call: t.S/AddAll, batched_field: keys, reply: {subresponse_field: keys}}";
+    const WARNING: &str = "t.S/Add: if t.S/AddAll rejects a batch";
+    let address = Arc::new(Replicas::default()).serve().await;
+    let policy = policies::newest(&format!(
+        "upstream: {{endpoints: [http://{address}]}}\n\
+         descriptors: reflection\n\
+         methods: [{RULE}]"
+    ));
+    let ferry = Sidecar::with_policy(&policy).await;
+    ferry.until_said(WARNING).await;
+    let with_new_warning = policy.replace(RULE, &format!("{RULE}, {}", RULE.replace("Add", "Put")));
+    std::fs::write(ferry.policy(), with_new_warning).unwrap();
+    ferry.hang_up().await;
+    ferry.until_said(&WARNING.replace("Add", "Put")).await;
+    assert_eq!(ferry.said().matches(WARNING).count(), 1);
+}
+
 /// A proxy whose descriptor file has the count, and which merges touches in pairs.
 async fn counting_proxy(replicas: &Arc<Replicas>, call: &str) -> (Sidecar, NamedTempFile) {
     let file = NamedTempFile::with_suffix(".pb").unwrap();

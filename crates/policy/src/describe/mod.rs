@@ -33,8 +33,8 @@ pub use schema::schema;
 pub use set_keys::{SetKey, set_keys};
 pub use stops::notice;
 pub use summary::{states, summary};
-pub(crate) use warnings::dropped_idempotency_keys;
 pub use warnings::warnings;
+pub(crate) use warnings::{dropped_idempotency_keys, rule_warnings};
 
 /// What `policy` does, method by method, as `ferry check` prints it.
 #[must_use]

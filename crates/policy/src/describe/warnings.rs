@@ -8,15 +8,20 @@ use crate::{
 
 /// What may make a caller's answer differ from a direct call's, each with its method or key.
 pub fn warnings(policy: &Policy) -> Vec<String> {
+    let mut all = rule_warnings(policy);
+    all.extend(dropped_idempotency_keys(policy));
+    all.extend(super::stops::notices(policy));
+    all
+}
+
+/// The warnings about what the rules do with their calls and replies.
+pub(crate) fn rule_warnings(policy: &Policy) -> Vec<String> {
     let methods = policy.methods.iter().filter(|m| m.mode != Mode::Off);
     let all = methods.flat_map(|method| {
         let own = method.plan.rules().warnings.iter();
         own.map(|warning| format!("{}: {warning}", &method.path[1..]))
     });
-    all.chain(services::warnings(policy))
-        .chain(dropped_idempotency_keys(policy))
-        .chain(super::stops::notices(policy))
-        .collect()
+    all.chain(services::warnings(policy)).collect()
 }
 
 /// A warning for each name under `metadata` that defeats the idempotency key of a write.

@@ -25,7 +25,7 @@ use prometheus::{IntCounterVec, IntGauge};
 use self::releases::Releases;
 pub use self::releases::Vantage;
 use crate::{
-    describe::{dropped_idempotency_keys, stops},
+    describe::{dropped_idempotency_keys, rule_warnings, stops},
     load::{Reloading, Source},
     sections::{Mode, Policy, Roots},
     yaml::{Faults, FileStamp, is_settled, spelling},
@@ -453,10 +453,14 @@ async fn load_off_thread(
     }
 }
 
-/// Repeats each stop at each load, since an operator who reloads may expect that to end it.
-/// Dropped idempotency keys are logged here too: under reflection, the start does not know the writes yet.
+/// Logs the warnings that a load has added: under reflection, the start does not know the rules yet.
+/// Repeats each stop and each dropped idempotency key, since an operator who reloads may expect that to end it.
 fn log_warnings(old: &Policy, new: &Policy) {
-    for warning in dropped_idempotency_keys(new) {
+    let logged = rule_warnings(old);
+    let mut warnings = rule_warnings(new);
+    warnings.retain(|warning| !logged.contains(warning));
+    warnings.extend(dropped_idempotency_keys(new));
+    for warning in warnings {
         tracing::warn!("{warning}");
     }
     for path in new.extensions().standings.keys() {
