@@ -39,7 +39,7 @@ static DOUBT: LazyLock<Regex> =
     LazyLock::new(|| pattern(r"^Check before you enforce it: ([^.]|\.\S)+\.$"));
 static WARNING: LazyLock<Regex> = LazyLock::new(|| {
     pattern(
-        r"^About the first draft \(`ferry check` warns if it still holds\): (.*(match: position|ABORTED\]\}|or reply\.errors|that are ok|or tensors|subresponse_field: \S+))$",
+        r"^About the first draft \(`ferry check` warns if it still holds\): (.*(match: position|ABORTED\]\}|or reply\.errors|that are ok|that mean stored|or tensors|subresponse_field: \S+))$",
     )
 });
 

@@ -1,5 +1,6 @@
 //! Each field of a batch's reply has a role, and `check -v` shows where that comes from.
 
+use super::batches::Batched;
 use crate::{Policy, describe};
 
 /// The policy of a write with these `reply` keys, whose batch reply and parts have these fields.
@@ -102,5 +103,80 @@ fn a_named_status_is_a_guess_until_its_successes_are_written() {
             "{row}"
         );
         assert_eq!(row.contains("GUESS"), is_guess, "{row}");
+    }
+}
+
+/// The warnings about guessed successes, for a rule with these `keys` and parts with these `fields`.
+fn guessed_successes(fields: &str, keys: &str) -> Vec<String> {
+    let proto = format!(
+        "service S {{ rpc Put(Row) returns (Row); rpc PutAll(Rows) returns (Reply); }}
+         message Row {{ string id = 1; }} message Rows {{ repeated Row rows = 1; }}
+         enum Outcome {{ OUTCOME_UNSPECIFIED = 0; CREATED = 1; UPDATED = 2; FAILED = 3; }}
+         enum Stored {{ STORED = 0; REJECTED = 1; }} enum Code {{ OK = 0; FULL = 1; }}
+         message Detail {{ Outcome result = 1; }}
+         message Part {{ Row row = 1; {fields} }}
+         message Reply {{ repeated Part results = 1; Outcome state = 2; }}"
+    );
+    let rule = Batched::of_proto(&proto, &format!("batched_field: rows, {keys}")).unwrap();
+    let mut warnings = rule.method.plan.rules().warnings.clone();
+    warnings.retain(|warning| warning.contains("set ok"));
+    warnings
+}
+
+#[test]
+fn a_write_warns_of_successes_by_exclusion() {
+    let write = |fields, reply: &str| {
+        let keys = format!(
+            "selector: t.S/Put, call: t.S/PutAll, reply: {{subresponse_field: results, unwrap: row, {reply}}}"
+        );
+        guessed_successes(fields, &keys)
+    };
+    let (status, errors) = ("reply.status", "reply.errors");
+    for (fields, reply, setting) in [
+        ("Outcome status = 2;", "status_field: status", status),
+        ("Stored status = 2;", "status_field: status", status),
+        ("Detail status = 2;", "status_field: status", status),
+        (
+            "Outcome kind = 2;",
+            "status_field: ., status: {code: kind}",
+            status,
+        ),
+        (
+            "Outcome kind = 2;",
+            "errors: [{field: results.kind}]",
+            errors,
+        ),
+        ("", "errors: [{field: state}]", errors),
+    ] {
+        let warnings = write(fields, reply);
+        assert!(
+            matches!(&warnings[..], [warning] if warning.contains(setting)),
+            "{fields} {reply}: {warnings:?}"
+        );
+    }
+    for (fields, reply) in [
+        (
+            "Outcome status = 2;",
+            "status_field: status, status: {ok: [CREATED]}",
+        ),
+        ("", "errors: [{field: state, ok: [CREATED]}]"),
+        ("Code status = 2;", "status_field: status"),
+        ("Stored code = 2;", "status_field: code"),
+        ("int32 status = 2;", "status_field: status"),
+    ] {
+        assert!(write(fields, reply).is_empty(), "{fields} {reply}");
+    }
+}
+
+#[test]
+fn successes_need_no_list_for_reads_or_callers_that_see_them() {
+    for keys in [
+        "selector: t.S/Put, call: t.S/PutAll, read: true, reply: {subresponse_field: results, unwrap: row, status_field: status}",
+        "selector: t.S/PutAll, reply: {subresponse_field: results, status_field: status, errors: [{field: state}]}",
+    ] {
+        assert!(
+            guessed_successes("Outcome status = 2;", keys).is_empty(),
+            "{keys}"
+        );
     }
 }

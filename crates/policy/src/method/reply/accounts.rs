@@ -24,7 +24,7 @@ fn status<'t>(table: &'t Table, row: &'t Row) -> Option<(&'t StatusRule, &'t Pla
     }
 }
 
-fn follow(from: &Place, path: &Path) -> Option<Place> {
+pub(super) fn follow(from: &Place, path: &Path) -> Option<Place> {
     path.steps.iter().try_fold(from.clone(), |outer, step| {
         Some(outer.child(&outer.message()?.get_field(step.number)?))
     })

@@ -7,6 +7,7 @@ use ferry_layers::wire::{
 };
 use prost_reflect::{EnumDescriptor, FieldDescriptor, Kind};
 
+use super::accounts::follow;
 use crate::{
     method::descriptors::Place,
     sections::{StatusFile, codes},
@@ -252,6 +253,30 @@ impl Candidate<'_> {
         }
     }
 
+    /// Whether its `rule` finds the successes of an enum by exclusion: it accepts every value that is not
+    /// named like a failure, or only 0 although another is named like a write that was made.
+    pub(super) fn guesses_successes(&self, file: &StatusFile, rule: &StatusRule) -> bool {
+        let (_, within) = self.holder();
+        let Some(code) = rule.codes.first().and_then(|path| follow(&within, path)) else {
+            return false;
+        };
+        let Kind::Enum(codes) = &code.kind else {
+            return false;
+        };
+        if file.ok.is_some() || rule.fails != Fails::ByCode || success_of(codes).is_some() {
+            return false;
+        }
+        let accepts_only_zero = self.only_if_failed || self.is_error_code(&code);
+        !accepts_only_zero
+            || codes.values().any(|value| {
+                value.number() != 0 && loader::is_done(&short_name(codes, value.name()))
+            })
+    }
+
+    fn is_error_code(&self, code: &Place) -> bool {
+        self.is_error() || loader::mentions_code(code.name())
+    }
+
     /// The message whose fields are the status's code and text: as a place, and as their root.
     fn holder(&self) -> (Place, Place) {
         let mut holder = self.place.clone();
@@ -283,9 +308,7 @@ impl Candidate<'_> {
                                 || loader::is_done(&name)
                                 || is_unset && Some(value.number()) == first
                         }
-                        None if self.is_error() || loader::mentions_code(code.name()) => {
-                            value.number() == 0
-                        }
+                        None if self.is_error_code(code) => value.number() == 0,
                         // States such as CREATED and UPDATED.
                         None => !loader::is_failed_state(&name),
                     }

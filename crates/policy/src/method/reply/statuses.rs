@@ -78,8 +78,12 @@ pub(super) fn written(
     if let (None, Some(list)) = (in_part, list) {
         let listed = Listed::of(&list, &parts.holder)?;
         let matching = listed.matching(status, sides, found)?;
-        let rule = listed.candidate(&matching).rule(status, found);
+        let candidate = listed.candidate(&matching);
+        let rule = candidate.rule(status, found);
         let rule = rule.or_else(|| name.fault(&at, NO_STATUS, found))?;
+        if candidate.guesses_successes(status, &rule) {
+            rows.guessed_successes.push(list.clone());
+        }
         let source = written_source(&listed.status, status);
         rows.add(
             list.clone(),
@@ -145,6 +149,9 @@ fn written_in_part(
                 listing = Listing::Unclear;
             }
         }
+    }
+    if candidate.guesses_successes(status, &rule) {
+        rows.guessed_successes.push(parts.locate(&place));
     }
     let is_beside_fields = rule.at.steps.len() == parts.part.steps.len();
     let mut details = parts.fields();
@@ -280,6 +287,9 @@ pub(super) fn errors_in_part(
             in_field(&place).rule(&error.status, found)
         };
         let rule = rule.or_else(|| error.field.fault(&at, NO_STATUS, found))?;
+        if in_field(&place).guesses_successes(&error.status, &rule) {
+            rows.guessed_successes.push(parts.locate(&place));
+        }
         rows.add(
             parts.locate(&place),
             Role::Status(rule),
@@ -323,6 +333,9 @@ pub(super) fn errors(
             in_field(&place).rule(&error.status, found)
         };
         let status = status.or_else(|| error.field.fault(&at, NO_STATUS, found))?;
+        if in_field(&place).guesses_successes(&error.status, &status) {
+            rows.guessed_successes.push(place.clone());
+        }
         let bisect = match &error.bisect {
             Some(bisect) if !file.rejections.is_atomic && !envelope.is_read => {
                 let what = "must have on_error.atomic: true, which confirms that the upstream \

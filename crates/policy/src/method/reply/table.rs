@@ -227,6 +227,8 @@ pub(super) struct Rows {
     all: Vec<Row>,
     /// The policy has `reply.no_failure`. Without it, ferry guesses even around a status that the policy describes.
     pub(super) has_no_failure: bool,
+    /// The statuses that the policy names, and whose enum has no value that is named as a success.
+    pub(super) guessed_successes: Vec<Place>,
 }
 
 impl Rows {

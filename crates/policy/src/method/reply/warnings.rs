@@ -17,6 +17,7 @@ pub(super) fn of(table: &Table, file: &MethodFile) -> Vec<String> {
     warnings.extend(table.rows.iter().filter_map(|row| of_guess(table, row)));
     // Several fields may show a refusal.
     warnings.dedup();
+    warnings.extend(of_guessed_successes(table, file));
     if table.layout.split.is_none() {
         for row in table.shared().filter(|row| is_list(&row.place)) {
             warnings.push(format!(
@@ -113,6 +114,40 @@ fn of_guess(table: &Table, row: &Row) -> Option<String> {
         }
         _ => return None,
     })
+}
+
+/// Warns of each status that decides a write's outcome by values that the policy does not list.
+fn of_guessed_successes(Table { rows, .. }: &Table, file: &MethodFile) -> Vec<String> {
+    if file.form.read.is_some() {
+        return Vec::new();
+    }
+    // Other callers read the status of their entries themselves.
+    let converts_statuses = file.form.call.is_some()
+        || file.lift.iter().any(|lift| lift.from.is_some())
+        || rows.has(|role| matches!(role, Role::LegacyPart(field) if !field.keeps_failures));
+    let decides = |role: &Role| match role {
+        Role::BatchError(error) => !error.is_copied,
+        Role::Status(_) | Role::StatusList(_) => converts_statuses,
+        _ => false,
+    };
+    let mut warnings = Vec::new();
+    for place in &rows.guessed_successes {
+        if !rows.has_at(place, decides) {
+            continue;
+        }
+        let name = place.path().name;
+        let mut errors = file.form.reply.errors.iter();
+        let setting = if errors.any(|error| error.field.value == name) {
+            "its item of reply.errors"
+        } else {
+            "reply.status"
+        };
+        warnings.push(format!(
+            "ferry guesses from their names which values of {name} mean success, so a refused write \
+             can get OK; under {setting}, set ok to the values that mean stored"
+        ));
+    }
+    warnings
 }
 
 fn of_overlooked(table: &Table, file: &MethodFile) -> Option<String> {
