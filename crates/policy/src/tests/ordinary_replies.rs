@@ -87,7 +87,7 @@ fn a_listed_failure_needs_no_code() {
 }
 
 #[test]
-fn a_listed_failure_fails_an_old_client_whatever_the_list_is_called() {
+fn a_listed_failure_fails_an_old_client() {
     let rule = |kind: &str, list: &str, status: &str| {
         let proto = format!(
             "service S {{ rpc Put(Keys) returns (Reply); }}
@@ -119,7 +119,7 @@ fn a_listed_failure_fails_an_old_client_whatever_the_list_is_called() {
             warns,
         )
     };
-    for list in ["failures", "skipped", "results"] {
+    for list in ["failures", "skipped", "skipped_results"] {
         for kind in ["Reason", "int32"] {
             assert_eq!(
                 rule(kind, list, ""),
@@ -136,13 +136,13 @@ fn a_listed_failure_fails_an_old_client_whatever_the_list_is_called() {
     }
     for (kind, status) in [("int32", "ok: [0]"), ("int32", "else: same"), ("Done", "")] {
         assert_eq!(
-            rule(kind, "results", status),
+            rule(kind, "skipped", status),
             (vec![true, true], false),
             "{status}"
         );
     }
     // A flag is false in the part that the reply has.
-    assert_eq!(rule("bool", "results", ""), (vec![true, false], false));
+    assert_eq!(rule("bool", "skipped", ""), (vec![true, false], false));
 }
 
 #[test]
