@@ -110,7 +110,7 @@ fn a_listed_failure_fails_an_old_client() {
             .rules()
             .warnings
             .concat()
-            .contains("ok: [0]");
+            .contains("missing: INTERNAL");
         (
             answers
                 .iter()
@@ -143,6 +143,57 @@ fn a_listed_failure_fails_an_old_client() {
     }
     // A flag is false in the part that the reply has.
     assert_eq!(rule("bool", "skipped", ""), (vec![true, false], false));
+}
+
+/// Whether two old clients succeed if the `list` has these `parts`, under a rule with further reply `keys`.
+fn old_clients_succeed(kind: &str, list: &str, keys: &str, parts: &[&str]) -> Vec<bool> {
+    let proto = format!(
+        "service S {{ rpc PutLeases(Keys) returns (Reply); }}
+         message Key {{ string id = 1; }} message Old {{ string id = 1; }}
+         message Keys {{ repeated Key keys = 2; }}
+         enum Reason {{ OVER_QUOTA = 0; STALE = 1; }} enum Trouble {{ NONE = 0; FULL = 1; }}
+         message Part {{ string id = 1; {kind} code = 2; string message = 3; }}
+         message Reply {{ repeated Part {list} = 1; }}"
+    );
+    let keys = format!(
+        "selector: t.S/PutLeases, batched_field: keys, lift: {{from: Old, fields: {{id: id}}}}, reply: \
+         {{subresponse_field: {list}, match: {{key: {{id: id}}}}, status_field: ., status: {{code: code}}, {keys}}}"
+    );
+    let rule = Batched::of_proto(&proto, &keys).unwrap();
+    let reply = Vec::from_iter(parts.iter().map(|part| format!("{list} {{{part}}}"))).join(" ");
+    let answers = rule.split_encoded(&[b"\x0a\x01a", b"\x0a\x01b"], &reply);
+    let succeeds = |answer| matches!(answer, Answer::Reply(_));
+    answers.into_iter().map(succeeds).collect()
+}
+
+#[test]
+fn an_old_clients_result_succeeds_with_code_zero() {
+    for (kind, stored, refused) in [
+        ("int32", "id: 'a' message: 'stored'", "id: 'b' code: 8"),
+        ("Trouble", "id: 'a' message: 'stored'", "id: 'b' code: FULL"),
+        ("Reason", "id: 'a'", "id: 'b' code: STALE"),
+    ] {
+        for (list, keys) in [
+            ("results", ""),
+            ("responses", ""),
+            ("statuses", ""),
+            ("lease_results", ""),
+            ("keys", ""),
+            ("verdicts", "missing: INTERNAL"),
+        ] {
+            let outcomes = old_clients_succeed(kind, list, keys, &[stored, refused]);
+            assert_eq!(outcomes, [true, false], "{kind} {list}");
+        }
+    }
+}
+
+#[test]
+fn a_result_with_a_named_reason_and_a_text_fails() {
+    let parts = ["id: 'b' message: 'not stored'"];
+    assert_eq!(
+        old_clients_succeed("Reason", "results", "", &parts),
+        [true, false]
+    );
 }
 
 #[test]

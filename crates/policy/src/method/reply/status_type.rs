@@ -412,6 +412,12 @@ pub(super) fn is_zero_done(codes: &EnumDescriptor) -> bool {
     name.is_some_and(|name| loader::is_done(&name) || loader::is_applied_flag(&name))
 }
 
+/// Whether the value 0 of an enum is named like the absence of a value.
+pub(super) fn is_zero_unset(codes: &EnumDescriptor) -> bool {
+    let zero = codes.get_value(0);
+    zero.is_some_and(|zero| loader::is_unset(&short_name(codes, zero.name())))
+}
+
 fn success_of(codes: &EnumDescriptor) -> Option<i32> {
     let mut values = codes.values();
     let success = values.find(|value| loader::is_success(&short_name(codes, value.name())));

@@ -10,7 +10,7 @@ use super::{
     envelope::{Envelope, is_list, with_descendants},
     matching::{Sides, index_of, key_pair},
     parts::Parts,
-    status_type::{Candidate, is_rpc_status, is_zero_done, numbers_of},
+    status_type::{Candidate, is_rpc_status, is_zero_done, is_zero_unset, numbers_of},
     table::{Role, Rows},
 };
 use crate::{
@@ -125,6 +125,7 @@ fn written_in_part(
     let mut rule = rule.or_else(|| name.fault(at, NO_STATUS, found))?;
     // Where `status_field` names a code, that alone decides.
     let mut reads_text = is_text;
+    let mut needs_empty_text = false;
     if is_part
         && rule.fails == Fails::IfPresent
         && status.ok.is_none()
@@ -132,13 +133,18 @@ fn written_in_part(
     {
         let code = place.resolve(code, at, found)?;
         let is_zero_mapped = rule.mapped.iter().any(|(own, _)| *own == 0);
-        let may_be_reason = is_zero_mapped || may_be_reason(&code, status);
-        if !lists_only_failures(file, &candidate, may_be_reason) {
+        let may_be_reason = may_be_reason(&code, status);
+        let may_fail_with_zero =
+            is_zero_mapped || may_be_reason && !is_named_for_results(file, parts);
+        if !lists_only_failures(file, &candidate, may_fail_with_zero) {
             rule.fails = Fails::ByCode;
             reads_text = true;
             // Such an enum has no value that is named as a success.
-            if code.kind.as_enum().is_some() {
+            if let Kind::Enum(codes) = &code.kind {
                 rule.ok.retain(|code| *code == 0);
+                // Only the list's name says that a value such as OVER_QUOTA is a success.
+                needs_empty_text =
+                    !is_zero_unset(codes) && lists_only_failures(file, &candidate, may_be_reason);
             }
         } else {
             // Each value of an enum is a reason then, which `codes` may map.
@@ -172,7 +178,7 @@ fn written_in_part(
     rows.add(parts.locate(&place), Role::Status(rule.clone()), source);
     if reads_text
         && may_lack_code
-        && let Some((text, by_text)) = by_error_text(parts, &rule)
+        && let Some((text, by_text)) = by_error_text(parts, &rule, needs_empty_text)
         && !rows.reports_no_failure(&parts.field(&text))
     {
         rows.add(
@@ -188,16 +194,35 @@ fn written_in_part(
 }
 
 /// The error text of a part, and the rule for a server that has set it but left the code at 0.
-fn by_error_text(parts: &Parts, by_code: &StatusRule) -> Option<(FieldDescriptor, StatusRule)> {
+/// If a success `needs_empty_text`, the text need not be named like an error.
+fn by_error_text(
+    parts: &Parts,
+    by_code: &StatusRule,
+    needs_empty_text: bool,
+) -> Option<(FieldDescriptor, StatusRule)> {
     let text = by_code.message.as_ref()?.steps.first()?;
     let field = parts.part.message()?.get_field(text.number)?;
-    let rule = in_field(&parts.part.child(&field)).guess_of_batch()?;
+    let place = parts.part.child(&field);
+    let rule = if needs_empty_text {
+        let mut rule = in_field(&place).rule(&StatusFile::default(), &mut Found::default())?;
+        rule.otherwise = by_code.otherwise.or(rule.otherwise);
+        rule
+    } else {
+        in_field(&place).guess_of_batch()?
+    };
     (rule.fails == Fails::IfFilled).then_some((field, rule))
 }
 
+/// Whether the name of the `parts` suggests that every entry has one.
+fn is_named_for_results(file: &MethodFile, parts: &Parts) -> bool {
+    let [list, method, entries] = [&parts.name, &file.selector, &file.batched_field]
+        .map(|path| path.value.rsplit(['.', '/']).next().unwrap_or_default());
+    loader::lists_results(list, &[method, entries])
+}
+
 /// Whether only the entries that failed have a `part`, which is then a failure whatever its code.
-/// A code of 0 `may_be_reason` for such a failure.
-fn lists_only_failures(file: &MethodFile, part: &Candidate<'_>, may_be_reason: bool) -> bool {
+/// Without `reply.missing`, it takes a sign that a part `may_fail_with_zero` as its code.
+fn lists_only_failures(file: &MethodFile, part: &Candidate<'_>, may_fail_with_zero: bool) -> bool {
     let reply = &file.form.reply;
     let is_by_position = reply
         .matching
@@ -209,7 +234,7 @@ fn lists_only_failures(file: &MethodFile, part: &Candidate<'_>, may_be_reason: b
         // A converted old client gets OK if the reply has no part for it.
         None => {
             let has_old_clients = file.lift.iter().any(|lift| lift.from.is_some());
-            has_old_clients && file.form.call.is_none() && may_be_reason
+            has_old_clients && file.form.call.is_none() && may_fail_with_zero
         }
     };
     if may_be_omitted {

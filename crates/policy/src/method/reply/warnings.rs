@@ -54,7 +54,8 @@ fn of_parts(split: &Split) -> Vec<String> {
     if split.is_listing_unclear {
         warnings.push(format!(
             "every element of {name} fails its call, even with code 0; if only failed entries are \
-             listed, add under reply: missing: empty. Otherwise add under reply.status: ok: [0]"
+             listed, add under reply: missing: empty. If every entry has one, add under reply: \
+             missing: INTERNAL"
         ));
     }
     warnings

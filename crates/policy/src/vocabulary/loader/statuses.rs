@@ -1,6 +1,6 @@
 //! Which names mean a status, a success or a failure. The lists are frozen.
 
-use super::has_word;
+use super::{has_word, words};
 
 const CODE_NAMES: [&str; 7] = [
     "code",
@@ -64,6 +64,44 @@ const UNDONE_WORDS: [&str; 4] = ["rollback", "rolled", "canceled", "refused"];
 const DONE_NAMES: [&str; 5] = ["created", "updated", "stored", "done", "completed"];
 /// Words of a flag that repeats an option of the request, such as `continue_on_error`.
 const OPTION_WORDS: [&str; 4] = ["on", "ignore", "allow", "skip"];
+/// Words, without a final s, of a list that has an element for every entry.
+const RESULT_WORDS: [&str; 24] = [
+    "result",
+    "response",
+    "resp",
+    "reply",
+    "replie",
+    "answer",
+    "outcome",
+    "statu",
+    "statuse",
+    "code",
+    "ack",
+    "acknowledgement",
+    "acknowledgment",
+    "receipt",
+    "item",
+    "entry",
+    "entrie",
+    "record",
+    "operation",
+    "op",
+    "write",
+    "batch",
+    "per",
+    "list",
+];
+
+/// Whether a `list` has a usual name for results, such as `lease_results`. It may repeat words of the `subjects`,
+/// which name the method and its entries. Any other word may restrict it to failures, as in `skipped_items`.
+pub(crate) fn lists_results(list: &str, subjects: &[&str]) -> bool {
+    let singular = |word: &String| word.strip_suffix('s').unwrap_or(word).to_owned();
+    let known = Vec::from_iter(subjects.iter().flat_map(|subject| words(subject)));
+    words(list)
+        .iter()
+        .map(singular)
+        .all(|word| RESULT_WORDS.contains(&&*word) || known.iter().any(|own| singular(own) == word))
+}
 
 /// Whether the value of an enum, in snake case, means success.
 pub(crate) fn is_success(name: &str) -> bool {
