@@ -82,6 +82,11 @@ pub(super) fn can_hold_entries(field: &FieldDescriptor) -> bool {
     field.is_list() && matches!(field.kind(), Kind::Message(_) | Kind::String | Kind::Bytes)
 }
 
+/// Whether its values are `google.rpc.Status`, or a copy of that type.
+pub(super) fn holds_rpc_status(field: &FieldDescriptor) -> bool {
+    crate::method::is_rpc_status_type(field.kind())
+}
+
 /// Whether a value of `one` can be copied to `other`.
 pub(super) fn fits(one: &FieldDescriptor, other: &FieldDescriptor) -> bool {
     crate::method::unlike(one, other).is_none()

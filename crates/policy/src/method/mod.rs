@@ -33,6 +33,7 @@ use crate::{
 };
 pub use descriptors::Descriptors;
 pub(crate) use descriptors::{fields::own_default, is_of_edition, unlike};
+pub(crate) use reply::is_rpc_status_type;
 pub use reply::reported::ReplyErrors;
 pub(crate) use standing::{Judge, Running};
 

@@ -317,3 +317,26 @@ fn a_default_that_differs_between_the_forms_is_a_doubt() {
         assert_eq!(rule.contains("another default"), is_doubted, "{rule}");
     }
 }
+
+#[test]
+fn a_standard_status_comes_before_an_error_text() {
+    let methods = "rpc PutUser(User) returns (User); rpc PutUsers(Users) returns (Out);";
+    for (in_part, beside, status) in [
+        ("google.rpc.Status status = 3;", "", "status"),
+        ("google.rpc.Status outcome = 3;", "", "outcome"),
+        (
+            "int32 code = 3; google.rpc.Status status = 4;",
+            "",
+            "status",
+        ),
+        ("", "repeated google.rpc.Status statuses = 2;", "statuses"),
+        ("google.rpc.Status warning = 3;", "", "error"),
+    ] {
+        let types = format!(
+            "message Part {{ User user = 1; string error = 2; {in_part} }}
+             message Out {{ repeated Part results = 1; {beside} }}"
+        );
+        let keys = first(methods, &types).unwrap();
+        assert!(keys.contains(&format!("status_field: {status} ")), "{keys}");
+    }
+}

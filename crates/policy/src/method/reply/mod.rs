@@ -28,9 +28,12 @@ mod tallies;
 mod warnings;
 
 use ferry_layers::wire::{ReplyShape, rules::Rules};
-use prost_reflect::{FieldDescriptor, MessageDescriptor, MethodDescriptor};
+use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 
-use super::{descriptors::field, request::form::Form};
+use super::{
+    descriptors::{Place, field},
+    request::form::Form,
+};
 use crate::{
     sections::{MethodFile, ReplyField, ReplyFile},
     yaml::{At, Found, Position},
@@ -81,6 +84,11 @@ pub(super) fn check(
         rules,
         fields: listing::of(&table, whole),
     })
+}
+
+/// Whether `kind` is `google.rpc.Status`, or a copy of that type.
+pub(crate) fn is_rpc_status_type(kind: Kind) -> bool {
+    status_type::is_rpc_status(&Place::root(kind))
 }
 
 /// Refuses the first of these `keys` that is set. All of them are about the parts of a reply.
