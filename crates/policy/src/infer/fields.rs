@@ -168,6 +168,11 @@ pub fn is_output_only(field: &FieldDescriptor) -> bool {
     has_behavior(field, OUTPUT_ONLY)
 }
 
+pub(super) fn is_deprecated(field: &FieldDescriptor) -> bool {
+    let options = field.field_descriptor_proto().options.as_ref();
+    options.is_some_and(|options| options.deprecated())
+}
+
 fn has_behavior(field: &FieldDescriptor, wanted: i32) -> bool {
     let behaviors = extension(&field.options(), "google.api.field_behavior");
     let mut behaviors = behaviors.iter().filter_map(|it| it.as_list()).flatten();

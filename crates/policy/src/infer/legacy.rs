@@ -8,7 +8,8 @@ use super::{
     draft::Draft,
     entries::Entries,
     fields::{
-        by_name, fits, is_alternative, is_call_id, is_required, is_single, name, names, singles,
+        by_name, fits, is_alternative, is_call_id, is_deprecated, is_required, is_single, name,
+        names, singles,
     },
 };
 use crate::vocabulary::{Likeness, Name};
@@ -232,9 +233,4 @@ fn make_entry(fields: &[FieldDescriptor], element: &MessageDescriptor) -> bool {
 
 fn may_be_left_out(field: &FieldDescriptor) -> bool {
     !field.is_required() && !is_required(field.parent_message(), field.name())
-}
-
-fn is_deprecated(field: &FieldDescriptor) -> bool {
-    let options = field.field_descriptor_proto().options.as_ref();
-    options.is_some_and(|options| options.deprecated())
 }

@@ -398,6 +398,13 @@ fn reviewed(
     let list = draft.value_of("batched_field").unwrap_or_default();
     let doubts = roles::doubts(single, batch, list, plan);
     draft.doubts.extend(doubts.into_iter().map(Doubt::ForOwner));
+    if let scopes @ [_, ..] = &roles::unfilled_scopes(single, batch, plan)[..] {
+        draft.doubts.push(Doubt::Testable(format!(
+            "a batch leaves {} empty, and {} may need that scope",
+            names(scopes),
+            batch.name()
+        )));
+    }
     if !loaded.overlooked.is_empty() {
         let fields = loaded.overlooked.join(", ");
         draft.doubts.push(Doubt::ForVerify(format!(

@@ -6,7 +6,7 @@
 use ferry_layers::wire::{FieldState, Made, Plan, SplitShape};
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 
-use super::fields::{fits, is_call_id, is_required, is_single, name};
+use super::fields::{fits, is_call_id, is_deprecated, is_optional, is_required, is_single, name};
 use crate::vocabulary::Name;
 
 /// How deep a reply's header is followed.
@@ -237,6 +237,28 @@ fn unfilled(batch: &MethodDescriptor, plan: &Plan) -> Vec<String> {
     let empty = plan.wrap().map_or(&[][..], |wrap| &wrap.empty).iter();
     let required = empty.filter(|field| is_required(&batch.input(), field));
     required.cloned().collect()
+}
+
+/// The scopes that only the request of `batch` has, unless the descriptors say whether it needs them.
+pub(super) fn unfilled_scopes(
+    single: &MethodDescriptor,
+    batch: &MethodDescriptor,
+    plan: &Plan,
+) -> Vec<FieldDescriptor> {
+    let (own, request) = (single.input(), batch.input());
+    let empty = plan.wrap().into_iter().flat_map(|wrap| &wrap.empty);
+    let mut fields = Vec::from_iter(empty.filter_map(|field| request.get_field_by_name(field)));
+    fields.retain(|field| {
+        let words = name(field);
+        let is_container =
+            is_single(field) && field.kind() != Kind::Bool && words.names_container();
+        let is_declared =
+            is_required(&request, field.name()) || is_optional(field) || is_deprecated(field);
+        (is_container || is_scope(field) && !words.labels_call())
+            && !is_declared
+            && own.get_field_by_name(field.name()).is_none()
+    });
+    fields
 }
 
 /// Whether one of `others` has the type of this `field` of `message`.

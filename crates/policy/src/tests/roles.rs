@@ -340,3 +340,26 @@ fn a_standard_status_comes_before_an_error_text() {
         assert!(keys.contains(&format!("status_field: {status} ")), "{keys}");
     }
 }
+
+#[test]
+fn a_scope_that_no_call_can_fill_is_a_doubt() {
+    for (field, is_doubted) in [
+        ("string parent = 2;", true),
+        ("int64 shelf_id = 2;", true),
+        ("string table_name = 2;", true),
+        ("Id project = 2;", true),
+        ("optional string parent = 2;", false),
+        ("string parent = 2 [deprecated = true];", false),
+        ("string request_id = 2;", false),
+        ("string batch_id = 2;", false),
+        ("string locale = 2;", false),
+    ] {
+        let found = doubts(TWINS, field, "");
+        assert_eq!(found.contains("that scope"), is_doubted, "{field}");
+        assert_eq!(found.is_empty(), !is_doubted, "{field}: {found}");
+    }
+    let types = "message One { string parent = 1; string id = 2; }
+        message All { string parent = 1; repeated One requests = 2; }";
+    let methods = "rpc GetUser(One) returns (User); rpc BatchGetUsers(All) returns (Users);";
+    assert!(first(methods, types).unwrap().starts_with("mode: enforce"));
+}

@@ -43,6 +43,19 @@ const SELECTORS: &[&str] = &[
     "after", "before", "start", "end", "first", "last", "min", "max", "than", "include", "exclude",
     "also",
 ];
+/// Words by which an id or a name labels the request itself.
+const OF_THE_CALL: &[&str] = &[
+    "batch",
+    "bulk",
+    "request",
+    "req",
+    "call",
+    "trace",
+    "span",
+    "correlation",
+    "operation",
+    "dedup",
+];
 /// Fields that say where records lie.
 const OF_SAMPLES: [&str; 9] = [
     "parent",
@@ -65,6 +78,16 @@ impl Name {
     /// Whether a field beside a list only says where its entries lie.
     pub(crate) fn is_scope_of_list(&self) -> bool {
         (self.ends_in_one_of(OF_LISTS) || self.names_one()) && !self.has(SELECTORS)
+    }
+
+    /// Whether a field of any type names what records lie in.
+    pub(crate) fn names_container(&self) -> bool {
+        (self.ends_in_one_of(OF_LISTS) || self.ends_in_one_of(&["scope"])) && !self.has(SELECTORS)
+    }
+
+    /// Whether a field such as `batch_id` only labels its request.
+    pub(crate) fn labels_call(&self) -> bool {
+        self.names_one() && self.named_thing().ends_in_one_of(OF_THE_CALL)
     }
 
     /// Whether all drafted samples share one value of the field.
