@@ -13,6 +13,7 @@ mod entries;
 mod envelope;
 mod fields;
 mod hazards;
+mod inner_lists;
 mod keys;
 mod legacy;
 mod limits;

@@ -363,3 +363,68 @@ fn a_scope_that_no_call_can_fill_is_a_doubt() {
     let methods = "rpc GetUser(One) returns (User); rpc BatchGetUsers(All) returns (Users);";
     assert!(first(methods, types).unwrap().starts_with("mode: enforce"));
 }
+
+/// Whether `init` doubts that each entry of the first of `methods` has one part.
+fn may_follow_list(methods: &str, in_entry: &str, in_part: &str) -> bool {
+    let types = format!(
+        "message Door {{ string gate_id = 1; }} message Wing {{ repeated Door doors = 1; }}
+         message Visit {{ string note = 1; {in_entry} }} message Part {{ bool allowed = 1; {in_part} }}
+         message In {{ repeated Visit visits = 1; }} message Out {{ repeated Part results = 1; }}"
+    );
+    let rule = inferred(methods, &types, true).methods.remove(0);
+    let is_doubted = rule.contains("a part for each");
+    assert_eq!(rule.contains("mode: observe"), is_doubted, "{rule}");
+    is_doubted
+}
+
+#[test]
+fn parts_that_may_follow_a_list_of_the_entry_are_a_doubt() {
+    let (check, create) = (
+        "rpc CheckVisits(In) returns (Out);",
+        "rpc CreateVisits(In) returns (Out);",
+    );
+    let doors = "repeated Door doors = 2;";
+    for (in_entry, in_part) in [
+        (doors, "string door_id = 2;"),
+        (doors, "string gate_id = 2;"),
+        (doors, "int32 door_index = 2;"),
+        (doors, "Door which = 2; repeated string duties = 3;"),
+        ("repeated int64 door_ids = 2;", "int64 door_id = 2;"),
+        ("repeated string tags = 2;", "string tag = 2;"),
+        ("map<string, string> doors = 2;", "string door = 2;"),
+        ("Wing wing = 2;", "string door_id = 2;"),
+    ] {
+        for methods in [check, create] {
+            assert!(
+                may_follow_list(methods, in_entry, in_part),
+                "{methods} {in_entry} {in_part}"
+            );
+        }
+    }
+    assert!(may_follow_list(check, doors, ""));
+}
+
+#[test]
+fn a_part_for_the_whole_entry_is_no_doubt() {
+    let (check, create) = (
+        "rpc CheckVisits(In) returns (Out);",
+        "rpc CreateVisits(In) returns (Out);",
+    );
+    let single = "rpc CheckVisit(Visit) returns (Part);";
+    let doors = "repeated Door doors = 2;";
+    for (methods, in_entry, in_part) in [
+        (check, "repeated string tags = 2;", ""),
+        (check, "repeated float vector = 2;", ""),
+        (check, doors, "repeated bool open = 2;"),
+        (check, doors, "string visit_id = 2;"),
+        (check, doors, "Visit visit = 2; string door_id = 3;"),
+        (create, doors, ""),
+        (&format!("{single} {check}"), doors, "string door_id = 2;"),
+        (&format!("{check} {single}"), doors, "string door_id = 2;"),
+    ] {
+        assert!(
+            !may_follow_list(methods, in_entry, in_part),
+            "{methods} {in_entry} {in_part}"
+        );
+    }
+}

@@ -129,4 +129,14 @@ impl Name {
     pub(crate) fn keyed_record(&self) -> Self {
         self.without(&OF_SAMPLES)
     }
+
+    /// `door` for `door_id` or `door_index`.
+    pub(crate) fn element_referent(&self) -> Self {
+        self.keyed_record().without(&["index", "idx", "position"])
+    }
+
+    /// `door` for `door_results` or `DoorResponse`.
+    pub(crate) fn subject_of_result(&self) -> Self {
+        self.without(&["result", "response", "reply", "status", "outcome", "answer"])
+    }
 }
