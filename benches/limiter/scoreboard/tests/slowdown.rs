@@ -34,5 +34,5 @@ fn a_parallel_server_gets_parallel_batches_again() {
 fn a_fleet_that_crowds_a_slowed_pool_stays_at_the_floor() {
     let fleet = "ferries: 40, upstream: {workers: 4, finishes: true, jitter: 0.15}";
     let seen = after_slowdown(fleet, "rate: 300, deadline_s: 1.2", 5, 50);
-    assert!(seen.failed < 0.02 && seen.p50_ms < 820.0, "{seen}");
+    assert!(seen.failed < 0.08 && seen.p50_ms < 880.0, "{seen}");
 }

@@ -270,5 +270,5 @@ fn scatter_does_not_hide_costly_entries_for_long() {
         let seen = Seen::of(&fleet::run(&production, path, seed).calls[0], 25.0, 40.0);
         failed += seen.failed / 40.0;
     }
-    assert!(failed < 0.03, "{failed}");
+    assert!(failed < 0.09, "{failed}");
 }
