@@ -2,7 +2,7 @@
 
 use std::{num::NonZeroUsize, ops::Range, path::PathBuf, thread};
 
-use super::anchors;
+use super::{anchors, scoreboard::Row};
 
 pub(crate) const HELP: &str = "\
 make bench NAME=limiter BENCH_ARGS='[FLAGS]'
@@ -12,6 +12,7 @@ Prints the scoreboard. For a single rule, it also lists the scenarios that are n
   --seeds N      the number of seeds; each draws one scenario for each row [100]
   --seed N       the first seed [1]
   --only RULE    grade this rule (may be repeated) [little]
+  --row NAME     draw only this row (may be repeated) [all]
   --threads N    runs at a time [one per core]
   --write-docs   write the scoreboard into docs/dev/limiter.md and
                  benches/limiter/results.md [--seed 600001]
@@ -31,6 +32,7 @@ pub(crate) struct Arguments {
     first_seed: Option<u64>,
     seeds: Option<u64>,
     only: Vec<&'static str>,
+    rows: Vec<Row>,
     threads: Option<usize>,
     pub(crate) write_docs: bool,
     pub(crate) direct: Option<PathBuf>,
@@ -47,6 +49,7 @@ impl Arguments {
                 "--seed" => arguments.first_seed = Some(number(&flag, &value()?)?),
                 "--seeds" => arguments.seeds = Some(number(&flag, &value()?)?),
                 "--only" => arguments.only.push(rule(&value()?)?),
+                "--row" => arguments.rows.push(row(&value()?)?),
                 "--threads" => arguments.threads = Some(count(&flag, &value()?)?),
                 "--write-docs" => arguments.write_docs = true,
                 "--direct" => arguments.direct = Some(value()?.into()),
@@ -62,6 +65,9 @@ impl Arguments {
         }
         if arguments.direct.is_some() && (arguments.write_docs || !arguments.only.is_empty()) {
             return Err("--direct: goes with neither --only nor --write-docs".into());
+        }
+        if !arguments.rows.is_empty() && (arguments.write_docs || arguments.direct.is_some()) {
+            return Err("--row: goes with neither --direct nor --write-docs".into());
         }
         Ok(arguments)
     }
@@ -87,6 +93,13 @@ impl Arguments {
         self.only.clone()
     }
 
+    pub(crate) fn rows(&self) -> &[Row] {
+        if self.rows.is_empty() {
+            return &Row::ALL;
+        }
+        &self.rows
+    }
+
     pub(crate) fn threads(&self) -> usize {
         let cores = || thread::available_parallelism().map_or(1, NonZeroUsize::get);
         self.threads.unwrap_or_else(cores)
@@ -98,6 +111,14 @@ fn rule(name: &str) -> Result<&'static str, String> {
     found.ok_or_else(|| {
         let known = anchors::NAMES.join(", ");
         format!("--only {name}: no such rule; there are {known}")
+    })
+}
+
+fn row(name: &str) -> Result<Row, String> {
+    let found = Row::ALL.into_iter().find(|row| row.name() == name);
+    found.ok_or_else(|| {
+        let known = Row::ALL.map(Row::name).join(", ");
+        format!("--row {name}: no such row; there are {known}")
     })
 }
 
@@ -138,6 +159,8 @@ mod tests {
             ("--seed 0", "must be 1 to"),
             ("--threads many", "must be 1 to"),
             ("--only greedy", "there are little"),
+            ("--row calm", "there are drawn"),
+            ("--row fleet --write-docs", "neither --direct"),
             ("--case", "a value must follow"),
             ("--sedes", "--seeds N"),
             ("--case pool", "needs --direct"),

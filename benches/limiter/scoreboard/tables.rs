@@ -7,27 +7,27 @@ use ferry_layers::limit::{LimitSettings, Limiter, Little, Mechanism};
 use super::{Contender, Drawn, Row, draw, score};
 use crate::anchors;
 
-/// The scenarios of all rows.
+/// The scenarios of some rows.
 pub(crate) struct Board {
     seeds: Range<u64>,
-    rows: Vec<Vec<Drawn>>,
+    rows: Vec<(Row, Vec<Drawn>)>,
     threads: usize,
 }
 
 impl Board {
-    pub(crate) fn draw(seeds: Range<u64>, threads: usize) -> Self {
-        let rows = Row::ALL.map(|row| draw(row, seeds.clone(), threads));
+    pub(crate) fn draw(rows: &[Row], seeds: Range<u64>, threads: usize) -> Self {
+        let drawn = |row: &Row| (*row, draw(*row, seeds.clone(), threads));
         Self {
+            rows: rows.iter().map(drawn).collect(),
             seeds,
-            rows: rows.into(),
             threads,
         }
     }
 
     fn heading(&self, subject: &str) -> String {
         let (first, last) = (self.seeds.start, self.seeds.end - 1);
-        let names = Row::ALL.map(Row::name).join(" | ");
-        let rule = "---|".repeat(Row::ALL.len() + 1);
+        let names = Vec::from_iter(self.rows.iter().map(|(row, _)| row.name())).join(" | ");
+        let rule = "---|".repeat(self.rows.len() + 1);
         format!(
             "Per cent good / collapsed, on seeds {first} to {last}:\n\n| {subject} | {names} |\n|{rule}"
         )
@@ -35,8 +35,8 @@ impl Board {
 
     fn line(&self, name: &str, limiter: Option<Contender<'_>>) -> String {
         let mut line = format!("\n| {name} |");
-        for row in &self.rows {
-            _ = write!(line, " {} |", score(row, limiter, self.threads));
+        for (_, drawn) in &self.rows {
+            _ = write!(line, " {} |", score(drawn, limiter, self.threads));
         }
         line
     }
@@ -65,7 +65,7 @@ impl Board {
 
     /// A line for `little` under the policy that `change` gives each scenario.
     fn variant(&self, name: &str, change: fn(&Drawn) -> Drawn) -> String {
-        let changed = |row: &Vec<Drawn>| row.iter().map(change).collect();
+        let changed = |(row, drawn): &(Row, Vec<Drawn>)| (*row, drawn.iter().map(change).collect());
         let board = Self {
             seeds: self.seeds.clone(),
             rows: self.rows.iter().map(changed).collect(),
@@ -89,7 +89,7 @@ impl Board {
     /// A line for each scenario in which the rule of this `name` is not good.
     pub(crate) fn misses(&self, name: &str) -> String {
         let mut lines = String::new();
-        for (row, drawn) in Row::ALL.iter().zip(&self.rows) {
+        for (row, drawn) in &self.rows {
             for miss in score(drawn, Some(&|| anchors::limiter(name)), self.threads).misses {
                 _ = writeln!(lines, "{} {miss}", row.name());
             }

@@ -15,6 +15,7 @@ pub(super) fn scenario(scenario: &Scenario, error: f64, seed: u64) -> Scenario {
     let mut rng = Rng::with_seed(!seed).fork();
     let mut verified = scenario.clone();
     verified.group_commit = true;
+    verified.verified.clear();
     for method in 0..scenario.methods() {
         let measured = measure(scenario, method, &mut rng);
         let profile = measured.and_then(|measured| measured.profile);
@@ -37,13 +38,14 @@ fn distorted(exact: Profile, error: f64, rng: &mut Rng) -> Profile {
     )
 }
 
-/// The staging server has the costs with which the scenario begins, and no pauses, quotas or slow calls.
+/// The staging server has the costs with which the scenario begins, and no pauses, incidents, quotas or slow calls.
 fn measure(scenario: &Scenario, method: usize, rng: &mut Rng) -> Option<Measured> {
     let mut loads = scenario.loads.iter().filter(|load| load.method == method);
     let main = loads.next()?;
     let first = loads.find(|load| load.until_s == Some(main.from_s));
     let upstream = Upstream {
         pause: None,
+        incident: None,
         requests_per_s: None,
         entries_per_s: None,
         ..scenario.upstream
