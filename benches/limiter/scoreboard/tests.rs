@@ -2,6 +2,7 @@
 
 mod lone;
 mod pipelines;
+mod recovery;
 mod rows;
 mod settings;
 mod shortcuts;
