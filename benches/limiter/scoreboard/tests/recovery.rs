@@ -44,3 +44,14 @@ fn fresh_calls_are_sent_after_a_slow_start() {
         }
     }
 }
+
+#[test]
+fn batches_shrink_after_a_slow_start() {
+    let loading = "from_s: 0, until_s: 6, fault: {delay: {share: 1, seconds: 6}}";
+    for calls in CALLS {
+        let load = format!("{calls} rate: 20, entry_ms: 300, deadline_s: 2");
+        for policy in POLICIES {
+            assert_recovers(policy, loading, &load, 36.0);
+        }
+    }
+}

@@ -55,3 +55,12 @@ fn threads_do_not_change_the_results() {
     };
     assert_eq!(misses(1), misses(3));
 }
+
+/// Two runs of each disturbance under each policy.
+#[test]
+#[ignore = "slow"]
+fn few_runs_stay_stuck_after_a_disturbance() {
+    let drawn = draw(Row::Recovery, 1..157, 1);
+    let score = score(&drawn, Some(&|| anchors::limiter("little")), 1);
+    assert!(score.good >= 146 && score.collapsed <= 5, "{score:#?}");
+}
