@@ -55,3 +55,14 @@ fn batches_shrink_after_a_slow_start() {
         }
     }
 }
+
+#[test]
+fn the_ceiling_rises_after_refusals() {
+    let refusals = "from_s: 6, until_s: 10, fault: refusals";
+    for calls in CALLS {
+        let load = format!("{calls} rate: 10, fixed_ms: 2000, deadline_s: 5");
+        for policy in POLICIES.into_iter().chain(["cheap_entries: true,"]) {
+            assert_recovers(policy, refusals, &load, 65.0);
+        }
+    }
+}

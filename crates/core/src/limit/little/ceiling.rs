@@ -12,6 +12,9 @@ const DECREASE: f64 = 0.7;
 /// A success raises it by so many batches, and by as much again for every so many successes in a row.
 const INCREASE: f64 = 0.02;
 const STREAK: f64 = 100.0;
+/// A success adds at least its latency divided by this time. So however slow the upstream is, a ceiling that
+/// is in use doubles in about 7 s.
+const RISE_TIME: Duration = Duration::from_secs(10);
 /// Refusals are no accident above this share of the latest replies, of which the newest has this weight.
 const FREQUENT: f64 = 0.1;
 const GAIN: f64 = 0.03;
@@ -69,7 +72,8 @@ impl Ceiling {
         if sample.outcome == Outcome::Success {
             self.carried = (CARRIED_KEPT * self.carried).max(in_flight);
             self.streak += 1.0;
-            self.batches += INCREASE * (1.0 + self.streak / STREAK);
+            let by_time = sample.rtt().div_duration_f64(RISE_TIME);
+            self.batches += by_time.max(INCREASE * (1.0 + self.streak / STREAK));
         }
         let is_congestion =
             is_queueing || in_flight > self.carried.ceil() || self.refused > FREQUENT;
