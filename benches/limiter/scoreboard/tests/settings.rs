@@ -263,3 +263,11 @@ fn only_the_first_costly_burst_fails() {
         assert_eq!(failed_bursts(&record), [first], "{sizes:?}");
     }
 }
+
+#[test]
+fn an_overdue_first_burst_does_not_prolong_the_cold_start() {
+    let yaml = "{linger_ms: 5, seconds: 30, \
+                loads: [{burst: 40, every_s: 1, entry_ms: 300, jitter: 0.02, deadline_s: 5}]}";
+    let first = &record(yaml, None).batches[0];
+    assert!(first.at < 5.0, "{first:?}");
+}

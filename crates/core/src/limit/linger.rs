@@ -68,8 +68,9 @@ struct Success {
 impl LingerBound {
     /// How many of the entries that a linger has `gathered` stay together, if their callers wait for `timeout`.
     pub(super) fn most(&self, now: Instant, gathered: u32, timeout: Option<Duration>) -> u32 {
+        let is_overdue = self.is_overdue(now, timeout);
         let timeout = self.seconds(timeout);
-        if self.is_quick(now, gathered, timeout) {
+        if !is_overdue && self.is_quick(gathered, timeout) {
             gathered
         } else {
             self.piece(timeout).min(gathered)
@@ -87,15 +88,25 @@ impl LingerBound {
     }
 
     /// Whether a batch of `entries` is expected within the aim, or in time and no later than its pieces.
-    fn is_quick(&self, now: Instant, entries: u32, timeout: f64) -> bool {
+    fn is_quick(&self, entries: u32, timeout: f64) -> bool {
         // A profile without a cost is the setting for entries that may cost anything.
         if self.profile.is_some_and(|known| !known.has_entry_cost()) {
             return false;
         }
+        self.forecast.latency(entries) <= self.allowed(timeout)
+    }
+
+    /// The latency up to which a batch is quick.
+    fn allowed(&self, timeout: f64) -> f64 {
         let if_split = SPLIT_ROUND_TRIPS * self.forecast.latency(1);
-        let allowed = if_split.clamp(AIM_OF_TIMEOUT * timeout, MOST_OF_TIMEOUT * timeout);
-        let is_overdue = |batch: Untried| (now - batch.sent).as_secs_f64() > allowed;
-        self.forecast.latency(entries) <= allowed && !self.untried.is_some_and(is_overdue)
+        if_split.clamp(AIM_OF_TIMEOUT * timeout, MOST_OF_TIMEOUT * timeout)
+    }
+
+    /// Whether a batch of a new size is in flight, and already slow.
+    pub(crate) fn is_overdue(&self, now: Instant, timeout: Option<Duration>) -> bool {
+        let allowed = self.allowed(self.seconds(timeout));
+        self.untried
+            .is_some_and(|batch| (now - batch.sent).as_secs_f64() > allowed)
     }
 
     /// The most entries that are answered within `timeout` whatever they cost.
