@@ -257,3 +257,36 @@ async fn a_flag_for_a_miss_gets_the_status_of_a_missing_part() {
         json!({"ok": [1], "else": "NOT_FOUND"})
     );
 }
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn parts_that_may_follow_a_list_of_the_entry_need_a_sample_with_several_elements() {
+    let proto = "service S { rpc GetAll(Visits) returns (Verdicts); }
+         message Door { string door_id = 1; } message Visit { string guest = 1; repeated Door doors = 2; }
+         message Visits { repeated Visit visits = 1; }
+         message Verdict { string door_id = 1; string pass = 2; } message Verdicts { repeated Verdict verdicts = 1; }";
+    let rule = "selector: t.S/GetAll\nread: true\nbatched_field: visits\n\
+                reply: {subresponse_field: verdicts, match: position}";
+    for (doors, mode) in [(1, "observe"), (2, "enforce")] {
+        let desk = staged(proto, rule, |_, asked| {
+            let visits = asked["visits"].as_array().into_iter().flatten();
+            let verdicts = visits.map(|visit| json!({"pass": visit["guest"]}));
+            Ok(json!({"verdicts": Vec::from_iter(verdicts)}))
+        })
+        .await;
+        let doors = Vec::from_iter((0..doors).map(|door| json!({"door_id": door.to_string()})));
+        let sample = |guest| {
+            format!(
+                "{}\n",
+                json!({"visits": [{"guest": guest, "doors": doors}]})
+            )
+        };
+        desk.write(
+            "samples.jsonl",
+            &["a-{{run}}", "b-{{run}}"].map(sample).concat(),
+        );
+        let (rule, out) = written(&desk, "").await;
+        assert_eq!(rule["mode"], mode, "{out}");
+        assert_eq!(out.contains("number of doors"), mode == "observe", "{out}");
+    }
+}

@@ -405,6 +405,23 @@ impl Sample {
     }
 }
 
+/// Whether a list or a map of this `name` has several elements, at any depth of `request`.
+pub(crate) fn has_several(request: &Value, name: &str) -> bool {
+    let is_long = |list: &Value| match list {
+        Value::Array(all) => all.len() > 1,
+        Value::Object(all) => all.len() > 1,
+        _ => false,
+    };
+    match request {
+        Value::Array(all) => all.iter().any(|one| has_several(one, name)),
+        Value::Object(fields) => {
+            field_at(request, name).is_some_and(is_long)
+                || fields.values().any(|one| has_several(one, name))
+        }
+        _ => false,
+    }
+}
+
 fn longest_list(value: &Value) -> usize {
     match value {
         // A vector is one value.
