@@ -20,8 +20,10 @@ const AIM_OF_TIMEOUT: f64 = 0.4;
 const MOST_OF_TIMEOUT: f64 = 0.9;
 /// The round trips that the last piece of a split batch may need: one to wait, and its own.
 const SPLIT_ROUND_TRIPS: f64 = 2.0;
-/// Before the first success, the proxy reports a cancelled batch as failed, but holds it for this many seconds.
-const CANCELLED_LASTS: f64 = 1.0;
+/// An error can be somebody's timeout if it came after this fraction of the callers' own, and after this multiple
+/// of a single call's latency.
+const CUT_OF_TIMEOUT: f64 = 0.1;
+const CUT_OF_SINGLE: f64 = 2.0;
 /// The timeout of callers without a deadline, until some give up.
 const ASSUMED_TIMEOUT: f64 = 10.0;
 /// If the first call takes this fraction of the timeout, the pieces of a batch cannot wait for each other.
@@ -51,6 +53,8 @@ pub struct LingerBound {
     smallest: Option<Success>,
     /// When callers without a deadline last gave up a batch.
     left_after: Option<f64>,
+    /// When an error last cut a batch off, unless a slower one has succeeded since.
+    cut_after: Option<f64>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -146,6 +150,7 @@ impl LingerBound {
         match self.outcome_of(sample) {
             Outcome::Success => {
                 self.left_after = self.left_after.map(|left| LEFT_AFTER_RISE * left);
+                self.cut_after.take_if(|cut| rtt > *cut);
                 let is_slow = rtt > AIM_OF_TIMEOUT * self.seconds(timeout);
                 if is_slow || self.per_entry.is_none_or(|known| per_entry < known) {
                     self.per_entry = Some(per_entry);
@@ -166,6 +171,9 @@ impl LingerBound {
                 if is_first && was_safe && self.smallest.is_some() {
                     return;
                 }
+                if sample.outcome != Outcome::TimedOut {
+                    self.cut_after = Some(rtt);
+                }
                 if timeout.is_none() {
                     self.left_after = Some(rtt);
                 }
@@ -181,14 +189,15 @@ impl LingerBound {
         }
     }
 
-    /// Counts a failure as a timeout if its callers may have cancelled it. Otherwise bursts that are too
-    /// large would never be split, since none of them succeeds.
+    /// Counts a late error as a timeout: a gateway, the server or the callers may have cut the batch off, each
+    /// with another status. Otherwise bursts that are too large would never be split, since none of them succeeds.
     fn outcome_of(&self, sample: &Sample) -> Outcome {
-        let may_be_cancelled = sample.outcome == Outcome::Failed
-            && self.smallest.is_none()
-            && sample.patience.is_none()
-            && sample.rtt().as_secs_f64() >= CANCELLED_LASTS;
-        if may_be_cancelled {
+        let timeout = self.seconds(sample.patience.map(super::Patience::length));
+        let late = (CUT_OF_TIMEOUT * timeout).max(CUT_OF_SINGLE * self.forecast.latency(1));
+        let may_be_cut = matches!(sample.outcome, Outcome::Failed | Outcome::Unavailable)
+            && sample.entries > 1
+            && sample.rtt().as_secs_f64() >= late;
+        if may_be_cut {
             Outcome::TimedOut
         } else {
             sample.outcome
@@ -204,6 +213,7 @@ impl LingerBound {
         }
         self.kept = self.kept.max(batch.entries);
         if batch.rtt > AIM_OF_TIMEOUT * timeout {
+            let timeout = self.cut_after.map_or(timeout, |cut| cut.min(timeout));
             let fitting = MOST_OF_TIMEOUT * timeout / batch.rtt * f64::from(batch.entries);
             self.kept = self.kept.max(fitting as u32);
         }
@@ -243,6 +253,27 @@ mod tests {
             bound.learn(&batch(50, millis, Outcome::Failed));
             assert_eq!(bound.most(Instant::now(), 50, None), most);
         }
+    }
+
+    #[test]
+    fn a_late_error_of_any_status_splits_the_next_burst() {
+        for outcome in [Outcome::Failed, Outcome::Unavailable] {
+            let mut bound = LingerBound::default();
+            bound.learn(&batch(1, 100, Outcome::Success));
+            bound.learn(&batch(50, 300, outcome));
+            assert_eq!(bound.most(Instant::now(), 50, None), 50);
+            bound.learn(&batch(50, 3_000, outcome));
+            assert!(bound.most(Instant::now(), 50, None) <= 25);
+        }
+    }
+
+    #[test]
+    fn slow_batches_grow_only_towards_the_time_of_a_late_error() {
+        let mut bound = LingerBound::default();
+        bound.learn(&batch(1, 200, Outcome::Success));
+        bound.cut_after = Some(6.0);
+        bound.learn(&batch(23, 4_600, Outcome::Success));
+        assert!((23..30).contains(&bound.most(Instant::now(), 40, None)));
     }
 
     #[test]
