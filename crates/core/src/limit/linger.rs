@@ -11,7 +11,7 @@ mod forecast;
 
 use std::time::{Duration, Instant};
 
-use self::forecast::Forecast;
+use self::forecast::{Forecast, MIN_TELLING_ENTRIES};
 use super::{Outcome, Profile, Sample};
 
 /// A batch may take this fraction of its callers' timeout.
@@ -156,7 +156,7 @@ impl LingerBound {
                     self.per_entry = Some(per_entry);
                 }
                 let entries = sample.entries;
-                if is_slow && entries > 1 && self.profile.is_none() {
+                if is_slow && entries >= MIN_TELLING_ENTRIES && self.profile.is_none() {
                     self.forecast.suspect(per_entry);
                 }
                 self.forecast.learn(Success { entries, rtt });
@@ -274,6 +274,17 @@ mod tests {
         bound.cut_after = Some(6.0);
         bound.learn(&batch(23, 4_600, Outcome::Success));
         assert!((23..30).contains(&bound.most(Instant::now(), 40, None)));
+    }
+
+    #[test]
+    fn one_slow_small_batch_splits_no_burst() {
+        for replies in [&[(1, 200), (2, 900)][..], &[(3, 4_500)]] {
+            let mut bound = LingerBound::default();
+            for &(entries, millis) in replies {
+                bound.learn(&batch(entries, millis, Outcome::Success));
+            }
+            assert_eq!(bound.most(Instant::now(), 50, None), 50);
+        }
     }
 
     #[test]

@@ -7,6 +7,8 @@ use crate::limit::Profile;
 
 /// The factor by which scatter alone may make two latencies differ.
 const SCATTER: f64 = 1.5;
+/// A smaller batch may have met a hiccup or a cold server. It counts only if its entries can explain its latency.
+pub(super) const MIN_TELLING_ENTRIES: u32 = 4;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Forecast {
@@ -65,7 +67,13 @@ impl Forecast {
         match self.span {
             Some([small, large]) if large.entries > small.entries => {
                 let further = f64::from(large.entries - small.entries);
-                let least = (large.rtt - SCATTER * small.rtt) / further;
+                let proportional = small.rtt * f64::from(large.entries) / f64::from(small.entries);
+                let is_hiccup = large.entries < MIN_TELLING_ENTRIES && large.rtt > proportional;
+                let least = if is_hiccup {
+                    0.0
+                } else {
+                    (large.rtt - SCATTER * small.rtt) / further
+                };
                 let most = (SCATTER * large.rtt - small.rtt) / further;
                 self.assumed_cost.min(most).max(least).max(0.0)
             }
