@@ -295,6 +295,12 @@ impl<Req> Batch<Req> {
         lock(&self.handed_over.0.verdicts).is_certain = true;
     }
 
+    /// Reports that its refusal was a timeout, which need not be about its size.
+    #[doc(hidden)]
+    pub fn report_cut_off(&self) {
+        lock(&self.handed_over.0.verdicts).may_be_stray = true;
+    }
+
     /// Reports that it is resent in halves, after a refusal that `took` this long.
     #[doc(hidden)]
     pub fn report_bisected(&self, took: Duration) {

@@ -199,6 +199,7 @@ where
             sent: now.into_std(),
             upstream_calls: AtomicU64::new(1),
             was_in_doubt: AtomicBool::default(),
+            was_cut_off: AtomicBool::default(),
             blame: Mutex::default(),
         };
         let share = Share {
@@ -247,6 +248,8 @@ struct Recovering<S> {
     /// What it has cost: itself, and the halves and single calls that have been sent for it.
     upstream_calls: AtomicU64,
     was_in_doubt: AtomicBool,
+    /// It outlasted a gateway, and its parts were resent.
+    was_cut_off: AtomicBool,
     blame: Mutex<Blame>,
 }
 

@@ -38,6 +38,8 @@ pub(crate) struct Verdicts {
     pub(crate) blamed: Option<usize>,
     /// The refusal can only be a configured limit, so an early probe would be refused too.
     pub(crate) is_certain: bool,
+    /// The refusal was a timeout, which a stall can cause at any size.
+    pub(crate) may_be_stray: bool,
     /// How long the refusal took, if the batch was then resent in halves.
     pub(crate) bisected_after: Option<Duration>,
 }
@@ -112,7 +114,9 @@ impl LargestBatch {
         let mut suspects = (0..size.len()).filter(|at| verdicts.blamed.is_none_or(|it| it == *at));
         let beyond = suspects.find(|at| size[*at] > self.taken[*at]);
         if beyond.is_none() {
-            if verdicts.taken.is_none() && verdicts.blamed.is_none() && self.strikes < STRIKES {
+            let is_proven =
+                verdicts.taken.is_some() && !verdicts.may_be_stray || verdicts.blamed.is_some();
+            if !is_proven && self.strikes < STRIKES {
                 return;
             }
             // The upstream's limit has fallen.
@@ -224,6 +228,23 @@ mod tests {
         let mut verdicts = Verdicts::default();
         verdicts.add([entries; 2], entries as usize, is_taken);
         verdicts
+    }
+
+    #[test]
+    fn only_timeouts_in_a_row_lower_a_size_that_was_answered() {
+        let (mut largest, now) = (LargestBatch::default(), Instant::now());
+        let mut timed_out = verdicts(32, false);
+        timed_out.add([16; 2], 16, true);
+        timed_out.may_be_stray = true;
+        for _ in 0..10 {
+            largest.learn(now, verdicts(32, true), true);
+            largest.learn(now, timed_out, true);
+            assert!(!largest.is_bounded());
+        }
+        for _ in 1..STRIKES {
+            largest.learn(now, timed_out, true);
+        }
+        assert_eq!(largest.most()[0], 16);
     }
 
     #[test]

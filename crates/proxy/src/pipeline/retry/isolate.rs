@@ -142,6 +142,8 @@ impl<S: Below> Recovering<S> {
             return None;
         }
         allowance.earn(cost);
+        self.was_cut_off.store(true, Relaxed);
+        batch.report_cut_off();
         let rest = Share {
             lone_read: LoneRead::Served,
             ..share.clone()

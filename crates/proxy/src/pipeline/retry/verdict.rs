@@ -23,7 +23,8 @@ impl<S: Below> Recovering<S> {
     /// Books the upstream calls that the batch has saved or cost, now that it has this `reply`.
     pub(super) fn book_cost(&self, reply: &BatchReply, calls: usize) {
         let (calls, made) = (calls as u64, self.upstream_calls.load(Relaxed));
-        if made > calls {
+        // After a timeout, batches become smaller or the stall ends. Single calls would only add load.
+        if made > calls && !self.was_cut_off.load(Relaxed) {
             let what = "resending calls of its batches takes more calls than forwarding them";
             let blame = lock(&self.blame);
             let evidence = match &self.errors().plan {
