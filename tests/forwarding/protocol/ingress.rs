@@ -5,6 +5,7 @@ use std::{
     fs,
     net::SocketAddr,
     sync::{Arc, Mutex},
+    time::Duration,
 };
 
 use bytes::Bytes;
@@ -23,7 +24,7 @@ use tonic::{
 
 use super::sidecar::{Keys, LONE, MANY, PATIENT, SHARED, SHARERS, Sidecar, item};
 use crate::support::{
-    client::grpc,
+    client::{grpc, with},
     policies,
     served::{ANY, Served},
 };
@@ -52,6 +53,11 @@ struct Ingress {
 impl Ingress {
     /// It gives `error` to requests with more than `most` entries.
     async fn start(error: Error, most: usize) -> Self {
+        Self::slow(error, most, Duration::ZERO).await
+    }
+
+    /// It also takes `latency` to answer the others.
+    async fn slow(error: Error, most: usize, latency: Duration) -> Self {
         let listener = TcpListener::bind(ANY).await.unwrap();
         let address = listener.local_addr().unwrap();
         let sizes = Arc::<Mutex<Vec<_>>>::default();
@@ -67,7 +73,11 @@ impl Ingress {
                     1
                 };
                 seen.lock().unwrap().push(size);
-                Ok::<_, Infallible>(if size > most { fail(error) } else { echo(body) })
+                if size > most {
+                    return Ok::<_, Infallible>(fail(error));
+                }
+                tokio::time::sleep(latency).await;
+                Ok(echo(body))
             }
         });
         let routes = Routes::default()
@@ -222,6 +232,27 @@ async fn after_a_split_later_reads_leave_in_smaller_batches() {
     for _ in 0..2 {
         assert_eq!(codes(&ferry).await, [Code::Ok; SHARERS]);
     }
+    let full = ingress.sizes().into_iter().filter(|size| *size == SHARERS);
+    assert_eq!(full.count(), 1);
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn reads_without_time_for_halves_may_be_retried_and_later_batches_are_smaller() {
+    // The lone read takes more than half of the time that is left.
+    let ingress = Ingress::slow((504, None), 1, Duration::from_secs(4)).await;
+    let ferry = Sidecar::start(ingress.address, READ).await;
+    let line = ferry.line().await;
+    let call = async |caller: usize| {
+        let asks = with(SHARED, &[("grpc-timeout", "7S")]);
+        let answer = line.ask(asks, item(&caller.to_string(), 8)).await;
+        answer.status().code() as i32
+    };
+    let mut first = join_all((0..SHARERS).map(call)).await;
+    first.sort_unstable();
+    let unavailable = Code::Unavailable as i32;
+    assert_eq!(first, [Code::Ok as i32, unavailable, unavailable]);
+    assert_eq!(codes(&ferry).await, [Code::Ok; SHARERS]);
     let full = ingress.sizes().into_iter().filter(|size| *size == SHARERS);
     assert_eq!(full.count(), 1);
 }

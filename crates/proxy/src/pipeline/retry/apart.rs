@@ -13,12 +13,14 @@ use crate::{
     pipeline::{
         prune::{split_reply, subset},
         record_calls::answer_early,
+        recover::LoneRead,
+        timeout::given_up,
     },
 };
 
 /// Bisection leaves one part in so many of the callers' time. If a half hangs, those who come after it
 /// can then still be told that nothing was done for them.
-const SPARED: u32 = 16;
+pub(super) const SPARED: u32 = 16;
 
 impl<S: Below> Recovering<S> {
     /// Finds each caller's own answer by halving: k entries at fault among n cost about
@@ -29,8 +31,7 @@ impl<S: Below> Recovering<S> {
             share.end -= share.remains() / SPARED;
         }
         lock(&self.blame).on_rejected(status.code());
-        self.report_refused(&share);
-        self.batch.report_bisected(now() - self.sent);
+        self.report_split(&share);
         if Failure::of(status).gateway_error() == Some(GatewayError::TooLarge) {
             // Batches become smaller until they fit, so this one is no cost of merging.
             self.upstream_calls.fetch_sub(1, Relaxed);
@@ -89,6 +90,10 @@ impl<S: Below> Recovering<S> {
         self.upstream_calls.fetch_add(1, Relaxed);
         let parts: Vec<Result<Bytes, _>> = match self.settle(share.clone(), made).await {
             Ok(reply) => split_reply(reply, count),
+            // ferry has given these reads up, and their clients may retry them as they could after the 504.
+            Err(status) if share.lone_read == LoneRead::Served && is_given_up(&status) => {
+                vec![Err(BatchError::Upstream(not_sent_again())); count]
+            }
             Err(status) => {
                 if Topic::of(status.code()) == Topic::Time {
                     self.upstream_calls.fetch_add(count as u64 - 1, Relaxed);
@@ -125,6 +130,12 @@ impl<S: Below> Recovering<S> {
         })
     }
 
+    /// Reports that `share` was refused as a whole, and is resent in parts.
+    pub(super) fn report_split(&self, share: &Share) {
+        self.report_refused(share);
+        self.batch.report_bisected(now() - self.sent);
+    }
+
     fn report_refused(&self, share: &Share) {
         subset(&self.batch, &Vec::from_iter(share.places.clone())).report_taken(false);
     }
@@ -146,4 +157,9 @@ fn not_sent_again() -> Status {
         "the batch was rejected, perhaps because of other calls, and this one could not be sent \
          again in time: it did not take effect",
     )
+}
+
+fn is_given_up(status: &Status) -> bool {
+    let own = given_up();
+    (status.code(), status.message()) == (own.code(), own.message())
 }

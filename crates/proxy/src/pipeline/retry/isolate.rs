@@ -6,6 +6,7 @@
 //! turn out to stick to their keys.
 
 use std::{
+    pin::pin,
     sync::atomic::{AtomicI64, Ordering::Relaxed},
     time::Duration,
 };
@@ -13,9 +14,14 @@ use std::{
 use bytes::Bytes;
 use ferry_layers::batch::BatchError;
 use futures_util::future::join_all;
+use tokio::time::timeout;
 use tonic::Status;
 
-use super::{Below, Parts, Recovering, apart::obey, attempt::Share};
+use super::{
+    Below, Part, Parts, Recovering,
+    apart::{SPARED, obey},
+    attempt::Share,
+};
 use crate::{
     call::rpc_status::Throttle,
     call::{Failure, codes::Topic, is_from_upstream},
@@ -126,18 +132,23 @@ impl<S: Below> Recovering<S> {
         let allowance = &self.rules.methods[batch.requests[0].method].allowance;
         let waiting = Vec::from_iter(still_waiting(batch, &share.places));
         let place = fastrand::choice(waiting)?;
-        // The other half of the time lets the callers get `status` before their deadlines.
+        // The other half of the time lets the callers retry before their deadlines.
         let patience = share.remains() / 2;
         let may_resend = matches!(Throttle::of(status), Throttle::After(pause) if pause < patience);
         if !allowance.is_left() || !may_resend {
             return None;
         }
         let mut lone = share.part(place..place + 1);
-        lone.end -= patience;
-        obey(status, &lone).await;
+        lone.end -= share.remains() / SPARED;
         let cost = COST * i64::from(batch.requests[place].piece.entries());
         allowance.0.fetch_add(cost, Relaxed);
-        let own = self.send_apart(lone, status).await;
+        let mut own = pin!(async {
+            obey(status, &lone).await;
+            self.send_apart(lone.clone(), status).await
+        });
+        let Ok(own) = timeout(patience, &mut own).await else {
+            return Some(self.await_late_read(share, place, own, status).await);
+        };
         if is_down(&own) {
             return None;
         }
@@ -151,6 +162,29 @@ impl<S: Below> Recovering<S> {
         let mut parts = self.bisect(rest, status).await;
         parts[place - share.places.start] = own;
         Some(parts)
+    }
+
+    /// No time is left for halves, so the others of `share` get `status`. If the `lone` read at `place` is
+    /// served after all, later batches are smaller.
+    async fn await_late_read(
+        &self,
+        share: &Share,
+        place: usize,
+        lone: impl Future<Output = Part>,
+        status: &Status,
+    ) -> Parts {
+        let shared = Err(BatchError::Upstream(status.clone()));
+        for other in share.places.clone().filter(|other| *other != place) {
+            answer_early(&self.batch, other, std::slice::from_ref(&shared));
+        }
+        let own = lone.await;
+        let mut parts = vec![shared; share.places.len()];
+        if !is_down(&own) {
+            self.report_split(share);
+            self.batch.report_cut_off();
+            parts[place - share.places.start] = own;
+        }
+        parts
     }
 
     /// The answer to the one call of `share` by itself, or the `shared` status if it cannot be sent.
