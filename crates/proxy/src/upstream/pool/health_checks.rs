@@ -122,7 +122,7 @@ pub(super) async fn poll_health(pool: &ConnectionPool, services: PolledServices)
     let mut names = services.names.subscribe();
     _ = names.wait_for(|all| !all.is_empty()).await;
     let mut pauses = Pauses::default();
-    let mut sources = vec![Source::default(); MAX_SERVICES];
+    let mut sources = <[Source; MAX_SERVICES]>::default();
     let (mut has_lost_connection, mut was_closed) = (false, false);
     let mut stale = None;
     loop {

@@ -5,14 +5,18 @@
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
-use tokio::time::{Instant, timeout};
+use futures_util::FutureExt as _;
+use tokio::{
+    task::JoinHandle,
+    time::{Instant, timeout},
+};
 use tonic::Code;
 use tonic_health::pb::health_check_response::ServingStatus;
 
 use super::ask::{Method, POLL_TIMEOUT, ask};
 use crate::upstream::pool::{Connection, Target};
 
-/// After this time without an answer to Check, Watch is called too. A kubelet waits as long.
+/// After this time without an answer to a Check that has never worked, Watch is called too. A kubelet waits as long.
 const SLOW_CHECK: Duration = Duration::from_secs(1);
 /// How long a method that is of no use is left alone, while the other is polled.
 const SKIP_FOR: Duration = Duration::from_secs(60);
@@ -62,8 +66,13 @@ pub(super) struct Polled {
 }
 
 /// Which methods are polled for one service at one address.
-#[derive(Clone, Debug, Default)]
+#[derive(Debug, Default)]
 pub(super) struct Source {
+    /// Check has given a quick verdict, or NOT_SERVING. If it is slow later, the server is in trouble:
+    /// a Watch may then cost it a thread, or be a stub that always says SERVING.
+    has_working_check: bool,
+    /// The slow Check that Watch has overtaken. It ends within [`POLL_TIMEOUT`].
+    overtaken: Option<JoinHandle<Polled>>,
     /// Set while Watch stands in for Check: when Check is due for another try.
     retry_check_at: Option<Instant>,
     /// Until then, a failed Check is not followed by Watch.
@@ -76,10 +85,24 @@ impl Source {
         &mut self,
         connection: &Arc<Connection>,
         target: &Target,
-        service: &str,
+        service: &Arc<str>,
         may_be_slow: bool,
     ) -> Polled {
-        let call = |method| timed(connection, target, method, service);
+        let call = |method| {
+            timed(
+                Arc::clone(connection),
+                target.clone(),
+                method,
+                Arc::clone(service),
+            )
+        };
+        let overtaken = self.overtaken.take_if(|check| check.is_finished());
+        if let Some(Ok(checked)) = overtaken.and_then(JoinHandle::now_or_never)
+            && checked.answer == Answer::Verdict(ServingStatus::NotServing)
+        {
+            self.has_working_check = true;
+            self.retry_check_at = None;
+        }
         if let Some(at) = self.retry_check_at
             && (Instant::now() < at || !may_be_slow)
         {
@@ -89,18 +112,25 @@ impl Source {
             }
         }
         self.retry_check_at = None;
-        let mut check = pin!(call(Method::Check));
+        let mut check = Box::pin(call(Method::Check));
         let mut watch = pin!(call(Method::Watch));
         let checked = match timeout(SLOW_CHECK, &mut check).await {
-            Ok(checked) => checked,
+            Ok(checked) => {
+                self.has_working_check |= checked.answer.is_verdict();
+                checked
+            }
+            Err(_) if self.has_working_check => check.await,
             Err(_) => tokio::select! {
                 biased; // after a stall of the server, both may be ready
                 checked = &mut check => checked,
                 watched = &mut watch => {
-                    if watched.answer.is_verdict() {
-                        return self.switch_to_watch(watched, target);
+                    if !watched.answer.is_verdict() {
+                        return check.await;
                     }
-                    return check.await;
+                    if watched.answer != Answer::Verdict(ServingStatus::NotServing) {
+                        self.overtaken = Some(tokio::spawn(check));
+                    }
+                    return self.switch_to_watch(watched, target);
                 }
             },
         };
@@ -115,10 +145,15 @@ impl Source {
     fn after_both(&mut self, checked: Polled, watched: Polled, target: &Target) -> Polled {
         match (checked.answer, watched.answer) {
             // The failure may pass, so the next poll begins with Check again.
-            (Answer::Failed, Answer::Verdict(_)) => Polled {
-                took: checked.took + watched.took,
-                ..watched
-            },
+            (failure, Answer::Verdict(_))
+                if failure == Answer::Failed
+                    || failure == Answer::Silent && self.has_working_check =>
+            {
+                Polled {
+                    took: checked.took + watched.took,
+                    ..watched
+                }
+            }
             (_, Answer::Verdict(_)) => self.switch_to_watch(watched, target),
             // Watch is the only hope, so it is retried with back-off.
             (Answer::Refused, Answer::Failed | Answer::Silent) => Polled {
@@ -141,13 +176,13 @@ impl Source {
 }
 
 async fn timed(
-    connection: &Arc<Connection>,
-    target: &Target,
+    connection: Arc<Connection>,
+    target: Target,
     method: Method,
-    service: &str,
+    service: Arc<str>,
 ) -> Polled {
     let began = Instant::now();
-    let reply = timeout(POLL_TIMEOUT, ask(connection, target, method, service)).await;
+    let reply = timeout(POLL_TIMEOUT, ask(&connection, &target, method, &service)).await;
     Polled {
         answer: Answer::of(reply.ok().flatten()),
         took: began.elapsed(),

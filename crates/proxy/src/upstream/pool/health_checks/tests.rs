@@ -31,6 +31,7 @@ enum Does {
     /// It reports the status after this time.
     Answer(Duration),
     Fail(Code),
+    AlwaysServe,
 }
 
 const QUICK: Does = Does::Answer(MS);
@@ -147,12 +148,16 @@ async fn serve(service: &Mutex<Service>, is_watch: bool, mut respond: SendRespon
     };
     match does {
         Does::Answer(time) => sleep(time).await,
+        Does::AlwaysServe => {}
         Does::Fail(code) => return crate::upstream::stub::fail(respond, &Status::new(code, "")),
     }
     let Ok(mut body) = respond.send_response(Response::new(()), false) else {
         return;
     };
-    let status = lock(service).status.into();
+    let status = match does {
+        Does::AlwaysServe => ServingStatus::Serving.into(),
+        _ => lock(service).status.into(),
+    };
     _ = body.send_data(
         framed(&HealthCheckResponse { status }.encode_to_vec()),
         false,
@@ -317,5 +322,32 @@ async fn steady_traffic_never_waits() {
     for _ in 0..200 {
         assert_eq!(replica.call(None).await, Duration::ZERO);
         sleep(SECOND).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_check_that_has_worked_is_not_replaced_while_it_is_slow() {
+    for (check, max_watches) in [(Does::Answer(2 * SECOND), 0), (HANGS, 4)] {
+        let replica = Replica::start(QUICK, QUICK).await;
+        replica.traffic(5 * SECOND).await;
+        lock(&replica.service).check = check;
+        replica.stop_serving();
+        replica.traffic(8 * SECOND).await;
+        assert!(replica.is_avoided(), "{check:?}");
+        lock(&replica.service).status = ServingStatus::Serving;
+        replica.traffic(20 * SECOND).await;
+        let watches = lock(&replica.service).watches;
+        assert!(watches <= max_watches, "{watches} with {check:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_not_serving_overrules_a_stub_of_watch() {
+    let replica = Replica::start(Does::Answer(2 * SECOND), Does::AlwaysServe).await;
+    replica.stop_serving();
+    replica.traffic(8 * SECOND).await;
+    for _ in 0..100 {
+        assert!(replica.is_avoided());
+        replica.traffic(SECOND).await;
     }
 }
