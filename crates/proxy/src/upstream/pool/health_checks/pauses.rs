@@ -42,22 +42,24 @@ pub(super) struct Round {
 pub(super) struct Pauses {
     /// The bound on the next pause; `None` before the first round.
     ceiling: Option<Duration>,
+    /// The time of the last round without NOT_SERVING.
+    took_while_serving: Duration,
 }
 
 impl Pauses {
     /// The pause after `round` while there are calls.
     pub(super) fn after(&mut self, round: Round) -> Duration {
-        let for_cost = (PAUSE_PER_ROUND * round.took).clamp(POLL_EVERY, POLL_RARELY);
+        if !round.is_not_serving {
+            self.took_while_serving = round.took;
+        }
+        // A Check may be slow only while it fails, and such a replica gets no calls until a later round.
+        let took = round.took.min(self.took_while_serving);
+        let for_cost = (PAUSE_PER_ROUND * took).clamp(POLL_EVERY, POLL_RARELY);
         let wanted = match round.outcome {
             Outcome::Answered | Outcome::Refused => for_cost,
             Outcome::Unanswered => POLL_RARELY,
         };
-        let ceiling = match self.ceiling {
-            Some(ceiling) => ceiling,
-            // A replica that is starting gets no calls until a later round.
-            None if round.is_not_serving => POLL_EVERY,
-            None => for_cost.min(MAX_FIRST_PAUSE),
-        };
+        let ceiling = self.ceiling.unwrap_or(for_cost.min(MAX_FIRST_PAUSE));
         let pause = wanted.min(ceiling);
         let growth = if wanted > POLL_EVERY { MAX_GROWTH } else { 1 };
         self.ceiling = Some(growth * pause);
@@ -99,7 +101,11 @@ mod tests {
     fn one_slow_round_delays_no_poll() {
         let all = pauses(Outcome::Answered, false, [1, 900, 1, 900, 900, 900]);
         assert_eq!(all, [1_000, 1_000, 1_000, 1_000, 4_000, 16_000]);
-        assert_eq!(pauses(Outcome::Answered, true, [900, 1]), [1_000; 2]);
+    }
+
+    #[test]
+    fn the_return_of_a_replica_is_seen_soon() {
+        assert_eq!(pauses(Outcome::Answered, true, [900; 4]), [1_000; 4]);
     }
 
     #[test]
