@@ -227,7 +227,8 @@ fn a_key_that_changes_a_policy_changes_its_description() {
     let load = |file: &Value| {
         let mut policy = Policy::load(&file.to_string(), Path::new("policy.yaml")).ok()?;
         policy.text = "".into();
-        Some((format!("{policy:?}"), policy::describe(&policy)))
+        let shown = (policy::describe(&policy), policy::warnings(&policy));
+        Some((format!("{policy:?}"), shown))
     };
     let [rows, _] = policy::key_rows();
     let mut is_shown = BTreeMap::new();
