@@ -180,7 +180,7 @@ async fn a_cleared_field_whose_refusals_no_setting_can_read_ends_merging() {
     let desk = ledger(false, "bool lost = 2;", "no_failure: [results.held, lost]").await;
     enforce(&desk);
     let answers = "--refusals Put=results.status:0 --refusals Put=lost:false";
-    let (rule, out) = written(&desk, &format!("{PROMISES} --ask-again {answers}")).await;
+    let (rule, out) = written(&desk, &format!("{PROMISES} {answers}")).await;
     assert!(
         rule["mode"] == "observe" && out.contains("two possible meanings"),
         "{out}"
