@@ -13,8 +13,9 @@ const SHOWN_VALUES: usize = 4;
 /// The most characters of a text that it shows.
 const SHOWN_CHARS: usize = 40;
 
-/// What the trials saw in a field, and the answer that this suggests.
-pub(super) fn described(found: &FieldValues, roles: &Roles<'_>) -> String {
+/// What the trials saw in a field, and the answer that this suggests. If the rule `has_passed` its trials
+/// as it is, it already handles a read's misses.
+pub(super) fn described(found: &FieldValues, roles: &Roles<'_>, has_passed: bool) -> String {
     let shown = |value: &Seen| match (value, found.field.kind()) {
         (Seen::Number(flag), Kind::Bool) => (*flag != 0).to_string(),
         (Seen::Number(bits), Kind::Float | Kind::Double) => {
@@ -79,7 +80,7 @@ pub(super) fn described(found: &FieldValues, roles: &Roles<'_>) -> String {
     } else if found.follows_size {
         text += &format!("; if a refusal lowers it, answer {path}:{ENTRIES}");
     } else if roles.resends
-        && roles.unwraps
+        && has_passed
         && found
             .failures
             .values()
