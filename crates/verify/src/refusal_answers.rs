@@ -10,6 +10,8 @@ pub(crate) const NONE: &str = "none";
 const EMPTY: &str = "empty";
 /// Stands for the value of a count that a refusal lowers.
 pub(crate) const ENTRIES: &str = "entries";
+/// Stands for the values of a number that looks like a sum of the parts, and counts something else.
+pub(crate) const ANY: &str = "any";
 
 /// A field that the owner is asked about.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -38,6 +40,8 @@ pub(crate) enum Stored {
     Entries,
     /// Certain texts, or numbers of a type that is no code. No setting can list them.
     Unlisted,
+    /// All of them: the field is no sign of anything.
+    Any,
 }
 
 /// Whether a status can read its code from a field of this kind.
@@ -95,6 +99,9 @@ impl Sign {
             .kind()
             .as_enum()
             .is_some_and(|all| all.get_value_by_name(values).is_some());
+        if values == ANY && !is_value {
+            return Self::new(path, reply, Stored::Any).map(Some);
+        }
         if values == EMPTY && !is_value {
             ensure!(
                 !is_code(&field.kind()) || field.supports_presence() || field.is_list(),

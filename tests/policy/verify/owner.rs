@@ -148,6 +148,18 @@ async fn counts_that_the_owner_leaves_out_are_compared_with_the_parts() {
         assert_eq!(rule["mode"], "enforce", "{out}");
         assert_eq!(rule["reply"]["counts"], counts);
         desk.succeeds("check --strict policy.yaml").await;
+
+        let (rule, out) = written(&desk, "--refusals Put=m:any").await;
+        assert!(
+            rule["mode"] == "enforce" && rule["reply"]["counts"]["m"].is_null(),
+            "{out}"
+        );
+        assert!(
+            rule["reply"]["no_failure"]
+                .as_array()
+                .unwrap()
+                .contains(&json!("m"))
+        );
     }
 }
 

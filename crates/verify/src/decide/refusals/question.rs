@@ -4,7 +4,7 @@ use prost_reflect::Kind;
 
 use super::{Roles, suggested};
 use crate::{
-    refusal_answers::{ENTRIES, Stored},
+    refusal_answers::{ANY, ENTRIES, Stored},
     trials::reply_values::{FieldValues, Seen},
 };
 
@@ -73,8 +73,9 @@ pub(super) fn described(found: &FieldValues, roles: &Roles<'_>, has_passed: bool
         || found.successes.iter().all(Seen::is_default)
         || matches!(suggested(found), Stored::Codes(_)) && !found.varies();
     if roles.tally(found).is_some() {
-        text +=
-            "; leave it out if it only sums up the parts, which ferry then checks in each reply";
+        text += &format!(
+            "; leave it out if it only sums up the parts, which ferry then checks in each reply; if it counts anything else, answer {path}:{ANY}"
+        );
     } else if roles.part.is_some() && !roles.is_of_entry(path) {
         text += "; leave it out unless it can show a refusal that the parts do not";
     } else if found.follows_size {
