@@ -302,3 +302,29 @@ async fn parts_that_may_follow_a_list_of_the_entry_need_a_sample_with_several_el
         assert_eq!(out.contains("number of doors"), mode == "observe", "{out}");
     }
 }
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_list_method_needs_that_promise_if_its_parts_could_mark_a_refusal() {
+    for (field, is_asked) in [("", false), ("bool kept = 3;", true)] {
+        let proto = format!(
+            "service S {{ rpc PutAll(Entries) returns (Reply); }}
+             message Entry {{ string id = 1; bool draft = 2; }} message Entries {{ repeated Entry entries = 1; }}
+             message Part {{ Entry entry = 1; {field} }} message Reply {{ repeated Part results = 1; }}"
+        );
+        let rule =
+            "selector: t.S/PutAll\nbatched_field: entries\nreply: {subresponse_field: results}";
+        let desk = staged(&proto, rule, |_, asked| {
+            let entries = asked["entries"].as_array().into_iter().flatten();
+            Ok(json!({"results": Vec::from_iter(entries.map(|entry| json!({"entry": entry})))}))
+        })
+        .await;
+        let sample = |id| format!("{}\n", json!({"entries": [{"id": id}]}));
+        desk.write(
+            "samples.jsonl",
+            &["a-{{run}}", "b-{{run}}"].map(sample).concat(),
+        );
+        let (_, out) = written(&desk, "").await;
+        assert_eq!(out.contains(INDEPENDENT), is_asked, "{out}");
+    }
+}
