@@ -77,7 +77,10 @@ impl Profile {
         self.entry_cost() * self.latency().as_secs_f64()
     }
 
-    pub(super) const fn has_entry_cost(self) -> bool {
+    /// Whether the cost of an entry is known.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn has_entry_cost(self) -> bool {
         self.has_entry_cost
     }
 

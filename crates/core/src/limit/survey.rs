@@ -270,7 +270,10 @@ impl Survey {
         let group_commit = self.has_group_commit();
         // `cheap_entries` also asks for a cautious start, which would slow a wide server.
         let is_wide = !group_commit && concurrency.is_some_and(|busy| busy > NARROW);
-        let profile = |busy| Profile::new(busy, call, entry_cost.unwrap_or(0.0), self.jitter());
+        let profile = |busy| match entry_cost {
+            Some(cost) => Profile::new(busy, call, cost, self.jitter()),
+            None => Profile::new(busy, call, 0.0, self.jitter()).without_entry_cost(),
+        };
         Some(Measured {
             call,
             batch,

@@ -39,11 +39,15 @@ impl Capacity {
 
     pub(crate) fn setting(&self) -> Setting {
         let profile = self.profile;
+        let cost = if profile.has_entry_cost() {
+            format!(", entry_cost: {}", profile.entry_cost())
+        } else {
+            String::new()
+        };
         let value = format!(
-            "{{concurrency: {}, latency: {:.2}ms, entry_cost: {}, jitter: {:.2}}}",
+            "{{concurrency: {}, latency: {:.2}ms{cost}, jitter: {:.2}}}",
             self.concurrency,
             (profile.latency().as_secs_f64() * 1e3).max(0.01),
-            profile.entry_cost(),
             profile.jitter(),
         );
         Setting {
@@ -75,5 +79,25 @@ impl fmt::Display for Capacity {
             write!(to, ", and waiting ones commit together")?;
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn a_cost_that_was_not_measured_is_not_written() {
+        let free = Profile::new(4, Duration::from_millis(20), 0.0, 0.0);
+        for (profile, is_written) in [(free, true), (free.without_entry_cost(), false)] {
+            let capacity = Capacity {
+                concurrency: 4,
+                group_commit: false,
+                profile,
+            };
+            assert_eq!(capacity.setting().value.contains("entry_cost"), is_written);
+        }
     }
 }
