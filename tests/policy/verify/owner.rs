@@ -50,7 +50,13 @@ async fn ledger(rolls_back: bool, outer: &'static str, keys: &str) -> Desk {
         }
         let part = |entry| json!({"entry": entry, "status": if is_valid(&entry) { 0 } else { 9 }});
         let mut reply = json!({"results": Vec::from_iter(entries.iter().map(part))});
-        for (name, count) in [("m", valid.len()), ("n", entries.len() - valid.len())] {
+        let (stored, refused) = (valid.len(), entries.len() - valid.len());
+        for (name, count) in [
+            ("m", stored),
+            ("accepted", stored),
+            ("k", refused),
+            ("invalid", refused),
+        ] {
             if outer.contains(&format!(" {name} ")) {
                 reply[name] = json!(count);
             }
@@ -132,12 +138,17 @@ async fn counts_that_the_owner_leaves_out_are_compared_with_the_parts() {
     for (accounts, counts) in [
         (
             &["a", "b", "frozen"][..],
-            json!({"m": "stored", "n": "failed"}),
+            json!({"accepted": "stored", "m": "stored", "k": "failed"}),
         ),
-        // Without a refusal, `m` may count all entries, and `n` anything.
-        (&["a", "b"], json!({"m": "processed"})),
+        // Without a refusal, `m` and `k` may count anything.
+        (&["a", "b"], json!({"accepted": "processed"})),
     ] {
-        let desk = ledger(false, "int32 m = 2; int32 n = 3;", CLEARED).await;
+        let desk = ledger(
+            false,
+            "int32 m = 2; int32 k = 3; int32 accepted = 4; int32 invalid = 5;",
+            CLEARED,
+        )
+        .await;
         write_samples(&desk, accounts);
         let (_, out) = written(&desk, PROMISES).await;
         assert!(
@@ -149,16 +160,16 @@ async fn counts_that_the_owner_leaves_out_are_compared_with_the_parts() {
         assert_eq!(rule["reply"]["counts"], counts);
         desk.succeeds("check --strict policy.yaml").await;
 
-        let (rule, out) = written(&desk, "--refusals Put=m:any").await;
+        let (rule, out) = written(&desk, "--refusals Put=accepted:any").await;
         assert!(
-            rule["mode"] == "enforce" && rule["reply"]["counts"]["m"].is_null(),
+            rule["mode"] == "enforce" && rule["reply"]["counts"]["accepted"].is_null(),
             "{out}"
         );
         assert!(
             rule["reply"]["no_failure"]
                 .as_array()
                 .unwrap()
-                .contains(&json!("m"))
+                .contains(&json!("accepted"))
         );
     }
 }

@@ -27,7 +27,7 @@ pub(crate) use self::{
 pub use self::{
     keys::{is_idempotency_key, is_request_id, key_rank},
     replies::{
-        counts_refusals, is_clock, is_log_position, is_outcome, may_be_same_value,
+        Counts, counts, is_clock, is_log_position, is_outcome, may_be_same_value,
         may_need_all_entries,
     },
     requests::is_range_word,

@@ -218,13 +218,26 @@ mod tests {
     }
 }
 
-/// Whether a number of this `name` seems to count the entries that were refused. Duplicates and skipped
-/// entries may get OK.
+/// What the name of a number beside the parts suggests that it counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Counts {
+    /// The entries that succeeded, or all.
+    Entries,
+    /// The entries that were refused, for whatever reason.
+    Refusals,
+    /// Entries of one kind, such as duplicates, which may or may not be refused.
+    OneKind,
+}
+
+/// `None` if the `name` suggests nothing.
 #[must_use]
-pub fn counts_refusals(name: &str) -> bool {
+pub fn counts(name: &str) -> Option<Counts> {
     let refused = [
         "error", "errors", "failed", "failure", "failures", "rejected", "refused",
     ];
-    loader::counted(name, "batch", "entries") == Some(loader::Counted::Failures)
-        && Name::of(name).has_word(&refused)
+    Some(match loader::counted(name, "batch", "entries")? {
+        loader::Counted::All | loader::Counted::Successes => Counts::Entries,
+        loader::Counted::Failures if Name::of(name).has_word(&refused) => Counts::Refusals,
+        loader::Counted::Failures => Counts::OneKind,
+    })
 }
