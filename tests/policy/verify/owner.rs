@@ -339,3 +339,29 @@ async fn a_list_method_needs_that_promise_if_its_parts_could_mark_a_refusal() {
         assert_eq!(out.contains(INDEPENDENT), is_asked, "{out}");
     }
 }
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_single_method_that_refuses_inside_its_reply_needs_that_promise_too() {
+    for (value, is_asked) in [("REBOOKED", false), ("DECLINED", true)] {
+        let proto = format!(
+            "service S {{ rpc Put(Entry) returns (Receipt); rpc PutAll(Entries) returns (Reply); }}
+             message Entry {{ string id = 1; }} message Entries {{ repeated Entry entries = 1; }}
+             enum Verdict {{ BOOKED = 0; {value} = 1; }} message Receipt {{ string id = 1; Verdict verdict = 2; }}
+             message Reply {{ repeated Receipt results = 1; }}"
+        );
+        let rule = "selector: t.S/Put\ncall: t.S/PutAll\nbatched_field: entries\nreply: {subresponse_field: results}";
+        let desk = staged(&proto, rule, |method, asked| match method {
+            "Put" => Ok(asked),
+            _ => Ok(json!({"results": asked["entries"].as_array().cloned().unwrap_or_default()})),
+        })
+        .await;
+        let sample = |id| format!("{}\n", json!({"id": id}));
+        desk.write(
+            "samples.jsonl",
+            &["a-{{run}}", "b-{{run}}"].map(sample).concat(),
+        );
+        let (_, out) = written(&desk, "--refusals Put=none").await;
+        assert_eq!(out.contains(INDEPENDENT), is_asked, "{out}");
+    }
+}

@@ -28,7 +28,7 @@ pub use self::{
     keys::{is_idempotency_key, is_request_id, key_rank},
     replies::{
         Counts, counts, is_clock, is_log_position, is_outcome, may_be_same_value,
-        may_need_all_entries,
+        may_need_all_entries, suggests_refusal,
     },
     requests::is_range_word,
     secrets::{may_be_secret, may_hold_secret, only_routes},

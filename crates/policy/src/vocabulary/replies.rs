@@ -241,3 +241,9 @@ pub fn counts(name: &str) -> Option<Counts> {
         loader::Counted::Failures => Counts::OneKind,
     })
 }
+
+/// Whether a field, or a value of an enum, with this `name` suggests that an entry was turned down.
+#[must_use]
+pub fn suggests_refusal(name: &str) -> bool {
+    Name::of(name).is_refusal()
+}
