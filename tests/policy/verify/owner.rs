@@ -279,6 +279,18 @@ async fn a_flag_for_a_miss_gets_the_status_of_a_missing_part() {
         rule["reply"]["status"],
         json!({"ok": [1], "else": "NOT_FOUND"})
     );
+
+    let desk = library(
+        "missing: NOT_FOUND",
+        &["doc-{{run}}-a", "doc-{{run}}-b", "gone"],
+    )
+    .await;
+    let answers = "--refusals Get=results.found:true --refusals Get=results.hidden:false";
+    let (rule, out) = written(&desk, answers).await;
+    assert_eq!(
+        rule["reply"]["status_field"], "hidden",
+        "it is read first: {out}"
+    );
 }
 
 #[tokio::test]

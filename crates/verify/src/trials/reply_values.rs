@@ -66,6 +66,13 @@ impl FieldValues {
         matches!(self.field.kind(), Kind::Bool | Kind::Enum(_))
     }
 
+    /// Whether it changed beside a call that gets NOT_FOUND directly.
+    pub(crate) fn shows_misses(&self) -> bool {
+        self.failures
+            .values()
+            .any(|statuses| statuses.contains("NOT_FOUND"))
+    }
+
     /// Whether valid calls gave it too many values for a code.
     pub(crate) fn varies(&self) -> bool {
         self.valid.len() > 1

@@ -80,14 +80,7 @@ pub(super) fn described(found: &FieldValues, roles: &Roles<'_>, has_passed: bool
         text += "; leave it out unless it can show a refusal that the parts do not";
     } else if found.follows_size {
         text += &format!("; if a refusal lowers it, answer {path}:{ENTRIES}");
-    } else if roles.resends
-        && has_passed
-        && found
-            .failures
-            .values()
-            .flatten()
-            .any(|it| it == "NOT_FOUND")
-    {
+    } else if roles.resends && has_passed && found.shows_misses() {
         text += &format!(
             "; leave it out if it only says that the part holds no record, and otherwise answer {path}:{stored}"
         );
