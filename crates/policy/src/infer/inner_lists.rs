@@ -25,10 +25,12 @@ struct Sides<'a> {
 }
 
 /// The paths within an entry of those lists, if `plan` matches the parts of `batch` by position.
+/// If `needs_sign`, only those to which a part refers, or of which it may be a yes or no.
 pub(super) fn followed(
     single: &MethodDescriptor,
     batch: &MethodDescriptor,
     plan: &Plan,
+    needs_sign: bool,
 ) -> Vec<String> {
     let Some(sides) = Sides::by_position(batch, plan) else {
         return Vec::new();
@@ -36,8 +38,10 @@ pub(super) fn followed(
     if sides.has_part_for_whole_entry(single) {
         return Vec::new();
     }
-    let suggests_one_part =
-        single != batch || is_matched_by_key(plan.rules()) || sides.suggests_one_part();
+    let suggests_one_part = single != batch
+        || is_matched_by_key(plan.rules())
+        || sides.suggests_one_part()
+        || needs_sign && !sides.is_decision();
     let entry = sides.entries.kind();
     let own = fields(&entry).map(|field| (field.name().to_owned(), field));
     let mut lists = Vec::from_iter(own.chain(inner_fields(&entry, MAX_DEPTH)));
@@ -94,8 +98,17 @@ impl<'a> Sides<'a> {
         };
         matches!(verb, Some(Verb::Create | Verb::Update))
             || fields(&self.part).any(|field| {
-                is_own_id(&field) || !is_single(&field) && !name(&field).is_qualifier()
+                let holds_answers = !is_single(&field) && !name(&field).is_qualifier();
+                is_own_id(&field)
+                    || holds_answers && (field.kind() == Kind::Bool || !self.is_decision())
             })
+    }
+
+    /// Whether a part says yes or no. A list beside that explains one answer.
+    fn is_decision(&self) -> bool {
+        singles(&self.part)
+            .iter()
+            .any(|field| field.kind() == Kind::Bool)
     }
 
     fn part_repeats(&self, list: &FieldDescriptor) -> bool {

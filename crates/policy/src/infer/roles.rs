@@ -54,12 +54,15 @@ pub(super) fn doubts(
             )
         });
     }
-    doubt(Unaccounted::inner_lists(single, batch, plan), |lists| {
-        format!(
-            "the reply may have a part for each of an entry's {lists}, and callers would then get each \
+    doubt(
+        super::inner_lists::followed(single, batch, plan, false),
+        |lists| {
+            format!(
+                "the reply may have a part for each of an entry's {lists}, and callers would then get each \
              other's parts (enforce it if every entry has exactly one)"
-        )
-    });
+            )
+        },
+    );
     let (mut copied, dropped): (Vec<_>, _) = beside_the_parts(batch, plan)
         .into_iter()
         .partition(|field: &String| reaches_callers(field, plan));
@@ -154,7 +157,7 @@ impl Unaccounted {
         }
     }
 
-    /// The paths within an entry of the lists that the parts of `batch` may follow, although `plan` gives each
+    /// The paths within an entry of the lists that the parts of `batch` seem to follow, although `plan` gives each
     /// entry one part by its position. Only a call with several elements in such a list can show that.
     #[doc(hidden)]
     pub fn inner_lists(
@@ -162,7 +165,7 @@ impl Unaccounted {
         batch: &MethodDescriptor,
         plan: &Plan,
     ) -> Vec<String> {
-        super::inner_lists::followed(single, batch, plan)
+        super::inner_lists::followed(single, batch, plan, true)
     }
 
     /// Finds the fields of `method` to which `plan` gives no role.

@@ -402,6 +402,7 @@ fn parts_that_may_follow_a_list_of_the_entry_are_a_doubt() {
         }
     }
     assert!(may_follow_list(check, doors, ""));
+    assert!(may_follow_list(check, doors, "repeated string duties = 2;"));
 }
 
 #[test]
