@@ -68,7 +68,10 @@ impl Knowledge {
         let has_lone_path = self.subject.plan.rules().lone_path.is_some();
         if admission == Admission::Trial || self.methods.needs_trial(scope) {
             // A trial may fail its call, so a call that has no use for batches makes none.
-            let needs_batches = company == Company::Waiting || !has_lone_path;
+            // A linger asks for batches although no call waits, and gathers none before the trial.
+            let needs_batches = company == Company::Waiting
+                || !has_lone_path
+                || admission == Admission::Trial && self.subject.is_fixed;
             return if needs_batches && self.methods.begin_trial() {
                 Passage::Trial
             } else {
