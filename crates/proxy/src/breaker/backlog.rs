@@ -9,17 +9,21 @@ const BACKLOGGED_FOR: Duration = Duration::from_secs(1);
 /// A slow server alone causes shorter waits.
 const OVERLOAD_WAIT: Duration = Duration::from_secs(1);
 const OVERLOAD_LATENCIES: u32 = 4;
-/// Overload is lasting once calls have kept arriving for this long, and all had such a wait.
-const LASTING_AFTER: Duration = Duration::from_secs(2);
+/// Overload is lasting once calls have kept arriving for the first of these times, and had such waits for the second.
+const LASTING_ARRIVALS: Duration = Duration::from_secs(2);
+const LASTING_WAITS: Duration = Duration::from_secs(10);
+/// It is also lasting above this share of shed calls, in which the newest call has this weight.
+const LASTING_SHED: f64 = 0.15;
+const SHED_GAIN: f64 = 1.0 / 32.0;
 /// The newest latency is one part in this number of the mean.
 const SMOOTHING: u32 = 4;
 
 /// How far the upstream is from carrying single calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Overload {
-    /// A call has waited long. It may be part of a burst that the upstream serves in time.
+    /// A call has waited long, or was shed. It may be part of a burst that the upstream serves in time.
     Brief,
-    /// Calls are shed, or have found a long queue for some time.
+    /// Many calls are shed, or have found a long queue for some time.
     Lasting,
 }
 
@@ -36,6 +40,8 @@ pub(crate) struct Backlog {
     /// The mean latency of batches of one.
     latency: Option<Duration>,
     spell: Option<Spell>,
+    /// The share of the latest calls that were shed.
+    shed: f64,
 }
 
 impl Backlog {
@@ -50,6 +56,17 @@ impl Backlog {
     pub(super) fn on_latency(&mut self, took: Duration) {
         let mean = self.latency.unwrap_or(took);
         self.latency = Some((mean * (SMOOTHING - 1) + took) / SMOOTHING);
+        self.shed -= SHED_GAIN * self.shed;
+    }
+
+    /// The overload that a shed call shows. Its deadline may just have been short.
+    pub(super) fn on_shed(&mut self) -> Overload {
+        self.shed += SHED_GAIN * (1.0 - self.shed);
+        if self.shed > LASTING_SHED {
+            Overload::Lasting
+        } else {
+            Overload::Brief
+        }
     }
 
     /// The overload that a call shows which leaves `now`, and has `waited`. Patient callers are shed
@@ -67,7 +84,7 @@ impl Backlog {
             first_arrived,
             last_left: now,
         });
-        if arrived >= first_arrived + LASTING_AFTER {
+        if arrived >= first_arrived + LASTING_ARRIVALS && now >= first_arrived + LASTING_WAITS {
             Some(Overload::Lasting)
         } else {
             Some(Overload::Brief)

@@ -10,7 +10,7 @@ use std::{
 };
 
 use super::{
-    backlog::{Backlog, Overload},
+    backlog::Backlog,
     backoff::Backoff,
     event::{Admission, Event, Harm},
     evidence::{Level, Scope},
@@ -91,8 +91,9 @@ impl Ledger {
             Event::Harm(harm) => return self.strike(now, scope, harm),
             Event::Latency(took) => self.backlog.on_latency(*took),
             Event::Shed => {
+                let overload = self.backlog.on_shed();
                 for backoff in self.backoffs.values_mut() {
-                    backoff.on_overload(now, Overload::Lasting);
+                    backoff.on_overload(now, overload);
                 }
             }
             _ => self.for_each(scope, |backoff| backoff.on(now, event)),

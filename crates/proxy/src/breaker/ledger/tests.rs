@@ -235,7 +235,7 @@ fn under_overload_a_denied_identity_gets_trials_that_back_off_to_30_s() {
         let denied = books.now;
         while !books.merges(own) {
             books.now += SECOND;
-            books.note(own, &Event::Shed);
+            (0..10).for_each(|_| books.note(own, &Event::Shed));
         }
         assert_eq!((books.now - denied).as_secs(), pause);
         assert_eq!(books.admit(own), Admission::Trial);
@@ -245,9 +245,27 @@ fn under_overload_a_denied_identity_gets_trials_that_back_off_to_30_s() {
 }
 
 #[test]
+fn a_few_hasty_callers_risk_no_call_of_a_denied_identity() {
+    let (mut books, own) = (Books::new(), scope(1, 1));
+    books.deny(own);
+    books.deny(own);
+    for _ in 0..50 {
+        books.now += SECOND;
+        (0..9).for_each(|_| books.note(own, &Event::Latency(SECOND / 10)));
+        books.note(own, &Event::Shed);
+        assert!(!books.merges(own));
+    }
+}
+
+#[test]
 fn a_burst_risks_no_call_of_a_denied_identity_but_a_lasting_queue_does() {
-    // A call leaves every 100 ms. They arrive in bursts of 50 every 6 s, or twice as fast as they leave.
-    let in_bursts = |call: u32| (call / 50 * 6_000, call / 50 * 6_000 + call % 50 * 100);
+    // A call leaves every 100 ms. They arrive twice as fast: in waves of 80 every 9 s, or for good.
+    let in_bursts = |call: u32| {
+        (
+            call / 80 * 9_000 + call % 80 * 50,
+            call / 80 * 9_000 + call % 80 * 100,
+        )
+    };
     let steadily = |call: u32| (call * 50, call * 100);
     for (times, is_tried) in [(in_bursts as fn(_) -> _, false), (steadily, true)] {
         let (mut books, own) = (Books::new(), scope(1, 1));
