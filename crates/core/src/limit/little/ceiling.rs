@@ -15,6 +15,8 @@ const STREAK: f64 = 100.0;
 /// A success adds at least its latency divided by this time. So however slow the upstream is, a ceiling that
 /// is in use doubles in about 7 s.
 const RISE_TIME: Duration = Duration::from_secs(10);
+/// Refusals that recur after the ceiling has risen to this fraction of the last ones' level show a lasting limit.
+const RISEN: f64 = 0.85;
 /// Refusals are no accident above this share of the latest replies, of which the newest has this weight.
 const FREQUENT: f64 = 0.1;
 const GAIN: f64 = 0.03;
@@ -28,6 +30,11 @@ pub(super) struct Ceiling {
     batches: f64,
     /// Successes since it was last lowered.
     streak: f64,
+    /// The batches in flight at the last refusal that lowered it.
+    refused_at: Option<f64>,
+    /// The upstream has refused about that number twice, and not carried it since. Rising with time would
+    /// then only fail calls again and again.
+    has_limit: bool,
     /// The most batches that were lately in flight with one that succeeded.
     carried: f64,
     /// The share of refusals among all batches, and among those that were alone in flight.
@@ -42,6 +49,8 @@ impl Default for Ceiling {
         Self {
             batches: f64::INFINITY,
             streak: 0.0,
+            refused_at: None,
+            has_limit: false,
             carried: 0.0,
             refused: 0.0,
             refused_alone: 0.0,
@@ -72,14 +81,70 @@ impl Ceiling {
         if sample.outcome == Outcome::Success {
             self.carried = (CARRIED_KEPT * self.carried).max(in_flight);
             self.streak += 1.0;
-            let by_time = sample.rtt().div_duration_f64(RISE_TIME);
+            if self
+                .refused_at
+                .take_if(|level| in_flight >= *level)
+                .is_some()
+            {
+                self.has_limit = false;
+            }
+            let by_time = if self.has_limit {
+                0.0
+            } else {
+                sample.rtt().div_duration_f64(RISE_TIME)
+            };
             self.batches += by_time.max(INCREASE * (1.0 + self.streak / STREAK));
         }
         let is_congestion =
             is_queueing || in_flight > self.carried.ceil() || self.refused > FREQUENT;
         if is_refused && is_congestion {
+            let before = self.refused_at.replace(in_flight);
+            self.has_limit |=
+                self.streak > 0.0 && before.is_some_and(|level| self.batches > RISEN * level);
             self.batches = self.batches.min(DECREASE * in_flight).max(1.0);
             self.streak = 0.0;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::limit::HeldBack;
+
+    /// The refusals in this number of rounds at a server that takes 2 s, and holds at most `most` requests.
+    fn refusals(ceiling: &mut Ceiling, most: u32, rounds: u32) -> u32 {
+        let (sent, mut refused) = (Instant::now(), 0);
+        for _ in 0..rounds {
+            let allowed = ceiling.batches().min(20.0) as u32;
+            for in_flight in 1..=allowed.min(most + 1) {
+                let is_refused = in_flight > most;
+                let sample = Sample {
+                    sent,
+                    now: sent + Duration::from_secs(2),
+                    entries: 1,
+                    in_flight,
+                    held_back: HeldBack::Batch,
+                    backlog: 0,
+                    patience: None,
+                    outcome: if is_refused {
+                        Outcome::Exhausted
+                    } else {
+                        Outcome::Success
+                    },
+                };
+                ceiling.learn(&sample, false);
+                refused += u32::from(is_refused);
+            }
+        }
+        refused
+    }
+
+    #[test]
+    fn a_lasting_limit_is_probed_seldom_and_its_end_is_found() {
+        let mut ceiling = Ceiling::default();
+        assert!(refusals(&mut ceiling, 8, 100) <= 10);
+        refusals(&mut ceiling, 100, 30);
+        assert!(ceiling.batches() > 20.0);
     }
 }
