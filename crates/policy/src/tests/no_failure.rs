@@ -381,3 +381,15 @@ fn an_enforced_rule_whose_entries_are_not_independent_gets_a_warning() {
         assert_eq!(all.any(|it| it.contains("reply.independent")), is_warned);
     }
 }
+
+#[test]
+fn a_keyless_part_around_an_empty_record_is_missing() {
+    let proto = "service S { rpc Get(Row) returns (Row); rpc GetAll(Rows) returns (Reply); }
+         message Row { string id = 1; } message Rows { repeated Row rows = 1; }
+         message Part { Row row = 1; string id = 2; } message Reply { repeated Part results = 1; }";
+    let keys = "selector: t.S/Get, call: t.S/GetAll, read: true, batched_field: rows, \
+                reply: {subresponse_field: results, match: {key: {id: id}}, unwrap: row, missing: alone}";
+    let rule = Batched::of_proto(proto, keys).unwrap();
+    let answers = rule.split(&CALLS, "results {id: 'a' row {id: 'a'}} results {row {}}");
+    assert_eq!(answers, [rule.reply("id: 'a'"), Answer::Alone]);
+}

@@ -169,11 +169,18 @@ impl<'a> Opened<'a> {
             statuses.keeps_order = keeps_order(&statuses.owned);
         }
         // A caller of the list's own method gets its placeholder, as it would directly.
+        let record = shape
+            .unwrap
+            .as_ref()
+            .filter(|_| plan.rules.read && !plan.rules.is_map);
+        let is_blank = |part: &[u8]| {
+            part.is_empty() || record.is_some_and(|(number, _)| holds_only_empty(part, *number))
+        };
         if (plan.rules.read || plan.rules.is_sequential)
             && plan.wrap().is_some()
-            && opened.parts.iter().any(|part| part.is_empty())
+            && opened.parts.iter().any(|part| is_blank(part))
         {
-            opened.drop_placeholders(trust, &all());
+            opened.drop_placeholders(trust, &all(), is_blank);
         }
         opened.keeps_order = opened.owned.as_deref().is_none_or(keeps_order);
         let omits_parts = plan.rules.omits_from_list(plan.rules.missing);
@@ -208,8 +215,13 @@ impl<'a> Opened<'a> {
         }
     }
 
-    /// Counts a wholly empty part as missing, if it should have repeated a key of its entry.
-    fn drop_placeholders(&mut self, trust: Trust, entries: &[&[u8]]) {
+    /// Counts a part that `is_blank` as missing, if it should have repeated a key of its entry.
+    fn drop_placeholders(
+        &mut self,
+        trust: Trust,
+        entries: &[&[u8]],
+        is_blank: impl Fn(&[u8]) -> bool,
+    ) {
         let is_repeated = |clue: &Clue| is_echoed(&clue.key, entries, &self.parts) == Some(true);
         let keys: Vec<_> = match self.matching {
             Matching::Index(_) => return,
@@ -233,8 +245,7 @@ impl<'a> Opened<'a> {
             .iter_mut()
             .zip(entries)
         {
-            if matches!(owned, Owned::Part(part) if self.parts[*part].is_empty()) && has_key(entry)
-            {
+            if matches!(owned, Owned::Part(part) if is_blank(self.parts[*part])) && has_key(entry) {
                 *owned = Owned::Nothing;
             }
         }
@@ -464,6 +475,15 @@ impl<'a> Opened<'a> {
             *reply = holder.replace(reply, Some(&kept)).into();
         }
     }
+}
+
+/// Whether `part` has nothing but an empty value in its field `number`.
+fn holds_only_empty(part: &[u8], number: u32) -> bool {
+    records(part).all(|field| {
+        field.is_ok_and(|it| {
+            it.number == number && it.wire == WireType::Len && it.payload(part).is_empty()
+        })
+    })
 }
 
 /// The parts of all `sent` entries, of which only the `survivors` have these.
