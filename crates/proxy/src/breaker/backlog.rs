@@ -40,7 +40,7 @@ pub(crate) struct Backlog {
     /// The mean latency of batches of one.
     latency: Option<Duration>,
     spell: Option<Spell>,
-    /// The share of the latest calls that were shed.
+    /// The share of the latest calls that ferry or the upstream has shed.
     shed: f64,
 }
 

@@ -29,6 +29,8 @@ pub(crate) enum Event {
     Reconnected,
     /// A call was shed. Single calls of any partition may be the cause.
     Shed,
+    /// The upstream refused a single call as a quota on requests would.
+    Throttled,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
