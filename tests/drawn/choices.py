@@ -12,7 +12,9 @@ ODD_COUNTS = {1: 3, 2: 4, 3: 3}
 # Values of `report` with which a batch stores nothing if the business rule refuses an entry.
 UNDOING_REPORTS = ("batch_flag", "header_enum")
 # Values of `report` whose field lies outside the parts.
-BATCH_REPORTS = (*UNDOING_REPORTS, "refused_ids")
+BATCH_REPORTS = (*UNDOING_REPORTS, "refused_ids", "partial", "unreachable")
+# Values of `report` whose field stands beside a part's status, and does not replace it.
+SECOND_REPORTS = ("booked", "skipped", "reason", "denied", "stale", "access", "hidden")
 
 
 def stream(seed, purpose):
@@ -65,6 +67,15 @@ class Service:
     report_place: str = "result"
     decoy: str = "none"
     reply_names: str = "usual"
+    # Only shapes.py draws these four. summaries.py has the values of `summary`.
+    summary: str = "none"
+    # What makes a batch store nothing, although only the culprit's part shows a refusal:
+    # the business rule, or any_refusal.
+    rollback: str = "none"
+    # With standard, a part's `status` is a google.rpc.Status.
+    status_type: str = "own"
+    # The release of ferry that has already enforced the rule. older.py has its values.
+    verified_by: str = "none"
 
     def odd(self):
         """The choices that are not plain, each as `choice=value`."""
@@ -110,7 +121,23 @@ class Service:
 
     @property
     def undoes_batch(self) -> bool:
-        return self.report in UNDOING_REPORTS
+        """Whether the business rule undoes a batch, and only a field beside the parts says so."""
+        return self.report in UNDOING_REPORTS or self.fails_commit
+
+    @property
+    def fails_commit(self) -> bool:
+        """Whether the business rule is checked at the commit, after each part has reported OK."""
+        return self.summary.startswith("commit_")
+
+    @property
+    def rolls_back(self) -> bool:
+        return self.rollback != "none"
+
+    @property
+    def is_independent(self) -> bool:
+        """Whether a batch stores its other entries if its reply refuses one."""
+        undoes_others = self.rolls_back or self.report in UNDOING_REPORTS
+        return not undoes_others and self.invalid != "reply_first"
 
     @property
     def has_batch_method(self) -> bool:
@@ -162,8 +189,9 @@ class Service:
 
     @property
     def has_status_message(self) -> bool:
-        """Whether parts have the field `status`. Any other report in the parts replaces it."""
-        return self.report == "second_flag" or (self.has_statuses and not self.reports_in_parts)
+        """Whether parts have the field `status`. Most other reports in the parts replace it."""
+        is_replaced = self.reports_in_parts and self.report not in SECOND_REPORTS
+        return self.report == "second_flag" or (self.has_statuses and not is_replaced)
 
     @property
     def is_atomic(self):
@@ -173,7 +201,7 @@ class Service:
     def is_transaction(self) -> bool:
         """Whether the batch write is one transaction. It is not if each entry fails by itself."""
         absence_fails_batch = self.needs_record and self.absent == "fails"
-        if self.has_invalid_status and not absence_fails_batch:
+        if self.has_invalid_status and not absence_fails_batch and self.rollback != "any_refusal":
             return False
         return not self.is_read and self.has_batch_method and self.is_atomic
 
@@ -216,7 +244,7 @@ class Service:
     @property
     def is_separable(self):
         """Whether a successful batch's reply and effects can be divided among its callers."""
-        if self.replaces_list or self.returns_deleted:
+        if self.replaces_list or self.returns_deleted or self.rolls_back or self.fails_commit:
             return False
         if self.invalid == "reply_first" or self.beside == "total":
             return False

@@ -27,7 +27,7 @@ STOPPED = {
     "needless-stop": "calls stopped merging for a change that no caller can see",
     "lasting-stop": "calls did not merge again after the rollback",
 }
-# What `--renamed` counts. A fault of any symptom can be one of these.
+# What `--renamed` and `--shapes` count. A fault of any symptom can be one of these.
 FALSE_OK = "false OK"
 FALSE_ERROR = "false error"
 UNDONE = "undone"
@@ -90,7 +90,9 @@ class Judge:
         return cause_of_failure(failed, observation) if failed else None
 
     def outcomes(self, fault: Fault) -> set[str]:
-        """How the answers to a write's fault differ from what was stored."""
+        """How the answers to a write differ from what was stored, or a read's from direct ones."""
+        if self.service.is_read:
+            return {FALSE_OK if fault.symptom in WRONG else FALSE_ERROR}
         outcomes = set()
         if fault.symptom in ("false-ok", "lost-write") or self.acknowledges_unstored(fault):
             outcomes.add(FALSE_OK)

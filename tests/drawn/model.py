@@ -49,7 +49,7 @@ class Part:
     version: int = 0
     error: str | None = None
     description: str = ""
-    # Whether `error` is the business rule's. Parts are shuffled by their repr, so it stays out.
+    # Whether the business rule refuses it. Parts are shuffled by their repr, so it stays out.
     is_frozen: bool = field(default=False, repr=False)
 
 
@@ -165,6 +165,10 @@ class Model:
             self.check_entry(entry, live_record(store, entry))
         if self.service.invalid == "reply_first" and is_invalid(entry):
             part = self.part(entry, Record(entry.text, 0))
+        elif self.service.report == "stale":
+            # The batch has only an outdated copy of a frozen record, and a single call reads it.
+            self.check_entry(entry, store.get(key_of(entry)))
+            part = self.part(entry, store[key_of(entry)])
         else:
             part = self.apply(store, entry)
         return Result([part], total=cost_of(entry))
@@ -249,7 +253,13 @@ class Model:
 
     def is_undone(self, parts: Sequence[Part]) -> bool:
         """Whether the batch with these parts gets OK, and stores nothing."""
-        return self.service.undoes_batch and any(part.is_frozen for part in parts)
+        service = self.service
+        errors = {part.error for part in parts if part.error}
+        if service.rollback == "rule":
+            return service.rule_code in errors
+        if service.rollback == "any_refusal":
+            return bool(errors)
+        return service.undoes_batch and any(part.is_frozen for part in parts)
 
     def stand_ins(self, entry, refusal):
         """The parts that take the place of a refused entry, or None if it fails the batch."""
@@ -257,9 +267,10 @@ class Model:
         own_status = [self.part(entry, Record("", 0), error=refusal.code)]
         if service.release == "failed_ids":
             return own_status
-        if isinstance(refusal, Frozen) and service.report != "none":
+        if isinstance(refusal, Frozen) and (service.report != "none" or service.fails_commit):
             # The part repeats the entry, so that only the report shows the refusal.
-            echo = self.part(entry, Record(entry.text, 1, entry.description), error=refusal.code)
+            error = None if service.fails_commit else refusal.code
+            echo = self.part(entry, Record(entry.text, 1, entry.description), error)
             return [replace(echo, is_frozen=True)]
         if isinstance(refusal, Absent):
             by_choice = {"omitted": [], "placeholder": [Part()], "own_status": own_status}

@@ -6,6 +6,8 @@ from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 
 PACKAGE = "drawn"
 SERVICE = "Items"
+RPC_STATUS = "google.rpc.Status"
+RPC_STATUS_FILE = "google/rpc/status.proto"
 FieldProto = descriptor_pb2.FieldDescriptorProto
 SCALARS = {
     "string": FieldProto.TYPE_STRING,
@@ -40,9 +42,28 @@ class Method:
         return f"{PACKAGE}.{SERVICE}/{self.name}"
 
 
+def has_rpc_status(messages: dict) -> bool:
+    lists = [fields for fields in messages.values() if not isinstance(fields, Enum)]
+    return any(field.type == RPC_STATUS for fields in lists for field in fields)
+
+
+def rpc_status_file() -> descriptor_pb2.FileDescriptorProto:
+    """google.rpc.Status without its details, which no drawn service sets."""
+    file = descriptor_pb2.FileDescriptorProto(
+        name=RPC_STATUS_FILE, package="google.rpc", syntax="proto3"
+    )
+    status = file.message_type.add(name="Status")
+    status.field.add(name="code", number=1, type=SCALARS["int32"])
+    status.field.add(name="message", number=2, type=SCALARS["string"])
+    return file
+
+
 def render(methods, messages):
     """The .proto file. `messages` maps each type's name to its fields, or to an Enum."""
-    lines = ['syntax = "proto3";', f"package {PACKAGE};", "", f"service {SERVICE} {{"]
+    lines = ['syntax = "proto3";', f"package {PACKAGE};", ""]
+    if has_rpc_status(messages):
+        lines += [f'import "{RPC_STATUS_FILE}";', ""]
+    lines.append(f"service {SERVICE} {{")
     for method in methods:
         lines.append(f"  rpc {method.name}({method.request}) returns ({method.reply});")
     lines.append("}")
@@ -79,6 +100,9 @@ def pool_of(methods: list[Method], messages: dict) -> descriptor_pool.Descriptor
                 added.label = FieldProto.LABEL_REPEATED
             if field.type in SCALARS:
                 added.type = SCALARS[field.type]
+            elif field.type == RPC_STATUS:
+                added.type = FieldProto.TYPE_MESSAGE
+                added.type_name = f".{RPC_STATUS}"
             else:
                 is_enum = isinstance(messages[field.type], Enum)
                 added.type = FieldProto.TYPE_ENUM if is_enum else FieldProto.TYPE_MESSAGE
@@ -91,6 +115,9 @@ def pool_of(methods: list[Method], messages: dict) -> descriptor_pool.Descriptor
             output_type=f".{PACKAGE}.{method.reply}",
         )
     pool = descriptor_pool.DescriptorPool()
+    if has_rpc_status(messages):
+        pool.Add(rpc_status_file())
+        file.dependency.append(RPC_STATUS_FILE)
     pool.Add(file)
     return pool
 

@@ -19,7 +19,7 @@ SHARE_WITH_ODD_VALUE = 0.25
 
 def draw_renamed_service(seed: int) -> Service:
     chance = stream(seed, "renamed")
-    service = draw_write(chance)
+    service = draw_write(chance, FORM_WEIGHTS)
     reports = [report for report in REPORTS if fits(replace(service, report=report))]
     service = replace(
         service,
@@ -46,8 +46,8 @@ def weighted(chance: random.Random, weights: dict[str, int]) -> str:
     return chance.choices(list(weights), list(weights.values()))[0]
 
 
-def draw_write(chance: random.Random) -> Service:
-    form = weighted(chance, FORM_WEIGHTS)
+def draw_write(chance: random.Random, forms: dict[str, int]) -> Service:
+    form = weighted(chance, forms)
     while True:
         shape = draw_shape(chance)
         if shape.is_read or shape.is_pair != (form == "pair"):

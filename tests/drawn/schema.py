@@ -12,6 +12,7 @@ from .model import CAP, NEWER_THAN, Entry, Result
 from .proto import Field, Method
 from .releases import Release, new_values, release_of
 from .signals import Signals
+from .summaries import Summaries
 
 PARTICIPLES = {
     "get": "retrieved",
@@ -53,6 +54,7 @@ class Schema:
             self.verb = "Appraise"
         self.ticks = itertools.count(1)
         self.signals = Signals(service)
+        self.summaries = Summaries(service)
         # Whether a part holds its record in the field `item`, and is not that record itself.
         self.has_results = service.has_status_message or bool(self.signals.in_result)
         self.name_fields()
@@ -146,6 +148,11 @@ class Schema:
         return self.declare("SavedItem", [*self.item_fields(), *signals])
 
     def declare_status(self):
+        if self.service.status_type == "standard":
+            return proto.RPC_STATUS
+        return self.declare_own_status()
+
+    def declare_own_status(self) -> str:
         return self.declare("Status", [Field("int32", "code"), Field("string", "message")])
 
     def declare_single(self):
@@ -176,6 +183,7 @@ class Schema:
         request = self.declare(f"{name}Request", self.batch_request_fields())
         reply_fields = [*self.batch_reply_fields(), *self.batch_extras]
         reply_fields += self.signals.declare(self.signals.in_batch, self.messages)
+        reply_fields += self.summaries.declare()
         has_own_type = reply_fields or self.service.single_reply == "own_type"
         reply = self.declare(f"{name}Response" if has_own_type else "Done", reply_fields)
         return Method(name, request, reply)
@@ -232,7 +240,7 @@ class Schema:
                 parts = Field(self.declare("ResultBatch", [parts]), REPLY_ENVELOPE)
             fields.append(parts)
         if service.beside == "ok_status":
-            self.declare_status()
+            self.declare_own_status()
         elif service.beside == "ok_header":
             header = [Field("int32", "error_code"), Field("string", "error_message")]
             self.declare("ResponseHeader", header)
@@ -300,7 +308,7 @@ class Schema:
         else:
             values = self.batch_reply_values(result)
         if method is self.batch:
-            values |= self.signals.of_batch(result.parts)
+            values |= self.signals.of_batch(result.parts) | self.summaries.values(result.parts)
         added = self.release.single if method is self.single else self.batch_extras
         return self.classes[method.reply](**values, **new_values(added, result))
 
@@ -309,6 +317,9 @@ class Schema:
         if self.service.beside == "total":
             item |= new_values(self.release.part, result)
             return {"item": item, "total_tokens": result.total}
+        if self.service.single_reply == "own_type":
+            marks = set(map(self.signals.name, self.signals.in_record))
+            return {name: value for name, value in item.items() if name not in marks}
         return item
 
     def batch_reply_values(self, result):
@@ -358,6 +369,8 @@ class Schema:
             return 1
         if signals.shows_refusal(signals.in_batch, reply):
             return 0
+        if self.summaries.shows_loss(reply, len(entries)):
+            return 0
         if not service.has_parts:
             return len(entries)
         if is_single:
@@ -365,7 +378,8 @@ class Schema:
         else:
             holder = reply.get(REPLY_ENVELOPE, {}) if service.nesting == "envelope" else reply
             parts = holder.get(self.parts_name, [])
-        return sum(not self.shows_refusal(part) for part in parts)
+        unmarked = sum(not self.shows_refusal(part) for part in parts)
+        return 0 if service.rolls_back and unmarked < len(parts) else unmarked
 
     def shows_refusal(self, part: dict) -> bool:
         signals = self.signals

@@ -1,4 +1,4 @@
-"""The reply fields that `--renamed` adds: those that report a refusal, and harmless decoys."""
+"""Reply fields that `--renamed` and `--shapes` add: reports of a refusal, and harmless decoys."""
 
 from dataclasses import dataclass
 from typing import NamedTuple
@@ -23,6 +23,15 @@ NAMES = {
     "state": ("state", "f10", "state", "job_status"),
     "remark": ("remark", "f11", "rounding_error", "error_message"),
     "mark": ("is_large", "f12", "has_error", "is_rejected"),
+    "active": ("active", "f13", "is_valid", "success"),
+    "delay": ("retry_after_ms", "f14", "error_budget", "error_number"),
+    "booked": ("booked", "f15", "is_fresh", "declined"),
+    "denied": ("denied", "f16", "is_shared", "granted"),
+    "stale": ("stale", "f17", "is_local", "is_current"),
+    "access": ("access", "f18", "layer", "denial"),
+    "found": ("found", "f19", "is_warm", "not_found"),
+    "partial": ("partial", "f27", "is_sorted", "complete"),
+    "unreachable": ("unreachable", "f28", "cached_ids", "found_ids"),
 }
 # The names of an enum's numbers from 1, under each of NAMINGS.
 ENUM_VALUES = {
@@ -33,6 +42,12 @@ ENUM_VALUES = {
         ("DECLINED", "REJECTED", "OK", "SUCCESS"),
     ),
     "state": (("ACTIVE", "ARCHIVED"), ("V5", "V6"), ("RUNNING", "FAILED"), ("ABORTED", "ERROR")),
+    "access": (
+        ("GRANTED", "SHARED", "HIDDEN"),
+        ("V7", "V8", "V9"),
+        ("DISK", "MEMORY", "EDGE"),
+        ("DENIED", "BLOCKED", "ALLOWED"),
+    ),
 }
 # The load's texts begin with one of these, and no drafted or derived one does.
 LOAD_TEXTS = ("text ", "stored ")
@@ -92,6 +107,36 @@ DECOYS = {
     "mark": (Signal("mark", "bool", Values(False, True, False, False), reports=False),),
 }
 
+# `--shapes` draws `report` and `decoy` from the tables below.
+# In trials, each of these changes together with the status. Only it shows the business rule.
+SECOND_FIELDS = {
+    "booked": (Signal("booked", "bool", FLAG.values),),
+    "skipped": (Signal("veto", "bool", Values(False, False, True, True)),),
+    "reason": (Signal("text", "string", REASONS),),
+}
+# These change together with the status too, but also for some writes that are stored.
+OWN_FLAGS = {
+    "active": (Signal("active", "bool", Values(True, False, False, False), reports=False),),
+    "notice": (Signal("remark", "string", Values("", "on credit", "", "see"), reports=False),),
+    "delay": (Signal("delay", "int32", Values(0, 100, 0, 5), reports=False),),
+}
+ONLY_FROZEN = Values(False, False, True, False)
+# How a batch read marks a stub, which stands for a record that it may not or cannot return.
+READ_MARKS = {
+    "denied": (Signal("denied", "bool", ONLY_FROZEN),),
+    "stale": (Signal("stale", "bool", ONLY_FROZEN),),
+    "access": (Signal("access", "enum", Values(0, 0, 3, 0)),),
+    "hidden": (Signal("found", "bool", FLAG.values),),
+    "partial": (Signal("partial", "bool", ONLY_FROZEN),),
+    "unreachable": (Signal("unreachable", "ids"),),
+}
+# A flag that only tells a record from a placeholder. An owner may name it or leave it out.
+READ_DECOYS = {
+    "found": (Signal("found", "bool", Values(True, True, True, False), reports=False),),
+    "named_found": (Signal("found", "bool", Values(True, True, True, False)),),
+}
+DECOYS_BESIDE_RECORD = ("notice", "delay", *READ_DECOYS)
+
 
 def outcome_of(part: Part, role: str) -> str:
     """The field of `Values` that applies. Each role finds other writes unusual."""
@@ -106,7 +151,8 @@ class Signals:
 
     def __init__(self, service: Service) -> None:
         self.naming = NAMINGS.index(service.reply_names)
-        reports = REPORTS[service.report]
+        reports = (REPORTS | SECOND_FIELDS | READ_MARKS)[service.report]
+        decoys = (DECOYS | OWN_FLAGS | READ_DECOYS)[service.decoy]
         self.in_batch = reports if service.reports_for_batch else ()
         self.in_record: tuple[Signal, ...] = ()
         # Beside the record, in the part.
@@ -115,10 +161,10 @@ class Signals:
             self.in_record = reports
         elif service.reports_in_parts:
             self.in_result = reports
-        if service.decoy == "remark" and self.in_result:
-            self.in_result += DECOYS[service.decoy]
+        if service.decoy in DECOYS_BESIDE_RECORD or (service.decoy == "remark" and self.in_result):
+            self.in_result += decoys
         else:
-            self.in_record += DECOYS[service.decoy]
+            self.in_record += decoys
 
     def name(self, signal: Signal) -> str:
         return NAMES[signal.role][self.naming]
