@@ -9,10 +9,10 @@ from pathlib import Path
 
 import yaml
 
-from . import refusals
-from .companions import BATCH_DELETE
+from . import questions, refusals
 from .obstacles import client_headers
 from .proxy import run_ferry, run_recorder
+from .questions import ATOMIC, INDEPENDENT, promises_in, short_name
 from .schema import Schema
 
 SAMPLES_FILE = "samples.jsonl"
@@ -25,11 +25,8 @@ OFFER = re.compile(r"^ *(.*): ferry ((?:verify|record|proxy)\b.*)$", re.MULTILIN
 # "not called" is no reason, since it only asks for a flag.
 REASON = r"(observed:|NOT VERIFIED:|DIFFERENT\n +\S) \S"
 ASKS_FOR_EDIT = re.compile("do what the todo says|edit the samples|in its rule yourself")
-# A write whose entries fail separately is no transaction, but the answer to this may be yes.
-ASKS_ABOUT_WHOLE_CALL = re.compile(r"If a call of (.+) fails as a whole, even midway")
-BOTH = "Both answers fit one run"
 # Offers that answer the question about refusals. `filled_in` gives each the same, true answer.
-ABOUT_REFUSALS = (BOTH, "If none can", "Otherwise, name")
+ABOUT_REFUSALS = ("If none can", "Otherwise, name")
 
 
 def with_consent(samples: str) -> str:
@@ -50,14 +47,6 @@ def with_consent(samples: str) -> str:
     return "".join(json.dumps(line) + "\n" for line in lines)
 
 
-def atomic_methods(schema: Schema) -> list[str]:
-    """The selectors of the batch writes that are one transaction."""
-    atomic = [method.selector for method in schema.companions if method.name == BATCH_DELETE]
-    if schema.service.is_transaction:
-        atomic.append(schema.batch.selector)
-    return atomic
-
-
 def with_key(policy: str, selector: str, key: str) -> str:
     """The policy's text with one more line in a rule."""
     line = f"\n  - selector: {selector}\n"
@@ -66,12 +55,12 @@ def with_key(policy: str, selector: str, key: str) -> str:
     return policy.replace(line, f"{line}    {key}\n")
 
 
-def short_name(selector: str) -> str:
-    return selector.rpartition("/")[2]
-
-
-def promises_in(command: list[str]) -> set[str]:
-    return {value for flag, value in itertools.pairwise(command) if flag == "--atomic"}
+def only_answers(last: list[str], command: list[str]) -> bool:
+    """Whether `command` is `last` with further answers, and so makes the same trials."""
+    flags = (ATOMIC, INDEPENDENT, refusals.FLAG)
+    pairs = itertools.pairwise(["", *command])
+    others = {word for before, word in pairs if before not in flags and word not in flags}
+    return others <= set(last)
 
 
 class Owner:
@@ -93,13 +82,15 @@ class Owner:
         # The latest output of each subcommand.
         self.outputs: dict[str, str] = {}
         self.faults: list[str] = []
-        # The methods for which the owner passes `--atomic`.
-        self.atomic = set(map(short_name, atomic_methods(schema)))
+        # The true promises that ferry has asked for, each as a flag and a method.
+        self.promises: set[tuple[str, str]] = set()
 
     async def follow(self, init: list[str]) -> dict:
         """Returns the final policy. `faults` then says what was wrong with the advice."""
         history = []
         command = init
+        # The output whose questions `command` answers, if nothing else has changed since.
+        answered = None
         while command and command[0] != "proxy":
             step = (sorted(command), self.files())
             if step in history:
@@ -111,9 +102,17 @@ class Owner:
             history.append(step)
             output = await self.run(command)
             self.check_port(output)
-            self.faults += refusals.repeated_questions(command, output)
-            self.consider_whole_calls(output)
-            command = self.choose(command, output, has_edited=self.edit(output))
+            if answered:
+                self.faults += questions.unsettled(answered, command, output, self.schema)
+            else:
+                self.faults += refusals.repeated_questions(command, output)
+            self.promises |= questions.true_promises(output, self.schema)
+            has_edited = self.edit(output)
+            last, command = command, self.choose(command, output, has_edited)
+            answered = None
+            if command and command[0] == "verify" and not has_edited:
+                command = self.with_answers(command, output)
+                answered = output if only_answers(last, command) else None
         self.check_end()
         return self.policy()
 
@@ -152,12 +151,11 @@ class Owner:
         self.notes.append("# The owner makes that edit.\n")
         return True
 
-    def consider_whole_calls(self, output: str) -> None:
-        """Says yes if `output` asks whether a failed call stores nothing, and that is so."""
-        name = self.schema.batch.name
-        asked = re.findall(r"\w+", " ".join(ASKS_ABOUT_WHOLE_CALL.findall(output)))
-        if name in asked and not self.schema.service.can_fail_halfway:
-            self.atomic.add(name)
+    def with_answers(self, command: list[str], output: str) -> list[str]:
+        """A printed command answers one question. This one answers all in `output`."""
+        given = set(itertools.pairwise(command))
+        answers = questions.true_answers(output, self.schema)
+        return command + [word for answer in answers if answer not in given for word in answer]
 
     def is_taken_for_write(self) -> bool:
         rule = self.rules().get(self.schema.called.selector)
@@ -167,14 +165,12 @@ class Owner:
         """The first printed command whose condition holds, with the proxy as the last choice."""
         answers = refusals.answers_to(output, self.schema)
         commands = []
-        # One run for both questions is better than one for each.
-        offers = sorted(OFFER.findall(output), key=lambda offer: not offer[0].startswith(BOTH))
-        for condition, line in offers:
+        for condition, line in OFFER.findall(output):
             command = self.filled_in(shlex.split(line), answers)
             if "read: true" in condition:
                 holds = has_edited
             elif condition.startswith(ABOUT_REFUSALS):
-                holds = not self.schema.service.is_read
+                holds = not (self.schema.service.is_read and has_edited)
             elif condition.startswith("After"):
                 holds = has_edited or not ASKS_FOR_EDIT.search(output)
             elif condition.startswith(("If so", "If it writes", "Name those")):
@@ -196,8 +192,8 @@ class Owner:
         words = iter(printed)
         for word in words:
             name = word.removesuffix(": VALUE")
-            if word == "--atomic":
-                if short_name(method := next(words)) in self.atomic:
+            if word in (ATOMIC, INDEPENDENT):
+                if (word, short_name(method := next(words))) in self.promises:
                     command += [word, method]
             elif word == refusals.FLAG:
                 value = next(words)

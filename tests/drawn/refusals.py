@@ -4,9 +4,10 @@ import itertools
 import re
 
 from .schema import Schema
+from .summaries import ANY
 
 QUESTION = re.compile(
-    r"^ *Can (\w+) report a refused entry in (.+), where a single call would get an error status",
+    r"^ *Can (\w+) (?:report a refused entry|mark a part as no answer) in (.+), where a single",
     re.MULTILINE,
 )
 FLAG = "--refusals"
@@ -16,7 +17,7 @@ def stored_values(schema: Schema) -> dict[str, str]:
     """For each field that stands for a single call's error status, the values that mean stored."""
     service = schema.service
     if not service.refuses_by_status:
-        return {}
+        return schema.summaries.stored_values()
     signals = schema.signals
     part = f"{schema.parts_path}."
     record = f"{part}item." if schema.has_results else part
@@ -25,9 +26,7 @@ def stored_values(schema: Schema) -> dict[str, str]:
     values |= signals.stored_values(signals.in_record, record)
     if service.has_status_message:
         values |= {f"{part}status": "empty", f"{part}status.code": "0"}
-    if service.beside == "flag":
-        values["have_errors"] = "false"
-    return values
+    return values | schema.summaries.stored_values()
 
 
 def answers_to(output: str, schema: Schema) -> dict[str, list[str]]:
@@ -35,6 +34,9 @@ def answers_to(output: str, schema: Schema) -> dict[str, list[str]]:
     answers = {}
     for method, listed in QUESTION.findall(output):
         truth = stored_values(schema) if method == schema.batch.name else {}
+        if f":{ANY}" not in output:
+            # Only a release that offers this answer can parse it.
+            truth = {path: values for path, values in truth.items() if values != ANY}
         named = [f"{path}:{truth[path]}" for path in re.split(", | or ", listed) if path in truth]
         answers[method] = []
         for answer in named or ["none"]:
