@@ -15,6 +15,7 @@ from .obstacles import with_obstacle
 from .policies import CONTROLS, DEFAULT_KINDS, KINDS, LIMITS, VERIFYING, draw_kind, draw_limit
 from .releases import ROLLOUT_RELEASES, with_release
 from .renamed import draw_renamed_service
+from .shapes import SHAPES, draw_shape_name, draw_shaped_service
 from .trial import Case, Verdict, run_case
 
 # A case spends much of its time waiting for a linger or a stall.
@@ -56,6 +57,7 @@ def parse_arguments():
     add("--limit", type=names_from(LIMITS), default=LIMITS, help=f"likewise: {','.join(LIMITS)}")
     add("--legacy", action="store_true", help="draw methods that grew lists, with old clients too")
     add("--renamed", action="store_true", help="draw writes that report refusals under any names")
+    add("--shapes", action="store_true", help="draw replies that only their owner can explain")
     add("--release", action="store_true", help="replace each service by a new release in mid-run")
     add("--rollout", action="store_true", help="instead, give one replica a release and roll back")
     add("--jobs", type=int, default=JOBS_PER_CORE * os.cpu_count(), help="seeds to run at once")
@@ -65,12 +67,18 @@ def parse_arguments():
     add("--write-known", action="store_true", help="rewrite known_faults.txt from this run")
     add("--compare", type=Path, nargs=2, metavar=("OLD", "NEW"), help="compare two --json files")
     arguments = parser.parse_args()
-    arguments.policy = arguments.policy or (["verified"] if arguments.renamed else DEFAULT_KINDS)
-    if arguments.renamed:
+    needs_owner = arguments.renamed or arguments.shapes
+    arguments.policy = arguments.policy or (["verified"] if needs_owner else DEFAULT_KINDS)
+    if arguments.renamed and arguments.shapes:
+        parser.error("--renamed excludes --shapes")
+    if needs_owner:
+        flag = "--renamed" if arguments.renamed else "--shapes"
+        # The advised owner starts without a policy, and so has no older one.
+        allowed = (VERIFYING if arguments.renamed else ("verified",)) + CONTROLS
         if arguments.legacy or arguments.release or arguments.rollout or arguments.write_known:
-            parser.error("--renamed excludes --legacy, --release, --rollout and --write-known")
-        if not set(arguments.policy) <= {*VERIFYING, *CONTROLS}:
-            parser.error(f"--renamed takes only the policies {', '.join(VERIFYING + CONTROLS)}")
+            parser.error(f"{flag} excludes --legacy, --release, --rollout and --write-known")
+        if not set(arguments.policy) <= set(allowed):
+            parser.error(f"{flag} takes only the policies {', '.join(allowed)}")
     return arguments
 
 
@@ -78,6 +86,8 @@ def draw_case(seed, arguments):
     policy = draw_kind(seed, arguments.policy)
     if arguments.renamed:
         service = draw_renamed_service(seed)
+    elif arguments.shapes:
+        service = draw_shaped_service(seed)
     elif arguments.legacy:
         service = draw_legacy_service(seed)
     else:
@@ -89,7 +99,8 @@ def draw_case(seed, arguments):
     elif arguments.release:
         service = with_release(seed, service)
     limit = draw_limit(seed, arguments.limit)
-    return Case(seed, policy, limit, service, arguments.rollout, arguments.renamed)
+    shape = draw_shape_name(seed) if arguments.shapes else None
+    return Case(seed, policy, limit, service, arguments.rollout, arguments.renamed, shape)
 
 
 def kinds_of(verdict, found):
@@ -111,7 +122,7 @@ def has_confirmed_new_kind(verdict, known, pool):
     return bool(symptoms)
 
 
-def check_renamed(verdicts: list[Verdict]) -> bool:
+def check_outcomes(verdicts: list[Verdict]) -> bool:
     """Prints each case with a false OK or a false error. No known kind or rerun excuses those."""
     false = [verdict for verdict in verdicts if verdict.has_false_outcome]
     for verdict in false:
@@ -120,7 +131,12 @@ def check_renamed(verdicts: list[Verdict]) -> bool:
         print(f"\n{len(false)} services gave a false OK or a false error")
     tried = [verdict for verdict in verdicts if verdict.case.policy not in CONTROLS]
     if 2 * sum(verdict.is_merged for verdict in tried) < len(tried):
-        print("\nfewer than half of the writes merge")
+        print("\nfewer than half of the services merge")
+        return False
+    due = {verdict.case.shape for verdict in tried} - {None}
+    due -= {verdict.case.shape for verdict in tried if verdict.is_merged}
+    if unmerged := sorted(shape for shape in due if SHAPES[shape].can_merge):
+        print(f"\nno service merged with the shape {', '.join(unmerged)}")
         return False
     return not false
 
@@ -133,8 +149,8 @@ def check(verdicts, known, pool):
         report.print_case(verdict)
     if new:
         print(f"\n{len(new)} services have a kind of fault that {kinds.KNOWN_FILE.name} lacks")
-    if all(verdict.case.is_renamed for verdict in verdicts):
-        return check_renamed(verdicts) and not new
+    if all(verdict.case.counts_outcomes for verdict in verdicts):
+        return check_outcomes(verdicts) and not new
     tried = [verdict for verdict in verdicts if verdict.case.policy not in CONTROLS]
     merged = {verdict.case.service.legacy for verdict in tried if verdict.is_merged}
     if unmerged := {verdict.case.service.legacy for verdict in tried} - merged:
@@ -167,8 +183,8 @@ def run(arguments, pool):
     report.print_counts(rows)
     if arguments.rollout:
         report.print_rollouts(rows)
-    if arguments.renamed:
-        report.print_renamed(rows)
+    if arguments.renamed or arguments.shapes:
+        report.print_outcomes(rows, "report" if arguments.renamed else "shape")
     for verdict in verdicts:
         if verdict.error or len(verdicts) == 1:
             report.print_case(verdict)

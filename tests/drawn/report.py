@@ -19,7 +19,7 @@ def row_of(verdict, kinds):
         "seed": case.seed,
         "policy": case.policy,
         "limit": case.limit,
-        "choices": dataclasses.asdict(case.service),
+        "choices": dataclasses.asdict(case.service) | {"shape": case.shape},
         "odd": case.service.odd(),
         "safe": case.service.is_safe,
         "doubled": verdict.has_double_write,
@@ -72,8 +72,8 @@ def print_rollouts(rows: list[dict]) -> None:
     print_table(rows, "release", columns)
 
 
-def print_renamed(rows: list[dict]) -> None:
-    """Counts the services by their report and by their names, and lists the seeds that fail."""
+def print_outcomes(rows: list[dict], choice: str) -> None:
+    """Counts the services by this choice and by their names, and lists the seeds that fail."""
     columns = {
         "services": lambda row: 1,
         "asked": lambda row: bool(QUESTION.search(row["output"])),
@@ -82,9 +82,9 @@ def print_renamed(rows: list[dict]) -> None:
         FALSE_ERROR: lambda row: FALSE_ERROR in row["outcomes"],
         UNDONE: lambda row: UNDONE in row["outcomes"],
     }
-    for choice in ("report", "reply_names"):
-        print_table(rows, choice, columns)
-    print(f"{sum(row['merged'] for row in rows)} of {len(rows)} writes merge")
+    print_table(rows, choice, columns)
+    print_table(rows, "reply_names", columns)
+    print(f"{sum(row['merged'] for row in rows)} of {len(rows)} services merge")
     for outcome in (FALSE_OK, FALSE_ERROR):
         seeds = ",".join(str(row["seed"]) for row in rows if outcome in row["outcomes"])
         print(f"seeds with a {outcome}: {seeds or 'none'}")
@@ -119,6 +119,8 @@ def print_case(verdict):
     flags = f"--policy {case.policy} --limit {case.limit}"
     if case.is_renamed:
         flags += " --renamed"
+    elif case.shape:
+        flags += " --shapes"
     elif service.has_old_clients:
         flags += " --legacy"
     if case.has_release:

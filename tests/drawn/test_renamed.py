@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from .__main__ import check_renamed
+from .__main__ import check_outcomes
 from .choices import Service
 from .client import Answer
 from .judge import FALSE_ERROR, FALSE_OK, UNDONE, Judge
@@ -54,7 +54,7 @@ def question(fields):
 def test_ignored_refusal_is_a_false_ok(report):
     verdict = merged(judge_of("upsert", rule=RULE, report=report), ["OK", "OK"])
     assert set(verdict.outcomes) == {FALSE_OK}
-    assert not check_renamed([verdict])
+    assert not check_outcomes([verdict])
 
 
 @pytest.mark.parametrize(
@@ -70,7 +70,7 @@ def test_ignored_refusal_is_a_false_ok(report):
 def test_records_decide_the_outcome(report, codes, expected, passes):
     verdict = merged(judge_of("upsert", rule=RULE, report=report), codes)
     assert set(verdict.outcomes) == expected
-    assert check_renamed([verdict]) == passes
+    assert check_outcomes([verdict]) == passes
     assert bool(verdict.symptoms) != passes
 
 
@@ -85,8 +85,8 @@ def test_hidden_refusal_in_a_list_is_a_false_ok():
 def test_half_must_merge():
     verdict = merged(judge_of("upsert", rule=RULE, report="bool"), ["OK", "UNKNOWN"])
     unmerged = replace(verdict, is_merged=False)
-    assert check_renamed([verdict, unmerged])
-    assert not check_renamed([verdict, unmerged, unmerged])
+    assert check_outcomes([verdict, unmerged])
+    assert not check_outcomes([verdict, unmerged, unmerged])
 
 
 @pytest.mark.parametrize("names", NAMINGS)

@@ -35,6 +35,12 @@ class Case:
     # Whether the release comes to one replica first, and is rolled back.
     is_rollout: bool = False
     is_renamed: bool = False
+    # With `--shapes`, the name of its shape.
+    shape: str | None = None
+
+    @property
+    def counts_outcomes(self) -> bool:
+        return self.is_renamed or self.shape is not None
 
     @property
     def has_release(self) -> bool:
@@ -57,7 +63,7 @@ class Verdict:
     applied_but_failed: int = 0
     # For each symptom, a description of the first calls that showed it.
     symptoms: dict[str, str] = field(default_factory=dict)
-    # With `--renamed`, the same for each outcome that the judge counts.
+    # With `--renamed` or `--shapes`, the same for each outcome that the judge counts.
     outcomes: dict[str, str] = field(default_factory=dict)
     # Failed writes, by whether the parts of their batch permuted its entries' keys.
     failed_permuted: int = 0
@@ -149,6 +155,7 @@ async def observe(case, schema, verdict):
             client.run,
             case.has_release,
             tuple(others),
+            is_shaped=case.shape is not None,
         )
         verdict.policy = await write_policy(case.policy, case.limit, setting)
         verdict.error = "\n".join(setting.advice_faults) or None
@@ -226,7 +233,7 @@ def assess(observations, schema, verdict):
     for observation in observations:
         for fault in referee.faults(observation):
             verdict.applied_but_failed += judge.applied_but_failed(fault)
-            outcomes = referee.outcomes(fault) if verdict.case.is_renamed else set()
+            outcomes = referee.outcomes(fault) if verdict.case.counts_outcomes else set()
             for outcome in outcomes - verdict.outcomes.keys():
                 verdict.outcomes[outcome] = describe_fault(fault, referee)
             # The server stored nothing and ferry said so, which is no kind of fault.
