@@ -239,11 +239,11 @@ pub struct Tally {
 /// The entries that a [`Tally`] counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tallied {
-    /// Those that were stored.
+    /// The stored entries.
     Stored,
-    /// Those that were refused.
+    /// The refused entries.
     Failed,
-    /// Those that were stored, or else all of them.
+    /// The stored entries, or else all entries.
     Processed,
 }
 
