@@ -377,3 +377,30 @@ async fn a_single_method_that_refuses_inside_its_reply_needs_that_promise_too() 
         assert_eq!(out.contains(INDEPENDENT), is_asked, "{out}");
     }
 }
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_list_method_with_legacy_calls_needs_that_promise_after_none() {
+    let proto = "service S { rpc PutAll(Entries) returns (Reply); }
+         message Entry { string id = 1; } message Entries { string id = 1; repeated Entry entries = 2; }
+         message Part { string id = 1; bool kept = 2; } message Reply { Part result = 1; repeated Part results = 2; }";
+    let rule = "selector: t.S/PutAll\nbatched_field: entries\nlift: {fields: {id: id}}\n\
+                reply: {subresponse_field: results, legacy: result}";
+    let desk = staged(proto, rule, |_, asked| {
+        Ok(match asked.get("entries") {
+            Some(entries) => json!({"results": entries}),
+            None => json!({"result": asked}),
+        })
+    })
+    .await;
+    let sample = |id| format!("{}\n", json!({"entries": [{"id": id}]}));
+    desk.write(
+        "samples.jsonl",
+        &["a-{{run}}", "b-{{run}}"].map(sample).concat(),
+    );
+    let (rule, out) = written(&desk, "--refusals PutAll=none").await;
+    assert!(
+        rule["lift"].is_object() && out.contains(INDEPENDENT),
+        "{out}"
+    );
+}
