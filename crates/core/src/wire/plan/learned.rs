@@ -91,8 +91,13 @@ impl LearnedSize {
         self.replied.load(Relaxed)
     }
 
+    /// Notes that the reply to `entries`, one for each call, had `bytes`, where `bound` is allowed.
+    pub fn on_reply(&self, entries: u32, bytes: usize, bound: usize) {
+        self.on_reply_to_calls(entries, entries as usize, bytes, bound);
+    }
+
     /// Notes that the reply to `entries` of this number of `calls` had `bytes`, where `bound` is allowed.
-    pub fn on_reply(&self, entries: u32, calls: usize, bytes: usize, bound: usize) {
+    pub fn on_reply_to_calls(&self, entries: u32, calls: usize, bytes: usize, bound: usize) {
         let each = bytes.div_ceil(entries.max(1) as usize).max(1);
         let fit = u32::try_from(bound / HEADROOM / each).unwrap_or(u32::MAX);
         let before = self.replied.load(Relaxed);
@@ -118,15 +123,15 @@ mod tests {
     #[test]
     fn large_parts_bound_the_next_batch_at_once_and_small_ones_lift_the_bound_slowly() {
         let size = LearnedSize::default();
-        size.on_reply(400, 400, 400 << 10, 64 << 10);
+        size.on_reply_to_calls(400, 400, 400 << 10, 64 << 10);
         assert_eq!(size.max_entries(), 32);
-        size.on_reply(1, 1, 1, 64 << 10);
+        size.on_reply_to_calls(1, 1, 1, 64 << 10);
         assert_eq!(size.max_entries(), 32);
-        size.on_reply(32, 32, 32, 64 << 10);
+        size.on_reply_to_calls(32, 32, 32, 64 << 10);
         assert_eq!(size.max_entries(), 34);
         size.on_too_large(34);
         assert_eq!(size.max_entries(), 17);
-        size.on_reply(1, 1, 1 << 20, 64 << 10);
+        size.on_reply_to_calls(1, 1, 1 << 20, 64 << 10);
         assert_eq!(size.max_entries(), 1);
     }
 
@@ -135,7 +140,7 @@ mod tests {
         let size = LearnedSize::default();
         size.on_too_large(30);
         for _ in 0..5 {
-            size.on_reply(10, 1, 10, 64 << 10);
+            size.on_reply_to_calls(10, 1, 10, 64 << 10);
         }
         assert_eq!(size.max_entries(), 20);
     }
