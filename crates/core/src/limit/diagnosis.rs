@@ -4,9 +4,10 @@ use std::time::{Duration, Instant};
 
 use super::{Outcome, class::Class, limiter::Limiter, state::PacingRule, tiers::method_of};
 
-/// The upstream counts as stalled after this multiple of its slow replies' latency without a success,
-/// but not before `MIN_STALL`.
+/// The upstream counts as stalled after this multiple of its slow replies' latency without a
+/// success, but not before `MIN_STALL`.
 const STALL_LATENCIES: u32 = 3;
+/// Minimum time without a success before the upstream counts as stalled.
 const MIN_STALL: Duration = Duration::from_millis(500);
 /// A slow reply fades over about this number of quicker ones.
 const FADE_REPLIES: u32 = 64;

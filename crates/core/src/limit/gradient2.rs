@@ -14,8 +14,9 @@
 
 use super::rule::{Bounds, Outcome, PUBLISHED_FIRST, Rule, Sample};
 
-/// How many latencies `long` remembers, and how many of the first are plainly averaged.
+/// Span of the exponential moving average `long`, in samples.
 const WINDOW: f64 = 600.0;
+/// Number of initial samples for which `long` is a plain mean.
 const WARM_UP: f64 = 10.0;
 /// How much `short` may exceed `long` before the limit falls.
 const TOLERANCE: f64 = 1.5;
@@ -23,8 +24,9 @@ const TOLERANCE: f64 = 1.5;
 const QUEUE: f64 = 4.0;
 /// How much of the way to its target the limit goes in one step.
 const SMOOTHING: f64 = 0.2;
-/// How many times `short` a stale `long` is, and the part of itself that it then keeps.
+/// `long` is stale once it exceeds this multiple of `short`.
 const STALE: f64 = 2.0;
+/// Factor applied to a stale `long` with each sample.
 const DECAY: f64 = 0.95;
 
 /// Scales the limit by the long-term latency over the present one.

@@ -20,9 +20,11 @@ const AIM_OF_TIMEOUT: f64 = 0.4;
 const MOST_OF_TIMEOUT: f64 = 0.9;
 /// The round trips that the last piece of a split batch may need: one to wait, and its own.
 const SPLIT_ROUND_TRIPS: f64 = 2.0;
-/// An error can be somebody's timeout if it came after this fraction of the callers' own, and after this multiple
-/// of a single call's latency.
+/// Minimum latency at which a batch's error may be somebody's timeout, as a fraction of the
+/// callers' own timeout. `CUT_OF_SINGLE` must be met too.
 const CUT_OF_TIMEOUT: f64 = 0.1;
+/// Minimum latency at which a batch's error may be somebody's timeout, as a multiple of a single
+/// call's latency. `CUT_OF_TIMEOUT` must be met too.
 const CUT_OF_SINGLE: f64 = 2.0;
 /// The timeout of callers without a deadline, until some give up.
 const ASSUMED_TIMEOUT: f64 = 10.0;

@@ -11,14 +11,17 @@ use super::{
     profile::{CHEAP, NARROW},
 };
 
-/// How often single calls and a batch are timed in turn, and the time for all of that.
+/// Maximum number of rounds, each of which times single calls and then a batch.
 const ROUNDS: usize = 7;
+/// Time budget for all rounds together, in seconds.
 const ROUNDS_WITHIN: f64 = 10.0;
-/// The single calls of a round, and the time after which no further one begins.
+/// Maximum number of single calls in a round.
 const SINGLE_CALLS: usize = 8;
+/// Time after which a round starts no further single call.
 const SINGLES_FOR: Duration = Duration::from_secs(1);
-/// The most calls of a batch, and the longest that it takes if merging saves nothing.
+/// Maximum number of calls in the batch that is timed.
 const BATCH_CALLS: usize = 64;
+/// The timed batch is sized to take at most this time if merging saves nothing, in seconds.
 const BATCH_WITHIN: f64 = 8.0;
 /// The slowest one of this number of single calls is left out, since it may have met a pause.
 const OUTLIER_IN: usize = 16;
@@ -27,19 +30,27 @@ const MIN_LATENCY: f64 = 1e-6;
 
 /// The default of `limit.max`.
 const MAX_CALLERS: usize = 256;
-/// A closed loop has this number of calls, or the second for each caller, within this time.
+/// Number of calls in a closed loop, unless `CALLS_A_CALLER` gives more or `LOOP_FOR` allows fewer.
 const LOOP_CALLS: usize = 96;
+/// Minimum number of calls for each caller of a closed loop, if they fit in `LOOP_FOR`.
 const CALLS_A_CALLER: usize = 3;
+/// Time after which a closed loop starts no further call.
 const LOOP_FOR: Duration = Duration::from_secs(2);
 /// The callers double. Above this latency they quadruple, to end in time.
 const SLOW: f64 = 0.25;
-/// Requests queue from the first multiple of a single call's latency. The survey ends at the second.
+/// Requests count as queued once a closed loop's mean latency exceeds this multiple of a single
+/// call's.
 const QUEUED_STRETCH: f64 = 1.4;
+/// The survey ends once a closed loop's mean latency reaches this multiple of a single call's.
 const LAST_STRETCH: f64 = 3.0;
-/// Under a group commit, a few callers already wait, but the latency of many is higher by at most this
-/// factor. In a queue it would grow with their number.
+/// Callers in the smaller of the two closed loops that test for a group commit. Under a group
+/// commit, even these few callers wait.
 const FEW_CALLERS: usize = 4;
+/// Callers in the larger of the two closed loops that test for a group commit. A survey that saw no
+/// queue reports a concurrency only if it reached `MANY_CALLERS`.
 const MANY_CALLERS: usize = 16;
+/// Under a group commit, the latency grows by less than this factor from `FEW_CALLERS` to
+/// `MANY_CALLERS`. In a queue it would grow with the number of callers.
 const GROUP_GROWTH: f64 = 1.4;
 
 /// The highest of several noisy estimates of the concurrency is too high by about this.
@@ -113,6 +124,7 @@ impl Survey {
         + MAX_CALLERS.ilog2() as usize * LOOP_CALLS
         + 2 * MAX_CALLERS * CALLS_A_CALLER;
 
+    /// The step that times the single calls of a round.
     const SINGLES: Step = Step {
         callers: 1,
         requests: SINGLE_CALLS,

@@ -20,15 +20,19 @@ use super::{
 const TIERS: usize = 4;
 /// The most partitions of a method that are remembered.
 const MAX_PARTITIONS: usize = 1_024;
-/// A partition leaves others that are slower by the first factor, and returns below the second.
+/// A partition moves to a quicker tier if the others in its tier are slower by more than this
+/// factor.
 const APART: f64 = 3.0;
+/// A partition moves back to a slower tier if that tier's mean latency is below this multiple of
+/// its own.
 const ALIKE: f64 = 1.5;
-/// Its very first reply is enough if the last two of the others were slower by this factor: each further
-/// one would wait behind them.
+/// A partition moves to a quicker tier on its very first reply if the tier's last two replies were
+/// slower by this factor: each further call would wait behind them.
 const FAR_APART: u32 = 6;
-/// A partition is judged after the first number of replies. It doubles each time it moves back, up to the
-/// second, so that a partition near the threshold seldom moves.
+/// Initial number of replies after which a partition is judged. The number doubles each time the
+/// partition moves back, so that a partition near the threshold seldom moves.
 const REPLIES: u32 = 4;
+/// Cap on the number of replies after which a partition is judged.
 const MAX_REPLIES: u32 = 256;
 /// After a reply that did the work, this number of shortcuts say nothing about their partition.
 const SHORTCUTS_LEFT_OUT: u32 = 16;

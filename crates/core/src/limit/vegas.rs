@@ -15,8 +15,10 @@
 
 use super::rule::{Bounds, Outcome, PUBLISHED_FIRST, Rule, Sample};
 
-/// The queues, in steps, between which the limit stays.
+/// Queue length below which the limit rises, in steps.
 const ALPHA: f64 = 3.0;
+/// Queue length above which the limit falls, in steps. It is also the number of steps by which the
+/// limit rises while the queue is at most one step.
 const BETA: f64 = 6.0;
 /// How many samples lie between two probes, as a multiple of the limit.
 const PROBE_MULTIPLIER: f64 = 30.0;

@@ -9,16 +9,18 @@ use crate::limit::{Outcome, Sample};
 
 /// A refusal lowers the ceiling to this fraction of the batches in flight.
 const DECREASE: f64 = 0.7;
-/// A success raises it by so many batches, and by as much again for every so many successes in a row.
+/// Base step by which a success raises the ceiling, in batches.
 const INCREASE: f64 = 0.02;
+/// Number of consecutive successes over which the ceiling's step grows by another `INCREASE`.
 const STREAK: f64 = 100.0;
 /// A success adds at least its latency divided by this time. So however slow the upstream is, a ceiling that
 /// is in use doubles in about 7 s.
 const RISE_TIME: Duration = Duration::from_secs(10);
 /// Refusals that recur after the ceiling has risen to this fraction of the last ones' level show a lasting limit.
 const RISEN: f64 = 0.85;
-/// Refusals are no accident above this share of the latest replies, of which the newest has this weight.
+/// Refusals are no accident once they exceed this share of the latest replies.
 const FREQUENT: f64 = 0.1;
+/// Weight of the newest reply in the smoothed share of refusals.
 const GAIN: f64 = 0.03;
 /// The part of the most in flight that is remembered with each success.
 const CARRIED_KEPT: f64 = 0.999;

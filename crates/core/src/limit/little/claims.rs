@@ -5,10 +5,11 @@
 
 use crate::limit::Profile;
 
-/// The profile explains a latency within this fraction of its own, plus this multiple of its jitter, plus the
-/// noise of timers.
+/// Base margin within which the profile explains a latency, as a fraction of the profile's latency.
 const MARGIN_OF_LATENCY: f64 = 0.3;
+/// Extra margin within which the profile explains a latency, as a multiple of the profile's jitter.
 const MARGIN_JITTERS: f64 = 2.0;
+/// Extra margin within which the profile explains a latency, in seconds. It covers timer noise.
 const MARGIN_NOISE: f64 = 0.01;
 /// The explained replies in a row that confirm the profile. Fewer may be luck in a pool without order.
 const CONFIRMING_REPLIES: u32 = 8;

@@ -20,21 +20,28 @@ const MIN_LATENCY: f64 = 0.05;
 const COLD_GAP: f64 = 0.15;
 /// The largest fraction of the timeout at which a fleet has room for the pairs.
 const MAX_LATENCY_OF_TIMEOUT: f64 = 0.25;
-/// The fractions of the latency by which the second batch of each pair follows.
+/// Gap between the two batches of `Pair::Soon`, as a fraction of the mean latency.
 const SOON_OF_LATENCY: f64 = 0.15;
+/// Gap between the two batches of `Pair::Late`, as a fraction of the mean latency.
 const LATE_OF_LATENCY: f64 = 0.6;
-/// Replies are together within this fraction of the time between their requests, and within this time.
+/// Maximum gap between two replies that count as together, as a fraction of the gap between their
+/// requests. `TOGETHER` must be met too.
 const TOGETHER_OF_GAP: f64 = 0.05;
+/// Maximum gap between two replies that count as together, in seconds. `TOGETHER_OF_GAP` must be
+/// met too.
 const TOGETHER: f64 = 0.003;
-/// The finding lapses if the latency rises by this factor, or after this number of overlapping batches
-/// in a row that were answered apart.
+/// A detected group commit lapses once the mean latency has risen by this factor.
 const TOLERANCE: f64 = 1.5;
+/// Number of consecutive overlapping batches that may be answered apart before a detected group
+/// commit lapses.
 const MAX_APART: u32 = 12;
 /// The weight of the newest reply in the mean latency.
 const GAIN: f64 = 0.3;
-/// The most replies before the first test, the factor after each failed one, and the bound.
+/// Upper bound of the random rest before the first test, in replies.
 const FIRST_REST: u32 = 4;
+/// Factor by which the upper bound of the rest grows after each failed test.
 const BACKOFF: u32 = 4;
+/// Cap on the rest between two tests, in replies.
 const MAX_REST: u32 = 256;
 
 #[derive(Clone, Copy, Debug, PartialEq)]

@@ -7,9 +7,11 @@ use super::{Little, Phase, SLOW};
 /// In front of a slow upstream that may be serial, a scout keeps this fraction of the least latency behind its
 /// batch for each call in that. If it passed the batch while the server prepares it, entries would seem costly.
 const SCOUT_GAP_OF_LEAST: f64 = 0.005;
-/// The first scouts also follow single calls, to find parallel workers. They need a least latency of this
-/// many seconds, and a last one within this multiple of it.
+/// Least latency, in seconds, above which the first scouts also follow single calls, to find
+/// parallel workers.
 const EARLY_MIN_LEAST: f64 = 0.03;
+/// The first scouts follow single calls only while the latest latency is below this multiple of the
+/// least latency.
 const EARLY_OF_LEAST: f64 = 2.5;
 /// The fraction of the timeout above which calls would fail if the latency doubled.
 const DOUBLED_FAILS_OF_TIMEOUT: f64 = 0.26;

@@ -18,8 +18,11 @@ const EXPLAINED_OF_WAIT: f64 = 4.0;
 const STALLS_APART: Duration = Duration::from_secs(30);
 /// It was a stall if the calls of the silence would have needed more than this number of workers.
 const STALL_WORKERS: f64 = 6.0;
-/// After a stall, replies are within these multiples of the earlier unloaded latency.
+/// Minimum latency of a reply that shows recovery from a stall, as a fraction of the unloaded
+/// latency before the silence.
 const MIN_OF_BEFORE: f64 = 0.4;
+/// Maximum latency of a reply that shows recovery from a stall, as a multiple of the unloaded
+/// latency before the silence.
 const MAX_OF_BEFORE: f64 = 1.5;
 
 #[derive(Clone, Copy, Debug, PartialEq)]

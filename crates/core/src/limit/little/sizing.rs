@@ -5,13 +5,18 @@ use std::time::Duration;
 use super::{GAIN, Little, Phase};
 use crate::limit::BoundBy;
 
-/// A batch's entries may add this fraction to the least latency. While requests queue they may add
-/// a multiple of the queueing delay, up to a multiple of the fixed cost that merging saves.
+/// Latency that a batch's entries may always add, as a fraction of the least latency.
 pub(super) const ENTRIES_OF_LEAST: f64 = 0.12;
+/// Further latency that a batch's entries may add while requests queue, as a multiple of the
+/// queueing delay.
 const ENTRIES_OF_QUEUE: f64 = 2.0;
+/// Cap on the further latency that entries may add while requests queue, as a multiple of the fixed
+/// cost that merging saves.
 const ENTRIES_OF_FIXED: f64 = 3.0;
-/// Before a quick upstream that bound is higher, up to a time in seconds.
+/// Replaces `ENTRIES_OF_FIXED` in front of a quick upstream: entries may add this multiple of the
+/// fixed cost while requests queue, up to `QUICK_ENTRIES`.
 const QUICK_ENTRIES_OF_FIXED: f64 = 12.0;
+/// Cap on the latency that `QUICK_ENTRIES_OF_FIXED` lets entries add, in seconds.
 const QUICK_ENTRIES: f64 = 0.03;
 /// Without a queue, entries may add this time in seconds if merging saves half as much.
 const UNNOTICED: f64 = 0.004;

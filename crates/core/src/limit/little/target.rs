@@ -2,15 +2,21 @@
 
 use super::Little;
 
-/// The target latency as a fraction of the timeout, and its bound in seconds. Before a quick upstream it is
-/// at most a multiple of the unloaded latency plus a slack in seconds, which spares its other clients a long queue.
+/// The common target latency, as a fraction of the callers' timeout.
 const TARGET_OF_TIMEOUT: f64 = 0.08;
+/// Cap on the common target latency, in seconds.
 const MAX_TARGET: f64 = 0.25;
+/// Cap on the target in front of a quick upstream, as a multiple of the unloaded latency.
+/// `TARGET_SLACK` is added. The cap spares the upstream's other clients a long queue.
 const TARGET_OF_UNLOADED: f64 = 3.0;
+/// Slack added to the cap that `TARGET_OF_UNLOADED` puts on the target, in seconds.
 const TARGET_SLACK: f64 = 0.03;
-/// A slow upstream gets a higher target, up to this fraction of the timeout, or this multiple of the
-/// least latency if that is more.
+/// Cap on the higher target that a slow upstream gets, as a fraction of the timeout.
+/// `MIN_TARGET_OF_LEAST` may raise the cap. The brake and the caution also use this fraction as
+/// their threshold for replies near the deadline.
 pub(super) const MAX_TARGET_OF_TIMEOUT: f64 = 0.4;
+/// Lower bound of the cap on a slow upstream's target, as a multiple of the least latency. It
+/// applies where `MAX_TARGET_OF_TIMEOUT` would allow less.
 const MIN_TARGET_OF_LEAST: f64 = 1.3;
 
 impl Little {

@@ -4,8 +4,10 @@
 
 use crate::limit::Sample;
 
-/// What is assumed for callers without a deadline: this time, or this multiple of the least latency.
+/// Timeout assumed for callers without a deadline, in seconds, unless `ASSUMED_OF_LEAST` gives
+/// more.
 const ASSUMED: f64 = 3.0;
+/// Minimum timeout assumed for callers without a deadline, as a multiple of the least latency.
 const ASSUMED_OF_LEAST: f64 = 4.0;
 
 #[derive(Debug, Default)]

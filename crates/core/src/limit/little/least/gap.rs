@@ -12,18 +12,21 @@ use crate::limit::{Outcome, Sample};
 
 /// The number of latest successes that are compared.
 const REPLIES: usize = 32;
-/// The slow ones are the most if they are this number, of which the second number were overtaken.
+/// Slow replies needed for a majority of `REPLIES`.
 const MOST_REPLIES: usize = 21;
+/// How many slow replies a later request must have overtaken for their majority to count as the
+/// work.
 const MIN_OVERTAKEN: usize = 3;
 /// A request is among the first if it was sent before this number of replies had come. Waiting for more
 /// evidence would let a starting fleet flood a serial server.
 const FIRST_REPLIES: u32 = 8;
 /// Shortcuts are within this time of the least latency. A wider spread is a queue of their own.
 const MAX_SPREAD: f64 = 0.05;
-/// Slow replies queue if this number came in order, and their latency has grown by this factor, to this
-/// fraction of the timeout.
+/// Minimum number of overlapping slow replies that must come in order to count as a queue.
 const QUEUED_REPLIES: u32 = 3;
+/// Slow replies count as a queue only once their latency has grown by this factor.
 const QUEUED_GROWTH: f64 = 2.5;
+/// Slow replies count as a queue only once their latency exceeds this fraction of the timeout.
 const QUEUED_OF_TIMEOUT: f64 = 0.2;
 
 #[derive(Clone, Copy, Debug)]

@@ -20,15 +20,18 @@ struct Proof {
     round_trips: u32,
 }
 
+/// The proof needed to refute a least latency that rests on more than [`FEW_REPLIES`].
 const AGAINST_MANY: Proof = Proof {
     seconds: 0.085,
     round_trips: 4,
 };
-/// Against a least latency that rests on at most [`FEW_REPLIES`].
+/// The proof needed to refute a least latency that rests on at most [`FEW_REPLIES`].
 const AGAINST_FEW: Proof = Proof {
     seconds: 0.02,
     round_trips: 2,
 };
+/// Maximum number of successes near the least latency for which [`AGAINST_FEW`] is enough to refute
+/// it.
 const FEW_REPLIES: u32 = 2;
 /// This number of requests in flight that take about the same time show parallel workers.
 const PARALLEL_IN_FLIGHT: u32 = 8;
@@ -38,9 +41,13 @@ const MEAN_REPLIES: u32 = 8;
 const MIN_RISE_OF_MEAN: f64 = 0.4;
 /// Latencies whose peak is this multiple of their least are a queue, unless they merely scatter.
 const PEAK_OF_LEAST: f64 = 1.5;
-/// They scatter if they reverse their direction, by this factor: this number of times, and in this share of the replies.
+/// Factor by which a latency must differ from the previous one, against the trend, to count as a
+/// reversal.
 const REVERSAL: f64 = 1.15;
+/// Minimum number of reversals for a streak's latencies to count as scatter.
 const MIN_REVERSALS: f64 = 3.0;
+/// Minimum share of a streak's replies that must be reversals for its latencies to count as
+/// scatter.
 const REVERSED_SHARE: f64 = 0.15;
 
 /// Successes in a row that were far slower than the least latency.

@@ -9,15 +9,19 @@ use crate::limit::{Outcome, Sample};
 
 /// A success within this time may be a shortcut although none has overtaken anything, as under light load.
 const INSTANT: Duration = Duration::from_millis(20);
-/// A success beyond this time is no shortcut before this number of replies have done the work. The first
-/// ones may have been the largest calls.
+/// A success slower than this is no shortcut until `FIRST_REPLIES` replies have done the work.
 const SMALL_WORK: Duration = Duration::from_millis(50);
+/// Number of replies that must have done the work before a success slower than `SMALL_WORK` can be
+/// a shortcut. The first replies may have been the largest calls.
 const FIRST_REPLIES: u32 = 8;
 /// This number of quick replies in a row are no shortcuts.
 const LONG_RUN: u32 = 64;
-/// A shorter run is enough while none has overtaken an older request: as many as have done the work, within
-/// these bounds. The first replies may have been slow for a cold start or a fleet's queue.
+/// Minimum length of a short run: the consecutive quick successes that count as the work while none
+/// has overtaken an older request. The run needs as many replies as have done the work, since the
+/// first replies may have been slow for a cold start or a fleet's queue.
 const MIN_SHORT_RUN: u32 = 2;
+/// Maximum number of consecutive quick successes needed to count as the work, while none has
+/// overtaken an older request.
 const MAX_SHORT_RUN: u32 = 8;
 /// Above this share of the calls, shortcuts are common.
 const COMMON_SHARE: f64 = 0.25;

@@ -12,14 +12,18 @@ use crate::limit::{Outcome, Sample};
 
 /// The requests in flight are a mean over about this number of seconds.
 const MEAN_OVER: f64 = 4.0;
-/// The upstream must have carried this number of them for this number of flat replies in a row.
+/// Minimum mean number of requests in flight that the upstream must have carried without a queue,
+/// before a delay can count as a slowdown.
 const MIN_CARRIED: f64 = 0.3;
+/// Number of consecutive flat replies after which the mean number of requests in flight counts as
+/// carried without a queue.
 const CARRIED_REPLIES: u32 = 8;
 /// A queueing delay of this fraction of the least latency keeps a window at its floor, where too few replies
 /// come side by side to raise the least latency gradually.
 const SLOWED_OF_LEAST: f64 = 0.6;
-/// The delay must last this long, and for this number of replies. Elections and most storms are shorter.
+/// Minimum duration of a delay that counts as a slowdown. Elections and most storms are shorter.
 const MIN_DURATION: Duration = Duration::from_secs(15);
+/// Minimum number of consecutive delayed successes that count as a slowdown.
 const MIN_REPLIES: u32 = 8;
 /// The new latency is a mean over about this number of replies.
 const MEAN_REPLIES: u32 = 16;
