@@ -9,7 +9,7 @@ use super::{Outcome, class::Class, limiter::Limiter, state::PacingRule, tiers::m
 const STALL_LATENCIES: u32 = 3;
 /// Minimum time without a success before the upstream counts as stalled.
 const MIN_STALL: Duration = Duration::from_millis(500);
-/// A slow reply fades over about this number of quicker ones.
+/// Approximate number of quicker replies over which a slow reply's latency fades.
 const FADE_REPLIES: u32 = 64;
 /// How long a refusal, or a reply at `limit.max`, explains the limit. A report may follow a burst's end.
 const RECENT: Duration = Duration::from_secs(2);

@@ -10,7 +10,8 @@ pub(super) const CHEAP: f64 = 0.03;
 const COSTLY: f64 = 0.25;
 /// A few sidecars can flood a server of at most this concurrency, so they start with care.
 pub(super) const NARROW: u16 = 8;
-/// In front of a wider one, a sidecar starts as one of a fleet of this size.
+/// Fleet size that a sidecar assumes at its start, in front of a server whose concurrency exceeds
+/// `NARROW`.
 const FLEET: f64 = 16.0;
 
 /// The estimates with which the default rule starts. A [`Survey`](super::Survey) measures them.

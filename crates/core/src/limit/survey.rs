@@ -23,7 +23,7 @@ const SINGLES_FOR: Duration = Duration::from_secs(1);
 const BATCH_CALLS: usize = 64;
 /// The timed batch is sized to take at most this time if merging saves nothing, in seconds.
 const BATCH_WITHIN: f64 = 8.0;
-/// The slowest one of this number of single calls is left out, since it may have met a pause.
+/// The slowest one in `OUTLIER_IN` single calls is dropped, since it may have met a pause.
 const OUTLIER_IN: usize = 16;
 /// A clock that stands still must not lead to a division by zero.
 const MIN_LATENCY: f64 = 1e-6;

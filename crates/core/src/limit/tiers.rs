@@ -34,7 +34,8 @@ const FAR_APART: u32 = 6;
 const REPLIES: u32 = 4;
 /// Cap on the number of replies after which a partition is judged.
 const MAX_REPLIES: u32 = 256;
-/// After a reply that did the work, this number of shortcuts say nothing about their partition.
+/// Number of shortcuts that are ignored in judging a partition, after each of its replies that did
+/// the work.
 const SHORTCUTS_LEFT_OUT: u32 = 16;
 /// For how long a quota error, or a success, says something about its partition.
 const RECENT: Duration = Duration::from_secs(1);

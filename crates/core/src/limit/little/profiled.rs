@@ -5,7 +5,8 @@ use crate::limit::{Profile, Sample};
 
 /// A profile with free entries is overruled once the entries of a batch take this multiple of the target latency.
 const REFUTED_OF_TARGET: f64 = 2.0;
-/// Earlier batches no longer bound that measure once latencies exceed this fraction of the timeout.
+/// Earlier batches no longer bound the measured cost of an entry once latencies exceed this
+/// fraction of the timeout.
 const UNBOUNDED_OF_TIMEOUT: f64 = 0.5;
 /// On a shared CPU, a right profile's cost of an entry may seem higher by this factor, beside the stretch.
 const SHARED_COST_MARGIN: f64 = 4.0;

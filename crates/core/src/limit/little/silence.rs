@@ -16,7 +16,7 @@ const POLLS_REMEMBERED: Duration = Duration::from_secs(300);
 const EXPLAINED_OF_WAIT: f64 = 4.0;
 /// A second silence within this time is no stall: the restored limit may have caused it.
 const STALLS_APART: Duration = Duration::from_secs(30);
-/// It was a stall if the calls of the silence would have needed more than this number of workers.
+/// A silence was a stall if its calls would have needed more than `STALL_WORKERS` workers.
 const STALL_WORKERS: f64 = 6.0;
 /// Minimum latency of a reply that shows recovery from a stall, as a fraction of the unloaded
 /// latency before the silence.

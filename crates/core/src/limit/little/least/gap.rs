@@ -17,8 +17,8 @@ const MOST_REPLIES: usize = 21;
 /// How many slow replies a later request must have overtaken for their majority to count as the
 /// work.
 const MIN_OVERTAKEN: usize = 3;
-/// A request is among the first if it was sent before this number of replies had come. Waiting for more
-/// evidence would let a starting fleet flood a serial server.
+/// A request is among the first if it was sent before `FIRST_REPLIES` replies had come. Waiting for
+/// more evidence would let a starting fleet flood a serial server.
 const FIRST_REPLIES: u32 = 8;
 /// Shortcuts are within this time of the least latency. A wider spread is a queue of their own.
 const MAX_SPREAD: f64 = 0.05;

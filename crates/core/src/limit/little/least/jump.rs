@@ -33,11 +33,13 @@ const AGAINST_FEW: Proof = Proof {
 /// Maximum number of successes near the least latency for which [`AGAINST_FEW`] is enough to refute
 /// it.
 const FEW_REPLIES: u32 = 2;
-/// This number of requests in flight that take about the same time show parallel workers.
+/// Minimum number of requests in flight that show parallel workers, if they take about the same
+/// time.
 const PARALLEL_IN_FLIGHT: u32 = 8;
-/// The mean covers about this number of replies.
+/// Approximate span of a streak's mean latency, in replies.
 const MEAN_REPLIES: u32 = 8;
-/// The least latency rises to the quickest of them, but at least to this fraction of their mean.
+/// The least latency rises to a streak's quickest reply, but at least to this fraction of the
+/// streak's mean.
 const MIN_RISE_OF_MEAN: f64 = 0.4;
 /// Latencies whose peak is this multiple of their least are a queue, unless they merely scatter.
 const PEAK_OF_LEAST: f64 = 1.5;

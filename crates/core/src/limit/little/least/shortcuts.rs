@@ -14,7 +14,7 @@ const SMALL_WORK: Duration = Duration::from_millis(50);
 /// Number of replies that must have done the work before a success slower than `SMALL_WORK` can be
 /// a shortcut. The first replies may have been the largest calls.
 const FIRST_REPLIES: u32 = 8;
-/// This number of quick replies in a row are no shortcuts.
+/// Number of consecutive quick replies at which they stop counting as shortcuts.
 const LONG_RUN: u32 = 64;
 /// Minimum length of a short run: the consecutive quick successes that count as the work while none
 /// has overtaken an older request. The run needs as many replies as have done the work, since the

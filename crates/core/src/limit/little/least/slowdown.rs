@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use super::{FEW_IN_FLIGHT, QueueSigns};
 use crate::limit::{Outcome, Sample};
 
-/// The requests in flight are a mean over about this number of seconds.
+/// Approximate span of the moving average of the requests in flight, in seconds.
 const MEAN_OVER: f64 = 4.0;
 /// Minimum mean number of requests in flight that the upstream must have carried without a queue,
 /// before a delay can count as a slowdown.
@@ -25,7 +25,7 @@ const SLOWED_OF_LEAST: f64 = 0.6;
 const MIN_DURATION: Duration = Duration::from_secs(15);
 /// Minimum number of consecutive delayed successes that count as a slowdown.
 const MIN_REPLIES: u32 = 8;
-/// The new latency is a mean over about this number of replies.
+/// Approximate span of the moving average that gives the new least latency, in replies.
 const MEAN_REPLIES: u32 = 16;
 
 /// Successes in a row that were delayed although few batches were in flight.
