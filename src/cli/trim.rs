@@ -10,8 +10,8 @@ use std::{
 const CHECK_EVERY: Duration = Duration::from_secs(2);
 /// The process is idle if its threads work for less than this between two checks.
 const IDLE_WORK: Duration = Duration::from_millis(20);
-/// Memory is returned at these of the idle checks in a row. Calls that time out, and connections that
-/// close, free theirs some time after the load.
+/// Trim on the 1st, 3rd, 8th and 32nd consecutive idle check. Calls that time out, and connections
+/// that close, free their memory some time after the load.
 const TRIMS: [u32; 4] = [1, 3, 8, 32];
 /// How long a task keeps its thread, so that the next task wakes another.
 const OCCUPY: Duration = Duration::from_millis(1);

@@ -36,7 +36,7 @@ fn is_kept(key: &str) -> Option<bool> {
     }
 }
 
-/// The item for `target`, to which `method` sends its batches by this `item`.
+/// Builds the gateway's rule for `target` from `item`, the sidecar's rule for `method`.
 pub(super) fn rule(
     method: &Method,
     item: &Node,
