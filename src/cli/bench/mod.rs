@@ -48,7 +48,7 @@ const CALLERS: NonZeroU32 = NonZeroU32::new(100).expect("100 is not zero");
 const OPEN_CALLERS: NonZeroU32 = NonZeroU32::new(10_000).expect("10,000 is not zero");
 /// The longest duration that a flag takes.
 const WEEK: Duration = Duration::from_secs(7 * 86_400);
-/// Sessions in each call of the batch form, as in the article.
+/// Sessions in each call of the batch form.
 const DEFAULT_BATCH: NonZeroU32 = NonZeroU32::new(100).expect("100 is not zero");
 
 /// The commands of `ferry bench`. [`BenchCommand`] is public, so it cannot gain a variant.

@@ -6,19 +6,19 @@ use std::{net::SocketAddr, num::NonZeroU32, time::Duration};
 use ferry_base::store_settings::Pipeline;
 use ferry_load::{AfterTimeout, Deadline, Form, LoadPlan};
 
-/// Single calls in flight, as in the article.
+/// Single calls in flight.
 pub(super) const CALLERS: u32 = 2_000;
 /// Connections that the callers share.
 const CONNECTIONS: u32 = 8;
 /// The sidecars of a fleet, each with one connection of callers.
 pub(super) const SIDECARS: u32 = 20;
-/// Batches in flight when the clients batch by hand, as in the article.
+/// Batches in flight when the clients batch by hand.
 const BATCHERS: u32 = 20;
-/// Sessions in each of those batches, as in the article.
+/// Sessions in each batch when the clients batch by hand.
 pub(super) const HAND_BATCH: u32 = 100;
 /// Bytes of a session's value: what an MQTT broker keeps of a client.
 const VALUE_BYTES: usize = 256;
-/// How long a patient client waits, as in the article.
+/// How long a patient client waits.
 const PATIENCE: Duration = Duration::from_secs(60);
 /// How long an impatient client waits.
 pub(super) const IMPATIENCE: Duration = Duration::from_millis(250);

@@ -1,4 +1,4 @@
-//! `ferry demo`: the article's experiment, live on this machine. Real clients call a
+//! `ferry demo`: a batching experiment, live on this machine. Real clients call a
 //! real Raft group on a real disk over loopback sockets, with and without ferry in
 //! between. It prints a table, and succeeds only if every acknowledged session is still
 //! there.
