@@ -1,5 +1,5 @@
 //! Reads the checkout, and reduces Rust to what the checks look at: code without comments,
-//! quoted text and test modules.
+//! quoted text and test modules. Also checks that the limit's constants have comments.
 
 use std::{fs, path::Path, process::Command};
 
@@ -211,7 +211,52 @@ pub(super) fn words(line: &str) -> impl Iterator<Item = &str> {
 
 #[cfg(test)]
 mod tests {
+    use super::super::{assert_clean, checkout};
     use super::*;
+
+    /// Constants of the limit's production code that have no comment on the line above them.
+    fn uncommented_constants(files: &[File]) -> Vec<String> {
+        let mut faults = Vec::new();
+        for file in files {
+            if !file.is_source() || !file.path.starts_with("crates/core/src/limit/") {
+                continue;
+            }
+            let code = file.code();
+            let mut above = "";
+            for (number, (line, text)) in (1..).zip(code.lines().zip(file.text.lines())) {
+                if declares_constant(line) && !above.trim_start().starts_with("//") {
+                    faults.push(format!(
+                        "{}:{number}: give the constant a comment of its own",
+                        file.path
+                    ));
+                }
+                above = text;
+            }
+        }
+        faults
+    }
+
+    /// Whether `line` begins a `const` item, which a `const fn` is not.
+    fn declares_constant(line: &str) -> bool {
+        let mut rest = words(line).skip_while(|word| ["pub", "crate", "super"].contains(word));
+        rest.next() == Some("const") && rest.next().is_some_and(|name| name != "fn")
+    }
+
+    #[test]
+    fn every_constant_of_the_limit_has_a_comment() {
+        assert_clean(&uncommented_constants(&checkout()));
+    }
+
+    #[test]
+    fn a_constant_that_shares_a_comment_is_refused() {
+        let faults = |path: &str, text: &str| uncommented_constants(&[File::new(path, text)]).len();
+        let shared = "/// Both.\nconst A: u8 = 1;\npub(super) const B: u8 = 2;\n";
+        assert_eq!(faults("crates/core/src/limit/a.rs", shared), 1);
+        assert_eq!(faults("crates/core/src/limit/a/tests.rs", shared), 0);
+        assert_eq!(faults("crates/core/src/batch/a.rs", shared), 0);
+        let own = "/// One.\nconst A: u8 = 1;\nconst fn b() {}\n";
+        assert_eq!(faults("crates/core/src/limit/a.rs", own), 0);
+    }
 
     #[test]
     fn comments_quotes_and_tests_are_no_code() {
