@@ -1,4 +1,4 @@
-"""The tour in docs/legacy-clients.md, line by line, on free ports."""
+"""The tour in docs/store/tour.md, line by line, on free ports."""
 
 import contextlib
 import os
@@ -8,8 +8,7 @@ import subprocess
 import generated
 import harness
 
-PAGE = (harness.ROOT / "docs/legacy-clients.md").read_text()
-TOUR = PAGE.split("\n## Try it at a Raft node\n")[1]
+TOUR = (harness.ROOT / "docs/store/tour.md").read_text()
 
 
 def block(page, language):
