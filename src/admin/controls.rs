@@ -124,11 +124,14 @@ async fn mode(State(controls): State<Shared>, told: String) -> Response {
                 .methods
                 .iter()
                 .find(|rule| rule.path[1..] == policy::selector(selector));
-            let warning = rule
-                .and_then(|rule| policy::unlifted(&in_force, rule))
-                .map_or_else(String::new, |warning| format!("warning: {warning}\n"));
-            format!("{selector}: mode {name}, until the policy's file changes\n{warning}")
-                .into_response()
+            let mut answer = format!("{selector}: mode {name}, until the policy's file changes\n");
+            for warning in rule
+                .iter()
+                .flat_map(|rule| policy::mode_warnings(&in_force, rule))
+            {
+                answer += &format!("warning: {warning}\n");
+            }
+            answer.into_response()
         }
         Err(why) => (StatusCode::UNPROCESSABLE_ENTITY, format!("{why}\n")).into_response(),
     }

@@ -145,3 +145,52 @@ fn a_policy_needs_no_methods_and_refuses_what_cannot_wait() {
         assert!(faults.contains(why), "{faults}");
     }
 }
+
+/// A sidecar whose only permit is held, and whose batched method has a `limited` entry with `more` keys.
+async fn held_with_entry(more: &str) -> (Upstream, Served, Line, Call) {
+    let upstream = Upstream::holding().await;
+    let limited = format!("limited: [{{selector: {}{more}}}]\nmethods:", &CREATE[1..]);
+    let served = Served::before_with(upstream.address, "methods:", &limited).await;
+    let line = served.line().await;
+    let first = line
+        .send(grpc(CREATE), batch_form(&[("first", b"s")]))
+        .await;
+    upstream.until_batches(1).await;
+    (upstream, served, line, first)
+}
+
+#[tokio::test]
+async fn an_entry_with_while_enforced_holds_calls_in_no_other_mode() {
+    for mode in ["off", "observe"] {
+        let (upstream, served, line, _first) = held_with_entry(", while_enforced: true").await;
+        let unbatched = || with(CREATE, &[("x-unknown", "keeps it alone")]);
+        let _waits = line.send(unbatched(), batch_form(&[("waits", b"s")])).await;
+        served.until_queued(1).await;
+        let switch = format!("{} {mode}", &CREATE[1..]);
+        let (_, answer) = admin::post(served.admin(), "/mode", &switch).await;
+        assert!(!answer.contains("limited"), "{answer}");
+        let _passes = line
+            .send(unbatched(), batch_form(&[("passes", b"s")]))
+            .await;
+        upstream.until_batches(2).await;
+        assert_eq!(clients(&upstream), ["first", "passes"]);
+    }
+}
+
+#[tokio::test]
+async fn an_entry_that_outlasts_the_mode_is_named_with_its_remedy() {
+    let (_upstream, served, line, _first) = held_with_entry("").await;
+    let switch = format!("{} off", &CREATE[1..]);
+    let (_, answer) = admin::post(served.admin(), "/mode", &switch).await;
+    let (_, plan) = admin::fetch(served.admin(), "/plan?format=text")
+        .await
+        .unwrap();
+    for text in [&answer, &plan] {
+        assert!(text.contains("add while_enforced: true"), "{text}");
+    }
+    assert!(!plan.contains("as if it were not listed"), "{plan}");
+    let _waits = line
+        .send(grpc(CREATE), batch_form(&[("waits", b"s")]))
+        .await;
+    served.until_queued(1).await;
+}

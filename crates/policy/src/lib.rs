@@ -43,7 +43,8 @@ pub use yaml::{Fault, Faults, FileStamp, Position};
 #[doc(hidden)]
 pub use {
     describe::{
-        KeyRow, key_rows, notice, other_routes, plan_heading, states, summary, unlifted, warnings,
+        KeyRow, key_rows, mode_warnings, notice, other_routes, plan_heading, states, summary,
+        warnings,
     },
     infer::{
         DraftedRule, Drafts, Effect, Inferred, Style, Unaccounted, draft_samples,

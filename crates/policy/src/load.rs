@@ -10,8 +10,8 @@ use prost_reflect::DescriptorPool;
 use crate::{
     method::{self, Descriptors, Judge, Running, broadcast, limited},
     sections::{
-        AddressOverrides, File, Health, MethodKeys, Policy, Secret, TOKEN_CHARS, TOP, Upstream,
-        idempotent, listen, metadata, upstream,
+        AddressOverrides, File, Health, MethodKeys, Mode, Policy, Secret, TOKEN_CHARS, TOP,
+        Upstream, idempotent, listen, metadata, upstream,
     },
     yaml::{At, Faults, FileStamp, Found, regular_file, spelling, tree},
 };
@@ -237,6 +237,14 @@ fn check(
         found,
     );
     metadata.extensions = file.extensions;
+    let conditional = file.limited.iter().filter(|item| item.while_enforced);
+    let conditional = Vec::from_iter(conditional.map(|item| item.limited.value.path.clone()));
+    // Taken from the file: a rule that is pending or stopped may have no plan, and is still limited.
+    let enforced = file
+        .methods
+        .iter()
+        .filter(|rule| rule.mode == Mode::Enforce);
+    let enforced = Vec::from_iter(enforced.map(|rule| format!("/{}", rule.selector.value)));
     for method in &file.methods {
         let keys = MethodKeys {
             kind: method.kind,
@@ -313,7 +321,14 @@ fn check(
     }
     metadata.extensions.upstream.broadcast =
         broadcast::check(&broadcast, &methods, &descriptors, found);
-    let limited = limited::check(file.limited, &descriptors, embedded, found);
+    let mut limited = limited::check(file.limited, &descriptors, embedded, found);
+    // The mode of a rule with a plan can still change, so its entry stays for `Routes` to judge.
+    limited.retain(|item| {
+        !conditional.contains(&item.path)
+            || enforced.contains(&item.path)
+            || methods.iter().any(|method| method.path == item.path)
+    });
+    metadata.extensions.limited_while_enforced = conditional;
     judge
         .limited
         .retain(|stopped| limited.iter().all(|listed| listed.path != stopped.path));

@@ -199,7 +199,14 @@ pub(crate) async fn run<'a>(
             changed = changed.and_then(|draft| draft.with_limited(selector));
         }
         match changed {
-            Ok(changed) => draft = changed,
+            Ok(changed) => {
+                if changed.is_limited(selector) && !draft.is_limited(selector) {
+                    session.host().say(format_args!(
+                        "{selector}: listed under limited, so that its unbatched calls wait for the limit while it is enforced"
+                    ));
+                }
+                draft = changed;
+            }
             Err(error) => {
                 session.host().say(format_args!("error: {error:#}"));
                 is_written = false;

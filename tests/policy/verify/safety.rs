@@ -109,7 +109,7 @@ async fn an_unset_field_stays_unbatched_until_its_trials_pass() {
             staging
                 .desk
                 .read("policy.yaml")
-                .contains("limited:\n  - {selector: notes.Notes/CreateNote}")
+                .contains("limited:\n  - {selector: notes.Notes/CreateNote, while_enforced: true}")
         );
 
         set_samples(&staging, r#", "optional": {"forward_to": "desk"}"#);

@@ -22,19 +22,20 @@ use crate::{
 pub fn plan(policy: &Policy, method: &Method) -> Vec<(&'static str, String)> {
     let mut lines = Vec::new();
     let text = &mut lines;
+    let state = policy.resolve().state_of(method);
     let mode = match (method.mode, &policy.upstream) {
         (Mode::Enforce, _) => "enforce: single calls leave as batches",
         (Mode::Observe, _) => {
             "observe: calls are forwarded one by one; ferry counts the batches that they would \
              have made"
         }
+        (Mode::Off, _) if state.route.admit.is_some() => "off: forwarded",
         (Mode::Off, Upstream::Remote { .. }) => "off: forwarded, as if it were not listed",
         (Mode::Off, Upstream::Embedded { .. }) => "off: every call is a proposal of its own",
     };
-    let unlifted =
-        unlifted(policy, method).map_or_else(String::new, |warning| format!("; {warning}"));
-    text.push(("mode", format!("{mode}{unlifted}")));
-    let state = policy.resolve().state_of(method);
+    let mut parts = vec![mode.to_owned()];
+    parts.extend(mode_warnings(policy, method));
+    text.push(("mode", parts.join("; ")));
     text.push(("route", super::describe_route::route(policy, &state.route)));
     if method.target != method.path {
         text.push(("calls", format!("{} with each batch", &method.target[1..])));
@@ -187,8 +188,21 @@ pub fn plan_heading(topic: &str) -> &str {
     }
 }
 
+/// The ways in which the mode of `method` gives its callers less than they may expect.
+pub fn mode_warnings(policy: &Policy, method: &Method) -> Vec<String> {
+    let mut warnings = Vec::from_iter(unlifted(policy, method));
+    if method.mode != Mode::Enforce && policy.resolve().routes.get(&method.path).admit.is_some() {
+        warnings.push(
+            "its calls still wait for the limit and can be shed, since it is listed under limited: \
+             remove that entry, or add while_enforced: true to it"
+                .to_owned(),
+        );
+    }
+    warnings
+}
+
 /// A warning, if the mode of `method` sends its legacy form to an upstream that may not know it.
-pub fn unlifted(policy: &Policy, method: &Method) -> Option<String> {
+fn unlifted(policy: &Policy, method: &Method) -> Option<String> {
     let from = &method.plan.lift()?.from;
     let is_remote = matches!(policy.upstream, Upstream::Remote { .. });
     (is_remote && method.mode != Mode::Enforce && from != method.plan.request_name()).then(|| {

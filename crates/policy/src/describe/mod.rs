@@ -25,7 +25,7 @@ use crate::{
     },
     yaml::{show_duration, show_size},
 };
-pub use describe_method::{plan, plan_heading, unlifted};
+pub use describe_method::{mode_warnings, plan, plan_heading};
 pub use describe_node::describe_node;
 pub use describe_route::other_routes;
 pub use reference::{KeyRow, key_rows};

@@ -21,6 +21,7 @@ pub fn summary(policy: &Policy) -> String {
             .iter()
             .any(|method| method.path == limited.path && method.mode == Mode::Enforce)
     });
+    let limited = limited.filter(|limited| resolved.routes.get(&limited.path).admit.is_some());
     lines.extend(limited.map(|it| format!("{}: not merged, but under the limit", &it.path[1..])));
     lines
         .push("Other methods are forwarded. `ferry check --verbose` prints the whole plan.".into());
@@ -109,11 +110,12 @@ pub fn states(policy: &Policy, refused: bool) -> Vec<String> {
             Mode::Observe => "only observed; its calls are forwarded".into(),
             Mode::Off => "off; its calls are forwarded".into(),
         };
-        let warning = super::unlifted(policy, method)
-            .map_or_else(String::new, |warning| format!("; {warning}"));
+        let mut parts = vec![state];
+        parts.extend(super::mode_warnings(policy, method));
         format!(
-            "{}: {state}{warning}{}",
+            "{}: {}{}",
             &method.path[1..],
+            parts.join("; "),
             notice(&method.path)
         )
     };

@@ -2,7 +2,7 @@
 
 use super::descriptors::Descriptors;
 use crate::{
-    sections::Limited,
+    sections::{Limited, LimitedFile},
     yaml::{At, Found},
 };
 
@@ -10,13 +10,14 @@ const HEALTH: &str = "grpc.health.v1.Health/";
 
 /// The methods need no descriptors, but are checked against any that there are.
 pub(crate) fn check(
-    named: Vec<At<Limited>>,
+    named: Vec<LimitedFile>,
     descriptors: &Descriptors,
     embedded: bool,
     found: &mut Found,
 ) -> Vec<Limited> {
     let mut all: Vec<Limited> = Vec::new();
-    for At { value, at } in named {
+    for item in named {
+        let At { value, at } = item.limited;
         let selector = &value.path[1..];
         let what = if embedded {
             Err("is for endpoints, not for embedded groups; leave it out")

@@ -216,6 +216,13 @@ impl Routes {
             routes.edit(path, |spec| spec.is_stepwise = true);
         }
         for limited in &extensions.limited {
+            let is_not_enforced =
+                |method: &Method| method.path == limited.path && method.mode != Mode::Enforce;
+            if extensions.limited_while_enforced.contains(&limited.path)
+                && policy.methods.iter().any(is_not_enforced)
+            {
+                continue;
+            }
             routes.edit(&limited.path, |spec| spec.admit = Some(limited.clone()));
         }
         Self {

@@ -25,6 +25,8 @@ pub(crate) struct Extensions {
     /// By the same paths.
     pub(crate) standings: BTreeMap<String, Standing>,
     pub(crate) limited: Vec<Limited>,
+    /// The paths of the `limited` entries that have `while_enforced`.
+    pub(crate) limited_while_enforced: Vec<String>,
     /// `guards.max_connection_age`.
     pub(crate) max_connection_age: Option<Duration>,
     /// `guards.keep_alive`.

@@ -13,6 +13,10 @@ pub(super) static LIMITED: Keys = Keys::new(&[
         .required("write selector: package.Service/Method")
         .example("shop.Orders/Search")
         .help("The method: package.Service/Method."),
+    key("while_enforced", Flag)
+        .default("false")
+        .example("true")
+        .help("The entry applies only while the method's rule under `methods` has mode: enforce."),
     key("queue", Map(&LIMITED_QUEUE))
         .example("{max_wait: 5s}")
         .help("How much may wait, and for how long."),
@@ -33,25 +37,36 @@ pub struct Limited {
     pub path: String,
     /// The bounds of what waits.
     pub queue: QueueSettings,
-    /// `serial` counts as cheap entries here: the limit opens for neither.
+    /// `serial` is stored as `cheap_entries`: both make the limit start low.
     pub kind: KindSettings,
 }
 
-/// Reads the list, with each item's place.
+/// An item of the list, as it is written.
+#[derive(Debug)]
+pub(crate) struct LimitedFile {
+    pub(crate) limited: At<Limited>,
+    pub(crate) while_enforced: bool,
+}
+
+/// Reads the list.
 pub(super) fn read(
     top: &Section<'_>,
     defaults: super::Defaults,
     found: &mut Found,
-) -> Vec<At<Limited>> {
+) -> Vec<LimitedFile> {
     top.maps("limited", found, |item, found| {
         let section = item.part("queue", found);
         let queue = queue(&section, found);
         let mut kind = KindSettings::new(wait(&section, defaults), item.flag("serial", found));
         kind.priority = priority(item, found);
         kind.profile = profile::read(item, found);
+        let while_enforced = item.flag("while_enforced", found);
         let At { value, at } = item.text("selector", found)?;
         let path = format!("/{value}");
         let value = Limited { path, queue, kind };
-        Some(At { value, at })
+        Some(LimitedFile {
+            limited: At { value, at },
+            while_enforced,
+        })
     })
 }

@@ -42,6 +42,7 @@ pub(crate) use extensions::{Extensions, MethodKeys};
 pub use guards::Guards;
 pub use idempotent::Idempotent;
 pub use limited::Limited;
+pub(crate) use limited::LimitedFile;
 pub use listen::{AddressOverrides, Listen};
 pub use metadata::{Classify, MetadataRules, OtherMetadata, Role, application_baggage};
 #[cfg(test)]

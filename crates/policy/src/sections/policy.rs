@@ -6,9 +6,9 @@ use ferry_layers::limit::LimitSettings;
 use regex::Regex;
 
 use super::{
-    Defaults, Extensions, Guards, Idempotent, Limited, Listen, MetadataRules, Method, MethodFile,
-    Secret, ShedAnswer, Telemetry, Upstream, guards, limited, listen, metadata, method, shed,
-    telemetry, upstream, version,
+    Defaults, Extensions, Guards, Idempotent, LimitedFile, Listen, MetadataRules, Method,
+    MethodFile, Secret, ShedAnswer, Telemetry, Upstream, guards, limited, listen, metadata, method,
+    shed, telemetry, upstream, version,
 };
 use crate::yaml::{At, FileStamp, Found, Keys, Node, Section, Takes::*, Value, key, names};
 
@@ -126,7 +126,7 @@ pub(crate) struct File {
     pub(crate) telemetry: Telemetry,
     pub(crate) descriptors: Vec<At<String>>,
     pub(crate) methods: Vec<MethodFile>,
-    pub(crate) limited: Vec<At<Limited>>,
+    pub(crate) limited: Vec<LimitedFile>,
 }
 
 impl File {

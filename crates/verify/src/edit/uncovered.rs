@@ -87,21 +87,21 @@ impl Draft<'_> {
         self.with(batch, &Vec::from_iter(paths.into_iter().filter_map(copy)))
     }
 
-    /// The policy under which the unbatched calls of a method wait for the limit too.
+    /// Whether a method is listed under `limited`.
+    pub(crate) fn is_limited(&self, selector: &str) -> bool {
+        let listed = self.policy.resolve().limited;
+        listed.iter().any(|method| method.path[1..] == *selector)
+    }
+
+    /// The policy under which the unbatched calls of a method wait for the limit too, while it is enforced.
     pub(crate) fn with_limited(&self, selector: &str) -> Result<Self> {
-        let is_limited = self
-            .policy
-            .resolve()
-            .limited
-            .iter()
-            .any(|method| method.path[1..] == *selector);
         // The embedded store refuses the key, which --upstream would hide.
-        if is_limited || self.has("", "upstream.embedded") {
+        if self.is_limited(selector) || self.has("", "upstream.embedded") {
             return Ok(self.clone());
         }
         let item = Setting {
             path: "limited",
-            value: format!("{{selector: {selector}}}"),
+            value: format!("{{selector: {selector}, while_enforced: true}}"),
             evidence: String::new(),
         };
         self.with_file(self.file.with_item("", &item)?)
