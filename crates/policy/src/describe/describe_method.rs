@@ -462,14 +462,29 @@ fn lists(text: &mut Lines, plan: &Plan) {
 /// What happens to two entries with the same key.
 fn keys(text: &mut Lines, plan: &Plan) {
     let keys = plan.entry_key();
-    let equal = match (keys.is_empty(), plan.keys()) {
-        (true, _) => return,
-        (false, KeyUse::Distinct) => {
-            "the second of two entries with the same key waits for the next batch"
+    if keys.is_empty() {
+        return;
+    }
+    let rules = plan.rules();
+    // The fields by which parts are matched. A batch holds each of their values once.
+    let matched: Vec<&str> = match &rules.matching {
+        _ if rules.deduplicates() || rules.generated_id.is_some() || rules.is_sequential => {
+            Vec::new()
         }
-        (false, KeyUse::Ignore | KeyUse::Note) => {
-            "two entries with the same key may share a batch, in order"
-        }
+        Matching::Key(pairs) => pairs.iter().map(|pair| &*pair.entry.name).collect(),
+        Matching::Position(_) | Matching::Index(_) => Vec::new(),
+    };
+    let is_in_key = |field: &&str| keys.iter().any(|key| key == field);
+    let waits = "the second of two entries with the same key waits for the next batch";
+    let shares = "two entries with the same key may share a batch, in order";
+    let equal = if plan.keys() == KeyUse::Distinct {
+        waits.to_owned()
+    } else if matched.is_empty() {
+        shares.to_owned()
+    } else if matched.iter().all(is_in_key) {
+        format!("{waits}, since reply.match tells parts apart by that key")
+    } else {
+        format!("{shares}, if they differ in {}", matched.join(" or "))
     };
     text.push(("key", format!("{}; {equal}", keys.join(", "))));
 }

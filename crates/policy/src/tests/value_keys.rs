@@ -97,3 +97,28 @@ fn a_key_of_the_wrong_kind_names_the_remedy() {
         assert!(faults.contains(remedy), "{faults}");
     }
 }
+
+#[test]
+fn the_plan_says_that_a_matched_key_keeps_entries_apart() {
+    let proto = "syntax = 'proto3'; package s;
+        service S { rpc PutAll(Rows) returns (Rows); }
+        message Row { string name = 1; string group = 2; } message Rows { repeated Row rows = 1; }";
+    for (key, matching, words) in [
+        ("name", "{key: {name: name}}", "waits for the next batch"),
+        (
+            "group",
+            "{key: {name: name}}",
+            "in order, if they differ in name",
+        ),
+        ("name", "position", "may share a batch, in order"),
+    ] {
+        let rule = format!(
+            "selector: s.S/PutAll, batched_field: rows, entry_key: [{key}], \
+             reply: {{subresponse_field: rows, match: {matching}}}"
+        );
+        let policy = policy_of(proto, &[&rule]).unwrap();
+        let plan = crate::plan(&policy, &policy.methods[0]);
+        let (_, line) = plan.iter().find(|(topic, _)| *topic == "key").unwrap();
+        assert!(line.contains(words), "{line}");
+    }
+}
