@@ -361,6 +361,11 @@ impl Stack {
         Some(self.sidecar.as_ref()?.live.reload(cause).await)
     }
 
+    /// Fails `/ready` from now on. Calls are served as before.
+    pub(crate) fn announce_shutdown(&self) {
+        self.readiness.leave();
+    }
+
     /// Resolves when somebody asks for a drain at the admin address.
     pub async fn drain_asked(&self) {
         self.drain_asked.notified().await;

@@ -63,7 +63,7 @@ pub(super) struct Proxy {
     #[command(flatten)]
     pub(super) log: super::Logging,
     /// Go on serving for this long after SIGTERM, for an application that stops at the same time.
-    /// A second signal ends the wait
+    /// /ready already fails. A second signal ends the wait
     #[arg(long, value_name = "DURATION", default_value = "0s", value_parser = super::bench::parse_duration)]
     shutdown_delay: Duration,
     /// Print the settings that would apply and where each one comes from, and exit
@@ -130,6 +130,7 @@ impl Proxy {
                 never = say_states(&stack).then(|()| pending()) => never,
                 asked_by = until_asked(&stack, &mut signals, &mut hangups) => asked_by,
             };
+            stack.announce_shutdown();
             let delay = self.shutdown_delay;
             if asked_by == AskedBy::Signal && !delay.is_zero() {
                 say(format_args!(

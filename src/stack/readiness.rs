@@ -16,6 +16,8 @@ type UpstreamInForce = Box<dyn Fn() -> Option<RemoteClient> + Send + Sync>;
 #[derive(Default)]
 pub(super) struct Readiness {
     draining: AtomicBool,
+    /// The process will drain soon, and serves until then.
+    leaving: AtomicBool,
     groups: Option<Groups>,
     /// Set once there is a dispatcher to ask.
     upstream: OnceLock<UpstreamInForce>,
@@ -54,11 +56,25 @@ impl Readiness {
         self.draining.store(true, Ordering::Relaxed);
     }
 
-    /// Why the process is not ready; `None` if it is.
+    /// Fails `/ready` from now on, so that balancers stop sending calls before the drain. The health
+    /// service does not change, since a sidecar's own application may watch it.
+    pub(super) fn leave(&self) {
+        self.leaving.store(true, Ordering::Relaxed);
+    }
+
+    /// Why `/ready` fails; `None` if it succeeds.
     pub(super) fn why_not(&self) -> Option<String> {
         if self.draining.load(Ordering::Relaxed) {
             return Some("draining".to_owned());
         }
+        if self.leaving.load(Ordering::Relaxed) {
+            return Some("shutting down".to_owned());
+        }
+        self.obstacle()
+    }
+
+    /// Why the upstream or the groups cannot serve; `None` if they can.
+    fn obstacle(&self) -> Option<String> {
         let Some(groups) = &self.groups else {
             return self.upstream()?.unreachable();
         };
@@ -70,7 +86,7 @@ impl Readiness {
         if self.draining.load(Ordering::Relaxed) {
             return ServingState::Draining;
         }
-        match self.why_not() {
+        match self.obstacle() {
             None => ServingState::Serving,
             Some(_) => ServingState::NotServing,
         }

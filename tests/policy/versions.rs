@@ -205,6 +205,7 @@ async fn a_shutdown_delay_goes_on_serving() {
     ferry.until_said("serving for another").await;
     put(&Line::open(ferry.address).await, &[]).await;
     assert_eq!(upstream.batches().len(), 1);
+    assert!(!is_ready().await);
     ferry.terminate().await;
     assert!(ferry.ended().await.0.success());
     assert!(!is_ready().await);
