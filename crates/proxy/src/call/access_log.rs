@@ -39,6 +39,8 @@ impl AccessLog {
                 call_id: None,
                 http: None,
                 status: None,
+                is_grpc: false,
+                has_ended: false,
                 record: None,
             })
         })
@@ -55,6 +57,10 @@ pub struct AccessLine {
     call_id: Option<String>,
     http: Option<u16>,
     status: Option<u32>,
+    /// Whether its answer has to end with a status.
+    is_grpc: bool,
+    /// Whether all of its answer was passed on.
+    has_ended: bool,
     record: Option<Arc<CallRecord>>,
 }
 
@@ -83,6 +89,28 @@ impl AccessLine {
     /// Records its gRPC status.
     pub fn on_status(&mut self, status: u32) {
         self.status = Some(status);
+    }
+
+    /// Records whether it is a gRPC call.
+    pub(crate) const fn set_grpc(&mut self, is_grpc: bool) {
+        self.is_grpc = is_grpc;
+    }
+
+    /// Records that its answer is complete.
+    pub(crate) const fn on_end(&mut self) {
+        self.has_ended = true;
+    }
+
+    const fn message(&self) -> &'static str {
+        if self.http.is_none() {
+            "the caller left"
+        } else if self.status.is_some() || !self.is_grpc {
+            "answered"
+        } else if self.has_ended || !matches!(self.http, Some(200)) {
+            "ended without a status"
+        } else {
+            "the caller left"
+        }
     }
 }
 
@@ -114,7 +142,7 @@ impl Drop for AccessLine {
             // In the form in which collectors show it, so that it can be searched for there.
             trace_id = trace.map(|caller| format!("{:032x}", caller.trace)),
             "{}",
-            if self.http.is_some() { "answered" } else { "the caller left" },
+            self.message(),
         );
     }
 }
@@ -130,5 +158,20 @@ mod tests {
         assert!(one_in(1).begin("/a.B/C", unthrown).is_some());
         let chosen = |dice| one_in(100).begin("/a.B/C", |of| dice % of).is_some();
         assert!(chosen(0) && !chosen(1) && !chosen(99));
+    }
+
+    #[test]
+    fn a_grpc_call_is_answered_only_with_a_status() {
+        let mut line = AccessLog::one_in(NonZeroU32::MIN)
+            .begin("/a.B/C", |_| 0)
+            .unwrap();
+        line.on_head(200);
+        assert_eq!(line.message(), "answered", "plain HTTP has no status");
+        line.set_grpc(true);
+        assert_eq!(line.message(), "the caller left");
+        line.on_end();
+        assert_eq!(line.message(), "ended without a status");
+        line.on_status(15);
+        assert_eq!(line.message(), "answered");
     }
 }

@@ -33,9 +33,22 @@ pub(crate) fn deadline(headers: &HeaderMap) -> Option<Instant> {
 /// What follows `application/grpc` in the content type of a gRPC call, such as `+proto`. `None` if
 /// the request is no gRPC call, which is a POST of that type.
 pub(crate) fn encoding(head: &Parts) -> Option<&[u8]> {
-    let content_type = head.headers.get(header::CONTENT_TYPE)?;
+    if head.method != http::Method::POST {
+        return None;
+    }
+    after_grpc(&head.headers)
+}
+
+/// Whether these `headers` have one of gRPC's content types. gRPC-Web's are none.
+pub(crate) fn is_grpc(headers: &HeaderMap) -> bool {
+    after_grpc(headers).is_some()
+}
+
+/// The part of the content type after `application/grpc`, if it is one of gRPC's.
+fn after_grpc(headers: &HeaderMap) -> Option<&[u8]> {
+    let content_type = headers.get(header::CONTENT_TYPE)?;
     let rest = content_type.as_bytes().strip_prefix(GRPC)?;
-    (head.method == http::Method::POST && matches!(rest, [] | [b'+' | b';', ..])).then_some(rest)
+    matches!(rest, [] | [b'+' | b';', ..]).then_some(rest)
 }
 
 /// Moves what `host` says to `:authority`, unless that is there, and removes `host`.

@@ -118,6 +118,7 @@ impl<S: Submit> Dispatcher<S> {
         let from = Arc::clone(request.body().from());
         if let Some(line) = &mut access {
             line.set_call_ids(caller::ids(&self.metadata, request.headers()));
+            line.set_grpc(!is_http1 && caller::is_grpc(request.headers()));
         }
         if let Some(max_age) = self.table().max_connection_age {
             from.check_age(max_age);

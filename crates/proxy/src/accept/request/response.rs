@@ -168,6 +168,9 @@ pub(super) fn logged(
     if let Some(status) = status_in(response.headers()) {
         line.on_status(status);
     }
+    if response.body().is_end_stream() {
+        line.on_end();
+    }
     response.map(|body| match body {
         ResponseBody::Remote(_) | ResponseBody::Local(_) => {
             ResponseBody::Logged(Box::new(Logged { body, line }))
@@ -193,9 +196,13 @@ impl Logged {
                 if let Some(status) = frame.trailers_ref().and_then(status_in) {
                     self.line.on_status(status);
                 }
+                if frame.is_trailers() || self.body.is_end_stream() {
+                    self.line.on_end();
+                }
             }
             Poll::Ready(Some(Err(status))) => self.line.on_status(status.code() as u32),
-            Poll::Ready(None) | Poll::Pending => {}
+            Poll::Ready(None) => self.line.on_end(),
+            Poll::Pending => {}
         }
         polled
     }
