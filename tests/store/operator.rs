@@ -119,3 +119,18 @@ async fn reflection_lists_health_takes_gzip_and_outlasts_an_unknown_symbol() {
     assert_eq!(policy.matches("- selector:").count(), 7, "{policy}");
     assert!(policy.contains("from: OldCreateSession"), "{policy}");
 }
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn leadership_is_not_offered_to_a_node_that_has_just_stopped() {
+    let mut nodes = Nodes::three().await;
+    let leader = nodes.leader(1).await;
+    let [stopped, _] = Nodes::other_than(leader);
+    nodes.until_level(&[1, 2, 3]).await;
+    nodes.kill(stopped).await;
+    let refused = nodes
+        .cluster(leader, &["transfer", &stopped.to_string()])
+        .await;
+    let said = String::from_utf8_lossy(&refused.stderr);
+    assert!(said.contains("was not heard from"), "{said}");
+}

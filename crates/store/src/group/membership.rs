@@ -12,10 +12,11 @@ use ferry_base::proto::{
     raft::{Learner, change_request::Change},
 };
 use openraft::{
-    BasicNode, ChangeMembers,
+    BasicNode, ChangeMembers, Instant as _,
     async_runtime::watch::WatchReceiver as _,
     errors::{ClientWriteError, RaftError},
     metrics::RaftMetrics,
+    type_config::alias::InstantOf,
 };
 use tonic::Status;
 
@@ -172,15 +173,10 @@ impl Group {
         if is_here(&raft.metrics().borrow_watched()) {
             return Ok(());
         }
-        let lately = self.route()?.leader_watch().timing().election_max;
-        let heard = raft.wait(Some(lately));
-        let heard = heard.metrics(
-            |now| is_responsive(now, node, lately),
-            "the target is heard",
-        );
-        if heard.await.is_err() {
+        let within = self.route()?.leader_watch().timing().election_max;
+        if self.first_to_answer(&[node], within).await.is_none() {
             return Err(Status::failed_precondition(format!(
-                "node {node} was not heard from for {lately:?}, so it would not take over; check \
+                "node {node} was not heard from for {within:?}, so it would not take over; check \
                  `ferry cluster status`"
             )));
         }
@@ -196,6 +192,20 @@ impl Group {
                 )))
             }
         }
+    }
+
+    /// Sends a heartbeat, and returns the first of `nodes` to answer it or a later one. An earlier
+    /// answer says nothing about a node that has just stopped.
+    async fn first_to_answer(&self, nodes: &[u64], within: Duration) -> Option<u64> {
+        let asked = InstantOf::<Types>::now();
+        let first = move |now: &RaftMetrics<Types>| {
+            let mut nodes = nodes.iter().copied();
+            nodes.find(|node| is_responsive(now, *node, asked.elapsed()))
+        };
+        self.raft().trigger().heartbeat().await.ok()?;
+        let wait = self.raft().wait(Some(within));
+        let heard = wait.metrics(|now| first(now).is_some(), "a target answers");
+        first(&heard.await.ok()?)
     }
 
     /// Offers leadership to a voter until another node leads. Returns the new leader, which
@@ -233,10 +243,13 @@ impl Group {
     /// offered it last, if none took over.
     pub(crate) async fn transfer_leadership(&self) -> Option<u64> {
         let timing = self.leader_watch()?.timing();
-        let targets =
-            transfer_targets(&self.raft().metrics().borrow_watched(), timing.election_min);
+        let mut targets =
+            transfer_targets(&self.raft().metrics().borrow_watched(), timing.election_min)?;
         let mut offered = None;
-        for target in targets? {
+        while !targets.is_empty()
+            && let Some(target) = self.first_to_answer(&targets, timing.election_min).await
+        {
+            targets.retain(|other| *other != target);
             offered = Some(target);
             match self.offer_leadership(target, timing.election_max).await {
                 Ok(Some(leader)) => {
