@@ -3,6 +3,7 @@
 //! default.
 
 mod about;
+mod bypass;
 mod clients;
 mod controls;
 mod host;
@@ -24,7 +25,7 @@ use serde::Serialize;
 use tokio::{net::TcpListener, sync::watch};
 
 use self::controls::IsToken;
-pub(crate) use self::{about::About, controls::Controls, plan::MethodCounts};
+pub(crate) use self::{about::About, bypass::Bypassed, controls::Controls, plan::MethodCounts};
 
 /// What the admin pages have access to.
 pub(crate) struct AdminView {

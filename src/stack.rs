@@ -2,6 +2,7 @@
 //! `assembly` builds the layers that a policy describes.
 
 mod assembly;
+mod bypass;
 #[cfg_attr(not(feature = "store"), path = "stack/no_store.rs")]
 mod embedded;
 pub(crate) mod error;

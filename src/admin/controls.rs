@@ -1,5 +1,5 @@
 //! The admin pages that show the policy and change what ferry does: `/policy`, `/plan`,
-//! `POST /reload`, `/drain`, `/log-level` and `/mode`.
+//! `POST /reload`, `/drain`, `/log-level`, `/mode` and `/bypass`.
 //!
 //! Only callers on this machine, or with the token, may change anything. A browser does not
 //! count as being on this machine when another site's page makes it send the request: such a
@@ -20,12 +20,13 @@ use axum::{
 };
 use ferry_base::telemetry::log;
 use ferry_policy as policy;
-use ferry_policy::{Mode, ReloadCause, ReloadablePolicy};
+use ferry_policy::{Mode, Policy, ReloadCause, ReloadablePolicy};
 use ferry_proxy::telemetry::{SeparatingKey, UnsentReport};
-use tokio::sync::Notify;
+use tokio::{sync::Notify, task::JoinHandle};
 
 use super::{
     About,
+    bypass::{self, Bypassed},
     plan::{self, MethodCounts},
 };
 
@@ -42,7 +43,13 @@ pub(crate) struct Controls {
     pub(crate) unsent: Box<dyn Fn() -> Vec<UnsentReport> + Send + Sync>,
     /// What was counted of the calls of a path.
     pub(crate) counts: Box<dyn Fn(&str) -> MethodCounts + Send + Sync>,
+    /// Switches the bypass on or off.
+    pub(crate) set_bypass: Box<dyn Fn(bool) -> JoinHandle<()> + Send + Sync>,
+    pub(crate) bypass: BypassUnder,
 }
+
+/// What the bypass means under a policy; `None` while it is off.
+type BypassUnder = Box<dyn Fn(&Policy) -> Option<Bypassed> + Send + Sync>;
 
 pub(super) type Shared = Arc<Controls>;
 
@@ -56,6 +63,7 @@ pub(super) fn pages(controls: Shared, is_token: IsToken) -> Router {
         .route("/drain", post(drain))
         .route("/log-level", post(log_level))
         .route("/mode", post(mode))
+        .route("/bypass", post(bypass::switch))
         .with_state(Arc::clone(&controls));
     Router::new()
         .route("/policy", get(in_force))
@@ -130,6 +138,13 @@ async fn mode(State(controls): State<Shared>, told: String) -> Response {
                 .flat_map(|rule| policy::mode_warnings(&in_force, rule))
             {
                 answer += &format!("warning: {warning}\n");
+            }
+            let bypassed = (controls.bypass)(&in_force);
+            if bypassed
+                .zip(rule)
+                .is_some_and(|(bypassed, rule)| bypassed.affects(&rule.path))
+            {
+                answer += "warning: the bypass is on, so its calls are forwarded until that ends\n";
             }
             answer.into_response()
         }

@@ -148,6 +148,8 @@ struct Route {
 
 #[derive(Serialize)]
 struct Plans {
+    /// Whether an operator has taken ferry out of the way. `states` then says what stays enforced.
+    bypassed: bool,
     /// What is done with each method, in a line.
     states: Vec<String>,
     /// Why the policy's file is not in force, if it is not.
@@ -198,15 +200,23 @@ fn plans(controls: &Controls, token: Option<&[u8]>) -> Plans {
     let secret = policy.admin_token.as_ref();
     let may_see_data = secret.is_none_or(|secret| token.is_some_and(|token| secret.is(token)));
     let separating_keys = (controls.separating)();
+    let bypassed = (controls.bypass)(&policy);
     let methods = policy.methods.iter().map(|method| {
         let counts = (controls.counts)(&method.path);
         let hot_key = super::not_merging::hot_key(method, &counts);
         let knowledge = counts.knowledge.as_ref();
         let held = knowledge.and_then(|it| it.why_not_merging(may_see_data));
         let may_merge = held.is_none() || knowledge.is_some_and(|it| it.may_merge());
-        let stop = policy
-            .stop(&method.path)
-            .and_then(|_| policy::notice(&policy, &method.path));
+        let stop = if bypassed
+            .as_ref()
+            .is_some_and(|bypassed| bypassed.affects(&method.path))
+        {
+            Some("the bypass is on".to_owned())
+        } else {
+            policy
+                .stop(&method.path)
+                .and_then(|_| policy::notice(&policy, &method.path))
+        };
         // A suspension for one identity must not hide the hot key of the others.
         let why_not_merging = match (held, &hot_key) {
             (Some(held), Some(hot_key)) => Some(format!("{held}; {hot_key}")),
@@ -232,7 +242,11 @@ fn plans(controls: &Controls, token: Option<&[u8]>) -> Plans {
     let routes = policy::other_routes(&policy).into_iter();
     let refused = controls.live.refusal();
     Plans {
-        states: policy::states(&policy, !refused.is_empty()),
+        bypassed: bypassed.is_some(),
+        states: match &bypassed {
+            Some(bypassed) => bypassed.lines(),
+            None => policy::states(&policy, !refused.is_empty()),
+        },
         refused,
         methods: methods.collect(),
         routes: routes

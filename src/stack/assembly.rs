@@ -8,13 +8,13 @@
 use std::{
     collections::HashMap,
     num::NonZeroU32,
-    sync::{Arc, Mutex, MutexGuard, atomic::AtomicUsize},
+    sync::{Arc, Mutex, MutexGuard, Weak, atomic::AtomicUsize},
 };
 
 use ferry_layers::{
     batch::{BatchLayer, NotMerging, Obstacles, Queue, Timeout},
     clock::now,
-    limit::{LimitLayer, LimitView},
+    limit::{LimitLayer, LimitSettings, LimitView},
     lock::lock,
     wire::KeyUse,
 };
@@ -44,6 +44,7 @@ use tower::ServiceBuilder;
 
 use super::{
     StackError,
+    bypass::Bypass,
     evidence::Evidence,
     readiness::Readiness,
     upstreams::{self, Lanes},
@@ -65,6 +66,7 @@ pub(super) struct Assembly {
     validation_failures: IntCounterVec,
     limited_calls: IntCounterVec,
     pub(super) evidence: Evidence,
+    pub(super) bypass: Bypass,
     readiness: Arc<Readiness>,
     /// The services that the policy in force knows, for those who watch their health.
     services: health::Services,
@@ -87,6 +89,8 @@ struct Lane {
     group: Option<u32>,
     limit: LimitLayer<ByStatus>,
     queue: Mutex<Option<Arc<Queue>>>,
+    /// The queue of the latest policy, which shares its counts with `queue`.
+    windows: Mutex<Weak<Queue>>,
 }
 
 impl Assembly {
@@ -103,6 +107,7 @@ impl Assembly {
             group,
             limit: LimitLayer::classified(policy.limit, ByStatus),
             queue: Mutex::default(),
+            windows: Mutex::default(),
         };
         Ok(Self {
             upstreams,
@@ -117,6 +122,7 @@ impl Assembly {
             validation_failures: metrics.validation_failures()?,
             limited_calls: metrics.limited_calls()?,
             evidence: Evidence::new(metrics.breakers()?),
+            bypass: Bypass::default(),
             readiness: Arc::clone(readiness),
             services: health::Services::default(),
             records: CallRecords::default(),
@@ -199,6 +205,7 @@ impl Assembly {
                 .expect_group_commit(resolved.upstream.group_commit || lanes.has_group_commit);
             lane.limit.set_proxies(resolved.upstream.proxies);
             queue.get_or_insert_with(|| Arc::clone(batched.queue()));
+            *lock(&lane.windows) = Arc::downgrade(batched.queue());
             // Only endpoints admit single calls, and they have one lane.
             if matches!(policy.upstream, Upstream::Remote { .. }) {
                 let (lane, timeout) = ((&lane.limit, batched.queue()), policy.batch_timeout);
@@ -236,11 +243,16 @@ impl Assembly {
             below: batched.clone(),
             waiting: upstream.map(|to| Arc::new(Waiting::new(to, batched, resolved))),
         };
+        let staying = methods
+            .iter()
+            .filter(|method| resolved.stays_enforced(method).is_some());
+        let staying = staying.map(|method| method.path.clone()).collect();
         Ok(Dispatcher {
             router: Router::of(resolved.routes.clone(), &self.validation_failures)
                 .counting(self.calls.clone())
                 .limiting(admission)
                 .guarded(guarded)
+                .bypassed_by(self.bypass.flag_for(policy), staying)
                 .watching(self.separating(policy)),
             methods: dispatch_methods(&methods, &counters),
             metadata: policy.metadata.clone(),
@@ -261,6 +273,31 @@ impl Assembly {
     /// Ends all suspensions.
     pub(super) fn resume_merging(&self) {
         self.evidence.resume();
+    }
+
+    /// Gives every limit these `settings`.
+    pub(super) fn retune(&self, settings: LimitSettings) {
+        for lane in &self.lanes {
+            lane.limit.retune(settings);
+        }
+    }
+
+    /// Sets whether the windows of the policy in force are due at once.
+    pub(super) fn set_flushing(&self, is_flushing: bool) {
+        for lane in &self.lanes {
+            if let Some(windows) = lock(&lane.windows).upgrade() {
+                windows.set_flushing(is_flushing);
+            }
+        }
+    }
+
+    /// How many entries and limited calls wait.
+    pub(super) fn waiting(&self) -> u64 {
+        let queues = self
+            .lanes
+            .iter()
+            .filter_map(|lane| lock(&lane.queue).clone());
+        queues.map(|queue| queue.entries()).sum()
     }
 
     /// What answers health checks, unless they are forwarded.

@@ -17,7 +17,7 @@ use ferry_proxy::{
 use tokio::sync::Notify;
 
 use super::{StackError, assembly::Assembly, open_files, reflection::keep_reflected};
-use crate::admin::Controls;
+use crate::admin::{Bypassed, Controls};
 
 /// What callers meet first, and what a reload replaces.
 pub(super) struct Frontend {
@@ -118,6 +118,12 @@ impl Sidecar {
                 .map(|(path, stop)| (path.to_owned(), stop.is_some()))
                 .collect()
         })?;
+        let asked = Arc::downgrade(&assembly);
+        metrics.bypass(move || {
+            asked
+                .upgrade()
+                .is_some_and(|assembly| assembly.bypass.is_on())
+        })?;
         let watched = Arc::clone(&live);
         let reported = Arc::downgrade(&assembly);
         Ok(Self {
@@ -157,7 +163,20 @@ impl Sidecar {
     pub(super) fn controls(&self, drain_asked: Arc<Notify>, listeners: Vec<String>) -> Controls {
         let (assembly, watched) = (Arc::clone(&self.assembly), Arc::clone(&self.assembly));
         let reported = Arc::clone(&self.assembly);
+        let (switched, live) = (Arc::clone(&self.assembly), Arc::clone(&self.live));
+        let bypassed = Arc::clone(&self.assembly);
         Controls {
+            set_bypass: Box::new(move |is_on| {
+                let (assembly, live) = (Arc::clone(&switched), Arc::clone(&live));
+                // In a task of its own: the caller may hang up, and the limit must be restored.
+                tokio::spawn(async move { assembly.set_bypass(&live, is_on).await })
+            }),
+            bypass: Box::new(move |policy| {
+                bypassed
+                    .bypass
+                    .is_on()
+                    .then(|| Bypassed::new(bypassed.staying_enforced(policy)))
+            }),
             live: Arc::clone(&self.live),
             drain_asked,
             listeners,

@@ -1,5 +1,6 @@
 //! Running ferry: its command line, start and shutdown, telemetry and deployment files.
 
+mod bypass;
 mod calls;
 mod command_line;
 mod debug_log;

@@ -53,6 +53,7 @@ pub use {
     },
     method::{Descriptors, ReplyErrors},
     reload::Vantage,
+    resolve::bypass::StaysEnforced,
     resolve::routes::{Fallback, Merge, RouteSpec, Routes, Target},
     resolve::{MethodState, Resolved},
     sections::{

@@ -1,5 +1,6 @@
 //! Resolves a policy into the settings that the layers use. They read nothing else of `Extensions`.
 
+pub(crate) mod bypass;
 pub(crate) mod routes;
 
 use std::ops::Deref;

@@ -231,7 +231,7 @@
 
   // Why most calls do not merge, as a sentence; empty if that is not known.
   function whyNot(before, after) {
-    if (!planned) return "";
+    if (!planned || planned.bypassed) return "";
     const of = (name, want) => rate(before, after, name, want);
     const callsOf = (one) => ["ferry_queue_seconds_count", "ferry_entries_alone_total", "ferry_observed_calls_total"]
       .reduce((all, name) => all + of(name, { method: "/" + one.method }), 0);
@@ -497,11 +497,14 @@
     too_large: "they exceed max_message_bytes",
     duplicate_key: "one call has the same key twice",
     empty: "they have no entries",
+    bypass: "the bypass was on",
   };
 
   // What /plan knows: the forecast, the reasons for unbatched calls, and what to do next.
   function plan(told, series) {
     planned = told;
+    const headline = (id, lines) => { say(id, lines.join("\n")); byId(id).hidden = !lines.length; };
+    headline("bypass", told.bypassed ? told.states : []);
     const item = (name, text, code) => {
       const made = element("li", "");
       made.append(element("b", name), `: ${text} `, ...(code ? [element("code", code)] : []));
@@ -526,7 +529,9 @@
     ]);
     const called = ["ferry_entries_total", "ferry_forwarded_total"].some((name) => sum(series, name) > 0);
     const listed = ["ferry_entries_total", "ferry_entries_alone_total", "ferry_observed_calls_total", "ferry_limited_calls_total"].some((name) => sum(series, name) > 0);
-    const next = byId("state").textContent.startsWith("not ready") ? "Start the upstream, or correct its address in the policy."
+    const next = /^not ready: (shutting down|draining)/.test(byId("state").textContent) ? ""
+      : byId("state").textContent.startsWith("not ready") ? "Start the upstream, or correct its address in the policy."
+      : told.bypassed ? "When the incident is over, send POST /bypass with the body off."
       : told.refused.length ? `Correct the policy, which was refused: ${told.refused.join("; ")}`
       : told.pending.length ? "Enable server reflection at the upstream, or see the log. Until its descriptors are read, all calls are forwarded."
       : !called ? `Point a client at ${byId("listeners").textContent}.`

@@ -235,3 +235,30 @@ async fn calls_that_both_methods_refuse_are_sent_once() {
     }
     assert_eq!(requests, [1, 1, 1]);
 }
+
+#[tokio::test]
+async fn a_bypass_forwards_calls_only_if_the_server_has_their_method() {
+    for has_single_method in [true, false] {
+        let server = Server::of_records(move |method, asked| match method {
+            "Get" if !has_single_method => Err(Code::Unimplemented),
+            "Get" => Ok(asked.clone()),
+            _ => answer(method, asked, false),
+        })
+        .await;
+        let ferry = server.behind(&[GET, BY_KEY]).await;
+        admin::post(ferry.admin, "/bypass", "on").await;
+        for _ in 0..2 {
+            let answers = server.ask(ferry.address, "Get", &keys("k", 8)).await;
+            assert_eq!(answers, Vec::from_iter(keys("k", 8).into_iter().map(Ok)));
+        }
+        assert_eq!(batches(&server.take_seen()).is_empty(), has_single_method);
+        let (_, plan) = admin::fetch(ferry.admin, "/plan?format=text")
+            .await
+            .unwrap();
+        assert_eq!(
+            plan.contains("lacks its single method"),
+            !has_single_method,
+            "{plan}"
+        );
+    }
+}

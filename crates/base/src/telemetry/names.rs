@@ -125,6 +125,7 @@ names! {
         "1 while all calls are forwarded because the upstream's descriptors have not been read.";
     RULE_STOPPED = "ferry_rule_stopped",
         "1 while an enforced rule does not merge, because it disagrees with the upstream's descriptors.";
+    BYPASSED = "ferry_bypassed", "1 while an operator has taken ferry out of the way with `POST /bypass`.";
     MEMORY_LIMIT = "ferry_memory_limit_bytes", "The memory budget; 0 if there is none.";
     MEMORY_USED = "ferry_memory_used_bytes", "Resident memory that counts against the budget.";
     MEMORY_SHED = "ferry_memory_shed_calls_total", "Calls refused because the memory budget was spent.";

@@ -56,6 +56,8 @@ pub(crate) enum Unbatched {
     Doubt,
     /// Its breaker is open.
     Suspended,
+    /// ferry is bypassed, and the call shows whether the upstream has its method.
+    Bypass,
 }
 
 impl Unbatched {
@@ -65,6 +67,7 @@ impl Unbatched {
             Self::Unanswered => "unanswered",
             Self::Doubt => "doubt",
             Self::Suspended => "suspended",
+            Self::Bypass => "bypass",
         }
     }
 }

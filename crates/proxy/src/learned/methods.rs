@@ -186,6 +186,11 @@ impl Methods {
         self.subject.plan.rules().own_path.is_some() && !self.own_has_worked.load(Relaxed)
     }
 
+    /// Whether the server may still turn out to lack the callers' own method, and ferry could then convert their calls.
+    pub(crate) fn may_need_conversion(&self) -> bool {
+        self.subject.can_convert && self.is_own_untried()
+    }
+
     /// A write got this UNIMPLEMENTED `status` from its own method, and may have run.
     pub(crate) fn on_own_refusal(&self, status: &Status) {
         if self.own_refusals.fetch_add(1, Relaxed) >= OWN_REFUSALS - 1 {

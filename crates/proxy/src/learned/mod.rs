@@ -79,6 +79,11 @@ impl MethodKnowledge {
         lock(&self.models).values().for_each(|it| it.resume());
     }
 
+    /// Whether the upstream has refused the callers' own method, so that only batches serve them.
+    pub fn lacks_single_method(&self) -> bool {
+        self.own.methods.lacks_own()
+    }
+
     pub(crate) fn subject(&self) -> &Subject {
         &self.own.subject
     }

@@ -41,7 +41,7 @@ pub struct Partition {
     /// The message's top-level fields other than its entries. `None` if there are none, since
     /// comparing empty `Bytes` costs more than comparing many bytes.
     other: Option<Bytes>,
-    /// Its entries go alone: it stands for retries after a conflict, or for all of a flow's partitions past the bound.
+    /// Its entries go alone: it stands for calls that must leave unbatched, or for all of a flow's partitions past the bound.
     overflow: bool,
 }
 
@@ -126,7 +126,7 @@ impl Coalesce<Call> for CallRules {
         let other = call.piece.partition().clone();
         let (identity, host) = (call.identity.as_deref(), call.authority.clone());
         Partition {
-            overflow: call.is_retry(),
+            overflow: call.is_retry() || call.unbatched().is_some(),
             codec: call.separating_codec(),
             ..Partition::of(call.method, call.group, identity, host, other)
         }

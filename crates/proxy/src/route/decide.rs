@@ -33,6 +33,8 @@ pub(crate) enum Reason {
     Metadata,
     /// It would find no company in a window.
     Unmerged,
+    /// An operator has switched the bypass on.
+    Bypass,
 }
 
 impl Reason {
@@ -46,6 +48,7 @@ impl Reason {
             Self::Message(label) => label,
             Self::Metadata => "metadata",
             Self::Unmerged => "unmerged",
+            Self::Bypass => "bypass",
         }
     }
 }
@@ -57,6 +60,8 @@ pub(crate) enum Windows {
     InUse,
     /// The method's calls find no others to merge with, and the upstream can be reached.
     Idle,
+    /// An operator has taken them out of the method's way.
+    Bypassed,
 }
 
 /// What becomes of a call.
@@ -82,6 +87,9 @@ pub(crate) fn decide(route: &RouteSpec, finding: Finding, windows: Windows) -> D
         Finding::Unreadable => unless(route.unreadable, Reason::Unreadable),
         Finding::Oversized => unless(route.oversized, Reason::TooLarge),
         Finding::Apart(reason) => Decision::Single(Some(reason)),
+        Finding::Mergeable if windows == Windows::Bypassed => {
+            Decision::Single(Some(Reason::Bypass))
+        }
         Finding::Mergeable if route.may_skip_window && windows == Windows::Idle => {
             Decision::Single(Some(Reason::Unmerged))
         }

@@ -1,6 +1,6 @@
 //! The routes of a dispatcher, and the parts that they need beside the dispatcher's own.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, atomic::AtomicBool};
 
 use ferry_policy::{Merge, Routes};
 use prometheus::{IntCounter, IntCounterVec};
@@ -31,6 +31,9 @@ pub struct Router {
     pub(super) knowledge: Vec<Guarded>,
     pub(super) calls: Option<IntCounterVec>,
     pub(crate) separating: Option<Arc<SeparatingKeys>>,
+    pub(super) bypass: Option<Arc<AtomicBool>>,
+    /// The paths that the bypass does not affect.
+    pub(super) stay_enforced: Vec<String>,
     /// Made for the first call, when the dispatcher is complete.
     pub(crate) table: OnceLock<Table>,
 }
@@ -52,6 +55,8 @@ impl Clone for Router {
             knowledge: self.knowledge.clone(),
             calls: self.calls.clone(),
             separating: self.separating.clone(),
+            bypass: self.bypass.clone(),
+            stay_enforced: self.stay_enforced.clone(),
             table: OnceLock::new(),
         }
     }
@@ -124,6 +129,16 @@ impl Router {
     pub fn counting(self, calls: IntCounterVec) -> Self {
         let calls = Some(calls);
         Self { calls, ..self }
+    }
+
+    /// While `bypass` is set, calls skip the windows and the limit, except those of the paths that `stay_enforced`.
+    #[doc(hidden)]
+    pub fn bypassed_by(self, bypass: Option<Arc<AtomicBool>>, stay_enforced: Vec<String>) -> Self {
+        Self {
+            bypass,
+            stay_enforced,
+            ..self
+        }
     }
 
     /// Whether HTTP/1 is passed on.

@@ -1,6 +1,12 @@
 //! Each method's route, with all that its calls need. A call looks its path up here, once.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
 use ferry_layers::wire::{Plan, rules::Learned};
 use ferry_policy::{Merge, MetadataRules, RouteSpec, Target};
@@ -38,6 +44,30 @@ pub(crate) struct MethodRoute {
     pub(crate) calls: Option<Arc<CallCounters>>,
     /// Counts the calls that fail its check.
     pub(super) failures: Option<IntCounter>,
+    /// The operator's switch, unless the method's rule stays enforced.
+    bypass: Option<Arc<AtomicBool>>,
+}
+
+impl MethodRoute {
+    /// Whether its calls skip the windows, the limit and the observer now.
+    #[inline]
+    pub(crate) fn is_bypassed(&self) -> bool {
+        let needs_batches = || {
+            self.knowledge
+                .as_ref()
+                .is_some_and(|known| known.lacks_single_method())
+        };
+        self.bypass
+            .as_ref()
+            .is_some_and(|is_on| is_on.load(Relaxed))
+            && !needs_batches()
+    }
+
+    /// Whether its calls outside a batch wait for the limit now.
+    #[inline]
+    pub(crate) fn is_limited(&self) -> bool {
+        self.spec.admit.is_some() && !self.is_bypassed()
+    }
 }
 
 /// The routes of one dispatcher.
@@ -106,7 +136,13 @@ impl Table {
             // Clients choose their paths, so only those of the table become labels.
             let label = if is_prefix(key) { "other" } else { key };
             let calls = router.calls.as_ref();
+            let stays_enforced = router.stay_enforced.iter().any(|path| path == key);
             let route = MethodRoute {
+                bypass: if stays_enforced {
+                    None
+                } else {
+                    router.bypass.clone()
+                },
                 calls: calls.map(|family| Arc::new(CallCounters::new(family, label))),
                 replies,
                 knowledge: guarded.map(|it| Arc::clone(&it.0)),

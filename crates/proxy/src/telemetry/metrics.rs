@@ -278,6 +278,20 @@ impl Metrics {
         })
     }
 
+    /// Registers the gauge that shows whether ferry `is_bypassed`.
+    ///
+    /// # Errors
+    /// If this registry already has it.
+    #[doc(hidden)]
+    pub fn bypass(
+        &self,
+        is_bypassed: impl Fn() -> bool + Send + 'static,
+    ) -> prometheus::Result<()> {
+        on_scrape::gauge(&self.registry, names::BYPASSED, move || {
+            is_bypassed().into()
+        })
+    }
+
     /// Shows for the path of each enforced rule whether it is stopped.
     #[doc(hidden)]
     pub fn stopped_rules(

@@ -64,6 +64,8 @@ pub struct Queue {
     predicts: AtomicBool,
     /// Whether a window is due, and the limit has denied a permit.
     is_denied: AtomicBool,
+    /// Whether every window is due at once, as in a drain.
+    is_flushing: AtomicBool,
 }
 
 /// Shared by all services that queue for one upstream. After a reload the windows of the old
@@ -154,6 +156,7 @@ impl Queue {
             bypasses,
             predicts: AtomicBool::new(true),
             is_denied: AtomicBool::new(false),
+            is_flushing: AtomicBool::new(false),
         }
     }
 
@@ -161,6 +164,17 @@ impl Queue {
     #[must_use]
     pub fn entries(&self) -> u64 {
         self.backlog() + self.shared.reserved.load(Ordering::Relaxed)
+    }
+
+    /// While this is set, no entry waits for a linger or the pace. Batches still need their permits.
+    #[doc(hidden)]
+    pub fn set_flushing(&self, is_flushing: bool) {
+        self.is_flushing.store(is_flushing, Ordering::Relaxed);
+        self.wakeup.wake();
+    }
+
+    pub(crate) fn is_flushing(&self) -> bool {
+        self.is_flushing.load(Ordering::Relaxed)
     }
 
     /// Whether a call of some kind may skip the windows: it would find no company, and overtake nobody.

@@ -34,7 +34,7 @@ use crate::{
     breaker::{Event, Scope},
     call::{
         AccessLine, AccessLog, Call, CallRecord, CallRecords, Cause, EXPLAIN, Failure, Identity,
-        LogId, Submit, as_direct, explained, fingerprint, joined_ids, receipt, scope_of,
+        LogId, Submit, Unbatched, as_direct, explained, fingerprint, joined_ids, receipt, scope_of,
         status::{self, ShedAnswer},
     },
     clients::{ClientConnection, header_bytes},
@@ -226,7 +226,7 @@ impl<S: Submit> Dispatcher<S> {
             body,
             finding,
         };
-        match needs_message || spec.admit.is_some() {
+        match needs_message || call.route.is_limited() {
             true => Step::reading(Box::new(call), needs_message && !spec.may_stream),
             // Most calls of a proxy have nothing to inspect.
             false
@@ -292,7 +292,18 @@ impl<S: Submit> Dispatcher<S> {
             !route.is_in_outage() && knowledge.is_none_or(|it| !it.methods.is_own_untried())
         };
         let idle = idle.filter(|_| may_skip());
-        let windows = idle.map_or(Windows::InUse, |_| Windows::Idle);
+        let is_bypassed = route.is_bypassed();
+        // Only a call that passes the windows can be converted if the upstream lacks its method.
+        let tries_own_method = is_bypassed
+            && inspected
+                .knowledge
+                .as_ref()
+                .is_some_and(|known| known.methods.may_need_conversion());
+        let windows = if is_bypassed && !tries_own_method {
+            Windows::Bypassed
+        } else {
+            idle.map_or(Windows::InUse, |_| Windows::Idle)
+        };
         let method = match route.spec.merge {
             Merge::Batch(method) => Some((method, &self.methods[method])),
             Merge::No | Merge::Observe(_) => None,
@@ -312,7 +323,7 @@ impl<S: Submit> Dispatcher<S> {
         let lifted = || inspected.lifted(&method?.1.plan);
         match (decision, method) {
             (Decision::Batch, Some((method, _))) => {
-                let mut step = self.submit(method, &call, inspected, access);
+                let mut step = self.submit(method, &call, inspected, tries_own_method, access);
                 if self.methods[method].plan.rules().merges_equal
                     && let (Step::Waiting { kept, .. }, Some(whole)) = (&mut step, whole)
                 {
@@ -381,13 +392,14 @@ impl<S: Submit> Dispatcher<S> {
         );
     }
 
-    /// Submits a mergeable call.
+    /// Submits a mergeable call. If it `tries_own_method`, it shares no batch.
     #[inline]
     fn submit(
         &self,
         method: usize,
         call: &Arrived,
         inspected: Inspected,
+        tries_own_method: bool,
         access: &mut Option<Box<AccessLine>>,
     ) -> Step<S::Answer> {
         let (piece, caller) = inspected.call.expect("a mergeable call has been scanned");
@@ -416,6 +428,9 @@ impl<S: Submit> Dispatcher<S> {
             receipt::is_asked(caller.identity.as_deref())
                 .then(|| Arc::new(CallRecord::unasked(Vec::new(), None, false)))
         });
+        if tries_own_method && let Some(record) = &record {
+            record.set_unbatched(Unbatched::Bypass);
+        }
         if let Some((line, record)) = access.as_mut().zip(record.as_ref()) {
             line.on_batch(Arc::clone(record));
         }
@@ -463,7 +478,7 @@ impl<S: Submit> Dispatcher<S> {
 
         let unary = whole
             .as_ref()
-            .filter(|it| skip.is_some() || route.spec.admit.is_some() && frame::unary(it).is_ok());
+            .filter(|it| skip.is_some() || route.is_limited() && frame::unary(it).is_ok());
         let identity = unary.and_then(|_| caller::identity(&self.metadata, head));
         let size = |it: &Bytes| {
             (
@@ -551,8 +566,10 @@ impl<S: Submit> Dispatcher<S> {
 
     fn observer_of(&self, route: &MethodRoute) -> Option<(Arc<Observer>, usize)> {
         match route.spec.merge {
-            Merge::Observe(method) => self.observer.as_ref().map(|it| (Arc::clone(it), method)),
-            Merge::No | Merge::Batch(_) => None,
+            Merge::Observe(method) if !route.is_bypassed() => {
+                self.observer.as_ref().map(|it| (Arc::clone(it), method))
+            }
+            Merge::No | Merge::Observe(_) | Merge::Batch(_) => None,
         }
     }
 

@@ -1,0 +1,62 @@
+//! `POST /bypass`, and what the admin pages say while the bypass is on.
+
+use axum::{
+    extract::State,
+    http::StatusCode,
+    response::{IntoResponse, Response},
+};
+use ferry_policy::StaysEnforced;
+
+use super::controls::Shared;
+
+/// The state of a sidecar whose bypass is on.
+#[derive(Debug)]
+pub(crate) struct Bypassed {
+    /// By the path of each rule that the bypass does not affect.
+    staying: Vec<(String, StaysEnforced)>,
+}
+
+impl Bypassed {
+    pub(crate) const fn new(staying: Vec<(String, StaysEnforced)>) -> Self {
+        Self { staying }
+    }
+
+    /// Whether the calls of the method with this `path` are forwarded.
+    pub(super) fn affects(&self, path: &str) -> bool {
+        self.staying.iter().all(|(own, _)| own != path)
+    }
+
+    /// A line about the bypass, and one for each rule that stays enforced.
+    pub(super) fn lines(&self) -> Vec<String> {
+        let mut lines = vec![
+            "The bypass is on: calls are forwarded without batching or the limit, until POST /bypass \
+             with the body off, or a restart."
+                .to_owned(),
+        ];
+        for (path, why) in &self.staying {
+            lines.push(format!("{}: stays enforced, because {why}", &path[1..]));
+        }
+        lines
+    }
+}
+
+/// Takes the body `on` or `off`.
+pub(super) async fn switch(State(controls): State<Shared>, body: String) -> Response {
+    let is_on = match body.trim() {
+        "on" => true,
+        "off" => false,
+        _ => {
+            let why = "the body must be on, which takes ferry out of the way, or off\n";
+            return (StatusCode::UNPROCESSABLE_ENTITY, why).into_response();
+        }
+    };
+    if let Err(error) = (controls.set_bypass)(is_on).await {
+        let why = format!("the switch failed: {error}\n");
+        return (StatusCode::INTERNAL_SERVER_ERROR, why).into_response();
+    }
+    let Some(bypassed) = (controls.bypass)(&controls.live.policy()) else {
+        return "The bypass is off: the policy applies.\n".into_response();
+    };
+    let warning = "warning: a server that needs batches or the limit will now be overloaded";
+    format!("{}\n{warning}\n", bypassed.lines().join("\n")).into_response()
+}
