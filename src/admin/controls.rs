@@ -21,7 +21,7 @@ use axum::{
 use ferry_base::telemetry::log;
 use ferry_policy as policy;
 use ferry_policy::{Mode, Policy, ReloadCause, ReloadablePolicy};
-use ferry_proxy::telemetry::{SeparatingKey, UnsentReport};
+use ferry_proxy::telemetry::{Incident, SeparatingKey, UnsentReport};
 use tokio::{sync::Notify, task::JoinHandle};
 
 use super::{
@@ -41,6 +41,8 @@ pub(crate) struct Controls {
     pub(crate) separating: Box<dyn Fn() -> Vec<SeparatingKey> + Send + Sync>,
     /// The calls that have ended unsent behind the limit.
     pub(crate) unsent: Box<dyn Fn() -> Vec<UnsentReport> + Send + Sync>,
+    /// The methods whose calls fail at present, and why.
+    pub(crate) incidents: Box<dyn Fn() -> Vec<Incident> + Send + Sync>,
     /// What was counted of the calls of a path.
     pub(crate) counts: Box<dyn Fn(&str) -> MethodCounts + Send + Sync>,
     /// Switches the bypass on or off.

@@ -148,6 +148,8 @@ struct Route {
 
 #[derive(Serialize)]
 struct Plans {
+    /// Why calls fail at present: a line for each method, in the words of the log.
+    causes: Vec<String>,
     /// Whether an operator has taken ferry out of the way. `states` then says what stays enforced.
     bypassed: bool,
     /// What is done with each method, in a line.
@@ -166,7 +168,8 @@ struct Plans {
 
 impl Plans {
     fn text(&self) -> String {
-        let mut head = self.states.join("\n") + "\n";
+        let mut head = String::from_iter(self.causes.iter().map(|line| format!("cause: {line}\n")));
+        head += &(self.states.join("\n") + "\n");
         head.extend(
             self.refused
                 .iter()
@@ -201,6 +204,7 @@ fn plans(controls: &Controls, token: Option<&[u8]>) -> Plans {
     let may_see_data = secret.is_none_or(|secret| token.is_some_and(|token| secret.is(token)));
     let separating_keys = (controls.separating)();
     let bypassed = (controls.bypass)(&policy);
+    let incidents = (controls.incidents)();
     let methods = policy.methods.iter().map(|method| {
         let counts = (controls.counts)(&method.path);
         let hot_key = super::not_merging::hot_key(method, &counts);
@@ -217,11 +221,18 @@ fn plans(controls: &Controls, token: Option<&[u8]>) -> Plans {
                 .stop(&method.path)
                 .and_then(|_| policy::notice(&policy, &method.path))
         };
+        let is_beyond_tuning = incidents
+            .iter()
+            .any(|incident| incident.path == method.path && incident.is_beyond_tuning);
         // A suspension for one identity must not hide the hot key of the others.
         let why_not_merging = match (held, &hot_key) {
             (Some(held), Some(hot_key)) => Some(format!("{held}; {hot_key}")),
             (Some(held), None) => Some(held),
             (None, Some(hot_key)) => Some(hot_key.clone()),
+            // The usual reasons advise a linger.
+            (None, None) if is_beyond_tuning && method.mode == Mode::Enforce => counts
+                .not_merging
+                .map(|_| "see the cause at the top".to_owned()),
             (None, None) => super::not_merging::why(method, &counts),
         };
         MethodPlan {
@@ -242,6 +253,10 @@ fn plans(controls: &Controls, token: Option<&[u8]>) -> Plans {
     let routes = policy::other_routes(&policy).into_iter();
     let refused = controls.live.refusal();
     Plans {
+        causes: incidents
+            .iter()
+            .map(|incident| incident.line.clone())
+            .collect(),
         bypassed: bypassed.is_some(),
         states: match &bypassed {
             Some(bypassed) => bypassed.lines(),

@@ -35,7 +35,7 @@ use ferry_proxy::{
         router::{Guarded, Router},
     },
     telemetry::{
-        ForwardedMetrics, LimitMetrics, MethodMetrics, Metrics, ObservedMetrics, Recent,
+        ForwardedMetrics, Incident, LimitMetrics, MethodMetrics, Metrics, ObservedMetrics, Recent,
         SeparatingKey, SeparatingKeys, Traces, UnsentCalls, UnsentReport,
     },
 };
@@ -153,7 +153,9 @@ impl Assembly {
         let knowledge = self.evidence.keep_for(resolved, &forward);
         let Lanes { services, keys, .. } = lanes;
         let plain: Vec<_> = methods.iter().map(|state| &state.method).collect();
-        let retry = RetryLayer::of_methods(&plain, resolved.into(), self.retries.clone());
+        let requests = Arc::clone(lock(&self.unsent).requests());
+        let retry = RetryLayer::of_methods(&plain, resolved.into(), self.retries.clone())
+            .reporting_to(&requests, &plain);
         let rules = Arc::new(call_rules(policy, &methods, &counters));
         lock(&self.traces).clone_from(&exporter);
         let traces = exporter.map(|(_, traces)| traces);
@@ -252,6 +254,7 @@ impl Assembly {
                 .counting(self.calls.clone())
                 .limiting(admission)
                 .guarded(guarded)
+                .reporting_to(requests)
                 .bypassed_by(self.bypass.flag_for(policy), staying)
                 .watching(self.separating(policy)),
             methods: dispatch_methods(&methods, &counters),
@@ -355,12 +358,20 @@ impl Assembly {
         self.collect_unsent().totals(now())
     }
 
-    /// Logs the warnings about such calls that are due.
+    /// Logs the warnings about such calls and their causes that are due.
     pub(super) fn warn_of_unsent(&self) {
-        let warnings = self.collect_unsent().warnings(now());
-        for warning in warnings {
+        let mut unsent = self.collect_unsent();
+        let reports = unsent.warnings(now());
+        let causes = unsent.new_causes(now());
+        drop(unsent);
+        for warning in reports.iter().map(ToString::to_string).chain(causes) {
             tracing::warn!("{warning}");
         }
+    }
+
+    /// The methods whose calls fail at present, and why.
+    pub(super) fn incidents(&self) -> Vec<Incident> {
+        self.collect_unsent().incidents(now())
     }
 
     fn collect_unsent(&self) -> MutexGuard<'_, UnsentCalls> {

@@ -165,6 +165,7 @@ impl Sidecar {
         let reported = Arc::clone(&self.assembly);
         let (switched, live) = (Arc::clone(&self.assembly), Arc::clone(&self.live));
         let bypassed = Arc::clone(&self.assembly);
+        let diagnosed = Arc::clone(&self.assembly);
         Controls {
             set_bypass: Box::new(move |is_on| {
                 let (assembly, live) = (Arc::clone(&switched), Arc::clone(&live));
@@ -182,6 +183,7 @@ impl Sidecar {
             listeners,
             separating: Box::new(move || watched.separating_keys()),
             unsent: Box::new(move || reported.unsent()),
+            incidents: Box::new(move || diagnosed.incidents()),
             counts: Box::new(move |path| assembly.counts(path)),
         }
     }

@@ -518,3 +518,27 @@ async fn the_live_page_with_the_upstream_down_says_which_endpoint_cannot_be_reac
         "{shown}"
     );
 }
+
+#[tokio::test]
+#[ignore = "needs Chromium"]
+async fn the_live_page_begins_with_the_cause_and_the_bypass() {
+    let upstream = Upstream::holding().await;
+    let served = Served::before(upstream.address).await;
+    let line = served.line().await;
+    let _hangs = line.send(grpc(CREATE), old_form("first", b"s")).await;
+    let hasty = with(CREATE, &[("grpc-timeout", "500m")]);
+    line.ask(hasty, old_form("hasty", b"s")).await;
+    admin::post(served.admin(), "/bypass", "on").await;
+    let look = Look {
+        until: "/answered nothing/.test(document.getElementById('cause').textContent)",
+        phone: true,
+        picture: "incident-phone",
+        ..Look::default()
+    };
+    let shown = look.at(served.admin()).await;
+    assert_eq!(shown["overflow"], 0, "{shown}");
+    assert!(
+        text(&shown, "bypass").starts_with("The bypass is on"),
+        "{shown}"
+    );
+}

@@ -52,3 +52,34 @@ async fn a_limited_call_is_reported() {
     let limited = format!("    mode: off\nlimited: [{}]\n", &CREATE[1..]);
     assert_eq!(report_under(&limited).await["limited"], true);
 }
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_silent_upstream_is_the_cause_in_the_log_and_the_plan() {
+    let limited = format!("    mode: off\nlimited: [{}]\n", &CREATE[1..]);
+    for more in ["", &limited] {
+        let upstream = Upstream::holding().await;
+        let policy = policy_file(ANY, ANY, &one_at_a_time(upstream.address)) + more;
+        let sidecar = Sidecar::with_policy(&policy).await;
+        let line = Line::open(sidecar.address).await;
+        let first = line.send(grpc(CREATE), old_form("first", b"s")).await;
+        let hasty = with(CREATE, &[("grpc-timeout", "500m")]);
+        line.ask(hasty, old_form("hasty", b"s")).await;
+        let cause = format!("{}: the upstream has answered nothing for", &CREATE[1..]);
+        sidecar.until_said(&cause).await;
+        let plan = async || {
+            admin::fetch(sidecar.admin, "/plan?format=text")
+                .await
+                .unwrap()
+                .1
+        };
+        let text = plan().await;
+        assert!(text.starts_with(&format!("cause: {cause}")), "{text}");
+        for advice in ["limit.min", "set window", "raise window"] {
+            assert!(!text.contains(advice), "{text}");
+        }
+        upstream.answer_all();
+        first.answer().await.unwrap();
+        assert!(!plan().await.contains(&format!("cause: {cause}")));
+    }
+}

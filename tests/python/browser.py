@@ -26,7 +26,7 @@ READ = """
 const text = (id) => document.getElementById(id).textContent;
 const ids = ['state', 'sentence', 'limit', 'pace', 'delay', 'shed', 'shed-note', 'failed', 'queued',
              'ghosts', 'p50', 'p50-note', 'p99', 'method-rows', 'group-rows', 'recent', 'policy', 'reloads',
-             'about', 'next', 'forecast', 'unbatched', 'success', 'trouble', 'upstream'];
+             'about', 'next', 'forecast', 'unbatched', 'success', 'trouble', 'upstream', 'cause', 'bypass'];
 const texts = Object.fromEntries(ids.map((id) => [id, text(id)]));
 texts.flow = document.getElementById('flow').getAttribute('aria-label');
 texts.chart = document.getElementById('chart-limit').getAttribute('aria-label') || '';

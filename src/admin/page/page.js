@@ -504,6 +504,7 @@
   function plan(told, series) {
     planned = told;
     const headline = (id, lines) => { say(id, lines.join("\n")); byId(id).hidden = !lines.length; };
+    headline("cause", told.causes);
     headline("bypass", told.bypassed ? told.states : []);
     const item = (name, text, code) => {
       const made = element("li", "");

@@ -35,7 +35,7 @@ use tonic::{Code, Status};
 use tower::{Layer, Service};
 
 use self::{
-    attempt::{Attempt, Share, in_time},
+    attempt::{Attempt, Share, code_of, in_time},
     blame::Blame,
     election::Backoff,
     isolate::Allowance,
@@ -48,8 +48,11 @@ use super::{
     timeout::BatchTimeout,
     write_session::WriteSession,
 };
-use crate::call::{
-    Asked, BatchMethod, BatchReply, Batches, Call, Cause, Failure, batch_span, codes::Topic,
+use crate::{
+    call::{
+        Asked, BatchMethod, BatchReply, Batches, Call, Cause, Failure, batch_span, codes::Topic,
+    },
+    telemetry::{MethodRequests, Requests},
 };
 
 /// Adds [`RetryService`] to a service: it sends failed batches again where the policy allows that.
@@ -70,6 +73,7 @@ struct Resends {
     budget: RetryBudget,
     allowance: Allowance,
     has_write_ids: bool,
+    requests: Arc<MethodRequests>,
 }
 
 impl RetryLayer {
@@ -111,6 +115,20 @@ impl RetryLayer {
         )
     }
 
+    /// Reports each request to `requests`. `methods` are those that the layer was made of.
+    ///
+    /// # Panics
+    /// If the layer has been cloned.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn reporting_to(mut self, requests: &Requests, methods: &[&Method]) -> Self {
+        let rules = Arc::get_mut(&mut self.0).expect("the layer is new");
+        for (resends, method) in rules.methods.iter_mut().zip(methods) {
+            resends.requests = requests.of(&method.path);
+        }
+        self
+    }
+
     fn of(
         errors: Vec<MethodErrors>,
         has_write_ids: impl Fn(usize) -> bool,
@@ -123,6 +141,7 @@ impl RetryLayer {
             budget: RetryBudget::new(methods, counted.clone()),
             allowance: Allowance::default(),
             has_write_ids: has_write_ids(index),
+            requests: Arc::default(),
         };
         Self(Arc::new(Rules {
             methods: errors.into_iter().enumerate().map(of_method).collect(),
@@ -208,6 +227,7 @@ where
             unknown: None,
             unbatched: None,
             lone_read: LoneRead::Untried,
+            bisected_on: None,
         };
         Either::Right(Box::pin(recovering.run(share, first)))
     }
@@ -263,6 +283,10 @@ impl<S: Below> Recovering<S> {
         &self.rules.methods[self.batch.requests[0].method].budget
     }
 
+    fn requests(&self) -> &Arc<MethodRequests> {
+        &self.rules.methods[self.batch.requests[0].method].requests
+    }
+
     /// The answer to `all` calls of the batch, whose `first` attempt is under way.
     async fn run(self, all: Share, first: S::Future) -> Result<BatchReply, Status> {
         let (batch, calls) = (&self.batch, all.places.len());
@@ -273,7 +297,9 @@ impl<S: Below> Recovering<S> {
                 .earn(batch.entries.into());
         }
         let retry = self.errors().on_error.retry.as_ref();
+        let request = self.requests().on_sent(None);
         let answer = in_time(first, &batch.handed_over, retry).await;
+        request.end(code_of(&answer));
         if let Ok(reply) = &answer {
             audit::sample(batch, reply, || Batches::new(self.below.clone()));
         }

@@ -126,6 +126,12 @@ pub(crate) fn given_up() -> Status {
     Status::unknown(unanswered().message())
 }
 
+/// Whether `status` is that of [`given_up`].
+pub(crate) fn is_given_up(status: &Status) -> bool {
+    let own = given_up();
+    (status.code(), status.message()) == (own.code(), own.message())
+}
+
 #[cfg(test)]
 mod tests {
     use tonic::Code;

@@ -6,7 +6,11 @@ use ferry_policy::{Merge, Routes};
 use prometheus::{IntCounter, IntCounterVec};
 
 use super::{Admission, table::Table};
-use crate::{learned::MethodKnowledge, pipeline::Sampler, telemetry::SeparatingKeys};
+use crate::{
+    learned::MethodKnowledge,
+    pipeline::Sampler,
+    telemetry::{Requests, SeparatingKeys},
+};
 
 /// What is known of a method, and what audits it in observe mode.
 pub type Guarded = (Arc<MethodKnowledge>, Option<Arc<Sampler>>);
@@ -31,6 +35,7 @@ pub struct Router {
     pub(super) knowledge: Vec<Guarded>,
     pub(super) calls: Option<IntCounterVec>,
     pub(crate) separating: Option<Arc<SeparatingKeys>>,
+    pub(super) requests: Arc<Requests>,
     pub(super) bypass: Option<Arc<AtomicBool>>,
     /// The paths that the bypass does not affect.
     pub(super) stay_enforced: Vec<String>,
@@ -55,6 +60,7 @@ impl Clone for Router {
             knowledge: self.knowledge.clone(),
             calls: self.calls.clone(),
             separating: self.separating.clone(),
+            requests: Arc::clone(&self.requests),
             bypass: self.bypass.clone(),
             stay_enforced: self.stay_enforced.clone(),
             table: OnceLock::new(),
@@ -129,6 +135,12 @@ impl Router {
     pub fn counting(self, calls: IntCounterVec) -> Self {
         let calls = Some(calls);
         Self { calls, ..self }
+    }
+
+    /// Reports each single call that holds a permit to `requests`.
+    #[doc(hidden)]
+    pub fn reporting_to(self, requests: Arc<Requests>) -> Self {
+        Self { requests, ..self }
     }
 
     /// While `bypass` is set, calls skip the windows and the limit, except those of the paths that `stay_enforced`.

@@ -134,7 +134,7 @@ impl MethodRoute {
         };
         // A stream may be silent for long, and must not keep the queue of an old policy alive.
         let to = Arc::clone(&self.to);
-        let turn = turn.map(|turn| turn.sent(&self.usual_time));
+        let turn = turn.map(|turn| turn.sent(&self.usual_time, &self.requests));
         let forwarded = match (&turn, &self.admission) {
             (None, Some(admission)) => admission.on_forwarded(),
             _ => None,

@@ -18,7 +18,7 @@ use crate::{
     forward::Forwarder,
     learned::MethodKnowledge,
     pipeline::Sampler,
-    telemetry::CallCounters,
+    telemetry::{CallCounters, MethodRequests},
 };
 
 /// One method's route.
@@ -34,6 +34,8 @@ pub(crate) struct MethodRoute {
     pub(super) distinct: Option<usize>,
     /// The recent latency of the single calls that take a permit.
     pub(super) usual_time: Arc<UsualTime>,
+    /// Hears of those calls too, for the reports of an incident.
+    pub(super) requests: Arc<MethodRequests>,
     /// Whether its calls may merge now, and what audits them if they are observed.
     pub(crate) knowledge: Option<Arc<MethodKnowledge>>,
     pub(crate) sampler: Option<Arc<Sampler>>,
@@ -161,6 +163,7 @@ impl Table {
                 missed: MissedBatches::default(),
                 streaming: Streaming::default(),
                 usual_time: Arc::default(),
+                requests: router.requests.of(key),
                 failures: validator.map(|it| it.failures.clone()),
             };
             (Box::<str>::from(key), Arc::new(route))

@@ -22,6 +22,7 @@ use tonic::{Code, Status};
 use crate::{
     call::{ByStatus, codes::Topic, usual_time::UsualTime},
     http2::field,
+    telemetry::{MethodRequests, OpenRequest},
 };
 
 /// Why a permit goes back.
@@ -93,6 +94,8 @@ pub(crate) struct Turn {
 struct Sent {
     at: Instant,
     usual: Arc<UsualTime>,
+    /// `None` once its answer has begun.
+    request: Option<OpenRequest>,
 }
 
 impl Turn {
@@ -118,10 +121,11 @@ impl Turn {
     }
 
     /// The call leaves now, to a method whose calls take this `usual` time.
-    pub(super) fn sent(mut self, usual: &Arc<UsualTime>) -> Self {
+    pub(super) fn sent(mut self, usual: &Arc<UsualTime>, requests: &Arc<MethodRequests>) -> Self {
         self.sent = Some(Sent {
             at: now(),
             usual: Arc::clone(usual),
+            request: Some(requests.on_sent(None)),
         });
         self
     }
@@ -151,7 +155,10 @@ impl Turn {
             waiter.answered();
         }
         let mut end = End::Status(code);
-        if let Some(sent) = &self.sent {
+        if let Some(sent) = &mut self.sent {
+            if let Some(request) = sent.request.take() {
+                request.end(code);
+            }
             let took = now() - sent.at;
             let shortcut_below = self
                 .holder
@@ -182,7 +189,7 @@ impl Drop for Turn {
         let Some(holder) = self.holder.take() else {
             return;
         };
-        let Some(Sent { at, usual }) = &self.sent else {
+        let Some(Sent { at, usual, .. }) = &self.sent else {
             return holder.release(End::Status(Code::Cancelled));
         };
         let took = now() - *at;
@@ -214,7 +221,8 @@ mod tests {
     async fn call(limit: &LimitLayer, millis: u64, code: Code) -> Duration {
         let holder = Holder::Own(limit.try_unmerged(&Single(())).unwrap());
         let bound = holder.shortcut_below();
-        let mut turn = Turn::new(holder, None, None, Duration::MAX).sent(&Arc::default());
+        let mut turn =
+            Turn::new(holder, None, None, Duration::MAX).sent(&Arc::default(), &Arc::default());
         sleep(Duration::from_millis(millis)).await;
         turn.on_status(code);
         bound
@@ -238,7 +246,7 @@ mod tests {
         let usual = Arc::new(UsualTime::default());
         usual.on_answer(3 * second, Duration::ZERO);
         let holder = Holder::Own(limit.try_unmerged(&Single(())).unwrap());
-        drop(Turn::new(holder, None, None, 10 * second).sent(&usual));
+        drop(Turn::new(holder, None, None, 10 * second).sent(&usual, &Arc::default()));
         for in_flight in [1, 0] {
             sleep(2 * second).await;
             assert_eq!(limit.view().in_flight(), in_flight);

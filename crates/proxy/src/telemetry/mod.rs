@@ -2,6 +2,7 @@
 
 mod breakers;
 mod calls;
+mod cause;
 mod collector;
 mod endpoints;
 mod exporter;
@@ -16,6 +17,7 @@ mod on_scrape;
 mod pace;
 mod quota;
 mod recent;
+mod requests;
 mod sent;
 mod separating_keys;
 mod traces;
@@ -31,8 +33,11 @@ pub(crate) use pace::UNBATCHED_SUFFIX;
 #[doc(hidden)]
 pub use recent::ListedBatch;
 pub use recent::{Recent, RecentBatch};
+#[doc(hidden)]
+pub use requests::Requests;
+pub(crate) use requests::{MethodRequests, OpenRequest};
 pub use sent::Sent;
 pub use separating_keys::{SeparatingKey, SeparatingKeys};
 pub use traces::{BatchSpan, Traces, TracesError};
 #[doc(hidden)]
-pub use unsent::{UnsentCalls, UnsentReport};
+pub use unsent::{Incident, UnsentCalls, UnsentReport};

@@ -1,8 +1,10 @@
-//! What the log and `/plan` say about calls that failed behind the limit: unsent, or sent too late.
+//! What the log and `/plan` say about calls that failed behind the limit, unsent or sent too late, and about their cause.
 
 use std::{
     collections::BTreeMap,
     fmt,
+    mem::{Discriminant, discriminant},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -12,7 +14,7 @@ use ferry_layers::{
 };
 use serde::Serialize;
 
-use super::UNBATCHED_SUFFIX;
+use super::{Requests, UNBATCHED_SUFFIX, cause::Cause};
 
 /// Minimum time between two warnings about one kind of call.
 const WARN_EVERY: Duration = Duration::from_secs(10);
@@ -25,6 +27,20 @@ const MIN_CANCELLED: u64 = 5;
 #[derive(Debug, Default)]
 pub struct UnsentCalls {
     by_kind: BTreeMap<String, Record>,
+    requests: Arc<Requests>,
+    /// When the log last named a cause of each path, and which.
+    named: BTreeMap<String, (Instant, Discriminant<Cause>)>,
+}
+
+/// Why the calls of a method fail at present.
+#[derive(Clone, Debug)]
+pub struct Incident {
+    /// The method's path.
+    pub path: String,
+    /// Its name, the cause and the advice.
+    pub line: String,
+    /// Whether no setting of the window or the limit can help.
+    pub is_beyond_tuning: bool,
 }
 
 /// The calls that the limit has cost.
@@ -47,10 +63,11 @@ struct Record {
     /// When calls were last added, and the limit at that time.
     latest: Instant,
     diagnosis: Diagnosis,
-    advice: &'static str,
+    cause: Cause,
     /// The calls for the next warning, and when the first of them was added.
     pending: Option<(Lost, Instant)>,
-    warned: Option<Instant>,
+    /// The time and the cause of the last warning.
+    warned: Option<(Instant, Cause)>,
 }
 
 /// Unsent calls of one method, and its limit when the last of them ended.
@@ -69,12 +86,19 @@ pub struct UnsentReport {
     in_flight: u32,
     least_latency_seconds: Option<f64>,
     present_latency_seconds: Option<f64>,
+    cause: String,
     advice: &'static str,
 }
 
 impl UnsentCalls {
     /// How often to [`collect`](Self::collect) and to ask for [`warnings`](Self::warnings).
     pub const POLL_EVERY: Duration = GATHER_FOR;
+
+    /// Where the pipeline and the routes report their requests.
+    #[must_use]
+    pub const fn requests(&self) -> &Arc<Requests> {
+        &self.requests
+    }
 
     /// Takes the new counts from the `queue` in front of `limit`.
     pub fn collect(&mut self, now: Instant, queue: &Queue, limit: &LimitView) {
@@ -85,29 +109,35 @@ impl UnsentCalls {
                 unsent: kind.calls,
                 late: kind.late(),
             };
-            let advice = advice(diagnosis.bottleneck, limit.may_declare_alone());
-            self.add(now, kind.name, calls, diagnosis, advice);
+            let cause = Cause::Limit {
+                bottleneck: diagnosis.bottleneck,
+                may_declare_alone: limit.may_declare_alone(),
+            };
+            self.requests.of(path_of(&kind.name)).on_lost(now);
+            self.add(now, kind.name, calls, diagnosis, cause);
+        }
+        // What the requests show is the deeper cause: the limit only reacts to it.
+        let causes = self.requests.causes(now);
+        for (kind, record) in &mut self.by_kind {
+            if let Some(cause) = causes.get(path_of(kind))
+                && now < record.latest + WARN_EVERY
+            {
+                record.cause = *cause;
+            }
         }
     }
 
-    fn add(
-        &mut self,
-        now: Instant,
-        kind: String,
-        calls: Lost,
-        diagnosis: Diagnosis,
-        advice: &'static str,
-    ) {
+    fn add(&mut self, now: Instant, kind: String, calls: Lost, diagnosis: Diagnosis, cause: Cause) {
         let record = self.by_kind.entry(kind).or_insert(Record {
             total: Lost::default(),
-            advice,
+            cause,
             latest: now,
             diagnosis,
             pending: None,
             warned: None,
         });
         record.total.add(calls);
-        record.advice = advice;
+        record.cause = cause;
         record.latest = now;
         record.diagnosis = diagnosis;
         let (pending, _) = record.pending.get_or_insert((Lost::default(), now));
@@ -120,9 +150,46 @@ impl UnsentCalls {
         for (kind, record) in &mut self.by_kind {
             if let Some(calls) = record.take_due(now) {
                 warnings.push(record.report(now, kind, calls));
+                let named = (now, discriminant(&record.cause));
+                self.named.insert(path_of(kind).to_owned(), named);
             }
         }
         warnings
+    }
+
+    /// A warning for each cause that the requests show, unless the log has named it lately.
+    pub fn new_causes(&mut self, now: Instant) -> Vec<String> {
+        let mut lines = Vec::new();
+        for (path, cause) in self.requests.causes(now) {
+            // The next warning about unsent calls is due a moment earlier, and takes its place.
+            let is_named = self.named.get(&path).is_some_and(|(at, named)| {
+                *named == discriminant(&cause) && now < *at + WARN_EVERY + 2 * GATHER_FOR
+            });
+            if !is_named {
+                lines.push(cause.line(&path));
+                self.named.insert(path, (now, discriminant(&cause)));
+            }
+        }
+        lines
+    }
+
+    /// The methods whose calls fail at present, each with the cause that the log gives.
+    #[must_use]
+    pub fn incidents(&self, now: Instant) -> Vec<Incident> {
+        let mut causes = self.requests.causes(now);
+        for (kind, record) in &self.by_kind {
+            if let Some((at, cause @ Cause::Limit { .. })) = record.warned
+                && now < at.min(record.latest) + WARN_EVERY + 2 * GATHER_FOR
+            {
+                causes.entry(path_of(kind).to_owned()).or_insert(cause);
+            }
+        }
+        let incident = |(path, cause): (String, Cause)| Incident {
+            line: cause.line(&path),
+            is_beyond_tuning: !matches!(cause, Cause::Limit { bottleneck, .. } if bottleneck != Bottleneck::Stall),
+            path,
+        };
+        causes.into_iter().map(incident).collect()
     }
 
     /// The calls since the start.
@@ -145,16 +212,16 @@ impl Record {
             }
             return None;
         }
-        if now < since + GATHER_FOR || self.warned.is_some_and(|at| now < at + WARN_EVERY) {
+        if now < since + GATHER_FOR || self.warned.is_some_and(|(at, _)| now < at + WARN_EVERY) {
             return None;
         }
         self.pending = None;
-        self.warned = Some(now);
+        self.warned = Some((now, self.cause));
         Some(calls)
     }
 
     fn report(&self, now: Instant, kind: &str, calls: Lost) -> UnsentReport {
-        let path = kind.trim_end_matches(UNBATCHED_SUFFIX);
+        let path = path_of(kind);
         let latencies = self.diagnosis.latencies;
         UnsentReport {
             method: path.trim_start_matches('/').to_owned(),
@@ -168,38 +235,15 @@ impl Record {
             in_flight: self.diagnosis.in_flight,
             least_latency_seconds: latencies.map(|known| known.least.as_secs_f64()),
             present_latency_seconds: latencies.map(|known| known.present.as_secs_f64()),
-            advice: self.advice,
+            cause: self.cause.to_string(),
+            advice: self.cause.advice(),
         }
     }
 }
 
-const fn advice(bottleneck: Bottleneck, may_declare_alone: bool) -> &'static str {
-    match bottleneck {
-        Bottleneck::Refusals => {
-            "The upstream refuses requests with RESOURCE_EXHAUSTED, so check its load and its quotas"
-        }
-        Bottleneck::Stall => {
-            "No request has succeeded lately, so check whether the upstream is down, hung or \
-             slower than the deadlines"
-        }
-        Bottleneck::Fixed => {
-            "The policy fixes the limit. Raise upstream.limit.min and max together, but only if the \
-             server has idle workers: at a serial server, that removes the protection"
-        }
-        Bottleneck::Max => {
-            "The requests in flight have reached upstream.limit.max. Raise it only if the server \
-             has idle workers"
-        }
-        Bottleneck::Estimate if may_declare_alone => {
-            "If the server has idle workers, the limit is too low: set upstream.limit.proxies to 1 if no \
-             other proxy or heavy client calls it, or else raise upstream.limit.min, which at a serial \
-             server removes all protection. Without idle workers, the server is overloaded"
-        }
-        Bottleneck::Estimate => {
-            "If the server has idle workers, the limit is too low: raise upstream.limit.min. \
-             Otherwise the server is overloaded. At a serial server, that setting removes all protection"
-        }
-    }
+/// The path of the method that a `kind` of call belongs to.
+fn path_of(kind: &str) -> &str {
+    kind.trim_end_matches(UNBATCHED_SUFFIX)
 }
 
 impl fmt::Display for UnsentReport {
@@ -220,15 +264,18 @@ impl fmt::Display for UnsentReport {
         } else {
             "calls"
         };
-        write!(
-            f,
-            "{method}: {calls} failed unsent behind ferry's limit: {shed} shed, {expired} expired, \
-             {cancelled} cancelled"
-        )?;
+        write!(f, "{method}: {}", self.cause)?;
+        if shed + expired + cancelled > 0 {
+            write!(
+                f,
+                "; {calls} failed unsent behind ferry's limit: {shed} shed, {expired} expired, \
+                 {cancelled} cancelled"
+            )?;
+        }
         if *sent_late > 0 {
             write!(
                 f,
-                "; {sent_late} more were sent too late and may have been applied"
+                "; {sent_late} {calls} were sent too late and may have been applied"
             )?;
         }
         write!(
@@ -264,6 +311,11 @@ mod tests {
         bottleneck: Bottleneck::Estimate,
     };
 
+    const ESTIMATE: Cause = Cause::Limit {
+        bottleneck: LOW.bottleneck,
+        may_declare_alone: true,
+    };
+
     /// The warnings of two minutes, in the first of which `calls` end at each `nth` poll.
     fn warnings(calls: Unsent, nth: u32) -> Vec<UnsentReport> {
         let mut unsent = UnsentCalls::default();
@@ -276,13 +328,7 @@ mod tests {
                     unsent: calls,
                     late: 0,
                 };
-                unsent.add(
-                    now,
-                    "/s.S/M".into(),
-                    calls,
-                    LOW,
-                    advice(LOW.bottleneck, true),
-                );
+                unsent.add(now, "/s.S/M".into(), calls, LOW, ESTIMATE);
             }
             warnings.extend(unsent.warnings(now));
         }
@@ -320,19 +366,31 @@ mod tests {
             late: 7,
             ..Lost::default()
         };
-        unsent.add(now, "/s.S/M".into(), calls, LOW, "");
+        unsent.add(now, "/s.S/M".into(), calls, LOW, ESTIMATE);
         let text = unsent.warnings(now + GATHER_FOR)[0].to_string();
         assert!(
-            text.contains("0 expired, 0 cancelled; 7 more were sent too late"),
+            text.contains("; 7 calls were sent too late") && !text.contains("0 shed"),
             "{text}"
         );
     }
 
     #[test]
-    fn proxies_is_the_first_remedy_where_it_can_help() {
-        let text = advice(Bottleneck::Estimate, true);
-        assert!(text.find("limit.proxies").unwrap() < text.find("limit.min").unwrap());
-        assert!(!advice(Bottleneck::Estimate, false).contains("limit.proxies"));
+    fn an_incident_has_the_cause_of_its_warning_and_ends() {
+        let (mut unsent, now) = (UnsentCalls::default(), ferry_layers::clock::now());
+        let calls = Lost {
+            late: 7,
+            ..Lost::default()
+        };
+        unsent.add(now, "/s.S/M".into(), calls, LOW, ESTIMATE);
+        let warning = unsent.warnings(now + GATHER_FOR)[0].to_string();
+        let start = format!("s.S/M: {ESTIMATE}");
+        assert!(warning.starts_with(&start), "{warning}");
+        assert!(
+            unsent.incidents(now + GATHER_FOR)[0]
+                .line
+                .starts_with(&start)
+        );
+        assert!(unsent.incidents(now + 2 * WARN_EVERY).is_empty());
     }
 
     #[test]

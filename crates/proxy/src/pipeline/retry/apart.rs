@@ -14,7 +14,7 @@ use crate::{
         prune::{split_reply, subset},
         record_calls::answer_early,
         recover::LoneRead,
-        timeout::given_up,
+        timeout::is_given_up,
     },
 };
 
@@ -31,6 +31,7 @@ impl<S: Below> Recovering<S> {
             share.end -= share.remains() / SPARED;
         }
         lock(&self.blame).on_rejected(status.code());
+        share.bisected_on = Some(status.code());
         self.report_split(&share);
         if Failure::of(status).gateway_error() == Some(GatewayError::TooLarge) {
             // Batches become smaller until they fit, so this one is no cost of merging.
@@ -81,6 +82,7 @@ impl<S: Below> Recovering<S> {
             self.send(&share).await
         };
         let Some(made) = made else {
+            self.requests().on_lost(ferry_layers::clock::now());
             // These calls have no answer, so merging has not saved them.
             self.upstream_calls.fetch_add(count as u64, Relaxed);
             // What was said of the whole batch may be true of other callers alone.
@@ -157,9 +159,4 @@ fn not_sent_again() -> Status {
         "the batch was rejected, perhaps because of other calls, and this one could not be sent \
          again in time: it did not take effect",
     )
-}
-
-fn is_given_up(status: &Status) -> bool {
-    let own = given_up();
-    (status.code(), status.message()) == (own.code(), own.message())
 }

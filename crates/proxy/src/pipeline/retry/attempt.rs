@@ -8,7 +8,7 @@ use ferry_layers::{
 };
 use ferry_policy::Retry;
 use tokio::time::{Instant, timeout_at};
-use tonic::Status;
+use tonic::{Code, Status};
 
 use super::{Below, Recovering};
 use crate::{
@@ -16,7 +16,7 @@ use crate::{
     pipeline::{
         prune::{expand_reply, still_waiting, subset},
         recover::{Effect, LoneRead},
-        timeout::{given_up, unanswered},
+        timeout::{given_up, is_given_up, unanswered},
     },
 };
 
@@ -42,6 +42,8 @@ pub(super) struct Share {
     /// Why its one call leaves as its caller's own, if it does.
     pub(super) unbatched: Option<Unbatched>,
     pub(super) lone_read: LoneRead,
+    /// The status for which its batch was split, if it is a half.
+    pub(super) bisected_on: Option<Code>,
 }
 
 impl Share {
@@ -88,12 +90,14 @@ impl<S: Below> Recovering<S> {
         let sent = async move { sent.await.unwrap_or_else(|_| Err(unanswered())) };
         let retry = self.errors().on_error.retry.as_ref();
         let sent = in_time(sent, &batch.handed_over, retry);
+        let request = self.requests().on_sent(share.bisected_on);
         let answer = match answered_by(share.end, pin!(sent)).await {
             Some(Ok(reply)) if stay.len() < places.len() => Ok(expand_reply(reply, &stay, places)),
             Some(answer) => answer,
             None if batch.deadline > Some(share.end.into_std()) => Err(given_up()),
             None => Err(unanswered()),
         };
+        request.end(code_of(&answer));
         let calls = stay.len();
         Some(Attempt { answer, calls })
     }
@@ -123,6 +127,15 @@ impl<S: Below> Recovering<S> {
             }
         });
         Some(made)
+    }
+}
+
+/// The code with which a request ended, as far as the upstream is concerned.
+pub(super) fn code_of(answer: &Result<BatchReply, Status>) -> Code {
+    match answer {
+        Ok(_) => Code::Ok,
+        Err(status) if is_given_up(status) => Code::DeadlineExceeded,
+        Err(status) => status.code(),
     }
 }
 

@@ -1,0 +1,244 @@
+//! Watches the requests that hold a permit, for two causes that the limit cannot tell from overload: an
+//! upstream that answers nothing, and bisection that takes most of the requests. It serves only reports.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex},
+    time::{Duration, Instant},
+};
+
+use ferry_layers::{clock::now, lock::lock};
+use tonic::Code;
+
+use super::cause::Cause;
+
+/// Silence is a cause after this time, if calls have failed meanwhile.
+const SILENCE_WITH_LOSSES: Duration = Duration::from_secs(3);
+/// Silence is a cause after this time although all callers still wait, unless the method is that slow.
+const SILENCE_WITHOUT_LOSSES: Duration = Duration::from_secs(10);
+/// A method may be silent for this multiple of its slow answers' latency.
+const SILENT_LATENCIES: u32 = 3;
+/// A slow answer fades over about this number of quicker ones.
+const FADE_ANSWERS: u32 = 64;
+/// A cause ends this long after the last call that it cost.
+const LOSSES_COUNT_FOR: Duration = Duration::from_secs(10);
+/// Bisection's share is taken over the present period of this length and the one before.
+const PERIOD: Duration = Duration::from_secs(5);
+/// Bisection is no cause with fewer requests in those periods.
+const MIN_REQUESTS: u32 = 10;
+
+/// The requests of all methods, by path. It outlives reloads.
+#[derive(Debug, Default)]
+pub struct Requests(Mutex<BTreeMap<String, Arc<MethodRequests>>>);
+
+impl Requests {
+    pub(crate) fn of(&self, path: &str) -> Arc<MethodRequests> {
+        Arc::clone(lock(&self.0).entry(path.to_owned()).or_default())
+    }
+
+    /// The present causes, by path.
+    pub(super) fn causes(&self, now: Instant) -> BTreeMap<String, Cause> {
+        let cause = |(path, method): (&String, &Arc<MethodRequests>)| {
+            Some((path.clone(), lock(&method.0).cause(now)?))
+        };
+        lock(&self.0).iter().filter_map(cause).collect()
+    }
+}
+
+/// The requests of one method.
+#[derive(Debug, Default)]
+pub(crate) struct MethodRequests(Mutex<History>);
+
+impl MethodRequests {
+    /// Counts a request that leaves now. It may be half of a batch that was `bisected_on` a status.
+    pub(crate) fn on_sent(self: &Arc<Self>, bisected_on: Option<Code>) -> OpenRequest {
+        let sent = now();
+        lock(&self.0).on_sent(sent, bisected_on);
+        OpenRequest {
+            method: Arc::clone(self),
+            sent,
+            is_answered: false,
+        }
+    }
+
+    /// Records that calls have failed without a request of their own.
+    pub(crate) fn on_lost(&self, now: Instant) {
+        lock(&self.0).lost_at = Some(now);
+    }
+}
+
+/// A request at the upstream. Dropping it means that it was given up.
+#[derive(Debug)]
+pub(crate) struct OpenRequest {
+    method: Arc<MethodRequests>,
+    sent: Instant,
+    is_answered: bool,
+}
+
+impl OpenRequest {
+    /// Ends the request with `code`. A timeout or a cancellation is no answer.
+    pub(crate) fn end(mut self, code: Code) {
+        self.is_answered = !matches!(code, Code::Cancelled | Code::DeadlineExceeded);
+    }
+}
+
+impl Drop for OpenRequest {
+    fn drop(&mut self) {
+        let now = now();
+        let mut history = lock(&self.method.0);
+        if self.is_answered {
+            history.on_answered(now, now - self.sent);
+        } else {
+            history.on_given_up(now);
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+struct History {
+    open: u32,
+    /// When `open` last changed.
+    changed: Option<Instant>,
+    /// For how long requests have been open since the last answer, up to `changed`.
+    silent_for: Duration,
+    /// The latency of the slower recent answers.
+    slow: Duration,
+    /// When a call last failed unsent, or a request was given up.
+    lost_at: Option<Instant>,
+    period_began: Option<Instant>,
+    period: Counts,
+    period_before: Counts,
+    bisected_on: Option<Code>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Counts {
+    requests: u32,
+    halves: u32,
+}
+
+impl History {
+    fn on_sent(&mut self, now: Instant, bisected_on: Option<Code>) {
+        self.advance(now);
+        self.open += 1;
+        self.period.requests += 1;
+        if bisected_on.is_some() {
+            self.period.halves += 1;
+            self.bisected_on = bisected_on;
+        }
+    }
+
+    fn on_answered(&mut self, now: Instant, latency: Duration) {
+        self.advance(now);
+        self.open -= 1;
+        self.silent_for = Duration::ZERO;
+        self.slow = latency.max(self.slow - self.slow / FADE_ANSWERS);
+    }
+
+    fn on_given_up(&mut self, now: Instant) {
+        self.advance(now);
+        self.open -= 1;
+        self.lost_at = Some(now);
+    }
+
+    /// Accounts for the time up to `now`.
+    fn advance(&mut self, now: Instant) {
+        let passed = now.saturating_duration_since(self.changed.replace(now).unwrap_or(now));
+        if self.open > 0 {
+            self.silent_for += passed;
+        } else if !self.has_losses(now) {
+            self.silent_for = Duration::ZERO;
+        }
+        let age = now.saturating_duration_since(*self.period_began.get_or_insert(now));
+        if age >= PERIOD {
+            let ended = std::mem::take(&mut self.period);
+            self.period_before = if age < 2 * PERIOD {
+                ended
+            } else {
+                Counts::default()
+            };
+            self.period_began = Some(now);
+        }
+    }
+
+    fn has_losses(&self, now: Instant) -> bool {
+        self.lost_at.is_some_and(|at| now < at + LOSSES_COUNT_FOR)
+    }
+
+    fn cause(&mut self, now: Instant) -> Option<Cause> {
+        self.advance(now);
+        let has_losses = self.has_losses(now);
+        let least = if has_losses {
+            SILENCE_WITH_LOSSES
+        } else {
+            SILENCE_WITHOUT_LOSSES
+        };
+        // Past both bounds, a method is silent however slow it once was.
+        let is_unusual = self.silent_for >= self.slow.saturating_mul(SILENT_LATENCIES)
+            || has_losses && self.silent_for >= SILENCE_WITHOUT_LOSSES;
+        if self.silent_for >= least && is_unusual {
+            return Some(Cause::Silence(self.silent_for));
+        }
+        let requests = self.period.requests + self.period_before.requests;
+        let halves = self.period.halves + self.period_before.halves;
+        if !has_losses || requests < MIN_REQUESTS || halves <= requests / 2 {
+            return None;
+        }
+        Some(Cause::Bisection {
+            percent: (100 * u64::from(halves) / u64::from(requests)) as u32,
+            code: self.bisected_on?,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    #[test]
+    fn silence_is_a_cause_until_the_next_answer() {
+        let (mut history, start) = (History::default(), now());
+        history.on_sent(start, None);
+        history.on_sent(start, None);
+        history.on_given_up(start + SECOND);
+        assert_eq!(history.cause(start + 2 * SECOND), None);
+        assert_eq!(
+            history.cause(start + 4 * SECOND),
+            Some(Cause::Silence(4 * SECOND))
+        );
+        history.on_answered(start + 5 * SECOND, 5 * SECOND);
+        assert_eq!(history.cause(start + 5 * SECOND), None);
+    }
+
+    #[test]
+    fn neither_a_cancelled_call_nor_a_slow_method_is_silence() {
+        let (mut history, start) = (History::default(), now());
+        history.on_sent(start, None);
+        history.on_given_up(start + SECOND);
+        assert_eq!(history.cause(start + 8 * SECOND), None);
+        history.on_sent(start + 20 * SECOND, None);
+        history.on_answered(start + 29 * SECOND, 9 * SECOND);
+        history.on_sent(start + 30 * SECOND, None);
+        assert_eq!(history.cause(start + 45 * SECOND), None);
+        assert!(history.cause(start + 60 * SECOND).is_some());
+    }
+
+    #[test]
+    fn bisection_is_a_cause_only_while_it_costs_calls() {
+        let (mut history, start) = (History::default(), now());
+        for request in 0..20 {
+            history.on_sent(start, (request % 4 > 0).then_some(Code::NotFound));
+            history.on_answered(start, Duration::ZERO);
+        }
+        assert_eq!(history.cause(start), None);
+        history.lost_at = Some(start);
+        let cause = Cause::Bisection {
+            percent: 75,
+            code: Code::NotFound,
+        };
+        assert_eq!(history.cause(start + SECOND), Some(cause));
+        assert_eq!(history.cause(start + 11 * SECOND), None);
+    }
+}
