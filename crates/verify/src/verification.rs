@@ -12,19 +12,24 @@ use ferry_proxy::upstream::RemoteClient;
 use serde_json::{Value, json};
 
 use crate::{
-    checklist::Checklist,
     edit::{draft::Draft, policy_file::PolicyFile},
-    filling,
     host::Host,
-    lifts::{self, Lifts},
-    next_steps::{ensure_withheld_headers, next_steps},
     options::Options,
-    promises::Promises,
-    report::Findings,
+    owner::promises::Promises,
+    report::{
+        checklist::Checklist,
+        findings::Findings,
+        next_steps::{ensure_withheld_headers, next_steps},
+        summary::Summary,
+    },
     samples::Samples,
-    session::{self, Session},
-    summary::Summary,
-    superseded::without_refused_drafts,
+    steps::{
+        filling,
+        lifts::{self, Lifts},
+        records,
+        session::Session,
+        superseded::without_refused_drafts,
+    },
     trials::{pace::Pace, server::Server},
 };
 
@@ -116,7 +121,7 @@ impl Verification<'_> {
             refused_entries: RefCell::default(),
         };
         if session.has_work() {
-            let records = session::max_records(options, &samples.full(), self.policy);
+            let records = records::max_records(options, &samples.full(), self.policy);
             session
                 .announce(records + filling::max_records(&samples) + lifts::max_records(&session));
             usable = without_refused_drafts(&session).await?;

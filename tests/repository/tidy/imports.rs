@@ -4,6 +4,9 @@ use regex::Regex;
 
 use super::source::{File, words};
 
+/// Below this folder, the table lists single files too. A cycle could pass through an unlisted one.
+const LISTS_FILES: &str = "crates/verify/";
+
 /// Modules that use one which the table does not list after them, and names that it has in vain.
 pub(super) fn order(files: &[File]) -> Vec<String> {
     let row = Regex::new(r"(?m)^\| `(\S+/)` \| (.*→.*) \|$").unwrap();
@@ -28,7 +31,9 @@ pub(super) fn order(files: &[File]) -> Vec<String> {
                 continue;
             };
             unseen.retain(|name| *name != own);
-            if rank(own).is_none() && file.path[root.len()..].contains('/') {
+            let is_folder = file.path[root.len()..].contains('/');
+            let must_be_listed = is_folder || root.starts_with(LISTS_FILES) && own != "lib";
+            if rank(own).is_none() && must_be_listed {
                 faults.push(format!("{root}: the table lacks `{own}`"));
             }
             for path in paths(&file.code(), &module) {
@@ -91,4 +96,17 @@ fn an_import_against_the_order_is_found_in_any_spelling() {
         files.extend(["top", "peer", "low"].map(|it| File::new(&format!("src/wire/{it}.rs"), "")));
         assert_eq!(order(&files).len(), faults, "{code}");
     }
+}
+
+#[test]
+fn an_unlisted_file_of_verify_is_refused() {
+    let table = "| `crates/verify/src/` | `top` → `low` |";
+    let mut files = vec![File::new("ARCHITECTURE.md", table)];
+    for name in ["top", "low", "lib", "stray"] {
+        files.push(File::new(&format!("crates/verify/src/{name}.rs"), ""));
+    }
+    assert_eq!(
+        order(&files),
+        ["crates/verify/src/: the table lacks `stray`"]
+    );
 }

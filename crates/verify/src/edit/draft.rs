@@ -122,3 +122,15 @@ impl<'a> Draft<'a> {
 pub(crate) fn rule_of<'a>(policy: &'a Policy, selector: &str) -> Option<&'a Method> {
     policy.methods.iter().find(|it| it.path[1..] == *selector)
 }
+
+/// `selector` without its service, unless that would fit another method of `policy` too.
+pub(crate) fn short_name<'a>(policy: &Policy, selector: &'a str) -> &'a str {
+    let name = selector.rsplit('/').next().unwrap_or(selector);
+    let mut paths = policy
+        .methods
+        .iter()
+        .flat_map(|rule| [&rule.path, &rule.target]);
+    let is_ambiguous =
+        paths.any(|path| path[1..] != *selector && path.rsplit('/').next() == Some(name));
+    if is_ambiguous { selector } else { name }
+}

@@ -27,9 +27,8 @@ use self::{
     writes::{Digits, make_replayable, read_like},
 };
 use crate::{
-    edit::draft::rule_of,
-    next_steps::short_name,
-    presumed_writes,
+    edit::draft::{rule_of, short_name},
+    owner::presumed_writes,
     samples::{
         file::Line,
         message::to_json,

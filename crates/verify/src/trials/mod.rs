@@ -1,5 +1,6 @@
 //! Sends trial batches to the server, and says what their callers would get under a rule.
 
+pub(crate) mod answers;
 pub(crate) mod baseline;
 pub(crate) mod compare;
 mod counters;

@@ -4,7 +4,7 @@ use prost_reflect::Kind;
 
 use super::{Roles, suggested};
 use crate::{
-    refusal_answers::{ANY, ENTRIES, Stored},
+    owner::refusal_answers::{ANY, ENTRIES, Stored},
     trials::reply_values::{FieldValues, Seen},
 };
 

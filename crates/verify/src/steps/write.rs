@@ -9,21 +9,17 @@ use ferry_policy::Mode;
 
 use crate::{
     decide::conclusion::{Conclusion, Question, sentence},
-    diagnosis::Diagnosis,
     edit::{
         draft::Draft,
         policy_file::{PolicyFile, Setting},
     },
-    lacks,
-    passes::{Answers, has_succeeded},
-    report::Findings,
-    sequential,
-    session::{Session, Tried, Verdict},
-    trials::proxy::Proxy,
+    report::{diagnosis::Diagnosis, findings::Findings, verified::Verified},
+    steps::{lacks, records::MAX_ROUNDS, sequential, session::Session, tried::Tried},
+    trials::{
+        answers::{Answers, has_succeeded},
+        proxy::Proxy,
+    },
 };
-
-/// How often the samples go through the proxy at most, and how often one method's keys are revised.
-pub(crate) const MAX_ROUNDS: usize = 3;
 
 /// A method that `--write` may change.
 #[derive(Default)]
@@ -104,7 +100,7 @@ impl Subject<'_> {
 pub(crate) async fn run<'a>(
     session: &Session<'a>,
     answers: &Answers,
-) -> Result<(Verdict<'a>, Vec<Tried<'a>>)> {
+) -> Result<(Verified<'a>, Vec<Tried<'a>>)> {
     let succeeds = |selector: &str| {
         session
             .samples
@@ -227,7 +223,7 @@ pub(crate) async fn run<'a>(
     let has_notes = findings
         .iter()
         .any(|it| it.observed.is_none() && it.has_differences());
-    let outcome = Verdict {
+    let outcome = Verified {
         is_ok: are_samples_valid && is_written && !(session.flags.strict && has_notes),
         findings,
         limited: Vec::new(),

@@ -7,9 +7,8 @@ use ferry_policy::Effect;
 use tokio::time::Instant;
 
 use crate::{
-    passes::Answers,
     samples::{Sample, Samples},
-    trials::{evidence, server::Server},
+    trials::{answers::Answers, evidence, server::Server},
 };
 
 /// How often a call is made. Go's maps give two values in the other order one time in eight, which

@@ -6,12 +6,13 @@ use anyhow::Result;
 
 use crate::{
     edit::policy_file::Setting,
-    session::{Session, Tried, Verdict},
+    report::verified::Verified,
     speed::{
         capacity::{Capacity, GROUP_COMMIT, PROFILE},
         cost::{CHEAP_ENTRIES, Cost},
         timing,
     },
+    steps::{session::Session, tried::Tried},
     trials::{compare::Allowed, lab::Lab},
 };
 
@@ -19,7 +20,7 @@ use crate::{
 pub(crate) async fn measure(
     session: &Session<'_>,
     case: &Tried<'_>,
-    outcome: &mut Verdict<'_>,
+    outcome: &mut Verified<'_>,
 ) -> Result<()> {
     let (lab, selector) = (&case.lab, case.lab.selector());
     let Some(found) = outcome.findings.iter_mut().find(|it| it.method == selector) else {
@@ -68,7 +69,7 @@ pub(crate) async fn measure(
 
 /// That key keeps a dozen batches of every method in flight, so a write must need it, and all methods
 /// must bear it. Only the run that writes their profiles decides, so that noise cannot change a later one.
-pub(crate) fn declare_group_commit(session: &Session<'_>, outcome: &mut Verdict<'_>) {
+pub(crate) fn declare_group_commit(session: &Session<'_>, outcome: &mut Verified<'_>) {
     let original = session.original;
     let batched = outcome.findings.iter().map(|it| (&it.method, it.capacity));
     let limited = outcome.limited.iter().map(|it| (&it.method, it.capacity));

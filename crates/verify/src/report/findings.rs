@@ -13,8 +13,8 @@ use crate::{
         advice::Advice,
         conclusion::{Conclusion, Question},
     },
-    diagnosis::Diagnosis,
-    refusal_answers::OpenField,
+    owner::refusal_answers::OpenField,
+    report::diagnosis::Diagnosis,
     samples::sharing::why_apart,
     speed::{capacity::Capacity, cost::Cost},
     trials::{

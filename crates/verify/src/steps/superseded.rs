@@ -7,9 +7,9 @@ use ferry_policy::Effect;
 
 use crate::{
     edit::draft::rule_of,
-    passes::{failure_of, has_succeeded},
     samples::{Sample, Samples, relations, template::Needs},
-    session::Session,
+    steps::session::Session,
+    trials::answers::{failure_of, has_succeeded},
 };
 
 /// The samples of `session` without those drafts; `None` if there are none.

@@ -1,6 +1,6 @@
 //! Sends the samples as they are written, singly and through the proxy, in several orders.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use anyhow::Result;
 use bytes::Bytes;
@@ -9,9 +9,10 @@ use futures_util::future::try_join_all;
 
 use crate::{
     edit::draft::rule_of,
-    report::Findings,
+    report::findings::Findings,
     samples::{Group, Sample, Samples, relations, run::Run, template::Needs},
     trials::{
+        answers::{Answers, has_succeeded},
         compare::Answer,
         proxy::Proxy,
         server::{Server, keep_reply},
@@ -20,21 +21,6 @@ use crate::{
 
 /// The most calls that are sent at once.
 const AT_ONCE: usize = 100;
-
-/// The answer to each sample by its line, or why it could not be sent.
-pub(crate) type Answers = BTreeMap<usize, Result<Answer, String>>;
-
-pub(crate) fn has_succeeded(answers: &Answers, sample: &Sample) -> bool {
-    matches!(answers.get(&sample.line), Some(Ok(answer)) if answer.accepts(sample))
-}
-
-/// Why `sample` has failed, or seems to have.
-pub(crate) fn failure_of(answers: &Answers, sample: &Sample) -> Option<String> {
-    match answers.get(&sample.line)? {
-        Ok(answer) => Some(format!("the server answers {}", answer.refusal(sample)?)),
-        Err(why) => Some(format!("not sent: {why}")),
-    }
-}
 
 /// The samples of each group, in one order.
 type Pass<'a> = Vec<Vec<&'a Sample>>;

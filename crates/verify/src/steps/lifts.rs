@@ -13,8 +13,9 @@ use serde_json::Value;
 use crate::{
     decide::{advice::Advice, conclusion::Question, matching::is_match_open},
     edit::{draft::Draft, policy_file::Setting},
+    report::verified::Verified,
     samples::{Sample, Samples, forms::Forms, template::Needs},
-    session::{Session, Verdict},
+    steps::{session::Session, unordered, write::with_mode},
     trials::{
         evidence,
         forms::Likeness,
@@ -22,8 +23,6 @@ use crate::{
         lag::{self, FIRST_PROBES},
         overwrites,
     },
-    unordered,
-    write::with_mode,
 };
 
 const LIFT: &str = "lift";
@@ -257,7 +256,7 @@ impl<'a> Lifts<'a> {
         revised: &BTreeMap<String, Likeness>,
         original: &Draft<'_>,
         writes: bool,
-        verdict: &mut Verdict<'_>,
+        verdict: &mut Verified<'_>,
     ) -> Result<()> {
         for found in &mut verdict.findings {
             let selector = &found.method;

@@ -7,7 +7,7 @@ use ferry_policy::Method;
 use crate::{
     edit::draft::rule_of,
     samples::{Sample, Samples, optional::Extra},
-    session::Session,
+    steps::session::Session,
     trials::{evidence, server::Server},
 };
 

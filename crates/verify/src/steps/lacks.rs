@@ -5,7 +5,7 @@ use ferry_policy::{Method, Policy, Unaccounted};
 
 use crate::{
     edit::{draft::Draft, policy_file::Setting},
-    session::Tried,
+    steps::tried::Tried,
 };
 
 /// The accepted fields that are not compared. ferry accepts the others by their names, which a trial may refute.

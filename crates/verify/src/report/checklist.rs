@@ -5,7 +5,9 @@ use std::fmt;
 use ferry_layers::wire::rules::Matching;
 use ferry_policy::{Method, Mode};
 
-use crate::{decide::advice::Advice, options::Options, report::Findings, sequential};
+use crate::{
+    decide::advice::Advice, options::Options, owner::sequential, report::findings::Findings,
+};
 
 /// The most characters of a value that a line shows.
 const SHOWN_CHARS: usize = 120;

@@ -6,12 +6,12 @@ use ferry_policy::{Descriptors, Policy};
 
 use crate::{
     edit::draft::rule_of,
-    passes::{Answers, failure_of, has_succeeded},
     samples::{
         Sample, Samples,
         forms::old_reply,
         sharing::{Candidate, Separator, Sharing, why_apart, why_only_lists},
     },
+    trials::answers::{Answers, failure_of, has_succeeded},
 };
 
 /// The most samples of a method that are looked at. Each is compared with all others.

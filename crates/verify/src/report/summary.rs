@@ -8,7 +8,9 @@ use std::{
 use ferry_policy::{Mode, Policy};
 use serde::Serialize;
 
-use crate::{edit::draft::rule_of, promises::BLIND_SPOT, report::Findings, samples::Samples};
+use crate::{
+    edit::draft::rule_of, owner::promises::BLIND_SPOT, report::findings::Findings, samples::Samples,
+};
 
 #[derive(Debug, Serialize)]
 pub(crate) struct Summary {

@@ -1,8 +1,7 @@
-//! Writes to one key: what keeping them apart costs, and the promise that lets them merge.
+//! Tries whether the writes to one key could merge, and writes or refutes the owner's promise.
 
 use anyhow::Result;
-use ferry_layers::wire::{KeyUse, rules::Matching};
-use ferry_policy::Method;
+use ferry_layers::wire::rules::Matching;
 
 use crate::{
     decide::{
@@ -10,31 +9,12 @@ use crate::{
         conclusion::{Conclusion, setting},
     },
     edit::{draft::Draft, policy_file::Setting},
-    session::{Session, Tried},
+    owner::sequential::separating_fields,
+    steps::{session::Session, tried::Tried},
     trials::sequences::{self, Sequences},
 };
 
 const ON_DUPLICATE_KEY: &str = "on_duplicate_key";
-
-/// Names the fields in which two writes must differ to share a batch, if `rule` has any.
-pub(crate) fn separating_fields(rule: &Method) -> Option<String> {
-    let (plan, rules) = (&rule.plan, rule.plan.rules());
-    if rules.read || rules.is_sequential {
-        return None;
-    }
-    let mut keys = Vec::new();
-    if plan.keys() == KeyUse::Distinct {
-        keys.push(plan.entry_key().join(" and "));
-    }
-    if let (Matching::Key(pairs), None) = (&rules.matching, rules.generated_id) {
-        keys.push(Vec::from_iter(pairs.iter().map(|pair| &*pair.entry.name)).join(" and "));
-    }
-    for key in keys.iter_mut().filter(|key| matches!(&key[..], "" | ".")) {
-        *key = "key".into();
-    }
-    keys.dedup();
-    (!keys.is_empty()).then(|| keys.join(", or the same "))
-}
 
 /// Runs the trials with a repeated key, once the other settings are in `draft`, and adds their result to the
 /// `conclusion`. Returns the settings to write for a new promise.
@@ -139,13 +119,4 @@ fn settings(draft: &Draft<'_>, selector: &str, value: &str) -> Vec<Setting> {
     }
     settings.push(setting(ON_DUPLICATE_KEY, value, ""));
     settings
-}
-
-/// The lines that offer the promise for the batch `method`. `again` repeats this verification.
-pub(crate) fn offer(method: &str, again: &str) -> [String; 3] {
-    [
-        format!("Does {method} check and apply each entry against the state that the one before left, and answer each in order?"),
-        "  Writes to one key could then merge. A wrong yes allows an overdraft: two withdrawals both see the old balance.".into(),
-        format!("  If so: {again} --sequential {method}"),
-    ]
 }

@@ -6,14 +6,16 @@ use anyhow::{Result, ensure};
 use ferry_policy::{Effect, Method, Mode, Policy};
 
 use crate::{
-    edit::draft::{Draft, rule_of},
+    edit::draft::{Draft, rule_of, short_name},
     options::{Options, address_line, client_address},
-    presumed_writes,
-    promises::{atomic_question, independent_question},
-    refusal_answers::{self, NONE, OpenField},
-    report::Findings,
+    owner::{
+        presumed_writes,
+        promises::{atomic_question, independent_question},
+        refusal_answers::{self, NONE, OpenField},
+        sequential,
+    },
+    report::findings::Findings,
     samples::{Sample, Samples, sharing::Separator},
-    sequential,
 };
 
 /// Fails if a recorded write would be sent without a header that it had. That may have chosen its account.
@@ -496,16 +498,4 @@ impl<'a> Steps<'a> {
         }
         self.lines.push(format!("{label}: {command}"));
     }
-}
-
-/// `selector` without its service, unless that would fit another method of `policy` too.
-pub(crate) fn short_name<'a>(policy: &Policy, selector: &'a str) -> &'a str {
-    let name = selector.rsplit('/').next().unwrap_or(selector);
-    let mut paths = policy
-        .methods
-        .iter()
-        .flat_map(|rule| [&rule.path, &rule.target]);
-    let is_ambiguous =
-        paths.any(|path| path[1..] != *selector && path.rsplit('/').next() == Some(name));
-    if is_ambiguous { selector } else { name }
 }

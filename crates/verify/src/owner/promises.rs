@@ -12,7 +12,7 @@ use prost_reflect::MessageDescriptor;
 use crate::{
     host::Host,
     options::Options,
-    refusal_answers::{self, OpenField, Sign, Stored},
+    owner::refusal_answers::{self, OpenField, Sign, Stored},
 };
 
 /// What no trial can notice, so that the owner has to know it.

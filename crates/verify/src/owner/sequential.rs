@@ -1,0 +1,33 @@
+//! What it costs to keep the writes to one key apart, and the promise that lets them merge.
+
+use ferry_layers::wire::{KeyUse, rules::Matching};
+use ferry_policy::Method;
+
+/// Names the fields in which two writes must differ to share a batch, if `rule` has any.
+pub(crate) fn separating_fields(rule: &Method) -> Option<String> {
+    let (plan, rules) = (&rule.plan, rule.plan.rules());
+    if rules.read || rules.is_sequential {
+        return None;
+    }
+    let mut keys = Vec::new();
+    if plan.keys() == KeyUse::Distinct {
+        keys.push(plan.entry_key().join(" and "));
+    }
+    if let (Matching::Key(pairs), None) = (&rules.matching, rules.generated_id) {
+        keys.push(Vec::from_iter(pairs.iter().map(|pair| &*pair.entry.name)).join(" and "));
+    }
+    for key in keys.iter_mut().filter(|key| matches!(&key[..], "" | ".")) {
+        *key = "key".into();
+    }
+    keys.dedup();
+    (!keys.is_empty()).then(|| keys.join(", or the same "))
+}
+
+/// The lines that offer the promise for the batch `method`. `again` repeats this verification.
+pub(crate) fn offer(method: &str, again: &str) -> [String; 3] {
+    [
+        format!("Does {method} check and apply each entry against the state that the one before left, and answer each in order?"),
+        "  Writes to one key could then merge. A wrong yes allows an overdraft: two withdrawals both see the old balance.".into(),
+        format!("  If so: {again} --sequential {method}"),
+    ]
+}

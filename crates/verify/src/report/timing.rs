@@ -1,0 +1,29 @@
+//! What the timing of a `limited` method has found.
+
+use std::fmt;
+
+use serde::Serialize;
+
+use crate::{decide::advice::Advice, speed::capacity::Capacity};
+
+/// The result for one method.
+#[derive(Debug, Serialize)]
+pub(crate) struct Timing {
+    pub(crate) method: String,
+    pub(crate) capacity: Option<Capacity>,
+    pub(crate) advice: Option<Advice>,
+}
+
+impl fmt::Display for Timing {
+    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(to, "{}: limited", self.method)?;
+        match self.capacity {
+            Some(capacity) => writeln!(to, "  capacity: {capacity}")?,
+            None => writeln!(
+                to,
+                "  capacity: not measured: that needs a sample that always succeeds; a write also needs --allow-writes, and {{{{run}}}} in its key"
+            )?,
+        }
+        self.advice.iter().try_for_each(|advice| advice.fmt(to))
+    }
+}

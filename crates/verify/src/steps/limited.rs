@@ -1,0 +1,43 @@
+//! Times the methods under `limited`. Their calls are forwarded, so there is nothing to compare.
+
+use anyhow::Result;
+use ferry_policy::{Effect, Limited};
+
+use crate::{
+    edit::draft::Draft,
+    report::timing::Timing,
+    speed::{capacity::Capacity, timing},
+    steps::session::Session,
+    trials::answers::{Answers, has_succeeded},
+};
+
+/// `answers` are those of a direct pass. With `--write`, `draft` gets the profiles that it lacks.
+pub(crate) async fn run(
+    session: &Session<'_>,
+    method: &Limited,
+    answers: &Answers,
+    draft: &mut Draft<'_>,
+) -> Result<Timing> {
+    let selector = &method.path[1..];
+    let mut samples = Vec::from_iter(session.samples.of(selector));
+    samples.retain(|sample| has_succeeded(answers, sample));
+    let mut capacity = None;
+    if let Some(sample) = samples.iter().min_by_key(|sample| {
+        let can_repeat = sample.effect == Effect::Read || !sample.needs.is_empty();
+        (!can_repeat, !sample.is_recorded, sample.needs.is_empty())
+    }) {
+        let measured = timing::of_calls(session.server, session.samples, sample).await?;
+        capacity = measured.as_ref().and_then(Capacity::of);
+    }
+    if let Some(capacity) = capacity
+        && session.flags.write
+        && method.kind.profile.is_none()
+    {
+        draft.add_optional(session.host(), selector, capacity.setting());
+    }
+    Ok(Timing {
+        method: selector.to_owned(),
+        capacity,
+        advice: capacity.and_then(|capacity| capacity.advice(method.kind.profile)),
+    })
+}

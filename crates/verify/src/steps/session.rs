@@ -1,0 +1,299 @@
+//! What all steps of one `ferry verify` share, and the trials of one method.
+
+use std::{
+    cell::RefCell,
+    collections::{BTreeMap, BTreeSet},
+};
+
+use anyhow::Result;
+use ferry_policy::{Descriptors, Effect, Method, Upstream};
+
+use crate::{
+    decide::{conclusion::Conclusion, keys::Keys, matching},
+    edit::draft::{Draft, rule_of, short_name},
+    host::Host,
+    options::Options,
+    owner::{presumed_writes, promises::Promises},
+    report::findings::Findings,
+    samples::{Sample, Samples, relations, template::Needs},
+    steps::{
+        lacks,
+        passes::Passes,
+        records::{max_records, timed_limited},
+        tried::Tried,
+    },
+    trials::{
+        compare::Allowed,
+        evidence::Evidence,
+        lab::Lab,
+        reply_values::{self, RefusedEntry},
+        server::Server,
+    },
+};
+
+pub(crate) struct Session<'a> {
+    pub(crate) flags: &'a Options,
+    pub(crate) server: &'a Server,
+    pub(crate) samples: &'a Samples,
+    pub(crate) descriptors: &'a Descriptors,
+    /// The policy as it is in its file.
+    pub(crate) original: &'a Draft<'a>,
+    pub(crate) promises: &'a Promises,
+    /// See [`Allowed::unordered`].
+    pub(crate) unordered: RefCell<BTreeSet<String>>,
+    /// For each method with old clients, the entries that were refused when its forms were compared.
+    pub(crate) refused_entries: RefCell<BTreeMap<String, Vec<RefusedEntry>>>,
+}
+
+impl<'a> Session<'a> {
+    pub(crate) fn has_batches(&self) -> bool {
+        self.blank_findings().iter().any(|found| !found.skipped)
+    }
+
+    /// Whether any sample is sent.
+    pub(crate) fn has_work(&self) -> bool {
+        self.has_batches()
+            || !timed_limited(self.flags, self.samples, &self.original.policy).is_empty()
+    }
+
+    /// Says where the trials will write, and allows them so many further `records`.
+    pub(crate) fn announce(&self, records: usize) {
+        let policy = &self.original.policy;
+        self.server
+            .max_records
+            .set(self.server.records.get() + records);
+        let Upstream::Remote { endpoints, .. } = &policy.upstream else {
+            return;
+        };
+        let mut methods = BTreeSet::new();
+        for sample in self
+            .samples
+            .all()
+            .filter(|sample| !sample.is_declared_read && self.server.may_call(sample))
+        {
+            let rule = rule_of(policy, &sample.selector);
+            if sample.effect != Effect::Read || rule.is_some() {
+                methods.insert(&*sample.selector);
+                methods.extend(rule.map(|rule| &rule.target[1..]));
+            }
+        }
+        let server = Vec::from_iter(endpoints.iter().map(ToString::to_string)).join(", ");
+        let methods = Vec::from_iter(
+            methods
+                .into_iter()
+                .map(|selector| short_name(policy, selector)),
+        )
+        .join(", ");
+        if methods.is_empty() {
+            self.host()
+                .say(format_args!("Testing {server}; writes nothing."));
+        } else {
+            self.host().say(format_args!(
+                "Testing {server}; writes at most {records} records, with {methods}."
+            ));
+        }
+    }
+
+    /// One for each method of the policy that has samples, in their order.
+    pub(crate) fn blank_findings(&self) -> Vec<Findings> {
+        let mut seen = BTreeSet::new();
+        let firsts = self.samples.all().filter(|it| seen.insert(&it.selector));
+        let blank = |first: &Sample| {
+            let rule = rule_of(&self.original.policy, &first.selector)?;
+            let count = self.samples.of(&first.selector).count();
+            let lacks_records = self.flags.write
+                && self
+                    .samples
+                    .of(&first.selector)
+                    .any(|sample| self.lacks_records(sample));
+            let is_skipped = !self.server.may_call(first) || lacks_records;
+            let mut found = Findings::new(&first.selector, count, is_skipped, self.allowed(rule));
+            found.lacks_records = lacks_records;
+            found.may_be_read = presumed_writes::by_name(rule, &first.method)
+                && !presumed_writes::is_answered(self.original, &first.selector);
+            found.is_timed = !self.flags.skip_timing;
+            Some(found)
+        };
+        firsts.filter_map(blank).collect()
+    }
+
+    /// Whether `sample` needs writes that may not be sent. Equal answers about absent records prove nothing.
+    fn lacks_records(&self, sample: &Sample) -> bool {
+        let setups = relations::setups(
+            sample,
+            &Vec::from_iter(self.samples.all()),
+            &Needs::default(),
+        );
+        setups.iter().any(|setup| !self.server.may_call(setup))
+    }
+
+    pub(crate) const fn passes(&self, is_strict: bool) -> Passes<'a> {
+        Passes {
+            server: self.server,
+            samples: self.samples,
+            orders: self.flags.orders,
+            is_strict,
+            left_out: BTreeSet::new(),
+        }
+    }
+
+    /// What may differ in the answers of a method.
+    pub(crate) fn allowed(&self, rule: &Method) -> Allowed {
+        let mut audit = rule
+            .plan
+            .rules()
+            .audit
+            .clone()
+            .unwrap_or_else(ferry_policy::default_audit);
+        audit.ignore.extend_from_slice(&self.flags.ignore);
+        Allowed {
+            audit,
+            unordered: self.unordered.borrow().clone(),
+            lacks: lacks::accepted_by_owner(&self.original.policy, rule),
+        }
+    }
+
+    /// Runs the trials of a method, and judges them under `draft`. `None` if it has no sample for them.
+    pub(crate) async fn try_method(
+        &self,
+        selector: &str,
+        draft: &Draft<'a>,
+    ) -> Result<Option<(Tried<'a>, Conclusion)>> {
+        let Some((mut tried, mut conclusion)) =
+            Box::pin(self.try_samples(selector, draft, |_| true)).await?
+        else {
+            return Ok(None);
+        };
+        if tried.is_held_back(&conclusion) {
+            if !tried.lab.is_read() {
+                self.announce(max_records(self.flags, self.samples, &self.original.policy));
+            }
+            if let Some((mut recorded, own)) =
+                Box::pin(self.try_samples(selector, draft, |sample| sample.is_recorded)).await?
+            {
+                if own.is_inconclusive && own.obstacles.is_empty() {
+                    tried.superseded = Some(Box::new(recorded));
+                } else {
+                    recorded.evidence.cap = recorded.evidence.cap.or(tried.evidence.cap.take());
+                    recorded.superseded = Some(Box::new(tried));
+                    tried = recorded;
+                }
+                conclusion = tried.case().conclude(draft, None);
+            }
+        }
+        let has_question = conclusion.needs_promise
+            || conclusion.needs_independence
+            || !conclusion.open_fields.is_empty();
+        let changes_nothing = || {
+            conclusion.may_be_read
+                && self.host().confirm(&presumed_writes::question(selector)) == Some(false)
+        };
+        if has_question && self.flags.write && !changes_nothing() {
+            let rule = draft.rule(selector);
+            if let (Some((reply, _)), fields @ [_, ..]) =
+                (&tried.replies, &conclusion.open_fields[..])
+            {
+                tried.refusals = self.promises.ask_refusals(self.host(), rule, reply, fields);
+                if tried.refusals.is_some() {
+                    conclusion = tried.case().conclude(draft, None);
+                }
+            }
+            if conclusion.needs_independence {
+                tried.is_independent = self.promises.ask_independent(self.host(), rule);
+                conclusion = tried.case().conclude(draft, None);
+            }
+            if conclusion.needs_promise {
+                let has_statuses = conclusion.has_statuses;
+                tried.is_atomic = self.promises.ask(self.host(), rule, has_statuses);
+                conclusion = tried.case().conclude(draft, None);
+            }
+        }
+        Ok(Some((tried, conclusion)))
+    }
+
+    /// Runs a method's trials with the samples that are `wanted`, and judges them under `draft`.
+    async fn try_samples(
+        &self,
+        selector: &str,
+        draft: &Draft<'a>,
+        wanted: fn(&Sample) -> bool,
+    ) -> Result<Option<(Tried<'a>, Conclusion)>> {
+        let rule = draft.rule(selector);
+        if !rule.plan.rules().read {
+            self.server.reset()?;
+        }
+        let Some(lab) =
+            Lab::open_with(self.server, self.samples, rule, self.allowed(rule), wanted).await?
+        else {
+            return Ok(None);
+        };
+        let mut evidence = Evidence::begin(&lab, self.samples).await?;
+        if evidence.removes_records {
+            self.host().say(format_args!("warning: {} removed an earlier record, so its trials stop. It may have removed others in the samples' scope", &rule.target[1..]));
+        }
+        let batch = self.descriptors.method(&rule.target[1..]).ok();
+        let keys = match evidence.trials.first().zip(batch.as_ref()) {
+            Some((trial, batch)) => Keys::of(&lab, trial, &draft.file, batch),
+            None => Keys::default(),
+        };
+        let is_open = matching::is_match_open(draft, selector);
+        let mut matches = is_open.then(|| matching::matches(draft, selector, &keys));
+        let others = matches.iter().flatten().map(|it| it.draft.rule(selector));
+        let rules = Vec::from_iter([rule].into_iter().chain(others));
+        let drafts = [draft]
+            .into_iter()
+            .chain(matches.iter().flatten().map(|found| &found.draft));
+        let drafts = Vec::from_iter(drafts.map(|draft| draft.without_deduplication(selector)));
+        let repeating = Vec::from_iter(drafts.iter().map(|draft| draft.rule(selector)));
+        evidence.complete(&lab, &rules, &repeating).await?;
+        if evidence.needs_following() {
+            let all = matches.get_or_insert_with(|| matching::matches(draft, selector, &keys));
+            let others = all.iter().map(|it| it.draft.rule(selector));
+            evidence
+                .follow(&lab, &Vec::from_iter([rule].into_iter().chain(others)))
+                .await?;
+        }
+        let is_among = |texts: &[&str]| {
+            let mut texts = texts.iter();
+            texts.any(|text| draft.file.has_rule_of(text, selector))
+        };
+        let is_shipped_read = lab.is_read() && is_among(&self.flags.shipped);
+        let refusals = self.promises.refusals(rule);
+        let needs_answer = !is_shipped_read || refusals.as_ref().is_some_and(|it| !it.is_empty());
+        let replies = batch.as_ref().filter(|_| needs_answer).map(|batch| {
+            let refused = self
+                .refused_entries
+                .borrow()
+                .get(selector)
+                .cloned()
+                .unwrap_or_default();
+            let fields = reply_values::of(&lab, &evidence.trials, &refused, &batch.output());
+            (batch.output(), fields)
+        });
+        let tried = Tried {
+            replies,
+            refusals,
+            asks_again: self.flags.ask_again,
+            superseded: None,
+            lab,
+            evidence,
+            keys,
+            batch,
+            is_atomic: self.promises.about(rule),
+            is_independent: self.promises.is_independent(rule),
+            is_preset: is_among(&self.flags.presets),
+        };
+        let conclusion = tried.case().conclude(draft, matches);
+        Ok(Some((tried, conclusion)))
+    }
+
+    pub(crate) fn progress(&self, selector: &str, place: usize, count: usize) {
+        // The last step sends the samples through the proxy.
+        self.host()
+            .progress(&format!("trying {selector}"), place, count + 1);
+    }
+
+    pub(crate) fn host(&self) -> &dyn Host {
+        &*self.server.host
+    }
+}
