@@ -4,6 +4,15 @@
 //! `classify` gives each field of the reply its role in a `table`. It is the only step that interprets
 //! names. `compile`, `warnings` and `listing` derive from that table the rules for `wire`, what
 //! `ferry check` warns of, and what `ferry check -v` shows.
+//!
+//! Rows are added in this order, and a later step may read the rows of an earlier one:
+//!
+//! 1. `classify`, `no_failure` and `tallies`: the fields that the policy lists.
+//! 2. `dropped`: the fields that a reply without parts loses.
+//! 3. `parts`: the list of parts. Within it come `matching`, the written `statuses`, `legacy`, then
+//!    `conversion` or the guessed statuses, and last `summary`.
+//! 4. The written errors outside the parts, in `statuses`.
+//! 5. `envelope` and `silence`: the guesses about each other field outside the parts.
 
 mod accounts;
 mod classify;

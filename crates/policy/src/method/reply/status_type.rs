@@ -132,49 +132,10 @@ impl Candidate<'_> {
     /// The rule for it; `None` without a fault if nothing in it says that something failed.
     pub(super) fn rule(&self, file: &StatusFile, found: &mut Found) -> Option<StatusRule> {
         let at = file.place.as_ref().map_or("", |place| &place.value);
-        let (holder, within) = self.holder();
-        let named = |names: &[&str], fits: fn(&Place) -> bool| {
-            let children = within.children();
-            let named = names
-                .iter()
-                .flat_map(|n| children.iter().filter(move |c| c.name() == *n));
-            named
-                .filter(|child| fits(child))
-                .cloned()
-                .collect::<Vec<_>>()
-        };
+        let (holder, _) = self.holder();
         let is_scalar = self.place.message().is_none();
-        // A number or a text is a field of its holder, beside others.
-        let own = Place {
-            steps: self.place.steps[holder.steps.len()..].to_vec(),
-            kind: self.place.kind.clone(),
-        };
-        let mut code = Vec::new();
-        for name in &file.code {
-            let place = within.resolve(name, &format!("{at}.code"), found)?;
-            if !is_code(&place) {
-                let what = "must be an integer, an enum or a bool";
-                return name.fault(format_args!("{at}.code"), what, found);
-            }
-            code.push(place);
-        }
-        if code.is_empty() {
-            code = match is_scalar {
-                true => Vec::from_iter(is_code(&own).then(|| own.clone())),
-                false => named(&loader::code_fields(), is_code),
-            };
-            // A flag for success cannot share its `ok` with a number.
-            let is_flag = code.first().is_some_and(|first| first.kind == Kind::Bool);
-            code.retain(|place| (place.kind == Kind::Bool) == is_flag);
-        }
-        let message = match &file.message {
-            Some(name) => match within.resolve(name, &format!("{at}.message"), found)? {
-                text if is_text(&text) => Some(text),
-                _ => return name.fault(format_args!("{at}.message"), "must be a string", found),
-            },
-            None if is_text(&own) => Some(own.clone()),
-            None => named(loader::text_fields(), is_text).into_iter().next(),
-        };
+        let code = self.codes(file, at, found)?;
+        let message = self.message(file, at, found)?;
         let is_standard = is_standard(self.place);
         let mut rule = StatusRule {
             at: holder.path(),
@@ -201,26 +162,11 @@ impl Candidate<'_> {
         if file.otherwise.is_none() && !is_standard {
             rule.mapped.extend(enums(&code).flat_map(by_name));
         }
-        let has_success = file.ok.is_some() || enums(&code).any(|own| success_of(own).is_some());
-        let mut members = self.place.steps.last().into_iter();
-        let is_member = members.any(|f| f.containing_oneof().is_some_and(|o| !o.is_synthetic()));
-        // A code without presence is not sent if it is 0, and under `ok: []` that is a failure too.
-        let shows_presence = !is_scalar
-            || file.code.is_empty()
-                && (code.is_empty() || own.steps.iter().any(FieldDescriptor::supports_presence));
-        rule.fails = match (code.is_empty(), is_scalar) {
-            (true, true) if file.must_be_absent() && is_text(&own) => Fails::IfFilled,
-            _ if file.must_be_absent() && shows_presence => Fails::IfPresent,
-            _ if is_standard || has_success => Fails::ByCode,
-            _ if self.only_if_failed || is_member && self.is_error() => Fails::IfPresent,
-            (false, true) => Fails::ByCode,
-            (true, true) if !is_text(&own) => return None,
-            (true, true) if !self.is_error() && self.name.contains("status") => Fails::ByWords,
-            (true, true) => Fails::IfFilled,
-            _ if self.is_error() => Fails::IfFilled,
-            (false, false) => Fails::ByCode,
-            (true, false) => return file.place.as_ref().map(|_| filled(rule)),
+        let Some(fails) = self.fails(file, &code) else {
+            // A message without a code shows a failure only if the policy has named it.
+            return (!is_scalar && file.place.is_some()).then(|| filled(rule));
         };
+        rule.fails = fails;
         let names_codes = !file.code.is_empty() || !file.codes.is_empty() || file.ok.is_some();
         if rule.fails == Fails::IfFilled && !names_codes {
             rule.overruled_by = self.success_codes(false);
@@ -250,6 +196,105 @@ impl Candidate<'_> {
             }
             Some(_) => Some(without_holder(rule)),
             None => Some(rule),
+        }
+    }
+
+    /// The fields that hold its code: those that `file` names, or else those that its own names suggest.
+    fn codes(&self, file: &StatusFile, at: &str, found: &mut Found) -> Option<Vec<Place>> {
+        let (_, within) = self.holder();
+        let mut codes = Vec::new();
+        for name in &file.code {
+            let place = within.resolve(name, &format!("{at}.code"), found)?;
+            if !is_code(&place) {
+                let what = "must be an integer, an enum or a bool";
+                return name.fault(format_args!("{at}.code"), what, found);
+            }
+            codes.push(place);
+        }
+        if !codes.is_empty() {
+            return Some(codes);
+        }
+        codes = if self.place.message().is_none() {
+            Vec::from_iter(Some(self.within_holder()).filter(is_code))
+        } else {
+            children_named(&within, &loader::code_fields(), is_code)
+        };
+        // A flag for success cannot share its `ok` with a number.
+        let is_flag = codes.first().is_some_and(|first| first.kind == Kind::Bool);
+        codes.retain(|place| (place.kind == Kind::Bool) == is_flag);
+        Some(codes)
+    }
+
+    /// The field that holds its text, if it has one. The outer `None` follows a fault.
+    fn message(&self, file: &StatusFile, at: &str, found: &mut Found) -> Option<Option<Place>> {
+        let (_, within) = self.holder();
+        let own = self.within_holder();
+        Some(match &file.message {
+            Some(name) => match within.resolve(name, &format!("{at}.message"), found)? {
+                text if is_text(&text) => Some(text),
+                _ => return name.fault(format_args!("{at}.message"), "must be a string", found),
+            },
+            None if is_text(&own) => Some(own),
+            None => children_named(&within, loader::text_fields(), is_text)
+                .into_iter()
+                .next(),
+        })
+    }
+
+    /// How it shows a failure, given the fields of its `code`. The first row that fits applies.
+    ///
+    /// | the value | fails |
+    /// |---|---|
+    /// | is a text, and the policy has `ok: []` | if it is filled |
+    /// | has `ok: []`, and can be absent | if it is present |
+    /// | is a standard status, or has a known value for success | by its code |
+    /// | is there only after a failure, or is a oneof member that is named like an error | if it is present |
+    /// | is a number, an enum or a bool | by its code |
+    /// | is a text that is named like a status, and not like an error | by its words |
+    /// | is any other text, or a message that is named like an error | if it is filled |
+    /// | is a message with a code | by its code |
+    /// | is any other | `None`: nothing in it says so |
+    fn fails(&self, file: &StatusFile, code: &[Place]) -> Option<Fails> {
+        let own = self.within_holder();
+        let is_scalar = self.place.message().is_none();
+        let has_code = !code.is_empty();
+        let is_plain_text = is_scalar && !has_code && is_text(&own);
+        let has_success = file.ok.is_some() || enums(code).any(|own| success_of(own).is_some());
+        let oneof = self
+            .place
+            .steps
+            .last()
+            .and_then(FieldDescriptor::containing_oneof);
+        let is_member = oneof.is_some_and(|oneof| !oneof.is_synthetic());
+        // A code without presence is not sent if it is 0, and under `ok: []` that is a failure too.
+        let shows_presence = !is_scalar
+            || file.code.is_empty()
+                && (!has_code || own.steps.iter().any(FieldDescriptor::supports_presence));
+        if file.must_be_absent() && is_plain_text {
+            Some(Fails::IfFilled)
+        } else if file.must_be_absent() && shows_presence {
+            Some(Fails::IfPresent)
+        } else if is_standard(self.place) || has_success {
+            Some(Fails::ByCode)
+        } else if self.only_if_failed || is_member && self.is_error() {
+            Some(Fails::IfPresent)
+        } else if is_scalar && has_code {
+            Some(Fails::ByCode)
+        } else if is_plain_text && !self.is_error() && self.name.contains("status") {
+            Some(Fails::ByWords)
+        } else if is_plain_text || !is_scalar && self.is_error() {
+            Some(Fails::IfFilled)
+        } else {
+            has_code.then_some(Fails::ByCode)
+        }
+    }
+
+    /// Its place as seen from its holder. A number or a text is a field there, beside others.
+    fn within_holder(&self) -> Place {
+        let (holder, _) = self.holder();
+        Place {
+            steps: self.place.steps[holder.steps.len()..].to_vec(),
+            kind: self.place.kind.clone(),
         }
     }
 
@@ -319,6 +364,15 @@ impl Candidate<'_> {
             _ => OK_NUMBERS.to_vec(),
         }
     }
+}
+
+/// The fields of `message` that have one of these `names` and that `fit`, in the order of the names.
+fn children_named(message: &Place, names: &[&str], fits: fn(&Place) -> bool) -> Vec<Place> {
+    let children = message.children();
+    let named = names
+        .iter()
+        .flat_map(|name| children.iter().filter(move |child| child.name() == *name));
+    named.filter(|child| fits(child)).cloned().collect()
 }
 
 fn filled(rule: StatusRule) -> StatusRule {
