@@ -6,7 +6,7 @@ use anyhow::{Result, bail};
 use ferry_layers::limit::Survey;
 
 use crate::{
-    decide::conclusion::Question,
+    decide::reason::Question,
     report::{diagnosis::Diagnosis, findings::Findings, verified::Verified},
     samples::Sample,
     steps::{
@@ -39,8 +39,6 @@ impl<'a> Session<'a> {
         let mut cases = Vec::new();
         if self.has_batches() {
             cases = self.check(&mut verdict.findings).await?;
-            let fails = |it: &Findings| it.fails() || self.flags.strict && it.lacks_shared_answer();
-            verdict.is_ok = !verdict.findings.iter().any(fails);
         }
         Ok((verdict, cases))
     }
@@ -50,7 +48,7 @@ impl<'a> Session<'a> {
             findings: self.blank_findings(),
             draft: self.original.clone(),
             limited: Vec::new(),
-            is_ok: false,
+            unwritten: Vec::new(),
         }
     }
 
@@ -106,7 +104,6 @@ impl<'a> Session<'a> {
             self.host()
                 .progress(&format!("timing {}", &method.path[1..]), done, steps);
             let timing = limited::run(self, method, answers, &mut outcome.draft).await?;
-            outcome.is_ok |= !self.has_batches() && timing.capacity.is_some();
             outcome.limited.push(timing);
         }
         if self.flags.write {

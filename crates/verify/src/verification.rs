@@ -18,6 +18,7 @@ use crate::{
     owner::promises::Promises,
     report::{
         checklist::Checklist,
+        exit,
         findings::Findings,
         next_steps::{ensure_withheld_headers, next_steps},
         summary::Summary,
@@ -149,9 +150,8 @@ impl Verification<'_> {
             &outcome.draft.policy,
             &samples,
         );
-        let is_ok = outcome.is_ok
-            && (!options.strict || summary.is_safe())
-            && (!options.complete || summary.is_complete());
+        let failures = exit::failures(&outcome, &summary, options);
+        let is_ok = failures.is_empty() && exit::has_tested(&outcome);
         let is_brief = outcome.findings.len() > DETAILED_METHODS && !options.verbose;
         let checklist = |found: &Findings| {
             Checklist {

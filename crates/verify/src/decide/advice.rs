@@ -4,6 +4,8 @@ use std::fmt;
 
 use serde::Serialize;
 
+use super::reason::Reason;
+
 /// A finding beyond the samples' own answers.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Advice {
@@ -18,6 +20,17 @@ pub(crate) struct Advice {
     /// Whether that is worse than an error that calls share, of a batch that stored nothing.
     #[serde(skip)]
     pub(crate) is_unsafe: bool,
+    #[serde(skip)]
+    pub(crate) topic: Topic,
+}
+
+/// What else in the report may already say the same as some advice.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Topic {
+    Reason(Reason),
+    /// The question about atomicity.
+    Bisection,
+    Other,
 }
 
 impl Advice {
@@ -28,6 +41,27 @@ impl Advice {
             fails: false,
             is_required: false,
             is_unsafe: false,
+            topic: Topic::Other,
+        }
+    }
+
+    /// The advice that states a `reason`.
+    pub(crate) fn of(reason: Reason, lines: Option<String>) -> Self {
+        let why = reason.to_string();
+        Self {
+            topic: Topic::Reason(reason),
+            ..Self::note(why, lines)
+        }
+    }
+
+    /// The reason for which a method that lacks this advice fails.
+    pub(crate) fn reason(&self) -> Reason {
+        match &self.topic {
+            Topic::Reason(reason) => reason.clone(),
+            Topic::Bisection | Topic::Other => Reason::NeedsSettings {
+                why: self.why.clone(),
+                lines: self.lines.clone(),
+            },
         }
     }
 }

@@ -6,6 +6,7 @@ use ferry_policy::Effect;
 use super::{
     conclusion::{Inquiry, Need, lines, setting},
     keys::Keys,
+    reason::{Reason, Severity, Unknown},
 };
 use crate::{
     edit::{draft::Draft, policy_file::Setting},
@@ -100,17 +101,15 @@ impl<'d> Inquiry<'_, 'd> {
                 let matching = lines(&settings[..1]);
                 self.propose(why, need, settings);
                 if is_open && self.fails_aliases() {
-                    let mut why = format!(
-                        "its parts do not line up with its entries, so a call that uses an alias of a key would be applied and then fail; if keys have no aliases, write {matching} and verify again"
-                    );
-                    if let Some(question) = self.question_of_wide_key() {
-                        why = format!("{why}. Also, {question}");
-                    }
-                    if is_right {
-                        self.doubt(why);
-                    } else {
-                        self.obstruct(why);
-                    }
+                    self.object(Reason::KeyAliases {
+                        matching,
+                        wide_key: self.wide_key(),
+                        severity: if is_right {
+                            Severity::Doubt
+                        } else {
+                            Severity::Failure
+                        },
+                    });
                     // Once written, the key would pass for the user's own.
                     self.conclusion.settings.retain(|it| it.path != MATCH);
                 }
@@ -122,8 +121,7 @@ impl<'d> Inquiry<'_, 'd> {
             && is_by_position
             && judge::order(case.baseline, &case.evidence.trials, self.rule()) == Order::Unknown
         {
-            let text = "whether parts follow the order of the entries; add samples whose answers differ, or reads that use their replies";
-            self.ask(text, is_open);
+            self.ask(Unknown::Order, is_open);
         }
     }
 

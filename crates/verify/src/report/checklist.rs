@@ -6,7 +6,10 @@ use ferry_layers::wire::rules::Matching;
 use ferry_policy::{Method, Mode};
 
 use crate::{
-    decide::advice::Advice, options::Options, owner::sequential, report::findings::Findings,
+    decide::{advice::Topic, reason::Reason},
+    options::Options,
+    owner::sequential,
+    report::findings::{Findings, Warning},
 };
 
 /// The most characters of a value that a line shows.
@@ -159,19 +162,16 @@ impl Checklist<'_> {
                 .iter()
                 .map(|warning| format!("warning: {warning}")),
         );
-        let is_said = |text: &str| {
-            found
-                .warnings
-                .iter()
-                .chain(&found.observed)
-                .any(|said| said.contains(text))
+        let is_said = |reason: &Reason| {
+            let warned = found.warnings.iter().filter_map(Warning::reason);
+            warned.chain(&found.observed).any(|said| said == reason)
         };
         if found.diagnosis.reason().is_none() {
             let open = found
                 .open
                 .iter()
-                .filter(|question| !is_said(&question.text));
-            warnings.extend(open.map(|question| format!("not known: {}", question.text)));
+                .filter(|question| !is_said(&question.reason));
+            warnings.extend(open.map(|question| format!("not known: {question}")));
         }
         if !found.uncovered.is_empty() {
             warnings.push(format!(
@@ -200,12 +200,7 @@ impl fmt::Display for Checklist<'_> {
     fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
         let found = self.found;
         let method = &found.method;
-        if found.skipped {
-            let why = if found.lacks_records {
-                "other samples create its records; add --allow-writes"
-            } else {
-                "it may write; add --allow-writes, or write read: true in the policy"
-            };
+        if let Some(why) = found.not_called() {
             return writeln!(to, "{method}: not called: {why}");
         }
         if let Some(failure) = self.failure() {
@@ -231,19 +226,12 @@ impl fmt::Display for Checklist<'_> {
         if let Some(timing) = self.timing() {
             writeln!(to, "  {timing}")?;
         }
-        // With --write, the question at the end stands for the advice on `on_error`.
-        let is_asked = |advice: &Advice| {
-            self.options.write
-                && found.unconfirmed.is_some()
-                && advice
-                    .lines
-                    .as_ref()
-                    .is_some_and(|lines| lines.starts_with("on_error"))
-        };
-        let mut advice = found
-            .advice
-            .iter()
-            .filter(|advice| !is_asked(advice) && Some(&advice.why) != found.observed.as_ref());
+        let mut advice = found.advice.iter().filter(|advice| match &advice.topic {
+            Topic::Reason(reason) => found.observed.as_ref() != Some(reason),
+            // With --write, the question at the end stands for this advice.
+            Topic::Bisection => !(self.options.write && found.asks.needs_atomicity()),
+            Topic::Other => true,
+        });
         advice.try_for_each(|advice| advice.fmt(to))
     }
 }

@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 use ferry_policy::{Descriptors, Policy};
 
 use crate::{
+    decide::reason::Reason,
     edit::draft::rule_of,
     samples::{
         Sample, Samples,
         forms::old_reply,
-        sharing::{Candidate, Separator, Sharing, why_apart, why_only_lists},
+        sharing::{Candidate, Separator, Sharing, why_only_lists},
     },
     trials::answers::{Answers, failure_of, has_succeeded},
 };
@@ -19,8 +20,8 @@ const MAX_CANDIDATES: usize = 100;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Diagnosis {
-    /// The error of the first sample, if all fail.
-    pub(crate) refusal: Option<String>,
+    /// Why the first sample fails, if all do.
+    pub(crate) refusal: Option<Refusal>,
     /// Whether it has recordings, and none succeeds.
     pub(crate) refuses_replays: bool,
     /// Whether no sample was sent, since each needs the reply to another.
@@ -30,6 +31,12 @@ pub(crate) struct Diagnosis {
     pub(crate) unmerged: Option<String>,
     /// Whether it is about recorded samples, and so about real clients.
     pub(crate) is_recorded: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Refusal {
+    Unauthenticated,
+    Other,
 }
 
 impl Diagnosis {
@@ -49,10 +56,16 @@ impl Diagnosis {
         let mut replays = own.iter().filter(|sample| sample.is_recorded).peekable();
         let refuses_replays =
             replays.peek().is_some() && replays.all(|sample| failure_of(answers, sample).is_some());
-        let failures: Option<Vec<_>> = own
+        let all_fail = own
             .iter()
-            .map(|sample| failure_of(answers, sample))
-            .collect();
+            .all(|sample| failure_of(answers, sample).is_some());
+        let refusal = match own.first().and_then(|first| answers.get(&first.line)) {
+            Some(Ok(answer)) if all_fail && answer.status().0 == "UNAUTHENTICATED" => {
+                Some(Refusal::Unauthenticated)
+            }
+            Some(_) if all_fail => Some(Refusal::Other),
+            _ => None,
+        };
         own.retain(|sample| sample.is_recorded == is_recorded && has_succeeded(answers, sample));
         let candidate = |sample: &&Sample| {
             let stored = sample
@@ -85,7 +98,7 @@ impl Diagnosis {
                 only_lists: why_only_lists(rule, &calls, descriptors),
             });
         Self {
-            refusal: failures.and_then(|all| all.into_iter().next()),
+            refusal,
             separators: sharing
                 .as_ref()
                 .map(|sharing| sharing.separators(&calls))
@@ -100,15 +113,20 @@ impl Diagnosis {
         }
     }
 
-    /// It has no values, since it may become a comment in the policy.
-    pub(crate) fn reason(&self) -> Option<String> {
+    /// Why the samples cannot test the method, if that is so.
+    pub(crate) fn reason(&self) -> Option<Reason> {
         if self.refusal.is_some() {
-            return Some("the server refuses its samples".into());
+            return Some(Reason::SamplesRefused);
         }
         if self.lacks_input {
-            return Some("its samples need others to succeed first".into());
+            return Some(Reason::SamplesNeedOthers);
         }
-        why_apart(&self.separators)
+        self.apart()
+    }
+
+    /// Why no two of its samples share a batch, if that is so.
+    pub(crate) fn apart(&self) -> Option<Reason> {
+        (!self.separators.is_empty()).then(|| Reason::SamplesApart(self.separators.clone()))
     }
 }
 

@@ -1,21 +1,21 @@
 //! What `ferry verify` has found out about one method.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, fmt};
 
 use ferry_layers::batch::KindSettings;
 
-use ferry_policy::compare::Difference;
-use serde::Serialize;
+use ferry_policy::{Method, compare::Difference};
+use serde::{Serialize, Serializer};
 use serde_json::json;
 
 use crate::{
     decide::{
         advice::Advice,
-        conclusion::{Conclusion, Question},
+        asks::Asks,
+        conclusion::Conclusion,
+        reason::{Question, Reason},
     },
-    owner::refusal_answers::OpenField,
     report::diagnosis::Diagnosis,
-    samples::sharing::why_apart,
     speed::{capacity::Capacity, cost::Cost},
     trials::{
         baseline::Baseline,
@@ -52,56 +52,34 @@ pub(crate) struct Findings {
     pub(crate) advice: Vec<Advice>,
     /// The questions that no trial could answer.
     pub(crate) open: Vec<Question>,
-    /// The fields of which the owner has yet to say whether they report refusals.
-    pub(crate) open_fields: Vec<OpenField>,
+    #[serde(flatten)]
+    pub(crate) asks: Asks,
     /// Why `--write` does not enforce it.
-    pub(crate) observed: Option<String>,
-    /// What the user should know, although it changes no mode.
-    pub(crate) warnings: Vec<String>,
+    pub(crate) observed: Option<Reason>,
+    pub(crate) warnings: Vec<Warning>,
     /// The fields that keep a call unbatched, since no sample has set them.
     #[serde(skip)]
     pub(crate) uncovered: Vec<String>,
-    /// Its batch method, if the owner has yet to say whether that is atomic.
     #[serde(skip)]
-    pub(crate) unconfirmed: Option<String>,
-    /// See [`Conclusion::has_statuses`].
-    #[serde(skip)]
-    pub(crate) has_statuses: bool,
-    /// See [`Conclusion::needs_independence`].
-    #[serde(skip)]
-    pub(crate) needs_independence: bool,
-    /// See [`Conclusion::awaits_statuses`].
-    #[serde(skip)]
-    pub(crate) awaits_statuses: bool,
+    batch_method: String,
     /// Whether trials were made, and its samples were enough for them.
     #[serde(skip)]
     has_enough_samples: bool,
-    /// See [`Conclusion::may_be_read`].
+    /// Whether `--write` needed a valid sample of it, and had none.
     #[serde(skip)]
-    pub(crate) may_be_read: bool,
-    /// See [`Conclusion::lacks_only_read_back`].
-    #[serde(skip)]
-    pub(crate) lacks_only_read_back: bool,
+    pub(crate) has_no_valid_sample: bool,
     /// Whether its trials have shown that an invalid call fails only itself.
     #[serde(skip)]
     pub(crate) isolates_errors: bool,
     /// See [`Conclusion::shares_call_errors`].
     #[serde(skip)]
     pub(crate) shares_call_errors: bool,
-    /// See [`Conclusion::offers_promise`].
-    #[serde(skip)]
-    pub(crate) offers_promise: bool,
-    /// See [`Conclusion::offers_sequential`].
-    #[serde(skip)]
-    pub(crate) offers_sequential: bool,
-    /// See [`Conclusion::refutes_atomic`].
-    #[serde(skip)]
-    pub(crate) refutes_atomic: bool,
     /// The check that its legacy form has passed.
     #[serde(skip)]
     pub(crate) legacy: Option<&'static str>,
+    /// How its two forms differ, if that was found without `--write`.
     #[serde(skip)]
-    pub(crate) has_wrong_lift: bool,
+    pub(crate) wrong_lift: Option<Reason>,
     /// What its samples lack.
     #[serde(skip)]
     pub(crate) diagnosis: Diagnosis,
@@ -134,10 +112,53 @@ pub(crate) struct Found {
     pub(crate) difference: Difference,
 }
 
+/// What the user should know, although it changes no mode.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Warning {
+    /// A reason that does not end the batching of an enforced rule.
+    Doubt(Reason),
+    /// The conditions on these `fields` stay, since the trials without them did not pass.
+    StayUnbatched {
+        fields: Vec<String>,
+        why: Reason,
+    },
+    Note(String),
+}
+
+impl Warning {
+    pub(crate) const fn reason(&self) -> Option<&Reason> {
+        match self {
+            Self::Doubt(why) | Self::StayUnbatched { why, .. } => Some(why),
+            Self::Note(_) => None,
+        }
+    }
+}
+
+impl fmt::Display for Warning {
+    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Doubt(reason) => reason.fmt(to),
+            Self::StayUnbatched { fields, why } => write!(
+                to,
+                "calls that set {} stay unbatched: {why}",
+                fields.join(" or ")
+            ),
+            Self::Note(text) => to.write_str(text),
+        }
+    }
+}
+
+impl Serialize for Warning {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        to.collect_str(self)
+    }
+}
+
 impl Findings {
-    pub(crate) fn new(method: &str, samples: usize, skipped: bool, allowed: Allowed) -> Self {
+    pub(crate) fn new(rule: &Method, samples: usize, skipped: bool, allowed: Allowed) -> Self {
         Self {
-            method: method.to_owned(),
+            method: rule.path[1..].to_owned(),
+            batch_method: rule.target[1..].to_owned(),
             samples,
             skipped,
             comparison: Comparison::new(allowed),
@@ -174,25 +195,14 @@ impl Findings {
         self.trials.extend(conclusion.flaws.iter().cloned());
         self.advice.extend(conclusion.advice.iter().cloned());
         self.open.extend(conclusion.open.iter().cloned());
-        self.open_fields.clone_from(&conclusion.open_fields);
-        self.unconfirmed = conclusion
-            .needs_promise
-            .then(|| baseline.rule.target[1..].to_owned());
-        self.has_statuses = conclusion.has_statuses;
-        self.awaits_statuses = conclusion.awaits_statuses;
-        self.needs_independence = conclusion.needs_independence;
-        self.has_enough_samples = !conclusion.needs_samples;
-        self.may_be_read = conclusion.may_be_read;
-        self.lacks_only_read_back = conclusion.lacks_only_read_back;
+        self.asks = conclusion.asks.clone();
+        self.has_enough_samples = !conclusion.needs_samples();
         self.shares_call_errors = conclusion.shares_call_errors;
-        self.offers_promise = conclusion.offers_promise;
-        self.offers_sequential = conclusion.offers_sequential;
-        self.refutes_atomic = conclusion.refutes_atomic;
         self.isolates_errors = !baseline.is_read()
             && baseline.can_read_back()
             && !conclusion.shares_errors
-            && !conclusion.needs_promise
-            && conclusion.doubts.is_empty();
+            && !conclusion.asks.needs_atomicity()
+            && conclusion.doubts().next().is_none();
         self.is_timed &= !baseline.rule.plan.rules().merges_equal;
     }
 
@@ -200,7 +210,7 @@ impl Findings {
     pub(crate) fn on_coverage(&mut self, unbatched: Vec<String>, mut unset: Vec<String>) {
         unset.retain(|field| !unbatched.contains(field));
         if !unset.is_empty() {
-            self.warnings.push(format!("no sample set {}, which the batch method may drop; add a sample that does, or use unbatchable_if", unset.join(", ")));
+            self.warnings.push(Warning::Note(format!("no sample set {}, which the batch method may drop; add a sample that does, or use unbatchable_if", unset.join(", "))));
         }
         self.uncovered = unbatched;
     }
@@ -214,10 +224,11 @@ impl Findings {
         if let Some(reason) = self.diagnosis.reason()
             && self.observed.clone().or(self.vacuous()).as_ref() != Some(&reason)
         {
-            self.warnings.push(reason);
+            self.warnings.push(Warning::Doubt(reason));
         }
         if self.diagnosis.reason().is_none() {
-            self.warnings.extend(self.diagnosis.unmerged.clone());
+            self.warnings
+                .extend(self.diagnosis.unmerged.clone().map(Warning::Note));
         }
     }
 
@@ -298,9 +309,7 @@ impl Findings {
     }
 
     pub(crate) fn differs(&self) -> bool {
-        self.has_wrong_lift
-            || self.differences.iter().any(|it| it.fails)
-            || self.trials.iter().any(|it| it.is_wrong)
+        self.difference().is_some()
     }
 
     pub(crate) fn has_failed_trial(&self) -> bool {
@@ -309,62 +318,96 @@ impl Findings {
             || self.advice.iter().any(|advice| advice.is_unsafe)
     }
 
-    /// Whether anything differs, also metadata or the text of an error.
-    pub(crate) const fn has_differences(&self) -> bool {
-        !self.differences.is_empty()
+    /// Its batch method, if the owner has yet to say whether that is atomic.
+    pub(crate) fn unconfirmed(&self) -> Option<&str> {
+        self.asks.needs_atomicity().then_some(&self.batch_method)
+    }
+
+    /// Why it was not called, if that is so.
+    pub(crate) const fn not_called(&self) -> Option<Reason> {
+        if !self.skipped {
+            None
+        } else if self.lacks_records {
+            Some(Reason::NeedsRecords)
+        } else {
+            Some(Reason::MayWrite)
+        }
     }
 
     /// The first way in which a sample or a trial got another answer through the proxy.
-    pub(crate) fn obstacle(&self) -> Option<String> {
-        let Some(found) = self.differences.iter().find(|it| it.fails) else {
-            return self.trials.first().map(Flaw::reason);
-        };
-        let (line, field) = (found.line, &found.difference.field);
-        Some(format!(
-            "for line {line}, {field} differs from that of a single call"
-        ))
+    pub(crate) fn obstacle(&self) -> Option<Reason> {
+        match self.differences.iter().find(|found| found.fails) {
+            Some(found) => Some(found.reason()),
+            None => self.trials.first().map(Reason::of_flaw),
+        }
+    }
+
+    /// Why a caller would get a wrong answer, if one would.
+    pub(crate) fn difference(&self) -> Option<Reason> {
+        let of_sample = self.differences.iter().find(|found| found.fails);
+        let of_trial = self.trials.iter().find(|flaw| flaw.is_wrong);
+        self.wrong_lift
+            .clone()
+            .or(of_sample.map(Found::reason))
+            .or(of_trial.map(Reason::of_flaw))
     }
 
     /// Whether it was called, and only better samples can lead to a verdict.
     pub(crate) fn needs_samples(&self) -> bool {
-        let shared_no_batch = self.observed.is_some() && self.observed == self.doubt();
         !self.skipped
-            && (!self.has_enough_samples || shared_no_batch || self.diagnosis.reason().is_some())
+            && (!self.has_enough_samples
+                || self.observed.as_ref().is_some_and(Reason::needs_samples)
+                || self.diagnosis.reason().is_some())
     }
 
     /// Why its samples have shown nothing, if that is so.
-    pub(crate) fn doubt(&self) -> Option<String> {
-        let no_answer = self
-            .lacks_shared_answer()
-            .then(|| "no shared batch succeeded".into());
-        self.vacuous().or(no_answer)
+    pub(crate) fn doubt(&self) -> Option<Reason> {
+        self.vacuous()
+            .or(self.lacks_shared_answer().then_some(Reason::NoSharedAnswer))
     }
 
     /// Why equal answers prove nothing, if that is so.
-    pub(crate) fn vacuous(&self) -> Option<String> {
+    pub(crate) fn vacuous(&self) -> Option<Reason> {
         if self.compared == 0 {
-            return Some("its samples need the replies of others, which have not succeeded".into());
+            return Some(Reason::NothingCompared);
         }
         if self.succeeded == 0 {
-            return Some(format!(
-                "every single call failed, the last with {}",
-                self.last_error
-            ));
+            return Some(Reason::AllCallsFailed {
+                last_error: self.last_error.clone(),
+            });
         }
-        let reasons = Vec::from_iter(self.unbatched.iter().map(String::as_str)).join(", ");
-        if !self.has_merged
-            && let Some(why) = why_apart(&self.diagnosis.separators)
-        {
-            return Some(why);
+        if self.has_merged {
+            return None;
         }
-        (!self.has_merged).then(|| match reasons.is_empty() {
-            true => "no calls shared a batch; add samples that can".into(),
-            false => format!("no calls shared a batch; they were forwarded for: {reasons}"),
-        })
+        let forwarded_for = self.unbatched.iter().cloned().collect();
+        Some(
+            self.diagnosis
+                .apart()
+                .unwrap_or(Reason::NotMerged { forwarded_for }),
+        )
+    }
+
+    /// Why the rule fails as it is written, if it does.
+    pub(crate) fn failure(&self) -> Option<Reason> {
+        if self.skipped {
+            return None;
+        }
+        let urgent = self.advice.iter().find(|advice| advice.fails);
+        self.difference()
+            .or(self.vacuous())
+            .or(urgent.map(Advice::reason))
     }
 
     pub(crate) fn fails(&self) -> bool {
-        !self.skipped
-            && (self.differs() || self.advice.iter().any(|it| it.fails) || self.vacuous().is_some())
+        self.failure().is_some()
+    }
+}
+
+impl Found {
+    pub(crate) fn reason(&self) -> Reason {
+        Reason::SampleDiffers {
+            line: self.line,
+            field: self.difference.field.clone(),
+        }
     }
 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod checklist;
 pub(crate) mod diagnosis;
+pub(crate) mod exit;
 pub(crate) mod findings;
 pub(crate) mod next_steps;
 pub(crate) mod summary;

@@ -6,6 +6,7 @@ use anyhow::{Result, ensure};
 use ferry_policy::{Effect, Method, Mode, Policy};
 
 use crate::{
+    decide::asks::{Atomicity, Independence},
     edit::draft::{Draft, rule_of, short_name},
     options::{Options, address_line, client_address},
     owner::{
@@ -14,7 +15,7 @@ use crate::{
         refusal_answers::{self, NONE, OpenField},
         sequential,
     },
-    report::findings::Findings,
+    report::{diagnosis::Refusal, findings::Findings},
     samples::{Sample, Samples, sharing::Separator},
 };
 
@@ -60,7 +61,7 @@ pub(crate) fn next_steps(
         steps.command("Next", &command);
         return steps.lines;
     }
-    let presumed = findings.iter().filter(|found| found.may_be_read);
+    let presumed = findings.iter().filter(|found| found.asks.may_be_read);
     let names = Vec::from_iter(
         presumed
             .clone()
@@ -150,8 +151,7 @@ impl<'a> Steps<'a> {
         }
         if refused
             .iter()
-            .flat_map(|found| &found.diagnosis.refusal)
-            .any(|why| why.contains("UNAUTHENTICATED"))
+            .any(|found| found.diagnosis.refusal == Some(Refusal::Unauthenticated))
         {
             self.lines
                 .push("The server needs valid credentials. Put them in place of VALUE.".into());
@@ -235,7 +235,7 @@ impl<'a> Steps<'a> {
             let has_untested_lift = rule.path == rule.target
                 && self.draft.has(&found.method, "lift")
                 && found.legacy.is_none();
-            if !found.lacks_only_read_back
+            if !found.asks.lacks_only_read_back
                 || found.observed.is_none()
                 || found.has_failed_trial()
                 || found.diagnosis.reason().is_some()
@@ -266,12 +266,13 @@ impl<'a> Steps<'a> {
         let excluded = self
             .findings
             .iter()
-            .filter(|found| found.refutes_atomic || found.unconfirmed.is_some());
+            .filter(|found| matches!(found.asks.atomicity, Atomicity::Refuted | Atomicity::Needed));
         let mut settled = BTreeSet::from_iter(excluded.filter_map(target));
         for found in self.findings {
             let has_passed = found.observed.is_none() && !found.fails();
-            let awaits_owner = found.needs_independence || !found.open_fields.is_empty();
-            if !found.offers_promise || !has_passed && !awaits_owner {
+            let awaits_owner =
+                found.asks.needs_independence() || !found.asks.open_fields.is_empty();
+            if found.asks.atomicity != Atomicity::Offered || !has_passed && !awaits_owner {
                 continue;
             }
             let Some(batch) = target(found) else {
@@ -292,10 +293,9 @@ impl<'a> Steps<'a> {
 
     /// Offers to merge the writes to one key, where their trials have passed.
     fn offer_sequential(&mut self) {
-        let passed = self
-            .findings
-            .iter()
-            .filter(|found| found.offers_sequential && found.observed.is_none() && !found.fails());
+        let passed = self.findings.iter().filter(|found| {
+            found.asks.offers_sequential && found.observed.is_none() && !found.fails()
+        });
         let rules = passed.filter_map(|found| rule_of(self.policy, &found.method));
         for batch in BTreeSet::from_iter(rules.map(|rule| &rule.target[1..])) {
             self.lines.extend(sequential::offer(
@@ -344,7 +344,7 @@ impl<'a> Steps<'a> {
                 .entry(short_name(self.policy, &rule.target[1..]))
                 .or_default();
             *has_write |= !rule.plan.rules().read;
-            for field in &found.open_fields {
+            for field in &found.asks.open_fields {
                 if fields.iter().all(|known| known.path != field.path) {
                     fields.push(field.clone());
                 }
@@ -367,9 +367,14 @@ impl<'a> Steps<'a> {
     fn ask_independent(&mut self) -> bool {
         let again = &self.options.commands.again;
         let mut is_needed: BTreeMap<&str, bool> = BTreeMap::new();
-        for found in self.findings.iter().filter(|it| it.needs_independence) {
+        for found in self
+            .findings
+            .iter()
+            .filter(|it| it.asks.needs_independence())
+        {
             if let Some(rule) = rule_of(self.policy, &found.method) {
-                *is_needed.entry(&rule.target[1..]).or_default() |= !found.awaits_statuses;
+                *is_needed.entry(&rule.target[1..]).or_default() |=
+                    found.asks.independence == Independence::Needed;
             }
         }
         for (batch, is_needed) in &is_needed {
@@ -393,10 +398,10 @@ impl<'a> Steps<'a> {
         let asked = self
             .findings
             .iter()
-            .filter(|found| found.may_be_read == may_be_read);
+            .filter(|found| found.asks.may_be_read == may_be_read);
         let methods = BTreeMap::from_iter(asked.filter_map(|found| {
-            let method = short_name(self.policy, found.unconfirmed.as_deref()?);
-            Some((method, found.has_statuses))
+            let method = short_name(self.policy, found.unconfirmed()?);
+            Some((method, found.asks.has_statuses))
         }));
         let again = &self.options.commands.again;
         let condition = if may_be_read {
@@ -419,7 +424,7 @@ impl<'a> Steps<'a> {
         };
         self.findings
             .iter()
-            .filter(|found| found.unconfirmed.is_some() && bisects(found))
+            .filter(|found| found.asks.needs_atomicity() && bisects(found))
             .map(|found| short_name(self.policy, &found.method))
             .collect()
     }
@@ -441,7 +446,7 @@ impl<'a> Steps<'a> {
         let needs_writes = gaps.needs_approval || findings.iter().any(|found| found.skipped);
         let unsafe_rules = self.bisecting_without_promise();
         let may_undo_writes = |found: &Findings| {
-            found.needs_independence && !found.awaits_statuses && is_enforced(found)
+            found.asks.independence == Independence::Needed && is_enforced(found)
         };
         let label = if findings.iter().any(may_undo_writes) {
             "After you have answered, or set that mode"
@@ -474,7 +479,7 @@ impl<'a> Steps<'a> {
         } else if can_batch {
             let unpromised = findings
                 .iter()
-                .filter(|found| found.unconfirmed.is_some() && is_enforced(found));
+                .filter(|found| found.asks.needs_atomicity() && is_enforced(found));
             for found in unpromised {
                 self.lines.push(format!(
                     "  Without that promise, one invalid call of {} fails its whole batch. To avoid that, set `mode: observe` in its rule.",
@@ -484,7 +489,11 @@ impl<'a> Steps<'a> {
             self.command(label, &commands.proxy);
         } else if gaps.needs_mode {
             self.command("After the changes above", &commands.again);
-        } else if !has_question && findings.iter().all(|found| found.open_fields.is_empty()) {
+        } else if !has_question
+            && findings
+                .iter()
+                .all(|found| found.asks.open_fields.is_empty())
+        {
             self.lines.push("For the reasons above, change the samples, the policy or the server before you verify again.".into());
         }
     }

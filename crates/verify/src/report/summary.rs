@@ -15,9 +15,9 @@ use crate::{
 #[derive(Debug, Serialize)]
 pub(crate) struct Summary {
     /// The enforced methods that had no samples, or were not called.
-    unverified: Vec<String>,
+    pub(super) unverified: Vec<String>,
     /// The enforced methods whose replies have a field that is neither supplied nor accepted, each with the remedy.
-    stopped: BTreeMap<String, String>,
+    pub(super) stopped: BTreeMap<String, String>,
     open: Vec<Open>,
     /// The methods in which calls fail each other until their advice is followed.
     unadvised: Vec<String>,
@@ -27,12 +27,6 @@ pub(crate) struct Summary {
     uncovered: BTreeMap<String, Vec<String>>,
     /// The batch methods of which the owner has yet to say whether they are atomic.
     unconfirmed: BTreeSet<String>,
-    /// Whether `--write` has left the rule of such a method observed.
-    #[serde(skip)]
-    awaits_owner: bool,
-    /// Whether some advice prevents a wrong answer or a lost write.
-    #[serde(skip)]
-    has_unsafe_method: bool,
     #[serde(skip)]
     has_one_service: bool,
     /// Whether a write was tried whose batch reply has any field.
@@ -44,9 +38,6 @@ pub(crate) struct Summary {
 struct Open {
     method: String,
     question: String,
-    /// Whether it concerns a write that could be lost, repeated or answered wrongly.
-    #[serde(skip)]
-    is_unsafe: bool,
 }
 
 impl Summary {
@@ -64,12 +55,9 @@ impl Summary {
         let mut unverified = Vec::from_iter(enforced.map(|it| it.path[1..].to_owned()));
         unverified.retain(|own| !findings.iter().any(|it| it.method == *own && !it.skipped));
         let open = findings.iter().flat_map(|found| {
-            let is_write =
-                rule_of(policy, &found.method).is_some_and(|rule| !rule.plan.rules().read);
-            found.open.iter().map(move |question| Open {
+            found.open.iter().map(|question| Open {
                 method: found.method.clone(),
-                question: question.text.clone(),
-                is_unsafe: is_write && question.is_about_safety,
+                question: question.to_string(),
             })
         });
         let unadvised = findings.iter().filter(|found| {
@@ -80,10 +68,6 @@ impl Summary {
             unverified,
             stopped: stopped.collect(),
             open: open.collect(),
-            has_unsafe_method: unadvised
-                .clone()
-                .flat_map(|found| &found.advice)
-                .any(|advice| advice.is_unsafe),
             unadvised: unadvised.map(|found| found.method.clone()).collect(),
             unfinished: samples.unfinished.clone(),
             uncovered: findings
@@ -93,11 +77,8 @@ impl Summary {
                 .collect(),
             unconfirmed: findings
                 .iter()
-                .filter_map(|found| found.unconfirmed.clone())
+                .filter_map(|found| found.unconfirmed().map(String::from))
                 .collect(),
-            awaits_owner: findings
-                .iter()
-                .any(|found| found.unconfirmed.is_some() && found.observed.is_some()),
             has_blind_spot: findings.iter().any(|found| {
                 let write = rule_of(policy, &found.method).filter(|rule| !rule.plan.rules().read);
                 found.has_merged
@@ -107,22 +88,6 @@ impl Summary {
             }),
             has_one_service: services.iter().all(|service| *service == services[0]),
         }
-    }
-
-    /// Whether `--strict` passes.
-    pub(crate) fn is_safe(&self) -> bool {
-        self.stopped.is_empty()
-            && !self.has_unsafe_method
-            && !self.open.iter().any(|open| open.is_unsafe)
-    }
-
-    /// Whether `--complete` passes.
-    pub(crate) fn is_complete(&self) -> bool {
-        self.unverified.is_empty()
-            && self.stopped.is_empty()
-            && self.open.is_empty()
-            && self.unadvised.is_empty()
-            && !self.awaits_owner
     }
 
     fn name<'a>(&self, selector: &'a str) -> &'a str {

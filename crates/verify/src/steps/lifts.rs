@@ -11,9 +11,13 @@ use ferry_policy::{Method, Mode};
 use serde_json::Value;
 
 use crate::{
-    decide::{advice::Advice, conclusion::Question, matching::is_match_open},
+    decide::{
+        advice::Advice,
+        matching::is_match_open,
+        reason::{Question, Reason, Unknown},
+    },
     edit::{draft::Draft, policy_file::Setting},
-    report::verified::Verified,
+    report::{findings::Warning, verified::Verified},
     samples::{Sample, Samples, forms::Forms, template::Needs},
     steps::{session::Session, unordered, write::with_mode},
     trials::{
@@ -290,30 +294,32 @@ impl<'a> Lifts<'a> {
                         Some("legacy calls, which the server does not take, are converted")
                 }
                 Likeness::Different(why) if !writes => {
-                    verdict.is_ok = false;
-                    found.has_wrong_lift = true;
+                    found.wrong_lift = Some(Reason::FormsDiffer { how: why.clone() });
                     found.advice.push(Advice::note(
                         format!("{why}; remove or correct the lift"),
                         None,
                     ));
                 }
-                Likeness::Different(why) if is_guess => found.warnings.push(removal(why)),
+                Likeness::Different(why) if is_guess => {
+                    found.warnings.push(Warning::Note(removal(why)))
+                }
                 Likeness::Different(why) | Likeness::OkOnlyDirectly(why) => {
-                    verdict.draft = with_mode(&verdict.draft, selector, Some(why))?;
-                    found.observed = Some(why.clone());
+                    let reason = Reason::FormsDiffer { how: why.clone() };
+                    verdict.draft = with_mode(&verdict.draft, selector, Some(&reason))?;
+                    found.observed = Some(reason);
                 }
                 // Without these keys, the old field would have no role.
                 Likeness::Unknown(why) if begins && original.has(selector, LEGACY_REPLY) => {
-                    let why = format!("its two forms could not be compared, since {why}");
-                    verdict.draft = with_mode(&verdict.draft, selector, Some(&why))?;
-                    found.observed = Some(why);
+                    let reason = Reason::FormsUntested { why: why.clone() };
+                    verdict.draft = with_mode(&verdict.draft, selector, Some(&reason))?;
+                    found.observed = Some(reason);
                 }
                 Likeness::Unknown(why) if is_guess && begins => {
                     verdict.draft = without_lift(&verdict.draft, selector)?;
-                    found.warnings.push(removal(why));
+                    found.warnings.push(Warning::Note(removal(why)));
                 }
                 Likeness::Unknown(why) => found.open.push(Question {
-                    text: format!("whether the server treats both forms alike, since {why}"),
+                    reason: Reason::Unknown(Unknown::Forms { why: why.clone() }),
                     is_about_safety: is_guess,
                 }),
             }

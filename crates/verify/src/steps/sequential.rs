@@ -7,6 +7,7 @@ use crate::{
     decide::{
         advice::Advice,
         conclusion::{Conclusion, setting},
+        reason::{Reason, Severity},
     },
     edit::{draft::Draft, policy_file::Setting},
     owner::sequential::separating_fields,
@@ -32,8 +33,8 @@ pub(crate) async fn settle(
     );
     let could_merge = separating_fields(rule).is_some() && (is_promised || !tried.is_preset);
     if !(is_written || could_merge)
-        || !conclusion.obstacles.is_empty()
-        || conclusion.needs_promise
+        || conclusion.failure().is_some()
+        || conclusion.asks.needs_atomicity()
         || tried.evidence.trials.is_empty()
     {
         return Ok(Vec::new());
@@ -45,7 +46,7 @@ pub(crate) async fn settle(
             let rules = [&apart, &merged].map(|draft| draft.rule(selector));
             // The earlier trials must still pass, such as one whose call got an empty part.
             match tried.case().judge(&merged).flaws.first() {
-                Some(flaw) => Sequences::Differ(flaw.reason()),
+                Some(flaw) => Sequences::Differ(flaw.describe()),
                 None if reorders(tried, &merged) => {
                     Sequences::Differ("the server does not answer each entry in order".into())
                 }
@@ -65,7 +66,7 @@ pub(crate) async fn settle(
     let why = match verdict {
         Sequences::Agree if is_promised && !is_written => return Ok(merging),
         Sequences::Agree => {
-            conclusion.offers_sequential = !is_written;
+            conclusion.asks.offers_sequential = !is_written;
             return Ok(Vec::new());
         }
         Sequences::Differ(how) if is_written => {
@@ -97,13 +98,17 @@ fn reorders(tried: &Tried<'_>, draft: &Draft<'_>) -> bool {
 }
 
 fn refute(how: &str, conclusion: &mut Conclusion) {
-    let why = format!("{ON_DUPLICATE_KEY} does not fit the server: {how}");
-    conclusion.obstacles.push(why.clone());
+    let reason = Reason::SettingRefuted {
+        path: ON_DUPLICATE_KEY,
+        why: how.to_owned(),
+        severity: Severity::Failure,
+    };
+    conclusion.reasons.push(reason.clone());
     conclusion.advice.push(Advice {
         fails: true,
         is_required: true,
         is_unsafe: true,
-        ..Advice::note(why, Some(format!("{ON_DUPLICATE_KEY}: next_batch")))
+        ..Advice::of(reason, Some(format!("{ON_DUPLICATE_KEY}: next_batch")))
     });
 }
 

@@ -107,9 +107,9 @@ impl<'a> Session<'a> {
                     .of(&first.selector)
                     .any(|sample| self.lacks_records(sample));
             let is_skipped = !self.server.may_call(first) || lacks_records;
-            let mut found = Findings::new(&first.selector, count, is_skipped, self.allowed(rule));
+            let mut found = Findings::new(rule, count, is_skipped, self.allowed(rule));
             found.lacks_records = lacks_records;
-            found.may_be_read = presumed_writes::by_name(rule, &first.method)
+            found.asks.may_be_read = presumed_writes::by_name(rule, &first.method)
                 && !presumed_writes::is_answered(self.original, &first.selector);
             found.is_timed = !self.flags.skip_timing;
             Some(found)
@@ -171,7 +171,7 @@ impl<'a> Session<'a> {
             if let Some((mut recorded, own)) =
                 Box::pin(self.try_samples(selector, draft, |sample| sample.is_recorded)).await?
             {
-                if own.is_inconclusive && own.obstacles.is_empty() {
+                if own.is_inconclusive() && own.failure().is_none() {
                     tried.superseded = Some(Box::new(recorded));
                 } else {
                     recorded.evidence.cap = recorded.evidence.cap.or(tried.evidence.cap.take());
@@ -181,29 +181,29 @@ impl<'a> Session<'a> {
                 conclusion = tried.case().conclude(draft, None);
             }
         }
-        let has_question = conclusion.needs_promise
-            || conclusion.needs_independence
-            || !conclusion.open_fields.is_empty();
+        let has_question = conclusion.asks.needs_atomicity()
+            || conclusion.asks.needs_independence()
+            || !conclusion.asks.open_fields.is_empty();
         let changes_nothing = || {
-            conclusion.may_be_read
+            conclusion.asks.may_be_read
                 && self.host().confirm(&presumed_writes::question(selector)) == Some(false)
         };
         if has_question && self.flags.write && !changes_nothing() {
             let rule = draft.rule(selector);
             if let (Some((reply, _)), fields @ [_, ..]) =
-                (&tried.replies, &conclusion.open_fields[..])
+                (&tried.replies, &conclusion.asks.open_fields[..])
             {
                 tried.refusals = self.promises.ask_refusals(self.host(), rule, reply, fields);
                 if tried.refusals.is_some() {
                     conclusion = tried.case().conclude(draft, None);
                 }
             }
-            if conclusion.needs_independence {
+            if conclusion.asks.needs_independence() {
                 tried.is_independent = self.promises.ask_independent(self.host(), rule);
                 conclusion = tried.case().conclude(draft, None);
             }
-            if conclusion.needs_promise {
-                let has_statuses = conclusion.has_statuses;
+            if conclusion.asks.needs_atomicity() {
+                let has_statuses = conclusion.asks.has_statuses;
                 tried.is_atomic = self.promises.ask(self.host(), rule, has_statuses);
                 conclusion = tried.case().conclude(draft, None);
             }

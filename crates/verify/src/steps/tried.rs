@@ -66,8 +66,8 @@ impl Tried<'_> {
             && lab.templates[..lab.valid]
                 .iter()
                 .any(|template| !template.sample.is_recorded)
-            && conclusion.obstacles.is_empty()
-            && (conclusion.is_inconclusive || reads_little)
+            && conclusion.failure().is_none()
+            && (conclusion.is_inconclusive() || reads_little)
     }
 
     pub(crate) fn case(&self) -> Case<'_> {

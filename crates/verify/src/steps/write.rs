@@ -8,12 +8,20 @@ use ferry_layers::wire::FieldState;
 use ferry_policy::Mode;
 
 use crate::{
-    decide::conclusion::{Conclusion, Question, sentence},
+    decide::{
+        asks::Atomicity,
+        conclusion::{Conclusion, sentence},
+        reason::{Question, Reason, Severity},
+    },
     edit::{
         draft::Draft,
         policy_file::{PolicyFile, Setting},
     },
-    report::{diagnosis::Diagnosis, findings::Findings, verified::Verified},
+    report::{
+        diagnosis::Diagnosis,
+        findings::{Findings, Warning},
+        verified::Verified,
+    },
     steps::{lacks, records::MAX_ROUNDS, sequential, session::Session, tried::Tried},
     trials::{
         answers::{Answers, has_succeeded},
@@ -26,13 +34,13 @@ use crate::{
 struct Subject<'a> {
     tried: Option<(Tried<'a>, Conclusion)>,
     /// Why it is not enforced.
-    obstacle: Option<String>,
+    obstacle: Option<Reason>,
     /// The keys that this run has added to its rule.
     added: Vec<Setting>,
     /// The fields that keep a call unbatched since no sample set them, if this run decides that.
     uncovered: Option<Vec<String>>,
     was_enforced: bool,
-    warnings: Vec<String>,
+    warnings: Vec<Warning>,
     /// What the owner should know about the added keys.
     notes: Vec<String>,
 }
@@ -45,10 +53,11 @@ impl Subject<'_> {
             return Ok(draft);
         };
         draft.with_uncovered(selector, fields).or_else(|error| {
-            let fields = self.uncovered.take().unwrap_or_default().join(", ");
-            self.on_doubt(format!(
-                "no sample set {fields}, and such calls cannot be kept apart: {error}"
-            ));
+            let fields = self.uncovered.take().unwrap_or_default();
+            self.on_reason(Reason::CannotKeepApart {
+                fields,
+                error: error.to_string(),
+            });
             Ok(draft.clone())
         })
     }
@@ -58,7 +67,7 @@ impl Subject<'_> {
         let has_failed = self
             .tried
             .as_ref()
-            .is_some_and(|(_, conclusion)| !conclusion.obstacles.is_empty());
+            .is_some_and(|(_, conclusion)| conclusion.failure().is_some());
         let has_trials = self
             .tried
             .as_ref()
@@ -80,11 +89,14 @@ impl Subject<'_> {
     }
 
     /// Only a failed trial ends batching, since the server may carry its load in no other way.
-    fn on_doubt(&mut self, why: String) {
-        if !self.was_enforced {
-            self.obstacle.get_or_insert(why);
-        } else if !self.warnings.contains(&why) {
-            self.warnings.push(why);
+    fn on_reason(&mut self, reason: Reason) {
+        if reason.severity() == Severity::Failure || !self.was_enforced {
+            self.obstacle.get_or_insert(reason);
+            return;
+        }
+        let warning = Warning::Doubt(reason);
+        if !self.warnings.contains(&warning) {
+            self.warnings.push(warning);
         }
     }
 
@@ -124,9 +136,8 @@ pub(crate) async fn run<'a>(
                 .of(selector)
                 .any(|sample| sample.is_recorded)
     };
-    let are_samples_valid = selectors
-        .iter()
-        .all(|selector| succeeds(selector) || is_unused(selector));
+    let mut refused = selectors.clone();
+    refused.retain(|selector| !succeeds(selector) && !is_unused(selector));
     // If nothing succeeds, the cause is the server or the credentials, and says nothing of the policy.
     if !selectors.iter().any(|selector| succeeds(selector)) {
         selectors.clear();
@@ -160,6 +171,7 @@ pub(crate) async fn run<'a>(
     let mut findings = prove(session, answers, &draft, &mut subjects).await?;
 
     for found in &mut findings {
+        found.has_no_valid_sample = refused.contains(&found.method);
         let Some(subject) = subjects.get(&found.method) else {
             continue;
         };
@@ -168,7 +180,9 @@ pub(crate) async fn run<'a>(
             Some((tried, conclusion)) => {
                 found.on_trials(&tried.lab, conclusion);
                 if subject.obstacle.is_none() {
-                    found.warnings.extend_from_slice(&subject.notes);
+                    found
+                        .warnings
+                        .extend(subject.notes.iter().cloned().map(Warning::Note));
                     let mut unbatched = subject.uncovered.clone().unwrap_or_default();
                     let [old, new] =
                         [session.original, &draft].map(|it| it.rule(&found.method).plan.alone_if());
@@ -177,18 +191,18 @@ pub(crate) async fn run<'a>(
                         .filter(|it| it.1 == FieldState::Empty && !old.contains(it));
                     unbatched.extend(empty.map(|(path, _)| format!("an empty {path}")));
                     found.on_coverage(unbatched, tried.case().uncovered());
-                    found
-                        .warnings
-                        .extend(lacks::write(&mut draft, tried, subject.was_enforced));
+                    found.warnings.extend(
+                        lacks::write(&mut draft, tried, subject.was_enforced).map(Warning::Note),
+                    );
                 }
             }
             None => found.open.push(Question::of_untried()),
         }
         found.warnings.extend_from_slice(&subject.warnings);
     }
-    let mut is_written = true;
+    let mut unwritten = Vec::new();
     for (selector, subject) in &subjects {
-        let mut changed = with_mode(&draft, selector, subject.obstacle.as_deref());
+        let mut changed = with_mode(&draft, selector, subject.obstacle.as_ref());
         let conditions = |draft: &Draft<'_>| draft.rule(selector).plan.alone_if().len();
         let has_new_conditions = conditions(&draft) > conditions(session.original);
         if has_new_conditions && subject.obstacle.is_none() {
@@ -205,7 +219,7 @@ pub(crate) async fn run<'a>(
             }
             Err(error) => {
                 session.host().say(format_args!("error: {error:#}"));
-                is_written = false;
+                unwritten.push((selector.clone(), Reason::NotWritten(format!("{error:#}"))));
             }
         }
     }
@@ -220,11 +234,8 @@ pub(crate) async fn run<'a>(
             &verified,
         )))?;
     }
-    let has_notes = findings
-        .iter()
-        .any(|it| it.observed.is_none() && it.has_differences());
     let outcome = Verified {
-        is_ok: are_samples_valid && is_written && !(session.flags.strict && has_notes),
+        unwritten,
         findings,
         limited: Vec::new(),
         draft,
@@ -249,18 +260,19 @@ async fn settle_and_cover<'a>(
         draft.uncovered(selector).into_iter().partition(is_set);
     let mut subject = settle(session, selector, draft.with_uncovered(selector, &kept)?).await?;
     if !lifted.is_empty()
-        && let Some(why) = subject
-            .obstacle
-            .clone()
-            .or(subject.warnings.first().cloned())
+        && let Some(why) = subject.obstacle.clone().or(subject
+            .warnings
+            .iter()
+            .find_map(Warning::reason)
+            .cloned())
     {
         // That says nothing against the rule as it is written.
         subject.discard().await?;
         subject = settle(session, selector, draft.clone()).await?;
-        subject.warnings.push(format!(
-            "calls that set {} stay unbatched: {why}",
-            lifted.join(" or ")
-        ));
+        subject.warnings.push(Warning::StayUnbatched {
+            fields: lifted.clone(),
+            why,
+        });
         kept.append(&mut lifted);
     }
     if let Some((_, conclusion)) = &subject.tried
@@ -275,7 +287,7 @@ async fn settle_and_cover<'a>(
         if let Ok(narrowed) = draft.with_uncovered(selector, &kept) {
             subject.discard().await?;
             subject = settle(session, selector, narrowed).await?;
-            subject.warnings.push(warning);
+            subject.warnings.push(Warning::Note(warning));
         }
     }
     if let Some((tried, _)) = &subject.tried {
@@ -302,7 +314,7 @@ async fn settle<'a>(
         ..Subject::default()
     };
     let Some((tried, mut conclusion)) = session.try_method(selector, &draft).await? else {
-        subject.on_doubt("it has no valid sample that can merge".into());
+        subject.on_reason(Reason::NoUsableSample);
         return Ok(subject);
     };
     for _ in 0..MAX_ROUNDS {
@@ -316,9 +328,8 @@ async fn settle<'a>(
     }
     let merging = sequential::settle(session, &tried, &draft, &mut conclusion).await?;
     subject.added.extend(merging);
-    subject.obstacle = conclusion.obstacles.first().cloned();
-    for doubt in &conclusion.doubts {
-        subject.on_doubt(doubt.clone());
+    for reason in conclusion.failure().into_iter().chain(conclusion.doubts()) {
+        subject.on_reason(reason.clone());
     }
     subject.tried = Some((tried, conclusion));
     Ok(subject)
@@ -328,7 +339,7 @@ async fn settle<'a>(
 /// another rule may have shown that. Returns whether there is such a rule.
 fn withdraw_refuted(draft: &Draft<'_>, subjects: &mut BTreeMap<String, Subject<'_>>) -> bool {
     let tried = subjects.values().flat_map(|subject| &subject.tried);
-    let refuting = tried.filter(|(_, conclusion)| conclusion.refutes_atomic);
+    let refuting = tried.filter(|(_, conclusion)| conclusion.asks.atomicity == Atomicity::Refuted);
     let refuting = Vec::from_iter(refuting.map(|(tried, _)| draft.rule(tried.lab.selector())));
     let mut has_withdrawn = false;
     for rule in &draft.policy.methods {
@@ -337,16 +348,15 @@ fn withdraw_refuted(draft: &Draft<'_>, subjects: &mut BTreeMap<String, Subject<'
             continue;
         };
         if let Some((_, conclusion)) = subjects.get_mut(selector).and_then(|it| it.tried.as_mut()) {
-            conclusion.needs_promise = false;
-            conclusion.lacks_only_read_back = false;
+            conclusion.asks.drop_atomicity();
+            conclusion.asks.lacks_only_read_back = false;
         }
         let is_in_use = rule.mode == Mode::Enforce || subjects.contains_key(selector);
         if is_in_use && !rule.plan.rules().read && !rule.on_error.bisect.is_empty() {
             let subject = subjects.entry(selector.to_owned()).or_default();
-            subject.obstacle.get_or_insert(format!(
-                "the server keeps a part of a refused batch, as the samples of {} have shown",
-                &other.path[1..]
-            ));
+            subject.on_reason(Reason::NotAtomicElsewhere {
+                other: other.path[1..].to_owned(),
+            });
             subject.added.clear();
             has_withdrawn = true;
         }
@@ -403,7 +413,7 @@ async fn prove(
             }
             subject.obstacle = found.obstacle();
             if let Some(doubt) = found.doubt() {
-                subject.on_doubt(doubt);
+                subject.on_reason(doubt);
             }
             if subject.obstacle.is_some() {
                 settled.insert(found.method.clone(), found.clone());
@@ -421,10 +431,10 @@ async fn prove(
 pub(crate) fn with_mode<'a>(
     draft: &Draft<'a>,
     selector: &str,
-    obstacle: Option<&str>,
+    obstacle: Option<&Reason>,
 ) -> Result<Draft<'a>> {
     let (mode, value, evidence) = match obstacle {
-        Some(why) => (Mode::Observe, "observe", sentence(why)),
+        Some(why) => (Mode::Observe, "observe", sentence(&why.to_string())),
         None => (Mode::Enforce, "enforce", String::new()),
     };
     let is_same = draft.rule(selector).mode == mode;

@@ -98,28 +98,38 @@ impl Flaw {
         Self::new(trial, kind, false, difference)
     }
 
-    /// Whether a caller is worse off. Otherwise the trial has only shown nothing.
     pub(crate) const fn is_failure(&self) -> bool {
-        !matches!(self.kind, FlawKind::KeptApart | FlawKind::NoPart)
+        self.kind.is_failure()
+    }
+
+    /// The trial, and what it has shown.
+    pub(crate) fn describe(&self) -> String {
+        format!(
+            "{}: {}",
+            self.trial,
+            self.kind.describe(&self.difference.field)
+        )
     }
 
     /// Whether its trial was about the size of a batch, and one of at least three calls is smaller.
     pub(crate) fn is_of_large_batch(&self) -> bool {
         self.calls > 3 && self.trial == batch_name(self.calls)
     }
+}
 
-    /// It has no values, which change from run to run.
-    pub(crate) fn reason(&self) -> String {
-        let (trial, field) = (&self.trial, &self.difference.field);
-        match self.kind {
-            FlawKind::Records => {
-                format!("{trial}: the stored records differ from those of single calls")
-            }
-            FlawKind::KeptApart => format!("{trial}: {KEPT_APART}"),
-            FlawKind::AppliedTwice => format!("{trial}: the refused batch stored some of them"),
-            FlawKind::Answer | FlawKind::NoPart => {
-                format!("{trial}: {field} differs from that of a single call")
-            }
+impl FlawKind {
+    /// Whether a caller is worse off. Otherwise the trial has only shown nothing.
+    pub(crate) const fn is_failure(self) -> bool {
+        !matches!(self, Self::KeptApart | Self::NoPart)
+    }
+
+    /// What a trial with such a flaw in `field` has shown. It has no values, which change from run to run.
+    pub(crate) fn describe(self, field: &str) -> String {
+        match self {
+            Self::Records => "the stored records differ from those of single calls".to_owned(),
+            Self::KeptApart => KEPT_APART.to_owned(),
+            Self::AppliedTwice => "the refused batch stored some of them".to_owned(),
+            Self::Answer | Self::NoPart => format!("{field} differs from that of a single call"),
         }
     }
 }

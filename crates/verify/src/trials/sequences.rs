@@ -199,7 +199,7 @@ impl Pair<'_> {
 /// How the callers of `trial` fare otherwise under `rule` than in sequence, if they do.
 fn difference(lab: &Lab<'_>, evidence: &Evidence, trial: &Trial, rule: &Method) -> Option<String> {
     let judgement = Judgement::of(lab, std::slice::from_ref(trial), rule);
-    if let Some(reason) = judgement.flaws.first().map(Flaw::reason) {
+    if let Some(reason) = judgement.flaws.first().map(Flaw::describe) {
         return Some(reason);
     }
     let direct = Vec::from_iter(

@@ -5,7 +5,7 @@ mod recorded;
 use tonic::Code;
 
 use self::recorded::Recorded;
-use super::conclusion::Conclusion;
+use super::{asks::Atomicity, conclusion::Conclusion};
 use crate::trials::flaw::FlawKind;
 
 const ALL: &str = "[ABORTED, ALREADY_EXISTS, FAILED_PRECONDITION, INVALID_ARGUMENT, NOT_FOUND, OUT_OF_RANGE, PERMISSION_DENIED]";
@@ -20,7 +20,7 @@ impl Conclusion {
     }
 
     fn passes(&self) -> bool {
-        self.obstacles.is_empty() && self.doubts.is_empty()
+        self.reasons.is_empty()
     }
 }
 
@@ -46,7 +46,7 @@ fn no_trial_proves_atomicity() {
             ..Recorded::default()
         }
         .conclusion();
-        assert!(conclusion.needs_promise && !conclusion.passes());
+        assert!(conclusion.asks.needs_atomicity() && !conclusion.passes());
         assert_eq!(conclusion.writes("on_error.atomic"), None);
         assert!(
             conclusion
@@ -75,7 +75,7 @@ fn a_promise_bisects_every_status_of_an_entry() {
         assert!(
             conclusion.passes() && !conclusion.shares_errors,
             "{:?}",
-            conclusion.doubts
+            conclusion.reasons
         );
         assert_eq!(conclusion.writes("on_error.bisect"), Some(ALL));
     }
@@ -87,7 +87,7 @@ fn a_written_bisect_waits_for_a_new_promise() {
     for (rule, passes) in [(NARROW, true), (inferred, false)] {
         let conclusion = Recorded { rule, ..refusing() }.conclusion();
         assert_eq!(conclusion.writes("on_error.bisect"), None);
-        assert!(conclusion.needs_promise && conclusion.obstacles.is_empty());
+        assert!(conclusion.asks.needs_atomicity() && conclusion.failure().is_none());
         assert_eq!(conclusion.passes(), passes);
     }
 }
@@ -99,7 +99,7 @@ fn an_owner_who_said_no_is_not_asked() {
         ..refusing()
     }
     .conclusion();
-    assert!(!conclusion.needs_promise && !conclusion.passes());
+    assert!(!conclusion.asks.needs_atomicity() && !conclusion.passes());
 }
 
 #[test]
@@ -122,8 +122,8 @@ fn a_stored_part_refutes_the_promise() {
         ..promised()
     }
     .conclusion();
-    assert!(conclusion.refutes_atomic && !conclusion.obstacles.is_empty());
-    assert!(conclusion.settings.is_empty() && !conclusion.needs_promise);
+    assert!(conclusion.asks.atomicity == Atomicity::Refuted && conclusion.failure().is_some());
+    assert!(conclusion.settings.is_empty() && !conclusion.asks.needs_atomicity());
 }
 
 #[test]
@@ -189,7 +189,7 @@ fn swapped_lost_and_removed_records_are_failed_trials() {
         },
     ] {
         let conclusion = recorded.conclusion();
-        assert!(!conclusion.obstacles.is_empty() && conclusion.settings.is_empty());
+        assert!(conclusion.failure().is_some() && conclusion.settings.is_empty());
     }
 }
 
@@ -214,7 +214,7 @@ fn only_a_failed_trial_narrows_an_enforced_rule() {
         ..refusing()
     };
     let conclusion = enforced.conclusion();
-    assert!(conclusion.obstacles.is_empty() && conclusion.shares_errors);
+    assert!(conclusion.failure().is_none() && conclusion.shares_errors);
     assert_eq!(conclusion.settings, []);
     let capped = Recorded {
         max_entries: Some(12),

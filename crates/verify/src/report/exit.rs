@@ -1,0 +1,141 @@
+//! Which reasons fail a verification, under which flag. The exit code is 1 if there is any.
+
+use super::{
+    findings::{Findings, Found},
+    summary::Summary,
+    verified::Verified,
+};
+use crate::{
+    decide::{advice::Advice, reason::Reason},
+    options::Options,
+};
+
+/// What makes a reason fail the verification.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Level {
+    Always,
+    Strict,
+    Complete,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Failure {
+    pub(crate) method: String,
+    pub(crate) reason: Reason,
+    pub(crate) level: Level,
+}
+
+/// Whether the run has compared or timed anything. If not, it fails without a reason of any method.
+pub(crate) fn has_tested(verified: &Verified<'_>) -> bool {
+    verified.findings.iter().any(|found| !found.skipped)
+        || verified
+            .limited
+            .iter()
+            .any(|timing| timing.capacity.is_some())
+}
+
+/// The reasons for which a run with these `options` fails, each once.
+pub(crate) fn failures(
+    verified: &Verified<'_>,
+    summary: &Summary,
+    options: &Options,
+) -> Vec<Failure> {
+    let mut failures: Vec<Failure> = Vec::new();
+    let mut add = |method: &str, level: Level, reasons: Vec<Reason>| {
+        let applies = match level {
+            Level::Always => true,
+            Level::Strict => options.strict,
+            Level::Complete => options.complete,
+        };
+        for reason in reasons {
+            if applies
+                && !failures
+                    .iter()
+                    .any(|known| known.method == method && known.reason == reason)
+            {
+                failures.push(Failure {
+                    method: method.to_owned(),
+                    reason,
+                    level,
+                });
+            }
+        }
+    };
+    for found in &verified.findings {
+        let is_read = verified.draft.rule(&found.method).plan.rules().read;
+        add(
+            &found.method,
+            Level::Always,
+            Vec::from_iter(always(found, options)),
+        );
+        add(
+            &found.method,
+            Level::Strict,
+            strict(found, options, is_read),
+        );
+        add(&found.method, Level::Complete, complete(found));
+    }
+    for (method, reason) in &verified.unwritten {
+        add(method, Level::Always, vec![reason.clone()]);
+    }
+    for (method, why) in &summary.stopped {
+        for level in [Level::Strict, Level::Complete] {
+            add(method, level, vec![Reason::Stopped(why.clone())]);
+        }
+    }
+    for method in &summary.unverified {
+        let found = verified
+            .findings
+            .iter()
+            .find(|found| found.method == *method);
+        let reason = found
+            .and_then(Findings::not_called)
+            .unwrap_or(Reason::Untested);
+        add(method, Level::Complete, vec![reason]);
+    }
+    failures
+}
+
+fn always(found: &Findings, options: &Options) -> Option<Reason> {
+    if !options.write {
+        return found.failure();
+    }
+    // `--write` leaves a method that fails observed, which is a good result.
+    found
+        .has_no_valid_sample
+        .then(|| found.diagnosis.reason().unwrap_or(Reason::SamplesRefused))
+}
+
+fn strict(found: &Findings, options: &Options, is_read: bool) -> Vec<Reason> {
+    let mut reasons = Vec::new();
+    if !options.write && found.lacks_shared_answer() {
+        reasons.push(Reason::NoSharedAnswer);
+    }
+    if found.observed.is_none() {
+        if options.write {
+            reasons.extend(found.differences.first().map(Found::reason));
+        }
+        let advice = found.advice.iter().filter(|advice| advice.is_unsafe);
+        reasons.extend(advice.map(Advice::reason));
+    }
+    let open = found
+        .open
+        .iter()
+        .filter(|question| question.is_about_safety && !is_read);
+    reasons.extend(open.map(|question| question.reason.clone()));
+    reasons
+}
+
+fn complete(found: &Findings) -> Vec<Reason> {
+    let mut reasons = Vec::from_iter(found.open.iter().map(|question| question.reason.clone()));
+    if found.observed.is_none() {
+        let advice = found.advice.iter().filter(|advice| advice.is_required);
+        reasons.extend(advice.map(Advice::reason));
+    } else if found.asks.needs_atomicity() {
+        reasons.push(Reason::NeedsAtomic {
+            has_statuses: found.asks.has_statuses,
+            bisects: false,
+        });
+    }
+    reasons
+}
