@@ -5,7 +5,7 @@ use axum::{
     http::StatusCode,
     response::{IntoResponse, Response},
 };
-use ferry_policy::StaysEnforced;
+use ferry_policy::{Policy, StaysEnforced, Upstream};
 
 use super::controls::Shared;
 
@@ -14,16 +14,21 @@ use super::controls::Shared;
 pub(crate) struct Bypassed {
     /// By the path of each rule that the bypass does not affect.
     staying: Vec<(String, StaysEnforced)>,
+    is_embedded: bool,
 }
 
 impl Bypassed {
-    pub(crate) const fn new(staying: Vec<(String, StaysEnforced)>) -> Self {
-        Self { staying }
+    pub(crate) const fn new(policy: &Policy, staying: Vec<(String, StaysEnforced)>) -> Self {
+        let is_embedded = matches!(policy.upstream, Upstream::Embedded { .. });
+        Self {
+            staying,
+            is_embedded,
+        }
     }
 
     /// Whether the calls of the method with this `path` are forwarded.
     pub(super) fn affects(&self, path: &str) -> bool {
-        self.staying.iter().all(|(own, _)| own != path)
+        !self.is_embedded && self.staying.iter().all(|(own, _)| own != path)
     }
 
     /// A line about the bypass, and one for each rule that stays enforced.
@@ -33,6 +38,9 @@ impl Bypassed {
              with the body off, or a restart."
                 .to_owned(),
         ];
+        if self.is_embedded {
+            lines[0] = "The bypass is on, and changes nothing for the embedded store.".to_owned();
+        }
         for (path, why) in &self.staying {
             lines.push(format!("{}: stays enforced, because {why}", &path[1..]));
         }
@@ -57,6 +65,9 @@ pub(super) async fn switch(State(controls): State<Shared>, body: String) -> Resp
     let Some(bypassed) = (controls.bypass)(&controls.live.policy()) else {
         return "The bypass is off: the policy applies.\n".into_response();
     };
-    let warning = "warning: a server that needs batches or the limit will now be overloaded";
-    format!("{}\n{warning}\n", bypassed.lines().join("\n")).into_response()
+    let mut answer = bypassed.lines().join("\n") + "\n";
+    if !bypassed.is_embedded {
+        answer += "warning: a server that needs batches or the limit will now be overloaded\n";
+    }
+    answer.into_response()
 }

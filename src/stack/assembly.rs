@@ -23,7 +23,7 @@ use ferry_policy::{
 };
 use ferry_proxy::{
     accept::request::{DispatchMethod, Dispatcher, Observer},
-    call::{AccessLog, BarrierRule, Barriers, ByStatus, Call, CallRecords},
+    call::{AccessLog, BarrierRule, Barriers, Batches, ByStatus, Call, CallRecords},
     forward::{Broadcast, Forward, Forwarder},
     health,
     pipeline::{
@@ -44,7 +44,7 @@ use tower::ServiceBuilder;
 
 use super::{
     StackError,
-    bypass::Bypass,
+    bypass::{Bypass, NO_LIMIT},
     evidence::Evidence,
     readiness::Readiness,
     upstreams::{self, Lanes},
@@ -161,6 +161,50 @@ impl Assembly {
         let traces = exporter.map(|(_, traces)| traces);
         let traced = traces.is_some();
         let paths: Arc<[String]> = methods.iter().map(|method| method.path.clone()).collect();
+        let layers =
+            |limit: &LimitLayer<ByStatus>, beside: Option<&Arc<Queue>>, upstream: Batches| {
+                let plans: Vec<_> = methods
+                    .iter()
+                    .map(|method| Arc::clone(&method.plan))
+                    .collect();
+                let mut batch = BatchLayer::new(Arc::clone(&rules))
+                    .with_kinds(methods.iter().map(|method| method.kind))
+                    .sorting_by(move |call: &Call| plans[call.method].sort_key(&call.piece));
+                if let Some(queue) = beside {
+                    batch = batch.beside(queue);
+                }
+                let record_calls = RecordCallsLayer::new(
+                    self.records.clone(),
+                    limit.view(),
+                    traces.clone(),
+                    Arc::clone(&paths),
+                );
+                // The layers, outermost first; each group has its own.
+                ServiceBuilder::new()
+                    // Always ready. Gathers calls into windows, and sheds calls that cannot be
+                    // served in time.
+                    .layer(batch)
+                    // Records what became of each call, for whoever asked, and makes the spans of
+                    // traced batches.
+                    .layer(record_calls)
+                    // Records the status of a failed batch.
+                    .layer_fn(|below| RecordFailures::new(below, counters.clone()))
+                    // Sends again what may be sent again after a failure, each time with a new
+                    // permit.
+                    .layer(retry.clone())
+                    // Ready when a permit is free, which is when a window is sealed.
+                    .layer(limit.clone())
+                    // Merges and sends. The permit is returned with the answer.
+                    .service(upstream)
+            };
+        let is_remote = matches!(policy.upstream, Upstream::Remote { .. });
+        let unlimited = is_remote.then(|| {
+            layers(
+                &LimitLayer::classified(NO_LIMIT, ByStatus),
+                None,
+                services[0].clone(),
+            )
+        });
         let mut admission = None;
         let batched = self.lanes.iter().zip(services).map(|(lane, upstream)| {
             let mut queue = lock(&lane.queue);
@@ -169,39 +213,7 @@ impl Assembly {
                 lane.limit.renew();
                 queue.iter().for_each(|queue| queue.forget_largest());
             }
-            let plans: Vec<_> = methods
-                .iter()
-                .map(|method| Arc::clone(&method.plan))
-                .collect();
-            let mut batch = BatchLayer::new(Arc::clone(&rules))
-                .with_kinds(methods.iter().map(|method| method.kind))
-                .sorting_by(move |call: &Call| plans[call.method].sort_key(&call.piece));
-            if let Some(queue) = &*queue {
-                batch = batch.beside(queue);
-            }
-            let record_calls = RecordCallsLayer::new(
-                self.records.clone(),
-                lane.limit.view(),
-                traces.clone(),
-                Arc::clone(&paths),
-            );
-            // The layers, outermost first; each group has its own.
-            let batched = ServiceBuilder::new()
-                // Always ready. Gathers calls into windows, and sheds calls that cannot be
-                // served in time.
-                .layer(batch)
-                // Records what became of each call, for whoever asked, and makes the spans of
-                // traced batches.
-                .layer(record_calls)
-                // Records the status of a failed batch.
-                .layer_fn(|below| RecordFailures::new(below, counters.clone()))
-                // Sends again what may be sent again after a failure, each time with a new
-                // permit.
-                .layer(retry.clone())
-                // Ready when a permit is free, which is when a window is sealed.
-                .layer(lane.limit.clone())
-                // Merges and sends. The permit is returned with the answer.
-                .service(upstream);
+            let batched = layers(&lane.limit, queue.as_ref(), upstream);
             lane.limit.retune(policy.limit);
             lane.limit
                 .expect_group_commit(resolved.upstream.group_commit || lanes.has_group_commit);
@@ -209,7 +221,7 @@ impl Assembly {
             queue.get_or_insert_with(|| Arc::clone(batched.queue()));
             *lock(&lane.windows) = Arc::downgrade(batched.queue());
             // Only endpoints admit single calls, and they have one lane.
-            if matches!(policy.upstream, Upstream::Remote { .. }) {
+            if is_remote {
                 let (lane, timeout) = ((&lane.limit, batched.queue()), policy.batch_timeout);
                 // A fixed limit states the server's room. Under any other, long polls would use it up.
                 let is_fixed = policy.limit.algorithm == ferry_layers::limit::Algorithm::Fixed;
@@ -224,7 +236,7 @@ impl Assembly {
         self.recent.slower_than(policy.telemetry.slow_batch);
         // In front of the groups: finds the group of each call, and splits calls of several
         // groups.
-        let batched = Sharded::new(batched.collect(), keys);
+        let batched = Sharded::new(batched.collect(), keys).with_bypass(unlimited);
         // In front of that: makes calls wait where the policy has barriers.
         let rules = barrier_rules(&methods);
         let batched = BarrierWait::new(batched, rules, Arc::clone(&self.barriers));
@@ -245,17 +257,13 @@ impl Assembly {
             below: batched.clone(),
             waiting: upstream.map(|to| Arc::new(Waiting::new(to, batched, resolved))),
         };
-        let staying = methods
-            .iter()
-            .filter(|method| resolved.stays_enforced(method).is_some());
-        let staying = staying.map(|method| method.path.clone()).collect();
         Ok(Dispatcher {
             router: Router::of(resolved.routes.clone(), &self.validation_failures)
                 .counting(self.calls.clone())
                 .limiting(admission)
                 .guarded(guarded)
                 .reporting_to(requests)
-                .bypassed_by(self.bypass.flag_for(policy), staying)
+                .bypassed_by(self.bypass.rules_for(resolved))
                 .watching(self.separating(policy)),
             methods: dispatch_methods(&methods, &counters),
             metadata: policy.metadata.clone(),
@@ -292,6 +300,14 @@ impl Assembly {
                 windows.set_flushing(is_flushing);
             }
         }
+    }
+
+    /// How many requests hold a permit.
+    pub(super) fn in_flight(&self) -> u32 {
+        self.lanes
+            .iter()
+            .map(|lane| lane.limit.view().in_flight())
+            .sum()
     }
 
     /// How many entries and limited calls wait.

@@ -11,24 +11,28 @@ use std::{
 };
 
 use ferry_layers::limit::{Algorithm, LimitSettings};
-use ferry_policy::{Mode, Policy, ReloadablePolicy, StaysEnforced, Upstream};
-use tokio::{
-    sync::Mutex,
-    time::{sleep, timeout},
-};
+use ferry_policy::{Mode, Policy, ReloadablePolicy, Resolved, StaysEnforced, Upstream};
+use ferry_proxy::route::router::BypassRules;
+use tokio::{sync::Mutex, time::sleep};
 
 use super::assembly::Assembly;
 
-/// The limit under which the waiting calls are released. No queue holds this many batches.
-const NO_LIMIT: LimitSettings = LimitSettings {
-    algorithm: Algorithm::Fixed,
-    min: 1 << 20,
-    max: 1 << 20,
-};
-/// The longest wait for an empty queue. Under steady load, or in an outage, it may never be empty.
-const RELEASE_TIME: Duration = Duration::from_millis(200);
-/// The interval at which the queue is checked during a release.
-const RELEASE_POLL: Duration = Duration::from_millis(1);
+/// A limit that no load reaches.
+pub(super) const NO_LIMIT: LimitSettings = fixed(1 << 20);
+/// The gap between two batches of a release. Batches that leave together can pass each other.
+const RELEASE_GAP: Duration = Duration::from_millis(1);
+/// How many batches leave one by one. A longer queue then leaves at once.
+const ORDERED_BATCHES: u32 = 250;
+/// How many gaps that rest may take. Under steady load, or in an outage, the queue may never be empty.
+const LAST_GAPS: u32 = 50;
+
+const fn fixed(limit: u32) -> LimitSettings {
+    LimitSettings {
+        algorithm: Algorithm::Fixed,
+        min: limit,
+        max: limit,
+    }
+}
 
 #[derive(Debug, Default)]
 pub(super) struct Bypass {
@@ -38,9 +42,20 @@ pub(super) struct Bypass {
 }
 
 impl Bypass {
-    /// The flag that the routes of `policy` read. The embedded store is never bypassed.
-    pub(super) fn flag_for(&self, policy: &Policy) -> Option<Arc<AtomicBool>> {
-        matches!(policy.upstream, Upstream::Remote { .. }).then(|| Arc::clone(&self.is_on))
+    /// What the switch does under this policy. The embedded store is never bypassed.
+    pub(super) fn rules_for(&self, resolved: &Resolved<'_>) -> BypassRules {
+        let mut rules = BypassRules::default();
+        if matches!(resolved.policy.upstream, Upstream::Remote { .. }) {
+            rules.is_on = Some(Arc::clone(&self.is_on));
+        }
+        for method in resolved.in_mode(Mode::Enforce) {
+            if resolved.stays_enforced(method).is_some() {
+                rules.stay_enforced.push(method.path.clone());
+            } else if method.has_write_ids() {
+                rules.with_write_ids.push(method.path.clone());
+            }
+        }
+        rules
     }
 
     pub(super) fn is_on(&self) -> bool {
@@ -50,20 +65,22 @@ impl Bypass {
 
 impl Assembly {
     /// Switches the bypass on or off. Waiting calls are released first, so that no later call overtakes them.
+    /// But a rule that stays enforced shares their limit and relies on it, so they then keep waiting.
     pub(super) async fn set_bypass(&self, live: &ReloadablePolicy, is_on: bool) {
         let _turn = self.bypass.turn.lock().await;
         if self.bypass.is_on() == is_on {
             return;
         }
-        let releases = is_on && self.waiting() > 0 && self.bypass_frees_calls(&live.policy());
+        let releases =
+            is_on && self.waiting() > 0 && self.staying_enforced(&live.policy()).is_empty();
         if releases {
-            self.retune(NO_LIMIT);
             self.set_flushing(true);
-            self.until_none_waits().await;
+            self.release().await;
         }
         self.bypass.is_on.store(is_on, Relaxed);
         if releases {
-            self.until_none_waits().await;
+            // Some calls were on their way to the queue.
+            self.release().await;
             self.set_flushing(false);
             self.retune(live.policy().limit);
         }
@@ -89,25 +106,18 @@ impl Assembly {
         rules
     }
 
-    /// Whether `policy` makes any calls wait that the bypass would forward.
-    fn bypass_frees_calls(&self, policy: &Policy) -> bool {
-        let staying = self.staying_enforced(policy);
-        let resolved = policy.resolve();
-        let enforced = resolved.in_mode(Mode::Enforce);
-        let batched = enforced.iter().map(|method| &method.path);
-        let limited = resolved.limited.iter().map(|method| &method.path);
-        batched
-            .chain(limited)
-            .any(|path| staying.iter().all(|(own, _)| own != path))
-    }
-
-    async fn until_none_waits(&self) {
-        let is_empty = async {
-            while self.waiting() > 0 {
-                sleep(RELEASE_POLL).await;
+    /// Raises the limit step by step, until no call waits.
+    async fn release(&self) {
+        for step in 0..ORDERED_BATCHES + LAST_GAPS {
+            if self.waiting() == 0 {
+                return;
             }
-        };
-        // Whatever is left then waits for the policy's limit.
-        _ = timeout(RELEASE_TIME, is_empty).await;
+            self.retune(if step < ORDERED_BATCHES {
+                fixed(self.in_flight() + 1)
+            } else {
+                NO_LIMIT
+            });
+            sleep(RELEASE_GAP).await;
+        }
     }
 }

@@ -176,7 +176,7 @@ impl Sidecar {
                 bypassed
                     .bypass
                     .is_on()
-                    .then(|| Bypassed::new(bypassed.staying_enforced(policy)))
+                    .then(|| Bypassed::new(policy, bypassed.staying_enforced(policy)))
             }),
             live: Arc::clone(&self.live),
             drain_asked,

@@ -128,3 +128,41 @@ async fn the_switch_is_guarded_and_needs_on_or_off() {
     let from_a_page = admin::post_with(sidecar.admin, "/bypass", "origin: null\r\n");
     assert_eq!(from_a_page.await.0, 403);
 }
+
+#[tokio::test]
+async fn the_limit_of_a_rule_that_stays_enforced_is_never_lifted() {
+    let upstream = Upstream::holding().await;
+    let sidecar = Sidecar::with_policy(&policy(&upstream, LIFT)).await;
+    let line = Line::open(sidecar.address).await;
+    let _first = line.send(grpc(CREATE), old_form("first", b"s")).await;
+    upstream.until_batches(1).await;
+    let _waits = line.send(grpc(CREATE), old_form("waits", b"s")).await;
+    until_queued(&sidecar, 1.0).await;
+    switch(&sidecar, "on").await;
+    let _passes = line
+        .send(grpc(REMOVE), batch_form(&[("passes", b"s")]))
+        .await;
+    upstream.until_batches(2).await;
+    assert_eq!(clients(&upstream), ["first", "passes"]);
+}
+
+#[tokio::test]
+async fn writes_keep_their_ids_and_skip_the_limit() {
+    let upstream = Upstream::holding().await;
+    let retry =
+        "    on_error: {retry: {on: [UNAVAILABLE], idempotent: true, attempt_timeout: 9s}}\n";
+    let sidecar = Sidecar::with_policy(&policy(&upstream, retry)).await;
+    switch(&sidecar, "on").await;
+    let line = Line::open(sidecar.address).await;
+    let mut calls = Vec::new();
+    for client in ["a", "b", "c"] {
+        calls.push(line.send(grpc(CREATE), batch_form(&[(client, b"s")])).await);
+    }
+    upstream.until_batches(3).await;
+    assert!(
+        upstream
+            .batches()
+            .iter()
+            .all(|sent| sent.headers.contains_key("ferry-write-id"))
+    );
+}

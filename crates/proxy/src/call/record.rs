@@ -56,7 +56,7 @@ pub(crate) enum Unbatched {
     Doubt,
     /// Its breaker is open.
     Suspended,
-    /// ferry is bypassed, and the call shows whether the upstream has its method.
+    /// ferry is bypassed, and the call needs a write id or may need a conversion.
     Bypass,
 }
 

@@ -17,7 +17,7 @@ use futures_util::future::{BoxFuture, Either, FutureExt as _, join_all};
 use tonic::Status;
 
 use super::partition::CallRules;
-use crate::call::{Call, Submit, status::is_refusal};
+use crate::call::{Call, Submit, Unbatched, status::is_refusal};
 
 /// What decides to which group an entry of a method belongs.
 #[derive(Clone, Debug)]
@@ -34,6 +34,8 @@ pub struct Sharded<S> {
     lanes: Vec<S>,
     groups: NonZeroU32,
     keys: Vec<GroupKey>,
+    /// Takes the calls that need the pipeline during a bypass. It has no limit.
+    bypass: Option<S>,
 }
 
 impl<S> Sharded<S> {
@@ -49,6 +51,17 @@ impl<S> Sharded<S> {
             groups: groups.expect("there is a lane for each group, and at least one group"),
             lanes,
             keys,
+            bypass: None,
+        }
+    }
+
+    /// Sends the calls that leave unbatched because of a bypass to this `lane`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_bypass(self, lane: Option<S>) -> Self {
+        Self {
+            bypass: lane,
+            ..self
         }
     }
 }
@@ -58,6 +71,11 @@ impl<S: Submit> Submit for Sharded<S> {
     type Answer = Either<S::Answer, BoxFuture<'static, Result<Bytes, BatchError<Status>>>>;
 
     fn submit(&self, mut call: Call) -> Self::Answer {
+        if let Some(lane) = &self.bypass
+            && call.unbatched() == Some(Unbatched::Bypass)
+        {
+            return Either::Left(lane.submit(call));
+        }
         if let [lane] = &self.lanes[..] {
             return Either::Left(lane.submit(call));
         }

@@ -36,11 +36,21 @@ pub struct Router {
     pub(super) calls: Option<IntCounterVec>,
     pub(crate) separating: Option<Arc<SeparatingKeys>>,
     pub(super) requests: Arc<Requests>,
-    pub(super) bypass: Option<Arc<AtomicBool>>,
-    /// The paths that the bypass does not affect.
-    pub(super) stay_enforced: Vec<String>,
+    pub(super) bypass: BypassRules,
     /// Made for the first call, when the dispatcher is complete.
     pub(crate) table: OnceLock<Table>,
+}
+
+/// What the operator's bypass does to the routes.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default)]
+pub struct BypassRules {
+    /// The switch; `None` if it has no effect.
+    pub is_on: Option<Arc<AtomicBool>>,
+    /// The paths that it does not affect.
+    pub stay_enforced: Vec<String>,
+    /// The paths whose calls keep their write ids, and with them their retries.
+    pub with_write_ids: Vec<String>,
 }
 
 /// Counts the calls that fail a check which `refuses` them, or one which does not.
@@ -62,7 +72,6 @@ impl Clone for Router {
             separating: self.separating.clone(),
             requests: Arc::clone(&self.requests),
             bypass: self.bypass.clone(),
-            stay_enforced: self.stay_enforced.clone(),
             table: OnceLock::new(),
         }
     }
@@ -143,14 +152,10 @@ impl Router {
         Self { requests, ..self }
     }
 
-    /// While `bypass` is set, calls skip the windows and the limit, except those of the paths that `stay_enforced`.
+    /// Lets an operator take the windows and the limit out of the calls' way.
     #[doc(hidden)]
-    pub fn bypassed_by(self, bypass: Option<Arc<AtomicBool>>, stay_enforced: Vec<String>) -> Self {
-        Self {
-            bypass,
-            stay_enforced,
-            ..self
-        }
+    pub fn bypassed_by(self, bypass: BypassRules) -> Self {
+        Self { bypass, ..self }
     }
 
     /// Whether HTTP/1 is passed on.

@@ -48,6 +48,8 @@ pub(crate) struct MethodRoute {
     pub(super) failures: Option<IntCounter>,
     /// The operator's switch, unless the method's rule stays enforced.
     bypass: Option<Arc<AtomicBool>>,
+    /// Whether ferry gives its writes ids.
+    pub(crate) has_write_ids: bool,
 }
 
 impl MethodRoute {
@@ -138,12 +140,13 @@ impl Table {
             // Clients choose their paths, so only those of the table become labels.
             let label = if is_prefix(key) { "other" } else { key };
             let calls = router.calls.as_ref();
-            let stays_enforced = router.stay_enforced.iter().any(|path| path == key);
+            let stays_enforced = router.bypass.stay_enforced.iter().any(|path| path == key);
             let route = MethodRoute {
+                has_write_ids: router.bypass.with_write_ids.iter().any(|path| path == key),
                 bypass: if stays_enforced {
                     None
                 } else {
-                    router.bypass.clone()
+                    router.bypass.is_on.clone()
                 },
                 calls: calls.map(|family| Arc::new(CallCounters::new(family, label))),
                 replies,

@@ -293,13 +293,17 @@ impl<S: Submit> Dispatcher<S> {
         };
         let idle = idle.filter(|_| may_skip());
         let is_bypassed = route.is_bypassed();
-        // Only a call that passes the windows can be converted if the upstream lacks its method.
-        let tries_own_method = is_bypassed
-            && inspected
+        // Only the pipeline adds write ids, and converts a call whose method the upstream lacks.
+        let may_need_conversion = || {
+            inspected
                 .knowledge
                 .as_ref()
-                .is_some_and(|known| known.methods.may_need_conversion());
-        let windows = if is_bypassed && !tries_own_method {
+                .is_some_and(|known| known.methods.may_need_conversion())
+        };
+        let needs_pipeline = is_bypassed && (route.has_write_ids || may_need_conversion());
+        let windows = if needs_pipeline {
+            Windows::InUse
+        } else if is_bypassed {
             Windows::Bypassed
         } else {
             idle.map_or(Windows::InUse, |_| Windows::Idle)
@@ -323,7 +327,7 @@ impl<S: Submit> Dispatcher<S> {
         let lifted = || inspected.lifted(&method?.1.plan);
         match (decision, method) {
             (Decision::Batch, Some((method, _))) => {
-                let mut step = self.submit(method, &call, inspected, tries_own_method, access);
+                let mut step = self.submit(method, &call, inspected, is_bypassed, access);
                 if self.methods[method].plan.rules().merges_equal
                     && let (Step::Waiting { kept, .. }, Some(whole)) = (&mut step, whole)
                 {
@@ -392,14 +396,14 @@ impl<S: Submit> Dispatcher<S> {
         );
     }
 
-    /// Submits a mergeable call. If it `tries_own_method`, it shares no batch.
+    /// Submits a mergeable call. If it `is_bypassed`, it shares no batch and skips the limit.
     #[inline]
     fn submit(
         &self,
         method: usize,
         call: &Arrived,
         inspected: Inspected,
-        tries_own_method: bool,
+        is_bypassed: bool,
         access: &mut Option<Box<AccessLine>>,
     ) -> Step<S::Answer> {
         let (piece, caller) = inspected.call.expect("a mergeable call has been scanned");
@@ -428,7 +432,7 @@ impl<S: Submit> Dispatcher<S> {
             receipt::is_asked(caller.identity.as_deref())
                 .then(|| Arc::new(CallRecord::unasked(Vec::new(), None, false)))
         });
-        if tries_own_method && let Some(record) = &record {
+        if is_bypassed && let Some(record) = &record {
             record.set_unbatched(Unbatched::Bypass);
         }
         if let Some((line, record)) = access.as_mut().zip(record.as_ref()) {
