@@ -526,7 +526,8 @@ async fn the_live_page_begins_with_the_cause_and_the_bypass() {
     let served = Served::before(upstream.address).await;
     let line = served.line().await;
     let _hangs = line.send(grpc(CREATE), old_form("first", b"s")).await;
-    let hasty = with(CREATE, &[("grpc-timeout", "500m")]);
+    upstream.until_batches(1).await;
+    let hasty = with(CREATE, &[("grpc-timeout", "2S")]);
     line.ask(hasty, old_form("hasty", b"s")).await;
     admin::post(served.admin(), "/bypass", "on").await;
     let look = Look {

@@ -63,7 +63,8 @@ async fn a_silent_upstream_is_the_cause_in_the_log_and_the_plan() {
         let sidecar = Sidecar::with_policy(&policy).await;
         let line = Line::open(sidecar.address).await;
         let first = line.send(grpc(CREATE), old_form("first", b"s")).await;
-        let hasty = with(CREATE, &[("grpc-timeout", "500m")]);
+        upstream.until_batches(1).await;
+        let hasty = with(CREATE, &[("grpc-timeout", "2S")]);
         line.ask(hasty, old_form("hasty", b"s")).await;
         let cause = format!("{}: the upstream has answered nothing for", &CREATE[1..]);
         sidecar.until_said(&cause).await;

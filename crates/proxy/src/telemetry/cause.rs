@@ -19,7 +19,27 @@ pub(super) enum Cause {
     },
 }
 
+/// How far behind the limit a cause lies. A deeper one explains the others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Depth {
+    /// A setting of the limit may help.
+    Limit,
+    Stall,
+    Requests,
+}
+
 impl Cause {
+    pub(super) const fn depth(self) -> Depth {
+        match self {
+            Self::Silence(_) | Self::Bisection { .. } => Depth::Requests,
+            Self::Limit {
+                bottleneck: Bottleneck::Stall,
+                ..
+            } => Depth::Stall,
+            Self::Limit { .. } => Depth::Limit,
+        }
+    }
+
     pub(super) const fn advice(self) -> &'static str {
         match self {
             Self::Silence(_) => {

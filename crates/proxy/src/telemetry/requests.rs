@@ -61,6 +61,11 @@ impl MethodRequests {
         }
     }
 
+    /// Records that calls wait in the queue.
+    pub(super) fn on_waiting(&self) {
+        lock(&self.0).has_queued = true;
+    }
+
     /// Records that calls have failed without a request of their own.
     pub(crate) fn on_lost(&self, now: Instant) {
         lock(&self.0).lost_at = Some(now);
@@ -105,6 +110,8 @@ struct History {
     slow: Duration,
     /// When a call last failed unsent, or a request was given up.
     lost_at: Option<Instant>,
+    /// Whether calls were seen in the queue since the last answer.
+    has_queued: bool,
     period_began: Option<Instant>,
     period: Counts,
     period_before: Counts,
@@ -132,6 +139,7 @@ impl History {
         self.advance(now);
         self.open -= 1;
         self.silent_for = Duration::ZERO;
+        self.has_queued = false;
         self.slow = latency.max(self.slow - self.slow / FADE_ANSWERS);
     }
 
@@ -176,7 +184,9 @@ impl History {
         // Past both bounds, a method is silent however slow it once was.
         let is_unusual = self.silent_for >= self.slow.saturating_mul(SILENT_LATENCIES)
             || has_losses && self.silent_for >= SILENCE_WITHOUT_LOSSES;
-        if self.silent_for >= least && is_unusual {
+        // One open request may be a long job or a long poll.
+        let has_company = has_losses || self.open > 1 || self.has_queued;
+        if self.silent_for >= least && is_unusual && has_company {
             return Some(Cause::Silence(self.silent_for));
         }
         let requests = self.period.requests + self.period_before.requests;
@@ -221,8 +231,16 @@ mod tests {
         history.on_sent(start + 20 * SECOND, None);
         history.on_answered(start + 29 * SECOND, 9 * SECOND);
         history.on_sent(start + 30 * SECOND, None);
+        history.on_sent(start + 30 * SECOND, None);
         assert_eq!(history.cause(start + 45 * SECOND), None);
         assert!(history.cause(start + 60 * SECOND).is_some());
+    }
+
+    #[test]
+    fn one_long_call_is_no_silence() {
+        let (mut history, start) = (History::default(), now());
+        history.on_sent(start, None);
+        assert_eq!(history.cause(start + 60 * SECOND), None);
     }
 
     #[test]

@@ -10,11 +10,14 @@ use std::{
 
 use ferry_layers::{
     batch::{Queue, Unsent},
-    limit::{Bottleneck, Diagnosis, LimitView},
+    limit::{Diagnosis, LimitView},
 };
 use serde::Serialize;
 
-use super::{Requests, UNBATCHED_SUFFIX, cause::Cause};
+use super::{
+    Requests, UNBATCHED_SUFFIX,
+    cause::{Cause, Depth},
+};
 
 /// Minimum time between two warnings about one kind of call.
 const WARN_EVERY: Duration = Duration::from_secs(10);
@@ -22,6 +25,9 @@ const WARN_EVERY: Duration = Duration::from_secs(10);
 const GATHER_FOR: Duration = Duration::from_millis(500);
 /// Fewer cancellations within [`WARN_EVERY`] cause no warning: callers also leave for their own reasons.
 const MIN_CANCELLED: u64 = 5;
+
+/// How long a cause outlasts its last sign. Calls that waited through a stall still fail just after it.
+const CAUSE_LASTS: Duration = Duration::from_secs(3);
 
 /// The unsent calls of all methods. It outlives reloads.
 #[derive(Debug, Default)]
@@ -64,6 +70,8 @@ struct Record {
     latest: Instant,
     diagnosis: Diagnosis,
     cause: Cause,
+    /// When `cause` was last seen.
+    cause_seen: Instant,
     /// The calls for the next warning, and when the first of them was added.
     pending: Option<(Lost, Instant)>,
     /// The time and the cause of the last warning.
@@ -116,13 +124,16 @@ impl UnsentCalls {
             self.requests.of(path_of(&kind.name)).on_lost(now);
             self.add(now, kind.name, calls, diagnosis, cause);
         }
+        for kind in queue.waiting_kinds() {
+            self.requests.of(path_of(&kind)).on_waiting();
+        }
         // What the requests show is the deeper cause: the limit only reacts to it.
         let causes = self.requests.causes(now);
         for (kind, record) in &mut self.by_kind {
             if let Some(cause) = causes.get(path_of(kind))
                 && now < record.latest + WARN_EVERY
             {
-                record.cause = *cause;
+                record.on_cause(now, *cause);
             }
         }
     }
@@ -131,13 +142,14 @@ impl UnsentCalls {
         let record = self.by_kind.entry(kind).or_insert(Record {
             total: Lost::default(),
             cause,
+            cause_seen: now,
             latest: now,
             diagnosis,
             pending: None,
             warned: None,
         });
         record.total.add(calls);
-        record.cause = cause;
+        record.on_cause(now, cause);
         record.latest = now;
         record.diagnosis = diagnosis;
         let (pending, _) = record.pending.get_or_insert((Lost::default(), now));
@@ -179,14 +191,15 @@ impl UnsentCalls {
         let mut causes = self.requests.causes(now);
         for (kind, record) in &self.by_kind {
             if let Some((at, cause @ Cause::Limit { .. })) = record.warned
-                && now < at.min(record.latest) + WARN_EVERY + 2 * GATHER_FOR
+                && now < at + WARN_EVERY + 2 * GATHER_FOR
+                && now < record.latest + CAUSE_LASTS
             {
                 causes.entry(path_of(kind).to_owned()).or_insert(cause);
             }
         }
         let incident = |(path, cause): (String, Cause)| Incident {
             line: cause.line(&path),
-            is_beyond_tuning: !matches!(cause, Cause::Limit { bottleneck, .. } if bottleneck != Bottleneck::Stall),
+            is_beyond_tuning: cause.depth() > Depth::Limit,
             path,
         };
         causes.into_iter().map(incident).collect()
@@ -203,6 +216,15 @@ impl UnsentCalls {
 }
 
 impl Record {
+    fn on_cause(&mut self, now: Instant, cause: Cause) {
+        let is_aftermath =
+            self.cause.depth() > cause.depth() && now < self.cause_seen + CAUSE_LASTS;
+        if !is_aftermath {
+            self.cause = cause;
+            self.cause_seen = now;
+        }
+    }
+
     fn take_due(&mut self, now: Instant) -> Option<Lost> {
         let (calls, since) = self.pending?;
         let unsent = calls.unsent;
@@ -297,7 +319,7 @@ impl fmt::Display for UnsentReport {
 
 #[cfg(test)]
 mod tests {
-    use ferry_layers::limit::Latencies;
+    use ferry_layers::limit::{Bottleneck, Latencies};
 
     use super::*;
 
@@ -391,6 +413,21 @@ mod tests {
                 .starts_with(&start)
         );
         assert!(unsent.incidents(now + 2 * WARN_EVERY).is_empty());
+    }
+
+    #[test]
+    fn calls_that_fail_just_after_a_silence_keep_that_cause() {
+        let (mut unsent, now) = (UnsentCalls::default(), ferry_layers::clock::now());
+        let calls = Lost {
+            late: 1,
+            ..Lost::default()
+        };
+        unsent.add(now, "/s.S/M".into(), calls, LOW, Cause::Silence(WARN_EVERY));
+        for (later, words) in [(GATHER_FOR, "answered nothing"), (WARN_EVERY, "limit.min")] {
+            unsent.add(now + later, "/s.S/M".into(), calls, LOW, ESTIMATE);
+            let text = unsent.totals(now + later)[0].to_string();
+            assert!(text.contains(words), "{text}");
+        }
     }
 
     #[test]

@@ -166,6 +166,17 @@ impl Queue {
         self.backlog() + self.shared.reserved.load(Ordering::Relaxed)
     }
 
+    /// The names of the kinds of which entries wait.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn waiting_kinds(&self) -> Vec<String> {
+        let kinds = self.shared.kinds();
+        let waiting = kinds
+            .iter()
+            .filter(|(_, kind)| kind.bytes.load(Ordering::Relaxed) > 0);
+        waiting.map(|(name, _)| name.clone()).collect()
+    }
+
     /// While this is set, no entry waits for a linger or the pace. Batches still need their permits.
     #[doc(hidden)]
     pub fn set_flushing(&self, is_flushing: bool) {
