@@ -194,3 +194,19 @@ async fn an_entry_that_outlasts_the_mode_is_named_with_its_remedy() {
         .await;
     served.until_queued(1).await;
 }
+
+#[test]
+fn check_names_an_entry_that_outlasts_a_pending_rule_or_never_applies() {
+    let yaml = policies::newest(
+        "upstream: {endpoints: [http://127.0.0.1:1]}\ndescriptors: reflection\n\
+         methods: [{selector: a.B/C, mode: off, batched_field: all}]\n\
+         limited: [{selector: a.B/C}, {selector: a.B/Typo, while_enforced: true}]",
+    );
+    let policy = ferry::policy::Policy::load(&yaml, std::path::Path::new("test.yaml")).unwrap();
+    let described = ferry::policy::describe(&policy);
+    assert!(
+        described.contains("add while_enforced: true"),
+        "{described}"
+    );
+    assert!(ferry::policy::warnings(&policy)[0].contains("a.B/Typo: has while_enforced"));
+}

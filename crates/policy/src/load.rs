@@ -245,6 +245,18 @@ fn check(
         .iter()
         .filter(|rule| rule.mode == Mode::Enforce);
     let enforced = Vec::from_iter(enforced.map(|rule| format!("/{}", rule.selector.value)));
+    for item in &file.limited {
+        let path = &item.limited.value.path;
+        let has_rule = file
+            .methods
+            .iter()
+            .any(|rule| rule.selector.value == path[1..]);
+        if item.while_enforced && !has_rule {
+            metadata.extensions.limited_in_vain.push(path.clone());
+        } else if !item.while_enforced && has_rule && !enforced.contains(path) {
+            metadata.extensions.limited_beyond_mode.push(path.clone());
+        }
+    }
     for method in &file.methods {
         let keys = MethodKeys {
             kind: method.kind,

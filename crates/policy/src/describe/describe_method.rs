@@ -17,6 +17,10 @@ use crate::{
     yaml::{show_duration, show_size},
 };
 
+/// The warning about a `limited` entry that holds the calls of a rule which is not enforced.
+pub(super) const STILL_LIMITED: &str = "its calls still wait for the limit and can be shed, since it is listed under \
+    limited: remove that entry, or add while_enforced: true to it";
+
 /// What `policy` does with one of its methods, as pairs of a topic and a description.
 #[must_use]
 pub fn plan(policy: &Policy, method: &Method) -> Vec<(&'static str, String)> {
@@ -192,11 +196,7 @@ pub fn plan_heading(topic: &str) -> &str {
 pub fn mode_warnings(policy: &Policy, method: &Method) -> Vec<String> {
     let mut warnings = Vec::from_iter(unlifted(policy, method));
     if method.mode != Mode::Enforce && policy.resolve().routes.get(&method.path).admit.is_some() {
-        warnings.push(
-            "its calls still wait for the limit and can be shed, since it is listed under limited: \
-             remove that entry, or add while_enforced: true to it"
-                .to_owned(),
-        );
+        warnings.push(STILL_LIMITED.to_owned());
     }
     warnings
 }

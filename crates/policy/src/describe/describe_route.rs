@@ -94,7 +94,16 @@ pub fn other_routes(policy: &Policy) -> Vec<(Vec<String>, String)> {
             key.trim_start_matches('/'),
             if is_general { "*" } else { "" }
         );
-        let words = route(policy, spec);
+        let mut words = route(policy, spec);
+        // Its rule is pending or stopped.
+        if policy
+            .extensions()
+            .limited_beyond_mode
+            .iter()
+            .any(|path| path == key)
+        {
+            words = format!("{words}; {}", super::describe_method::STILL_LIMITED);
+        }
         match all.iter_mut().find(|(_, known)| *known == words) {
             Some((selectors, _)) => selectors.push(selector),
             None => all.push((vec![selector], words)),

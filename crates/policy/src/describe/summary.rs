@@ -126,11 +126,12 @@ pub fn states(policy: &Policy, refused: bool) -> Vec<String> {
     } else {
         ", pending the upstream's descriptors"
     };
-    lines.extend(
-        pending
-            .iter()
-            .map(|selector| format!("{selector}: forwarded{why}")),
-    );
+    let routes = policy.resolve().routes;
+    for selector in pending {
+        let is_limited = routes.get(&format!("/{selector}")).admit.is_some();
+        let limit = if is_limited { " under the limit" } else { "" };
+        lines.push(format!("{selector}: forwarded{limit}{why}"));
+    }
     for limited in policy.resolve().limited {
         let selector = &limited.path[1..];
         if !policy

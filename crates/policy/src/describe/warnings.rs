@@ -21,7 +21,12 @@ pub(crate) fn rule_warnings(policy: &Policy) -> Vec<String> {
         let own = method.plan.rules().warnings.iter();
         own.map(|warning| format!("{}: {warning}", &method.path[1..]))
     });
-    all.chain(services::warnings(policy)).collect()
+    let in_vain = policy.extensions().limited_in_vain.iter().map(|path| {
+        format!("limited: {}: has while_enforced and no rule under methods, so it never applies; remove the entry or that key", &path[1..])
+    });
+    all.chain(in_vain)
+        .chain(services::warnings(policy))
+        .collect()
 }
 
 /// A warning for each name under `metadata` that defeats the idempotency key of a write.

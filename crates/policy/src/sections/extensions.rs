@@ -27,6 +27,10 @@ pub(crate) struct Extensions {
     pub(crate) limited: Vec<Limited>,
     /// The paths of the `limited` entries that have `while_enforced`.
     pub(crate) limited_while_enforced: Vec<String>,
+    /// The paths of such entries whose methods have no rule, so that they never apply.
+    pub(crate) limited_in_vain: Vec<String>,
+    /// The paths of the other entries whose rules are not enforced in the file.
+    pub(crate) limited_beyond_mode: Vec<String>,
     /// `guards.max_connection_age`.
     pub(crate) max_connection_age: Option<Duration>,
     /// `guards.keep_alive`.
