@@ -117,11 +117,15 @@ impl<'d> Inquiry<'_, 'd> {
             }
         }
         let is_by_position = matches!(self.rule().plan.rules().matching, Matching::Position(_));
-        if is_right
-            && is_by_position
-            && judge::order(case.baseline, &case.evidence.trials, self.rule()) == Order::Unknown
-        {
-            self.ask(Unknown::Order, is_open);
+        if !is_right || !is_by_position {
+            return;
+        }
+        match judge::order(case.baseline, &case.evidence.trials, self.rule()) {
+            Order::Unknown if is_open => self.ask(Unknown::Order, true),
+            // No trial can prove the order, so a written `position` is the owner's promise.
+            Order::Unknown => self.conclusion.is_order_promised = true,
+            Order::Untested => self.ask(Unknown::OrderOfEqualParts, is_open),
+            Order::Confirmed | Order::Irrelevant => {}
         }
     }
 

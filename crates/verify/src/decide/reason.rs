@@ -148,7 +148,9 @@ pub(crate) enum Unknown {
     IsRead {
         varying: String,
     },
+    /// The parts differ, and nothing says which is whose.
     Order,
+    OrderOfEqualParts,
     BatchSize,
     StoredWhole {
         may_be_read: bool,
@@ -220,7 +222,9 @@ impl Reason {
             | Self::NotMerged { .. }
             | Self::NoSharedAnswer
             | Self::NoUsableSample
-            | Self::Unknown(Unknown::Batches | Unknown::Order | Unknown::BatchSize) => true,
+            | Self::Unknown(Unknown::Batches | Unknown::OrderOfEqualParts | Unknown::BatchSize) => {
+                true
+            }
             Self::Trial { kind, .. } => !kind.is_failure(),
             _ => false,
         }

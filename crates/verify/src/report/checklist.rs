@@ -94,6 +94,9 @@ impl Checklist<'_> {
                 }
                 Matching::Key(_) => "key",
                 Matching::Index(_) => "index",
+                Matching::Position(_) if found.is_order_promised => {
+                    "position, as you have promised; no trial could prove it"
+                }
                 Matching::Position(_) => "position",
             };
             checks.push(format!(

@@ -74,6 +74,9 @@ pub(crate) struct Findings {
     /// See [`Conclusion::shares_call_errors`].
     #[serde(skip)]
     pub(crate) shares_call_errors: bool,
+    /// See [`Conclusion::is_order_promised`].
+    #[serde(skip)]
+    pub(crate) is_order_promised: bool,
     /// The check that its legacy form has passed.
     #[serde(skip)]
     pub(crate) legacy: Option<&'static str>,
@@ -198,6 +201,7 @@ impl Findings {
         self.asks = conclusion.asks.clone();
         self.has_enough_samples = !conclusion.needs_samples();
         self.shares_call_errors = conclusion.shares_call_errors;
+        self.is_order_promised = conclusion.is_order_promised;
         self.isolates_errors = !baseline.is_read()
             && baseline.can_read_back()
             && !conclusion.shares_errors

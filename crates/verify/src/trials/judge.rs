@@ -67,6 +67,8 @@ pub(crate) enum Order {
     Irrelevant,
     /// Parts differ, but nothing says which is whose.
     Unknown,
+    /// All parts of a read were equal, although those of other records would differ.
+    Untested,
 }
 
 pub(crate) fn code(status: &Status) -> &'static str {
@@ -398,8 +400,11 @@ pub(crate) fn order(baseline: &Baseline<'_>, trials: &[Trial], rule: &Method) ->
             order = Order::Unknown;
         }
         // A failure in its place says nothing about valid parts that differ, or that were all empty.
-        if order == Order::Unknown || baseline.is_read() {
-            return Order::Unknown;
+        if order == Order::Unknown {
+            return order;
+        }
+        if baseline.is_read() {
+            return Order::Untested;
         }
     }
     order
