@@ -178,7 +178,7 @@ impl Reason {
     pub(crate) fn of_flaw(flaw: &Flaw) -> Self {
         Self::Trial {
             trial: flaw.trial.clone(),
-            kind: flaw.kind,
+            kind: flaw.kind.clone(),
             field: flaw.difference.field.clone(),
         }
     }
@@ -218,14 +218,17 @@ impl Reason {
             | Self::SamplesNeedOthers
             | Self::NothingCompared
             | Self::AllCallsFailed { .. }
-            | Self::SamplesApart(_)
             | Self::NotMerged { .. }
             | Self::NoSharedAnswer
             | Self::NoUsableSample
             | Self::Unknown(Unknown::Batches | Unknown::OrderOfEqualParts | Unknown::BatchSize) => {
                 true
             }
-            Self::Trial { kind, .. } => !kind.is_failure(),
+            // With a key, its setting is the likelier cause.
+            Self::SamplesApart(separators) => {
+                !matches!(separators.as_slice(), [Separator::SameKey(_)])
+            }
+            Self::Trial { kind, .. } => matches!(kind, FlawKind::NoPart),
             _ => false,
         }
     }

@@ -10,6 +10,7 @@ use crate::{
     options::Options,
     owner::sequential,
     report::findings::{Findings, Warning},
+    trials::flaw::FlawKind,
 };
 
 /// The most characters of a value that a line shows.
@@ -123,6 +124,12 @@ impl Checklist<'_> {
     /// The failures first.
     fn differences(&self) -> Vec<String> {
         let mut flaws = Vec::from_iter(&self.found.trials);
+        // Those calls were not sent, and the reason says why.
+        flaws.retain(|flaw| {
+            self.options.verbose
+                || !matches!(flaw.kind, FlawKind::KeptApart(_))
+                || !self.options.write
+        });
         flaws.sort_by_key(|flaw| !flaw.is_wrong);
         flaws.dedup_by_key(|flaw| &flaw.trial);
         let of_samples = self.found.differences.iter().map(|found| {

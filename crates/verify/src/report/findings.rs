@@ -361,7 +361,10 @@ impl Findings {
         !self.skipped
             && (!self.has_enough_samples
                 || self.observed.as_ref().is_some_and(Reason::needs_samples)
-                || self.diagnosis.reason().is_some())
+                || self
+                    .diagnosis
+                    .reason()
+                    .is_some_and(|reason| reason.needs_samples()))
     }
 
     /// Why its samples have shown nothing, if that is so.

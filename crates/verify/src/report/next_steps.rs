@@ -172,7 +172,10 @@ impl<'a> Steps<'a> {
     fn lacks_samples(&self, rule: &Method) -> bool {
         match (rule.mode, self.found(&rule.path[1..])) {
             (Mode::Observe, found) => found.is_none_or(Findings::needs_samples),
-            (Mode::Enforce, Some(found)) => found.diagnosis.reason().is_some(),
+            (Mode::Enforce, Some(found)) => found
+                .diagnosis
+                .reason()
+                .is_some_and(|reason| reason.needs_samples()),
             (Mode::Enforce, None) => self.options.complete,
             _ => false,
         }

@@ -6,7 +6,10 @@ use std::{
 };
 
 use bytes::Bytes;
-use ferry_layers::wire::{FieldState, KeyUse, Piece, Reason, Scan, rules::OldReply};
+use ferry_layers::wire::{
+    FieldState, KeyUse, Piece, Reason, Scan,
+    rules::{Matching, OldReply},
+};
 use ferry_policy::{
     Classify, Descriptors, Drafts, MetadataRules, Method,
     vocabulary::{is_idempotency_key, is_request_id, may_be_secret, only_routes},
@@ -48,9 +51,66 @@ pub(crate) enum Separator {
     Essential(String),
     /// No batch can carry this header.
     UnbatchableHeader(String),
-    SameKey,
+    SameKey(KeySetting),
     /// The scanner refuses the message for this reason.
     Message(String),
+}
+
+/// The setting by which a rule keeps calls of one key apart.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct KeySetting {
+    fields: String,
+    is_entry_key: bool,
+}
+
+impl KeySetting {
+    pub(crate) fn of(rule: &Method) -> Self {
+        let is_entry_key = rule.plan.keys() == KeyUse::Distinct;
+        let fields = match &rule.plan.rules().matching {
+            Matching::Key(pairs) if !is_entry_key => {
+                Vec::from_iter(pairs.iter().map(|pair| pair.entry.name.clone()))
+            }
+            _ => rule.plan.entry_key().to_vec(),
+        };
+        let is_named = fields.iter().any(|field| !matches!(&field[..], "" | "."));
+        Self {
+            fields: if is_named {
+                fields.join(" and ")
+            } else {
+                "key".to_owned()
+            },
+            is_entry_key,
+        }
+    }
+
+    /// What to do if the key keeps valid samples apart. `verify` never widens or replaces a written key: it may
+    /// be the owner's, and another key would let writes merge that do not now.
+    pub(crate) fn remedy(&self) -> String {
+        let fields = &self.fields;
+        let settings = if self.is_entry_key {
+            "entry_key and on_duplicate_key"
+        } else {
+            "reply.match"
+        };
+        format!(
+            "if {fields} does not identify a record, remove {settings} from the rule, and verify --write chooses again; otherwise give each sample its own {fields}, with {{{{run}}}} in it"
+        )
+    }
+}
+
+impl fmt::Display for KeySetting {
+    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let setting = if self.is_entry_key {
+            "entry_key"
+        } else {
+            "reply.match"
+        };
+        write!(
+            to,
+            "they have the same {}, so {setting} keeps them apart",
+            self.fields
+        )
+    }
 }
 
 /// The rules by which calls of one method share batches.
@@ -145,7 +205,7 @@ impl Sharing<'_> {
                 found.extend(fields.into_iter().map(|path| self.differing_field(path)));
             }
             if found.is_empty() {
-                found.push(Separator::SameKey);
+                found.push(Separator::SameKey(KeySetting::of(self.rule)));
             }
             found
         });
@@ -370,7 +430,7 @@ impl fmt::Display for Separator {
                 to,
                 "they have the header {name}; if the server does not need it, and it is no idempotency key, list it under metadata.ignore"
             ),
-            Self::SameKey => write!(to, "they have the same key; add one with another"),
+            Self::SameKey(key) => write!(to, "{key}; {}", key.remedy()),
             Self::Message(why) => to.write_str(why),
         }
     }

@@ -10,6 +10,8 @@ use super::{
     trial::{Purpose, Trial},
 };
 
+use crate::samples::sharing::KeySetting;
+
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Flaw {
     pub(crate) trial: String,
@@ -26,7 +28,7 @@ pub(crate) struct Flaw {
     pub(crate) difference: Difference,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum FlawKind {
     /// A caller gets another status or reply.
     Answer,
@@ -34,13 +36,11 @@ pub(crate) enum FlawKind {
     Records,
     /// A refused batch has stored calls that the rule sends again.
     AppliedTwice,
-    /// The rule lets the valid calls share no batch.
-    KeptApart,
+    /// The rule lets the valid calls share no batch: by this key, or else by a condition.
+    KeptApart(Option<KeySetting>),
     /// The reply has no part for a valid read.
     NoPart,
 }
-
-const KEPT_APART: &str = "the policy keeps them apart";
 
 impl Flaw {
     fn new(trial: &Trial, kind: FlawKind, is_wrong: bool, difference: Difference) -> Self {
@@ -79,8 +79,10 @@ impl Flaw {
         Self::instead_of_ok(trial, FlawKind::Answer, status)
     }
 
-    pub(crate) fn kept_apart(trial: &Trial) -> Self {
-        Self::instead_of_ok(trial, FlawKind::KeptApart, KEPT_APART)
+    pub(crate) fn kept_apart(trial: &Trial, key: Option<KeySetting>) -> Self {
+        let kind = FlawKind::KeptApart(key);
+        let batched = format!("not sent: {}", kind.describe(""));
+        Self::instead_of_ok(trial, kind, &batched)
     }
 
     pub(crate) fn no_part(trial: &Trial) -> Self {
@@ -119,15 +121,16 @@ impl Flaw {
 
 impl FlawKind {
     /// Whether a caller is worse off. Otherwise the trial has only shown nothing.
-    pub(crate) const fn is_failure(self) -> bool {
-        !matches!(self, Self::KeptApart | Self::NoPart)
+    pub(crate) const fn is_failure(&self) -> bool {
+        !matches!(self, Self::KeptApart(_) | Self::NoPart)
     }
 
     /// What a trial with such a flaw in `field` has shown. It has no values, which change from run to run.
-    pub(crate) fn describe(self, field: &str) -> String {
+    pub(crate) fn describe(&self, field: &str) -> String {
         match self {
             Self::Records => "the stored records differ from those of single calls".to_owned(),
-            Self::KeptApart => KEPT_APART.to_owned(),
+            Self::KeptApart(Some(key)) => key.to_string(),
+            Self::KeptApart(None) => "a condition under unbatchable_if keeps them apart".to_owned(),
             Self::AppliedTwice => "the refused batch stored some of them".to_owned(),
             Self::Answer | Self::NoPart => format!("{field} differs from that of a single call"),
         }

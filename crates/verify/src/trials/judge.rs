@@ -18,7 +18,10 @@ use super::{
     flaw::Flaw,
     trial::{Entry, Purpose, Reply, Trial},
 };
-use crate::samples::oddity::Oddity;
+use crate::samples::{
+    oddity::Oddity,
+    sharing::{KeySetting, mergeable},
+};
 
 /// What becomes of a trial's batch.
 pub(crate) enum Split {
@@ -210,7 +213,14 @@ impl Judgement {
         for (trial, split) in splits {
             match split {
                 Split::Prevented if trial.purpose == Purpose::Valid => {
-                    judgement.flaws.push(Flaw::kept_apart(trial));
+                    let can_merge =
+                        |entry: &Entry| mergeable(rule, entry.call.piece.message()).is_some();
+                    let key = trial
+                        .entries
+                        .iter()
+                        .all(can_merge)
+                        .then(|| KeySetting::of(rule));
+                    judgement.flaws.push(Flaw::kept_apart(trial, key));
                 }
                 Split::Prevented => {
                     judgement.prevented += 1;
