@@ -158,12 +158,12 @@ impl<'a> Session<'a> {
             }
             self.progress(&found.method, place, findings.len());
             let mut result = self.try_method(&found.method, self.original).await?;
-            if let Some((tried, conclusion)) = &mut result {
+            if let Ok((tried, conclusion)) = &mut result {
                 sequential::settle(self, tried, self.original, conclusion).await?;
             }
-            results.push(result);
+            results.push(Some(result));
         }
-        let tried = results.iter().flatten().map(|(tried, _)| tried);
+        let tried = results.iter().flatten().flatten().map(|(tried, _)| tried);
         let harmful = tried.filter(|tried| tried.evidence.removes_records);
         let forwarded = Vec::from_iter(harmful.map(|tried| tried.lab.selector()));
         let proxy = Proxy::start(self.host(), &self.original.policy, &forwarded).await?;
@@ -173,9 +173,13 @@ impl<'a> Session<'a> {
         let mut cases = Vec::new();
         for (found, result) in findings.iter_mut().zip(results) {
             let has_merged = proxy.has_merged(&found.method);
-            let Some((tried, conclusion)) = result else {
-                found.open.extend(has_merged.then(Question::of_untried));
-                continue;
+            let (tried, conclusion) = match result {
+                Some(Ok(result)) => result,
+                Some(Err(reason)) if has_merged => {
+                    found.open.push(Question::of_untried(reason));
+                    continue;
+                }
+                Some(Err(_)) | None => continue,
             };
             if !has_merged && !conclusion.shares_errors && !tried.lab.is_read() {
                 tried.send_through(&proxy, found).await?;

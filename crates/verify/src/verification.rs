@@ -170,6 +170,10 @@ impl Verification<'_> {
         let mut text: String = outcome.findings.iter().map(checklist).collect();
         text.extend(outcome.limited.iter().map(ToString::to_string));
         text += &summary.to_string();
+        // Under these flags, a method that seems to have passed can fail the run.
+        if options.strict || options.complete {
+            text.extend(failures.iter().map(ToString::to_string));
+        }
         if options.write {
             text += &if difference.is_empty() {
                 format!("{name} is unchanged.\n")
@@ -189,6 +193,7 @@ impl Verification<'_> {
                 "methods": outcome.findings,
                 "limited": outcome.limited,
                 "summary": summary,
+                "failures": failures,
                 "difference": options.write.then_some(&difference),
             }),
         })

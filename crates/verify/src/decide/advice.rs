@@ -53,17 +53,6 @@ impl Advice {
             ..Self::note(why, lines)
         }
     }
-
-    /// The reason for which a method that lacks this advice fails.
-    pub(crate) fn reason(&self) -> Reason {
-        match &self.topic {
-            Topic::Reason(reason) => reason.clone(),
-            Topic::Bisection | Topic::Other => Reason::NeedsSettings {
-                why: self.why.clone(),
-                lines: self.lines.clone(),
-            },
-        }
-    }
 }
 
 impl fmt::Display for Advice {

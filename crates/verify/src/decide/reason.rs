@@ -1,5 +1,6 @@
 //! Why a method does not pass. Its mode, its line in the report, the exit code and the next step all follow from that.
 
+pub(crate) mod step;
 pub(crate) mod words;
 
 use serde::{Serialize, Serializer};
@@ -8,7 +9,10 @@ use tonic::Code;
 use crate::{
     owner::refusal_answers::OpenField,
     samples::sharing::Separator,
-    trials::flaw::{Flaw, FlawKind},
+    trials::{
+        flaw::{Flaw, FlawKind},
+        lab::Unusable,
+    },
 };
 
 /// What a reason does to a method's mode under `--write`.
@@ -30,10 +34,11 @@ pub(crate) enum Reason {
     Untested,
 
     /// Every direct call failed.
-    SamplesRefused,
+    SamplesRefused {
+        lacks_credentials: bool,
+    },
     /// No sample was sent, since each needs the reply to another.
     SamplesNeedOthers,
-    NothingCompared,
     AllCallsFailed {
         last_error: String,
     },
@@ -43,12 +48,14 @@ pub(crate) enum Reason {
         forwarded_for: Vec<String>,
     },
     NoSharedAnswer,
-    NoUsableSample,
+    NoUsableSample(Unusable),
 
     /// A trial's calls were not like direct ones, or showed nothing.
     Trial {
         trial: String,
         kind: FlawKind,
+        /// The size of its batch, if smaller ones have passed.
+        large_batch: Option<usize>,
         field: String,
     },
     /// A sample got another answer through the proxy.
@@ -141,8 +148,6 @@ pub(crate) enum Reason {
 /// Something that no trial could show.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Unknown {
-    /// No trial could run.
-    Untried,
     /// There were too few calls for a batch.
     Batches,
     IsRead {
@@ -179,6 +184,7 @@ impl Reason {
         Self::Trial {
             trial: flaw.trial.clone(),
             kind: flaw.kind.clone(),
+            large_batch: flaw.is_of_large_batch().then_some(flaw.calls),
             field: flaw.difference.field.clone(),
         }
     }
@@ -214,13 +220,12 @@ impl Reason {
     /// Whether the method's own samples are the cause, and not a missing read or setting.
     pub(crate) const fn needs_samples(&self) -> bool {
         match self {
-            Self::SamplesRefused
+            Self::SamplesRefused { .. }
             | Self::SamplesNeedOthers
-            | Self::NothingCompared
             | Self::AllCallsFailed { .. }
             | Self::NotMerged { .. }
             | Self::NoSharedAnswer
-            | Self::NoUsableSample
+            | Self::NoUsableSample(_)
             | Self::Unknown(Unknown::Batches | Unknown::OrderOfEqualParts | Unknown::BatchSize) => {
                 true
             }
@@ -236,7 +241,7 @@ impl Reason {
 
 impl Serialize for Reason {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        to.collect_str(self)
+        to.serialize_str(&self.with_step())
     }
 }
 
@@ -250,9 +255,9 @@ pub(crate) struct Question {
 
 impl Question {
     /// The open question about a method for which no trial could run.
-    pub(crate) const fn of_untried() -> Self {
+    pub(crate) const fn of_untried(reason: Reason) -> Self {
         Self {
-            reason: Reason::Unknown(Unknown::Untried),
+            reason,
             is_about_safety: true,
         }
     }
@@ -260,6 +265,6 @@ impl Question {
 
 impl Serialize for Question {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        to.collect_str(self)
+        to.serialize_str(&self.with_step())
     }
 }

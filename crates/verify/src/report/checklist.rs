@@ -6,7 +6,10 @@ use ferry_layers::wire::rules::Matching;
 use ferry_policy::{Method, Mode};
 
 use crate::{
-    decide::{advice::Topic, reason::Reason},
+    decide::{
+        advice::Topic,
+        reason::{Reason, step::Step},
+    },
     options::Options,
     owner::sequential,
     report::findings::{Findings, Warning},
@@ -29,33 +32,47 @@ pub(crate) struct Checklist<'a> {
     pub(crate) is_stopped: bool,
 }
 
+/// The first line of a method that has not passed, and the reason that gives its next step.
+struct Verdict {
+    line: String,
+    reason: Option<Reason>,
+}
+
 impl Checklist<'_> {
     /// The verdict, unless the method has passed.
-    fn failure(&self) -> Option<String> {
+    fn failure(&self) -> Option<Verdict> {
         let found = self.found;
-        if let Some(why) = &found.observed {
-            return Some(format!("observed: {why}"));
+        let stating = |word: &str, reason: Reason| Verdict {
+            line: format!("{word}: {reason}"),
+            reason: Some(reason),
+        };
+        // The lines below such a verdict have its details.
+        let brief = |word: &str, reason| Verdict {
+            line: word.to_owned(),
+            reason,
+        };
+        if let Some(reason) = found.not_called() {
+            return Some(stating("not called", reason));
+        }
+        if let Some(reason) = found.observed.clone() {
+            return Some(stating("observed", reason));
         }
         if found.differs() {
-            return Some("DIFFERENT".into());
+            return Some(brief("DIFFERENT", found.failure()));
         }
-        if let Some(why) = found.vacuous() {
-            return Some(format!("NOT VERIFIED: {why}"));
-        }
-        if found.lacks_shared_answer() {
-            return Some("NOT VERIFIED: no shared batch succeeded; add valid samples, or check what the batch method requires".into());
+        if let Some(reason) = found.doubt() {
+            return Some(stating("NOT VERIFIED", reason));
         }
         if found.fails() {
-            return Some("UNSAFE under load".into());
+            return Some(brief("UNSAFE under load", found.failure()));
         }
-        let needs_settings =
-            self.is_stopped || found.advice.iter().any(|advice| advice.is_required);
-        let verdict = if self.rule.mode == Mode::Enforce {
+        let missing = found.missing_settings();
+        let word = if self.rule.mode == Mode::Enforce {
             "enforced, but NEEDS SETTINGS"
         } else {
             "NEEDS SETTINGS"
         };
-        needs_settings.then(|| verdict.into())
+        (self.is_stopped || missing.is_some()).then(|| brief(word, missing))
     }
 
     fn success(&self) -> String {
@@ -181,7 +198,7 @@ impl Checklist<'_> {
                 .open
                 .iter()
                 .filter(|question| !is_said(&question.reason));
-            warnings.extend(open.map(|question| format!("not known: {question}")));
+            warnings.extend(open.map(|question| format!("not known: {}", question.with_step())));
         }
         if !found.uncovered.is_empty() {
             warnings.push(format!(
@@ -210,11 +227,9 @@ impl fmt::Display for Checklist<'_> {
     fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
         let found = self.found;
         let method = &found.method;
-        if let Some(why) = found.not_called() {
-            return writeln!(to, "{method}: not called: {why}");
-        }
-        if let Some(failure) = self.failure() {
-            writeln!(to, "{method}: {failure}")?;
+        let failure = self.failure();
+        if let Some(verdict) = &failure {
+            writeln!(to, "{method}: {}", verdict.line)?;
         } else {
             writeln!(to, "{method}: {}", self.success())?;
             writeln!(
@@ -229,6 +244,12 @@ impl fmt::Display for Checklist<'_> {
         }
         for line in self.differences() {
             writeln!(to, "  {line}")?;
+        }
+        let step = failure
+            .and_then(|verdict| verdict.reason)
+            .map(|reason| reason.step());
+        if let Some(step) = step.as_ref().and_then(Step::text) {
+            writeln!(to, "  to fix: {step}")?;
         }
         for warning in self.warnings() {
             writeln!(to, "  ! {warning}")?;

@@ -115,8 +115,10 @@ impl Diagnosis {
 
     /// Why the samples cannot test the method, if that is so.
     pub(crate) fn reason(&self) -> Option<Reason> {
-        if self.refusal.is_some() {
-            return Some(Reason::SamplesRefused);
+        if let Some(refusal) = self.refusal {
+            return Some(Reason::SamplesRefused {
+                lacks_credentials: refusal == Refusal::Unauthenticated,
+            });
         }
         if self.lacks_input {
             return Some(Reason::SamplesNeedOthers);

@@ -1,28 +1,45 @@
 //! Which reasons fail a verification, under which flag. The exit code is 1 if there is any.
 
+use std::fmt;
+
+use serde::Serialize;
+
 use super::{
     findings::{Findings, Found},
     summary::Summary,
     verified::Verified,
 };
-use crate::{
-    decide::{advice::Advice, reason::Reason},
-    options::Options,
-};
+use crate::{decide::reason::Reason, options::Options};
 
 /// What makes a reason fail the verification.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
 pub(crate) enum Level {
     Always,
     Strict,
     Complete,
 }
 
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, Serialize)]
 pub(crate) struct Failure {
     pub(crate) method: String,
     pub(crate) reason: Reason,
     pub(crate) level: Level,
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let what = match self.level {
+            Level::Always => "fails",
+            Level::Strict => "fails --strict",
+            Level::Complete => "fails --complete",
+        };
+        writeln!(to, "{} {what}: {}", self.method, self.reason)?;
+        match self.reason.step().text() {
+            Some(step) => writeln!(to, "  to fix: {step}"),
+            None => Ok(()),
+        }
+    }
 }
 
 /// Whether the run has compared or timed anything. If not, it fails without a reason of any method.
@@ -101,9 +118,12 @@ fn always(found: &Findings, options: &Options) -> Option<Reason> {
         return found.failure();
     }
     // `--write` leaves a method that fails observed, which is a good result.
-    found
-        .has_no_valid_sample
-        .then(|| found.diagnosis.reason().unwrap_or(Reason::SamplesRefused))
+    found.has_no_valid_sample.then(|| {
+        found
+            .diagnosis
+            .reason()
+            .unwrap_or(Reason::SamplesNeedOthers)
+    })
 }
 
 fn strict(found: &Findings, options: &Options, is_read: bool) -> Vec<Reason> {
@@ -116,7 +136,7 @@ fn strict(found: &Findings, options: &Options, is_read: bool) -> Vec<Reason> {
             reasons.extend(found.differences.first().map(Found::reason));
         }
         let advice = found.advice.iter().filter(|advice| advice.is_unsafe);
-        reasons.extend(advice.map(Advice::reason));
+        reasons.extend(advice.map(|advice| found.reason_for(advice)));
     }
     let open = found
         .open
@@ -130,12 +150,9 @@ fn complete(found: &Findings) -> Vec<Reason> {
     let mut reasons = Vec::from_iter(found.open.iter().map(|question| question.reason.clone()));
     if found.observed.is_none() {
         let advice = found.advice.iter().filter(|advice| advice.is_required);
-        reasons.extend(advice.map(Advice::reason));
+        reasons.extend(advice.map(|advice| found.reason_for(advice)));
     } else if found.asks.needs_atomicity() {
-        reasons.push(Reason::NeedsAtomic {
-            has_statuses: found.asks.has_statuses,
-            bisects: false,
-        });
+        reasons.push(found.lacking_promise());
     }
     reasons
 }

@@ -10,7 +10,7 @@ use serde_json::json;
 
 use crate::{
     decide::{
-        advice::Advice,
+        advice::{Advice, Topic},
         asks::Asks,
         conclusion::Conclusion,
         reason::{Question, Reason},
@@ -77,6 +77,9 @@ pub(crate) struct Findings {
     /// See [`Conclusion::is_order_promised`].
     #[serde(skip)]
     pub(crate) is_order_promised: bool,
+    /// The failed trial that no advice cures.
+    #[serde(skip)]
+    failed_trial: Option<Reason>,
     /// The check that its legacy form has passed.
     #[serde(skip)]
     pub(crate) legacy: Option<&'static str>,
@@ -140,11 +143,12 @@ impl Warning {
 impl fmt::Display for Warning {
     fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Doubt(reason) => reason.fmt(to),
+            Self::Doubt(reason) => to.write_str(&reason.with_step()),
             Self::StayUnbatched { fields, why } => write!(
                 to,
-                "calls that set {} stay unbatched: {why}",
-                fields.join(" or ")
+                "calls that set {} stay unbatched: {}",
+                fields.join(" or "),
+                why.with_step()
             ),
             Self::Note(text) => to.write_str(text),
         }
@@ -199,6 +203,7 @@ impl Findings {
         self.advice.extend(conclusion.advice.iter().cloned());
         self.open.extend(conclusion.open.iter().cloned());
         self.asks = conclusion.asks.clone();
+        self.failed_trial = conclusion.failure().cloned();
         self.has_enough_samples = !conclusion.needs_samples();
         self.shares_call_errors = conclusion.shares_call_errors;
         self.is_order_promised = conclusion.is_order_promised;
@@ -376,7 +381,7 @@ impl Findings {
     /// Why equal answers prove nothing, if that is so.
     pub(crate) fn vacuous(&self) -> Option<Reason> {
         if self.compared == 0 {
-            return Some(Reason::NothingCompared);
+            return Some(Reason::SamplesNeedOthers);
         }
         if self.succeeded == 0 {
             return Some(Reason::AllCallsFailed {
@@ -399,10 +404,44 @@ impl Findings {
         if self.skipped {
             return None;
         }
+        if let Some(difference) = self.difference() {
+            // The settings that cure a difference are more use than the difference itself.
+            let cause = self
+                .wrong_lift
+                .clone()
+                .or(self.failed_trial.clone())
+                .or(self.missing_settings());
+            return Some(cause.unwrap_or(difference));
+        }
         let urgent = self.advice.iter().find(|advice| advice.fails);
-        self.difference()
-            .or(self.vacuous())
-            .or(urgent.map(Advice::reason))
+        self.vacuous()
+            .or(urgent.map(|advice| self.reason_for(advice)))
+    }
+
+    /// The first advice without which some calls get another answer than directly.
+    pub(crate) fn missing_settings(&self) -> Option<Reason> {
+        let required = self.advice.iter().find(|advice| advice.is_required);
+        required.map(|advice| self.reason_for(advice))
+    }
+
+    /// The reason for which the method fails while it lacks this `advice`.
+    pub(crate) fn reason_for(&self, advice: &Advice) -> Reason {
+        match &advice.topic {
+            Topic::Reason(reason) => reason.clone(),
+            // Writing those settings would make a promise that the owner was never asked for.
+            Topic::Bisection if self.asks.needs_atomicity() => self.lacking_promise(),
+            Topic::Bisection | Topic::Other => Reason::NeedsSettings {
+                why: advice.why.clone(),
+                lines: advice.lines.clone(),
+            },
+        }
+    }
+
+    pub(crate) const fn lacking_promise(&self) -> Reason {
+        Reason::NeedsAtomic {
+            has_statuses: self.asks.has_statuses,
+            bisects: false,
+        }
     }
 
     pub(crate) fn fails(&self) -> bool {

@@ -57,7 +57,7 @@ impl Summary {
         let open = findings.iter().flat_map(|found| {
             found.open.iter().map(|question| Open {
                 method: found.method.clone(),
-                question: question.to_string(),
+                question: question.with_step(),
             })
         });
         let unadvised = findings.iter().filter(|found| {

@@ -401,14 +401,20 @@ impl fmt::Display for Separator {
             ),
             Self::Essential(what) if is_idempotency_key(what) => write!(
                 to,
-                "they differ in {what}, an idempotency key, which no batch can carry for several calls"
+                "they differ in {what}, an idempotency key, which no batch can carry for several calls; no setting cures that"
             ),
             Self::Essential(what) => write!(to, "they differ in {what}; add two that agree"),
             Self::Condition(path, FieldState::Present) => {
-                write!(to, "they set {path}, which is under unbatchable_if")
+                write!(
+                    to,
+                    "they set {path}, which is under unbatchable_if; add two that do not"
+                )
             }
             Self::Condition(path, FieldState::Empty) => {
-                write!(to, "they lack {path}, which is under unbatchable_if")
+                write!(
+                    to,
+                    "they lack {path}, which is under unbatchable_if; add two that set it"
+                )
             }
             Self::Field(path) => write!(
                 to,
@@ -420,7 +426,7 @@ impl fmt::Display for Separator {
             ),
             Self::UnbatchableHeader(name) if is_idempotency_key(name) => write!(
                 to,
-                "they have the header {name}, an idempotency key, which no batch can carry for several calls"
+                "they have the header {name}, an idempotency key, which no batch can carry for several calls; no setting cures that"
             ),
             Self::UnbatchableHeader(name) if may_be_secret(name) || only_routes(name) => write!(
                 to,

@@ -9,7 +9,7 @@ use anyhow::Result;
 use ferry_policy::{Descriptors, Effect, Method, Upstream};
 
 use crate::{
-    decide::{conclusion::Conclusion, keys::Keys, matching},
+    decide::{conclusion::Conclusion, keys::Keys, matching, reason::Reason},
     edit::draft::{Draft, rule_of, short_name},
     host::Host,
     options::Options,
@@ -153,22 +153,22 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Runs the trials of a method, and judges them under `draft`. `None` if it has no sample for them.
+    /// Runs the trials of a method, and judges them under `draft`. The inner error says why it has no sample for them.
     pub(crate) async fn try_method(
         &self,
         selector: &str,
         draft: &Draft<'a>,
-    ) -> Result<Option<(Tried<'a>, Conclusion)>> {
-        let Some((mut tried, mut conclusion)) =
-            Box::pin(self.try_samples(selector, draft, |_| true)).await?
-        else {
-            return Ok(None);
-        };
+    ) -> Result<Result<(Tried<'a>, Conclusion), Reason>> {
+        let (mut tried, mut conclusion) =
+            match Box::pin(self.try_samples(selector, draft, |_| true)).await? {
+                Ok(result) => result,
+                Err(reason) => return Ok(Err(reason)),
+            };
         if tried.is_held_back(&conclusion) {
             if !tried.lab.is_read() {
                 self.announce(max_records(self.flags, self.samples, &self.original.policy));
             }
-            if let Some((mut recorded, own)) =
+            if let Ok((mut recorded, own)) =
                 Box::pin(self.try_samples(selector, draft, |sample| sample.is_recorded)).await?
             {
                 if own.is_inconclusive() && own.failure().is_none() {
@@ -208,7 +208,7 @@ impl<'a> Session<'a> {
                 conclusion = tried.case().conclude(draft, None);
             }
         }
-        Ok(Some((tried, conclusion)))
+        Ok(Ok((tried, conclusion)))
     }
 
     /// Runs a method's trials with the samples that are `wanted`, and judges them under `draft`.
@@ -217,15 +217,16 @@ impl<'a> Session<'a> {
         selector: &str,
         draft: &Draft<'a>,
         wanted: fn(&Sample) -> bool,
-    ) -> Result<Option<(Tried<'a>, Conclusion)>> {
+    ) -> Result<Result<(Tried<'a>, Conclusion), Reason>> {
         let rule = draft.rule(selector);
         if !rule.plan.rules().read {
             self.server.reset()?;
         }
-        let Some(lab) =
-            Lab::open_with(self.server, self.samples, rule, self.allowed(rule), wanted).await?
-        else {
-            return Ok(None);
+        let lab = match Lab::open_with(self.server, self.samples, rule, self.allowed(rule), wanted)
+            .await?
+        {
+            Ok(lab) => lab,
+            Err(why) => return Ok(Err(Reason::NoUsableSample(why))),
         };
         let mut evidence = Evidence::begin(&lab, self.samples).await?;
         if evidence.removes_records {
@@ -284,7 +285,7 @@ impl<'a> Session<'a> {
             is_preset: is_among(&self.flags.presets),
         };
         let conclusion = tried.case().conclude(draft, matches);
-        Ok(Some((tried, conclusion)))
+        Ok(Ok((tried, conclusion)))
     }
 
     pub(crate) fn progress(&self, selector: &str, place: usize, count: usize) {

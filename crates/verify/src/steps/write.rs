@@ -33,6 +33,8 @@ use crate::{
 #[derive(Default)]
 struct Subject<'a> {
     tried: Option<(Tried<'a>, Conclusion)>,
+    /// Why no trial could run.
+    untried: Option<Reason>,
     /// Why it is not enforced.
     obstacle: Option<Reason>,
     /// The keys that this run has added to its rule.
@@ -196,7 +198,9 @@ pub(crate) async fn run<'a>(
                     );
                 }
             }
-            None => found.open.push(Question::of_untried()),
+            None => found
+                .open
+                .extend(subject.untried.clone().map(Question::of_untried)),
         }
         found.warnings.extend_from_slice(&subject.warnings);
     }
@@ -313,9 +317,13 @@ async fn settle<'a>(
         was_enforced: draft.rule(selector).mode == Mode::Enforce,
         ..Subject::default()
     };
-    let Some((tried, mut conclusion)) = session.try_method(selector, &draft).await? else {
-        subject.on_reason(Reason::NoUsableSample);
-        return Ok(subject);
+    let (tried, mut conclusion) = match session.try_method(selector, &draft).await? {
+        Ok(result) => result,
+        Err(reason) => {
+            subject.untried = Some(reason.clone());
+            subject.on_reason(reason);
+            return Ok(subject);
+        }
     };
     for _ in 0..MAX_ROUNDS {
         if conclusion.settings.is_empty() {
@@ -351,12 +359,20 @@ fn withdraw_refuted(draft: &Draft<'_>, subjects: &mut BTreeMap<String, Subject<'
             conclusion.asks.drop_atomicity();
             conclusion.asks.lacks_only_read_back = false;
         }
+        let reason = Reason::NotAtomicElsewhere {
+            other: other.path[1..].to_owned(),
+        };
+        if let Some(obstacle @ Reason::NeedsAtomic { .. }) = subjects
+            .get_mut(selector)
+            .and_then(|subject| subject.obstacle.as_mut())
+        {
+            // The question is no longer asked.
+            *obstacle = reason.clone();
+        }
         let is_in_use = rule.mode == Mode::Enforce || subjects.contains_key(selector);
         if is_in_use && !rule.plan.rules().read && !rule.on_error.bisect.is_empty() {
             let subject = subjects.entry(selector.to_owned()).or_default();
-            subject.on_reason(Reason::NotAtomicElsewhere {
-                other: other.path[1..].to_owned(),
-            });
+            subject.on_reason(reason);
             subject.added.clear();
             has_withdrawn = true;
         }

@@ -53,6 +53,33 @@ struct Deletable {
     deletes: Vec<usize>,
 }
 
+/// Why no trial can be made of a method's samples.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Unusable {
+    NoneMerges,
+    /// The first sample that can merge got `code`, when it was sent after only the samples that it depends on.
+    Refused {
+        line: usize,
+        code: String,
+        has_fixed_key: bool,
+    },
+}
+
+impl Unusable {
+    fn refused(sample: &Sample, answer: &Answer) -> Self {
+        let code = if answer.is_ok() {
+            "a refusal inside its reply"
+        } else {
+            answer.status().0
+        };
+        Self::Refused {
+            line: sample.line,
+            code: code.to_owned(),
+            has_fixed_key: sample.needs.is_empty(),
+        }
+    }
+}
+
 impl<'a> Deref for Lab<'a> {
     type Target = Baseline<'a>;
 
@@ -69,17 +96,19 @@ impl<'a> Lab<'a> {
         rule: &Method,
         allowed: Allowed,
     ) -> Result<Option<Self>> {
-        Self::open_with(server, samples, rule, allowed, |_| true).await
+        Ok(Self::open_with(server, samples, rule, allowed, |_| true)
+            .await?
+            .ok())
     }
 
-    /// Opens a lab for the method's samples that are `wanted`. `None` if none of them can merge and succeeds.
+    /// Opens a lab for the method's samples that are `wanted`, if any of them can merge and succeeds.
     pub(crate) async fn open_with(
         server: &'a Server,
         samples: &'a Samples,
         rule: &Method,
         allowed: Allowed,
         wanted: fn(&Sample) -> bool,
-    ) -> Result<Option<Self>> {
+    ) -> Result<Result<Self, Unusable>> {
         let callable = Vec::from_iter(samples.all().filter(|it| server.may_call(it)));
         let mut baseline = Baseline::new(rule, samples, allowed);
         baseline.samples.retain(|sample| wanted(sample));
@@ -94,8 +123,9 @@ impl<'a> Lab<'a> {
             deletable: RefCell::default(),
             all_samples: samples,
         };
-        let Some(first) = lab.find_scope(&own, &callable).await? else {
-            return Ok(None);
+        let first = match lab.find_scope(&own, &callable).await? {
+            Ok(first) => first,
+            Err(unusable) => return Ok(Err(unusable)),
         };
         for sample in own.iter().filter(|it| it.metadata == first.0.metadata) {
             lab.add_template(sample, &callable, &first.1).await?;
@@ -124,7 +154,16 @@ impl<'a> Lab<'a> {
             lab.baseline.templates.drain(fixed);
             lab.learn_writes().await?;
         }
-        Ok((lab.valid > 0).then_some(lab))
+        if lab.valid == 0 {
+            let refused = lab.templates.first().and_then(|template| {
+                Some(Unusable::refused(
+                    template.sample,
+                    template.answer.as_ref()?,
+                ))
+            });
+            return Ok(Err(refused.unwrap_or(Unusable::NoneMerges)));
+        }
+        Ok(Ok(lab))
     }
 
     /// Creates what the calls of a batch must share, such as their parent. Returns the first sample
@@ -133,7 +172,8 @@ impl<'a> Lab<'a> {
         &mut self,
         own: &[&'a Sample],
         all: &[&'a Sample],
-    ) -> Result<Option<(&'a Sample, Bytes)>> {
+    ) -> Result<Result<(&'a Sample, Bytes), Unusable>> {
+        let mut refused = None;
         for sample in own {
             let setups = relations::setups(sample, all, &Needs::default());
             let attempt = async || {
@@ -142,11 +182,15 @@ impl<'a> Lab<'a> {
                     return Ok(None);
                 };
                 let answer = self.server.call(None, sample, piece.message().clone());
-                Ok(answer.await?.accepts(sample).then_some((run, piece)))
+                Ok(Some((answer.await?, run, piece)))
             };
-            let Some((mut run, piece)) = self.server.patiently(attempt).await? else {
+            let Some((answer, mut run, piece)) = self.server.patiently(attempt).await? else {
                 continue;
             };
+            if !answer.accepts(sample) {
+                refused.get_or_insert_with(|| Unusable::refused(sample, &answer));
+                continue;
+            }
             let mut shared = Needs::default();
             for (pointer, value) in leaves(&sample.request) {
                 let unknown = Oddity::Changed(pointer, Change::Unknown { is_fresh: true });
@@ -166,9 +210,9 @@ impl<'a> Lab<'a> {
                 && !relations::reads_in_scope(sample, all).is_empty();
             self.scope_setups = setups;
             self.common.replace(run);
-            return Ok(Some((sample, piece.partition().clone())));
+            return Ok(Ok((sample, piece.partition().clone())));
         }
-        Ok(None)
+        Ok(Err(refused.unwrap_or(Unusable::NoneMerges)))
     }
 
     async fn add_template(

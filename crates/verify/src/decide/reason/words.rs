@@ -1,4 +1,4 @@
-//! Each reason in words. They have no values of samples, since they may become a comment in the policy.
+//! What each reason has found, in words. They have no values of samples, since they may become a comment in the policy.
 
 use std::{collections::BTreeSet, fmt};
 
@@ -9,6 +9,7 @@ use super::{Question, Reason, Unknown};
 use crate::{
     owner::refusal_answers::{OpenField, any_of},
     samples::sharing::why_apart,
+    trials::lab::Unusable,
 };
 
 /// What the owner promises by `reply.independent`.
@@ -40,26 +41,51 @@ fn about_refusals(fields: &[OpenField], is_read: bool) -> String {
 impl fmt::Display for Reason {
     fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::MayWrite => to.write_str("it may write; add --allow-writes, or write read: true in the policy"),
-            Self::NeedsRecords => to.write_str("other samples create its records; add --allow-writes"),
-            Self::Untested => to.write_str("it is enforced, but no samples were sent"),
-            Self::SamplesRefused => to.write_str("the server refuses its samples"),
+            Self::MayWrite => to.write_str("it may write"),
+            Self::NeedsRecords => to.write_str("other samples create its records"),
+            Self::Untested => to.write_str("it is enforced, but has no samples"),
+            Self::SamplesRefused { .. } => to.write_str("the server refuses its samples"),
             Self::SamplesNeedOthers => to.write_str("its samples need others to succeed first"),
-            Self::NothingCompared => to.write_str("its samples need the replies of others, which have not succeeded"),
-            Self::AllCallsFailed { last_error } => write!(to, "every single call failed, the last with {last_error}"),
+            Self::AllCallsFailed { last_error } => {
+                write!(to, "every single call failed, the last with {last_error}")
+            }
             Self::SamplesApart(separators) => to.write_str(&why_apart(separators).unwrap_or_default()),
-            Self::NotMerged { forwarded_for } if forwarded_for.is_empty() => to.write_str("no calls shared a batch; add samples that can"),
-            Self::NotMerged { forwarded_for } => write!(to, "no calls shared a batch; they were forwarded for: {}", forwarded_for.join(", ")),
+            Self::NotMerged { forwarded_for } if forwarded_for.is_empty() => to.write_str("no calls shared a batch"),
+            Self::NotMerged { forwarded_for } => {
+                write!(to, "no calls shared a batch; they were forwarded for: {}", forwarded_for.join(", "))
+            }
             Self::NoSharedAnswer => to.write_str("no shared batch succeeded"),
-            Self::NoUsableSample => to.write_str("it has no valid sample that can merge"),
-            Self::Trial { trial, kind, field } => write!(to, "{trial}: {}", kind.describe(field)),
-            Self::SampleDiffers { line, field } => write!(to, "for line {line}, {field} differs from that of a single call"),
-            Self::ReplacesList => to.write_str("a batch removed a record that was written before it, so the method replaces a whole list, and is no batch"),
+            Self::NoUsableSample(Unusable::NoneMerges) => to.write_str("none of its valid samples can join a batch"),
+            Self::NoUsableSample(Unusable::Refused { line, code, .. }) => write!(
+                to,
+                "a trial repeats each sample apart from the file's other lines, and then none succeeds: \
+                 line {line} gets {code}"
+            ),
+            Self::Trial { trial, kind, field, .. } => write!(to, "{trial}: {}", kind.describe(field)),
+            Self::SampleDiffers { line, field } => {
+                write!(to, "for line {line}, {field} differs from that of a single call")
+            }
+            Self::ReplacesList => to.write_str(
+                "a batch removed a record that was written before it, so the method replaces a whole list, \
+                 and is no batch",
+            ),
             Self::BatchRefused { status } => write!(to, "a batch of two valid calls fails with {status}"),
-            Self::EqualReadsDiffer { fields } => write!(to, "one sample was sent twice, and the answers differ in {fields}; if callers may share that, list it under audit.ignore"),
-            Self::NotAtomic(_) => to.write_str("one invalid call fails its whole batch, and the server keeps a part of that batch, so it is not atomic"),
-            Self::NotAtomicElsewhere { other } => write!(to, "the server keeps a part of a refused batch, as the samples of {other} have shown"),
-            Self::FinalStatus(codes) => write!(to, "one invalid call fails its whole batch with {}, which may also follow a commit", status_names(codes, " or ")),
+            Self::EqualReadsDiffer { fields } => {
+                write!(to, "one sample was sent twice, and the answers differ in {fields}")
+            }
+            Self::NotAtomic(_) => to.write_str(
+                "one invalid call fails its whole batch, and the server keeps a part of that batch, so it is \
+                 not atomic",
+            ),
+            Self::NotAtomicElsewhere { other } => write!(
+                to,
+                "the server keeps a part of a refused batch, as the samples of {other} have shown"
+            ),
+            Self::FinalStatus(codes) => write!(
+                to,
+                "one invalid call fails its whole batch with {}, which may also follow a commit",
+                status_names(codes, " or ")
+            ),
             Self::FormsUntested { why } => write!(to, "its two forms could not be compared, since {why}"),
             Self::FormsDiffer { how: why }
             | Self::NeedsSettings { why, .. }
@@ -69,18 +95,22 @@ impl fmt::Display for Reason {
             Self::SettingRefuted { path, why, .. } => write!(to, "{path} does not fit the server: {why}"),
             Self::SettingsInvalid { why: Some(why), error, .. } => write!(to, "{why}, and {error}"),
             Self::SettingsInvalid { why: None, error, .. } => to.write_str(error),
-            Self::CannotKeepApart { fields, error } => write!(to, "no sample set {}, and such calls cannot be kept apart: {error}", fields.join(", ")),
-            Self::KeyAliases { matching, wide_key, .. } => {
-                write!(to, "its parts do not line up with its entries, so a call that uses an alias of a key would be applied and then fail; if keys have no aliases, write {matching} and verify again")?;
-                match wide_key {
-                    Some(fields) => write!(to, ". Also, {}", Self::WideKey(fields.clone())),
-                    None => Ok(()),
-                }
-            }
-            Self::WideKey(fields) => write!(to, "writes whose keys agree only in part would share a batch, and might not see each other. If they draw on one balance or limit, set entry_key to the fields that they have in common; otherwise write `entry_key: [{fields}]`. Then add `on_duplicate_key: next_batch`"),
+            Self::CannotKeepApart { fields, error } => write!(
+                to,
+                "no sample set {}, and such calls cannot be kept apart: {error}",
+                fields.join(", ")
+            ),
+            Self::KeyAliases { .. } => to.write_str(
+                "its parts do not line up with its entries, so a call that uses an alias of a key would be \
+                 applied and then fail",
+            ),
+            Self::WideKey(_) => to.write_str(
+                "writes whose keys agree only in part would share a batch, and might not see each other",
+            ),
             Self::NeedsAtomic { has_statuses, bisects } => {
                 let risk = if *bisects {
-                    "on_error.bisect is not widened; if it is not one, remove on_error, which can then apply writes twice"
+                    "on_error.bisect is not widened; if it is not one, remove on_error, which can then apply \
+                     writes twice"
                 } else {
                     "its calls can share an error"
                 };
@@ -89,8 +119,13 @@ impl fmt::Display for Reason {
             Self::AtomicDeclined => to.write_str("a batch is not atomic, so its calls can share an error"),
             Self::NeedsIndependence => write!(to, "you have not confirmed that {INDEPENDENCE}"),
             Self::IndependenceDeclined => to.write_str("a refused entry can undo writes that get OK"),
-            Self::NeedsRefusals { fields, is_read } => write!(to, "you have not said {}", about_refusals(fields, *is_read)),
-            Self::RefusalsRefuted(trial) => write!(to, "the trials refute what was said about refusals, so the rule keeps its settings: {trial}"),
+            Self::NeedsRefusals { fields, is_read } => {
+                write!(to, "you have not said {}", about_refusals(fields, *is_read))
+            }
+            Self::RefusalsRefuted(trial) => write!(
+                to,
+                "the trials refute what was said about refusals, so the rule keeps its settings: {trial}"
+            ),
             Self::Unknown(unknown) => write!(to, "no trial could show {unknown}"),
         }
     }
@@ -99,23 +134,39 @@ impl fmt::Display for Reason {
 impl fmt::Display for Unknown {
     fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Untried => to.write_str("how the server treats batches; that needs a valid sample that can merge, for a write with {{run}} in its key"),
-            Self::Batches => to.write_str("how the server treats batches; add a second valid sample, or put {{run}} into the key"),
-            Self::IsRead { varying } => write!(to, "whether it is a read, since equal requests differ in {varying}; if it counts its calls, remove read: true"),
-            Self::Order => to.write_str("whether parts follow the order of the entries, since they repeat nothing of them; if the batch method answers in order, promise that with `match: position` under reply"),
-            Self::OrderOfEqualParts => to.write_str("whether parts follow the order of the entries; add samples whose answers differ, or reads that use their replies"),
-            Self::BatchSize => to.write_str("how large a batch may be; put {{run}} into the samples' keys"),
-            Self::StoredWhole { may_be_read: true } => to.write_str("whether an accepted batch is stored whole; if it changes nothing, write read: true"),
-            Self::StoredWhole { may_be_read: false } => to.write_str("whether an accepted batch is stored whole; add a read of what the samples write, with {{run}} in the key"),
-            Self::RefusedBatch => to.write_str("whether a refused batch stores anything; add a read of what the samples write"),
-            Self::InnerLists(lists) => write!(to, "whether an entry has one part, whatever its number of {}; add a sample with at least two", lists.join(" and ")),
-            Self::Counter { field } => write!(to, "whether callers need a {field} of their own: it counts requests, so the callers of a batch share it"),
-            Self::LackedField { field, source: Some(source) } => write!(to, "whether callers need {field}, which its parts lack; map it with reply.fill if the batch's {source} means the same, or add it to reply.lacks if they do not read it"),
-            Self::LackedField { field, source: None } => write!(to, "whether callers need {field}, which no policy can supply; add it to reply.lacks if they do not read it"),
-            Self::ReplyField(field) => write!(to, "whether each caller gets its own {field}; add samples that give it a fixed value, or pass --ignore {field} if callers do not read it"),
-            Self::RequestField(field) => write!(to, "whether calls that set {field} affect each other; add {{field: {field}, is: present}} to unbatchable_if"),
+            Self::Batches => to.write_str("how the server treats batches"),
+            Self::IsRead { varying } => {
+                write!(to, "whether it is a read, since equal requests differ in {varying}")
+            }
+            Self::Order => to.write_str(
+                "whether parts follow the order of the entries, since they repeat nothing of them",
+            ),
+            Self::OrderOfEqualParts => to.write_str(
+                "whether parts follow the order of the entries, since all samples get the same answer",
+            ),
+            Self::BatchSize => to.write_str("how large a batch may be"),
+            Self::StoredWhole { .. } => to.write_str("whether an accepted batch is stored whole"),
+            Self::RefusedBatch => to.write_str("whether a refused batch stores anything"),
+            Self::InnerLists(lists) => {
+                write!(to, "whether an entry has one part, whatever its number of {}", lists.join(" and "))
+            }
+            Self::Counter { field } => write!(
+                to,
+                "whether callers need a {field} of their own: it counts requests, so the callers of a batch \
+                 share it"
+            ),
+            Self::LackedField { field, source: Some(_) } => {
+                write!(to, "whether callers need {field}, which its parts lack")
+            }
+            Self::LackedField { field, source: None } => {
+                write!(to, "whether callers need {field}, which no policy can supply")
+            }
+            Self::ReplyField(field) => write!(to, "whether each caller gets its own {field}"),
+            Self::RequestField(field) => write!(to, "whether calls that set {field} affect each other"),
             Self::Independence => write!(to, "whether {INDEPENDENCE}"),
-            Self::GuessedAtomic => to.write_str("whether a batch is one transaction; ferry 0.1.4 only guessed on_error.atomic"),
+            Self::GuessedAtomic => {
+                to.write_str("whether a batch is one transaction; ferry 0.1.4 only guessed on_error.atomic")
+            }
             Self::Forms { why } => write!(to, "whether the server treats both forms alike, since {why}"),
         }
     }

@@ -1,0 +1,226 @@
+//! The one step that cures each reason. `tests/policy/verify/steps.yaml` has a scenario that takes it.
+
+use std::fmt;
+
+use super::{Question, Reason, Unknown};
+use crate::trials::{flaw::FlawKind, lab::Unusable};
+
+/// What the user does about a reason.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Step {
+    /// Changes the samples, the policy or the command in this way.
+    Change(String),
+    /// Answers a question at the end of the report.
+    Answer,
+    /// Follows the remedy in the reason's own words, which come from the loader or the scanner.
+    Stated,
+    /// Nothing cures it but another server.
+    None,
+}
+
+fn change(text: impl Into<String>) -> Step {
+    Step::Change(text.into())
+}
+
+impl Reason {
+    pub(crate) fn step(&self) -> Step {
+        match self {
+            Self::MayWrite => change("add --allow-writes, or write read: true in the policy"),
+            Self::NeedsRecords => change("add --allow-writes"),
+            Self::Untested => change("add samples for it"),
+            Self::SamplesRefused {
+                lacks_credentials: true,
+            } => change("give valid credentials with -H"),
+            Self::SamplesRefused { .. } | Self::AllCallsFailed { .. } => {
+                change("correct its samples, or give a header that the server needs with -H")
+            }
+            Self::SamplesNeedOthers => change("correct the samples whose replies they use"),
+            Self::NotMerged { .. } | Self::NoUsableSample(Unusable::NoneMerges) => {
+                change("add two valid samples that differ only in their entries")
+            }
+            Self::NoSharedAnswer => {
+                change("add valid samples, or check what the batch method requires")
+            }
+            Self::NoUsableSample(Unusable::Refused {
+                has_fixed_key: true,
+                ..
+            }) => change("put {{run}} into its key, so that each call has a record of its own"),
+            Self::NoUsableSample(Unusable::Refused { .. }) => change(
+                "write its key exactly as the sample that creates its record does, such as {{run}}-a, or use \
+                 that sample's reply",
+            ),
+            Self::Trial {
+                kind: FlawKind::KeptApart(Some(key)),
+                ..
+            } => change(key.remedy()),
+            Self::Trial {
+                kind: FlawKind::KeptApart(None),
+                ..
+            } => change("add samples that do not meet that condition"),
+            Self::Trial {
+                kind: FlawKind::NoPart,
+                ..
+            } => change("create its record in an earlier sample"),
+            Self::Trial {
+                large_batch: Some(calls),
+                ..
+            } => change(format!("set window.max_entries below {calls}")),
+            Self::Trial {
+                kind: FlawKind::Answer,
+                field,
+                ..
+            }
+            | Self::SampleDiffers { field, .. } => ignoring(field),
+            Self::EqualReadsDiffer { .. } => {
+                change("if callers may share that, list it under audit.ignore")
+            }
+            Self::FormsDiffer { .. } => change("remove or correct the lift"),
+            Self::FormsUntested { .. } => change(COMPARABLE_FORMS),
+            Self::NeedsSettings {
+                lines: Some(lines), ..
+            } => change(format!(
+                "write {} in its rule",
+                lines.replace('\n', " and ")
+            )),
+            Self::SettingRefuted { path, .. } => change(format!(
+                "remove {path} from its rule, and verify --write chooses again"
+            )),
+            Self::CannotKeepApart { fields, .. } => {
+                change(format!("add a sample that sets {}", fields.join(", ")))
+            }
+            Self::KeyAliases {
+                matching, wide_key, ..
+            } => {
+                let also = wide_key
+                    .iter()
+                    .map(|fields| format!(". Also, {}", choosing_key(fields)));
+                let also = String::from_iter(also);
+                change(format!(
+                    "if keys have no aliases, write {matching} and verify again{also}"
+                ))
+            }
+            Self::WideKey(fields) => change(choosing_key(fields)),
+            Self::RefusalsRefuted(_) => change("correct your answer to --refusals"),
+            Self::NeedsAtomic { .. } | Self::NeedsIndependence | Self::NeedsRefusals { .. } => {
+                Step::Answer
+            }
+            Self::SamplesApart(_)
+            | Self::NeedsSettings { lines: None, .. }
+            | Self::SettingsInvalid { .. }
+            | Self::Stopped(_)
+            | Self::NotWritten(_)
+            | Self::RefusalsUnreadable { .. } => Step::Stated,
+            Self::Trial {
+                kind: FlawKind::Records | FlawKind::AppliedTwice,
+                ..
+            }
+            | Self::ReplacesList
+            | Self::BatchRefused { .. }
+            | Self::NotAtomic(_)
+            | Self::NotAtomicElsewhere { .. }
+            | Self::FinalStatus(_)
+            | Self::AtomicDeclined
+            | Self::IndependenceDeclined => Step::None,
+            Self::Unknown(unknown) => unknown.step(),
+        }
+    }
+
+    /// The reason and its step in one line.
+    pub(crate) fn with_step(&self) -> String {
+        self.step().after(self)
+    }
+}
+
+const COMPARABLE_FORMS: &str =
+    "add valid samples with {{run}} in the key, and a read of what they write";
+
+impl Unknown {
+    fn step(&self) -> Step {
+        match self {
+            Self::Batches => change("add a second valid sample, or put {{run}} into the key"),
+            Self::IsRead { varying } => change(format!(
+                "if it counts its calls, remove read: true; otherwise pass --ignore {}",
+                varying.replace("reply.", "").replace(", ", ",")
+            )),
+            Self::Order => change(
+                "if the batch method answers in order, write `match: position` under reply. That is your \
+                 promise, which no trial can prove",
+            ),
+            Self::OrderOfEqualParts => change("add samples whose answers differ"),
+            Self::BatchSize => change("put {{run}} into the samples' keys"),
+            Self::StoredWhole { may_be_read: true } => {
+                change("if it changes nothing, write read: true")
+            }
+            Self::StoredWhole { may_be_read: false } | Self::RefusedBatch => {
+                change("add a read of what the samples write, with {{run}} in the key")
+            }
+            Self::InnerLists(_) => change("add a sample with at least two"),
+            Self::Counter { field } => change(format!(
+                "if they may share it, pass --ignore {field}; otherwise set `mode: off`"
+            )),
+            Self::LackedField {
+                source: Some(source),
+                ..
+            } => change(format!(
+                "map it with reply.fill if the batch's {source} means the same, or add it to reply.lacks if \
+                 they do not read it"
+            )),
+            Self::LackedField { source: None, .. } => {
+                change("add it to reply.lacks if they do not read it")
+            }
+            Self::ReplyField(field) => change(format!(
+                "add samples that give it a fixed value, or pass --ignore {field} if callers do not read it"
+            )),
+            Self::RequestField(field) => change(format!(
+                "add {{field: {field}, is: present}} to unbatchable_if"
+            )),
+            Self::Independence | Self::GuessedAtomic => Step::Answer,
+            Self::Forms { .. } => change(COMPARABLE_FORMS),
+        }
+    }
+}
+
+/// The step for a difference in the field at `path`. Only a field of the reply can be left out.
+fn ignoring(path: &str) -> Step {
+    let Some(within) = path.strip_prefix("reply.") else {
+        return Step::None;
+    };
+    let last = within.rsplit('.').next().unwrap_or(within);
+    let name = last.split('[').next().unwrap_or(last);
+    change(format!(
+        "if callers do not read {name}, pass --ignore {name}; otherwise no setting cures that"
+    ))
+}
+
+fn choosing_key(fields: &str) -> String {
+    format!(
+        "if writes draw on one balance or limit, set entry_key to the fields that they have in common; \
+         otherwise write `entry_key: [{fields}]`. Then add `on_duplicate_key: next_batch`"
+    )
+}
+
+impl Step {
+    /// Its words, unless those of its reason have them.
+    pub(crate) fn text(&self) -> Option<&str> {
+        match self {
+            Self::Change(text) => Some(text),
+            Self::Answer => Some("answer the question below"),
+            Self::Stated => None,
+            Self::None => Some("no setting cures that, so only a change of the server can"),
+        }
+    }
+
+    fn after(&self, finding: &dyn fmt::Display) -> String {
+        match self.text() {
+            Some(text) if *self != Self::Answer => format!("{finding}; {text}"),
+            _ => finding.to_string(),
+        }
+    }
+}
+
+impl Question {
+    /// The question and its step in one line.
+    pub(crate) fn with_step(&self) -> String {
+        self.reason.step().after(self)
+    }
+}
