@@ -176,7 +176,7 @@ pub(crate) fn any_of(fields: &[OpenField]) -> String {
     }
 }
 
-/// The question about these `fields`, with a line for each.
+/// The question about these `fields`, with a line for each, and an example.
 pub(crate) fn question(batch_method: &str, fields: &[OpenField], is_read: bool) -> Vec<String> {
     let names = any_of(fields);
     let head = if is_read {
@@ -191,7 +191,15 @@ pub(crate) fn question(batch_method: &str, fields: &[OpenField], is_read: bool) 
     let lines = fields
         .iter()
         .map(|field| format!("  {}: {}", field.path, field.seen));
-    std::iter::once(head).chain(lines).collect()
+    let example = if is_read {
+        "  For example, an OK reply might have `denied: true` beside an empty record."
+    } else {
+        "  For example, an OK reply might have `accepted: false` or `code: 409` for one entry."
+    };
+    std::iter::once(head)
+        .chain(lines)
+        .chain([example.to_owned()])
+        .collect()
 }
 
 /// How to answer that question at a terminal.

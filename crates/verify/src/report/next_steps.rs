@@ -454,7 +454,7 @@ impl<'a> Steps<'a> {
         let label = if findings.iter().any(may_undo_writes) {
             "After you have answered, or set that mode"
         } else if has_question {
-            "  If not"
+            "  If your answer is no, go on without those methods"
         } else {
             "Next"
         };

@@ -109,7 +109,10 @@ impl fmt::Display for Summary {
         }
 
         if self.has_blind_spot {
-            writeln!(to, "No trial can notice {BLIND_SPOT}.")?;
+            writeln!(
+                to,
+                "No trial can notice {BLIND_SPOT}. If a batch method refuses entries in such a way, set `mode: off` for its writes."
+            )?;
         }
 
         if !self.unverified.is_empty() {
