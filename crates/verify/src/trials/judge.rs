@@ -182,6 +182,8 @@ pub(crate) fn refusal_of_size(
     if rules.iter().any(|rule| answers_all(baseline, trial, rule)) {
         return None;
     }
+    // A key that keeps these calls apart says nothing about the server's limit.
+    let is_kept_apart = rules.iter().all(|rule| pieces(trial, rule).is_none());
     let (plan, mut findings) = (&baseline.rule.plan, Findings::default());
     let pieces = Vec::from_iter(trial.entries.iter().map(|it| &it.call.piece));
     let divided = plan.examine(
@@ -194,7 +196,7 @@ pub(crate) fn refusal_of_size(
     match (divided, findings.doubt) {
         (Ok(Divided::Rejected(error)), _) => Some(Status::new(error.code.into(), error.message)),
         (_, Some(more @ Doubt::More(_))) => Some(Status::ok(more.to_string())),
-        _ if baseline.is_fresh() && !rules.is_empty() => {
+        _ if baseline.is_fresh() && !is_kept_apart => {
             Some(Status::ok("some calls got no answer"))
         }
         _ => None,
