@@ -9,6 +9,7 @@ mod recordings;
 mod refusals;
 mod safety;
 mod sequential;
+mod steps;
 mod troubles;
 
 use serde_json::{Value, json};

@@ -13,7 +13,7 @@ use crate::{
         advice::{Advice, Topic},
         asks::Asks,
         conclusion::Conclusion,
-        reason::{Question, Reason},
+        reason::{Question, Reason, Severity},
     },
     report::diagnosis::Diagnosis,
     speed::{capacity::Capacity, cost::Cost},
@@ -227,6 +227,14 @@ impl Findings {
     /// Keeps a `diagnosis` that explains the verdict, or that shows real clients to gain nothing.
     pub(crate) fn on_diagnosis(&mut self, diagnosis: Diagnosis) {
         if self.skipped || self.has_merged && self.succeeded > 0 && !diagnosis.is_recorded {
+            return;
+        }
+        // After a failed trial, its samples went through the proxy unmerged for that reason alone.
+        let has_failed = self
+            .observed
+            .as_ref()
+            .is_some_and(|reason| reason.severity() == Severity::Failure);
+        if has_failed && !diagnosis.is_recorded && diagnosis.refusal.is_none() {
             return;
         }
         self.diagnosis = diagnosis;

@@ -46,8 +46,8 @@ impl Reason {
                 ..
             }) => change("put {{run}} into its key, so that each call has a record of its own"),
             Self::NoUsableSample(Unusable::Refused { .. }) => change(
-                "write its key exactly as the sample that creates its record does, such as {{run}}-a, or use \
-                 that sample's reply",
+                "give the sample that creates its record a placeholder that no earlier line has, such as \
+                 {{run}}-c, and use that in this sample's key",
             ),
             Self::Trial {
                 kind: FlawKind::KeptApart(Some(key)),
@@ -71,9 +71,10 @@ impl Reason {
                 ..
             }
             | Self::SampleDiffers { field, .. } => ignoring(field),
-            Self::EqualReadsDiffer { .. } => {
-                change("if callers may share that, list it under audit.ignore")
-            }
+            Self::EqualReadsDiffer { fields } => change(format!(
+                "if callers may share one answer, pass {}",
+                ignore_flag(fields)
+            )),
             Self::FormsDiffer { .. } => change("remove or correct the lift"),
             Self::FormsUntested { .. } => change(COMPARABLE_FORMS),
             Self::NeedsSettings {
@@ -139,8 +140,8 @@ impl Unknown {
         match self {
             Self::Batches => change("add a second valid sample, or put {{run}} into the key"),
             Self::IsRead { varying } => change(format!(
-                "if it counts its calls, remove read: true; otherwise pass --ignore {}",
-                varying.replace("reply.", "").replace(", ", ",")
+                "if it counts its calls, remove read: true; otherwise pass {}",
+                ignore_flag(varying)
             )),
             Self::Order => change(
                 "if the batch method answers in order, write `match: position` under reply. That is your \
@@ -151,7 +152,10 @@ impl Unknown {
             Self::StoredWhole { may_be_read: true } => {
                 change("if it changes nothing, write read: true")
             }
-            Self::StoredWhole { may_be_read: false } | Self::RefusedBatch => {
+            Self::RefusedBatch => {
+                change("add a read for each sample that writes, with {{run}} in the key")
+            }
+            Self::StoredWhole { may_be_read: false } => {
                 change("add a read of what the samples write, with {{run}} in the key")
             }
             Self::InnerLists(_) => change("add a sample with at least two"),
@@ -190,6 +194,14 @@ fn ignoring(path: &str) -> Step {
     change(format!(
         "if callers do not read {name}, pass --ignore {name}; otherwise no setting cures that"
     ))
+}
+
+/// The flag that leaves out these `fields` of the reply, which a comma and a space separate.
+fn ignore_flag(fields: &str) -> String {
+    format!(
+        "--ignore {}",
+        fields.replace("reply.", "").replace(", ", ",")
+    )
 }
 
 fn choosing_key(fields: &str) -> String {
