@@ -69,6 +69,8 @@ enum Quirk {
     None,
     /// A write of an existing id fails.
     Creates,
+    /// A write appends a row of its `owner`, and returns the new id.
+    AssignsIds,
     /// A batch with a key twice fails.
     RefusesRepeats,
     ReversesParts,
@@ -170,6 +172,9 @@ impl Rows {
     }
 
     fn put(&mut self, quirk: Quirk, mut row: Value, is_batch: bool) -> Result<Value, Code> {
+        if quirk == Quirk::AssignsIds && !text_of(&row, "owner").is_empty() {
+            row["id"] = json!(format!("row-{}", self.writes));
+        }
         let id = key_of(&row);
         if id.is_empty() || text_of(&row, "text") == "bad" || row.to_string().contains("\\u0001") {
             return Err(if quirk == Quirk::Crashes {

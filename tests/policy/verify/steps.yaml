@@ -129,6 +129,19 @@ scenarios:
     step: add a read for each sample that writes
     then: &with_reads
       samples: [['"two"}}', "\"two\"}}\n{\"method\": \"Get\", \"request\": {\"id\": \"{{run}}-a\"}}\n{\"method\": \"Get\", \"request\": {\"id\": \"{{run}}-b\"}}"]]
+  - server: assigns_ids
+    given:
+      proto: [["message Row { string id = 1; ", "message Row { string owner = 1; "]]
+      samples:
+        - ['"Put", "request": {"id": "{{run}}-a"', '"Put", "name": "a", "request": {"owner": "{{run}}-a"']
+        - ['"Put", "request": {"id": "{{run}}-b"', '"Put", "name": "b", "request": {"owner": "{{run}}-b"']
+        - *no_read_a
+        - *no_read_b
+      flags: [*complete]
+    reason: "Put fails --complete"
+    step: add a read of what the samples write
+    then:
+      samples: [['"two"}}', "\"two\"}}\n{\"method\": \"Get\", \"request\": {\"id\": \"{{a.id}}\"}}\n{\"method\": \"Get\", \"request\": {\"id\": \"{{b.id}}\"}}"]]
   - given:
       proto: [["message Found { string id = 1; ", "message Found { "]]
       policy: [*test_get]
