@@ -170,9 +170,19 @@ scenarios:
     reason: they have the same text, so entry_key keeps them apart
     step: remove entry_key and on_duplicate_key
     then: &no_key {policy: [["    entry_key: [text]\n    on_duplicate_key: next_batch\n", ""]]}
+  - given:
+      policy: [*wrong_key, ["mode: observe", "mode: observe\n    sort: true"]]
+      samples: [['"two"', '"one"']]
+    reason: they have the same text, so entry_key keeps them apart
+    step: remove entry_key and on_duplicate_key, and also sort,
+    then: {policy: [["    sort: true\n    entry_key: [text]\n    on_duplicate_key: next_batch\n", ""]]}
   - given: {policy: [*wrong_key]}
     reason: they have the same text, so entry_key keeps them apart
-    step: otherwise give each sample its own text, with {{run}} in it
+    step: "set on_duplicate_key: keep"
+    then: {policy: [["next_batch", "keep"]]}
+  - given: {policy: [*wrong_key]}
+    reason: they have the same text, so entry_key keeps them apart
+    step: Otherwise give each sample its own text, with {{run}} in it
     then: {samples: [['"one"', '"one {{run}}"'], ['"two"', '"two {{run}}"']]}
 
   # ---- Only the owner knows.

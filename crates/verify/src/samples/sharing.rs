@@ -61,6 +61,8 @@ pub(crate) enum Separator {
 pub(crate) struct KeySetting {
     fields: String,
     is_entry_key: bool,
+    /// Whether the rule has `sort`, which does not load without a key.
+    sorts: bool,
 }
 
 impl KeySetting {
@@ -80,6 +82,7 @@ impl KeySetting {
                 "key".to_owned()
             },
             is_entry_key,
+            sorts: !rule.plan.rules().sort_by.is_empty(),
         }
     }
 
@@ -87,13 +90,18 @@ impl KeySetting {
     /// be the owner's, and another key would let writes merge that do not now.
     pub(crate) fn remedy(&self) -> String {
         let fields = &self.fields;
-        let settings = if self.is_entry_key {
-            "entry_key and on_duplicate_key"
+        let (for_appends, settings) = if self.is_entry_key {
+            (
+                "If calls only append, and never depend on each other, set on_duplicate_key: keep. ",
+                "entry_key and on_duplicate_key",
+            )
         } else {
-            "reply.match"
+            ("", "reply.match")
         };
+        let sort = if self.sorts { ", and also sort," } else { "" };
         format!(
-            "if {fields} does not identify a record, remove {settings} from the rule, and verify --write chooses again; otherwise give each sample its own {fields}, with {{{{run}}}} in it"
+            "if other fields identify a record, remove {settings}{sort} from the rule, and verify --write chooses again. \
+             {for_appends}Otherwise give each sample its own {fields}, with {{{{run}}}} in it"
         )
     }
 }

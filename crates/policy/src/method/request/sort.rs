@@ -29,7 +29,9 @@ pub(crate) fn fields(
         Matching::Key(pairs) if rules.generated_id.is_none() => {
             return Some(pairs.iter().map(|pair| pair.entry.clone()).collect());
         }
-        _ => "needs a key; name the fields that identify a row with entry_key or reply.match.key",
+        _ => {
+            "needs a key; name the fields that identify a row with entry_key or reply.match.key, or remove sort"
+        }
     };
     found.add(at, format!("{path}: {what}"))
 }
