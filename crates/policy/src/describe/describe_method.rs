@@ -537,7 +537,7 @@ fn alone_if(plan: &Plan) -> String {
         && fields.all(|field| field.require == Require::Nothing)
     {
         let fields: Vec<_> = lift.fields.iter().map(|field| &*field.name).collect();
-        rules.push(format!("it has no field of {}", fields.join(", ")));
+        rules.push(format!("it does not set {}", fields.join(" or ")));
     }
     rules.push(
         "it has a field that the descriptors do not have, or a protobuf group, or is larger than a \

@@ -95,7 +95,7 @@ fn a_plan_says_what_is_shared_lifted_and_left_empty() {
                 "  shared     region -> region (1), cf -> cf (3), once a batch\n",
                 "  left empty ttls, pairs[].error\n",
                 "  partition  cf, region must be equal within a batch\n",
-                "  unbatched  ttl is present; it has no field of key, value; it has a field",
+                "  unbatched  ttl is present; it does not set key or value; it has a field",
                 "  reply      copied to every caller; about the whole batch, not one call: error; at most",
             ],
         ),

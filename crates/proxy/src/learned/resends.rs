@@ -12,8 +12,8 @@ const FREQUENT_RESENDS: usize = 32;
 const SAMPLE_READS: usize = 20 * FREQUENT_RESENDS;
 
 const SET_MISSING: &str = "many reads are resent singly because their parts are empty or absent; \
-    reply.missing in the policy saves these calls. Set missing: empty only if a single call always \
-    gets an empty reply in that case, and a status only if it always gets that status. Set neither \
+    another value of reply.missing saves these calls. Set missing: empty only if a single call always \
+    gets an empty reply in that case. If it always gets one status, set that, as in missing: NOT_FOUND. Set neither \
     if the server also leaves a part empty or out when it fails to read it";
 
 #[derive(Debug)]

@@ -208,6 +208,20 @@ impl Reason {
         }
     }
 
+    /// Whether a report that gives this reason need not give the `other` too.
+    pub(crate) fn says(&self, other: &Self) -> bool {
+        let is_detail = matches!(
+            (self, other),
+            (
+                Self::AllCallsFailed { .. },
+                Self::SamplesRefused {
+                    lacks_credentials: false
+                }
+            )
+        );
+        self == other || is_detail
+    }
+
     /// Whether the trials have shown too little, so that those of other samples might show more.
     pub(crate) const fn is_inconclusive(&self) -> bool {
         match self {

@@ -209,5 +209,5 @@ pub(crate) fn atomic_question(batch_method: &str, has_statuses: bool) -> String 
             "Does {batch_method} store either all entries of a request or none, whatever the error?"
         )
     };
-    format!("{question} An OK reply must otherwise mean stored: verify cannot notice {BLIND_SPOT}.")
+    format!("{question} Say no if it can report {BLIND_SPOT}: verify cannot notice that.")
 }

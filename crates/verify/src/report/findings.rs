@@ -239,7 +239,11 @@ impl Findings {
         }
         self.diagnosis = diagnosis;
         if let Some(reason) = self.diagnosis.reason()
-            && self.observed.clone().or(self.vacuous()).as_ref() != Some(&reason)
+            && self
+                .observed
+                .clone()
+                .or(self.vacuous())
+                .is_none_or(|said| !said.says(&reason))
         {
             self.warnings.push(Warning::Doubt(reason));
         }

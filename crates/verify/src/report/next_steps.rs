@@ -217,7 +217,7 @@ impl<'a> Steps<'a> {
         gaps.needs_recording =
             samples.unapproved.is_empty() && !samples.all().any(|sample| sample.is_recorded);
         self.lines.push(if gaps.needs_recording {
-            format!("  Edit {}, or record a client.", options.samples.display())
+            format!("  Edit {} and verify again, or record a client with the command below.", options.samples.display())
         } else {
             format!(
                 "  No such call was recorded. If another client makes them, point it at {} and run: {}",
@@ -444,7 +444,9 @@ impl<'a> Steps<'a> {
                 && found.diagnosis.reason().is_none()
                 && (!is_enforced(found) || found.has_failed_trial())
         };
-        let can_batch = findings.iter().any(is_enforced) && (is_ok || options.write)
+        let has_failed_check = !is_ok && (options.strict || options.complete);
+        let can_batch = findings.iter().any(is_enforced)
+            && (is_ok || options.write && !has_failed_check)
             || findings.is_empty() && is_ok;
         let needs_writes = gaps.needs_approval || findings.iter().any(|found| found.skipped);
         let unsafe_rules = self.bisecting_without_promise();
@@ -454,7 +456,7 @@ impl<'a> Steps<'a> {
         let label = if findings.iter().any(may_undo_writes) {
             "After you have answered, or set that mode"
         } else if has_question {
-            "  If your answer is no, go on without those methods"
+            "If your answer is no, go on without those methods"
         } else {
             "Next"
         };
@@ -504,9 +506,7 @@ impl<'a> Steps<'a> {
     fn command(&mut self, label: &str, command: &str) {
         let commands = &self.options.commands;
         if command == commands.proxy || command == commands.record {
-            let indent = &label[..label.len() - label.trim_start().len()];
-            self.lines
-                .push(format!("{indent}{}", address_line(self.policy)));
+            self.lines.push(address_line(self.policy));
         }
         self.lines.push(format!("{label}: {command}"));
     }

@@ -120,7 +120,11 @@ fn settings(draft: &Draft<'_>, selector: &str, value: &str) -> Vec<Setting> {
         && let Some(pairs) = matching["key"].as_object()
     {
         let fields = Vec::from_iter(pairs.keys().cloned()).join(", ");
-        settings.push(setting("entry_key", format!("[{fields}]"), ""));
+        settings.push(setting(
+            "entry_key",
+            format!("[{fields}]"),
+            "Copied from reply.match. It should identify a record.",
+        ));
     }
     settings.push(setting(ON_DUPLICATE_KEY, value, ""));
     settings
