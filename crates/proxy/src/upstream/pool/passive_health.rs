@@ -16,11 +16,14 @@ use std::{
 
 use ferry_layers::lock::lock;
 use http::{HeaderMap, StatusCode};
+use tokio::time::Instant;
 use tonic::{Code, Status};
 
 use super::{
-    call_error::of_http, connection_pool::ConnectionPool, endpoint_picker::EndpointPicker,
-    shared_errors::are_shared,
+    call_error::of_http,
+    connection_pool::ConnectionPool,
+    endpoint_picker::EndpointPicker,
+    shared_errors::{Answer, are_shared},
 };
 use crate::call::codes::Topic;
 
@@ -95,7 +98,7 @@ pub(crate) struct ErrorShare {
     per_million: AtomicU32,
     answers: AtomicU32,
     /// The statuses of the latest answers, from the oldest on.
-    statuses: Mutex<VecDeque<Code>>,
+    statuses: Mutex<VecDeque<Answer>>,
 }
 
 impl ErrorShare {
@@ -121,7 +124,10 @@ impl ErrorShare {
         if statuses.len() == Self::ANSWERS as usize {
             statuses.pop_front();
         }
-        statuses.push_back(code);
+        statuses.push_back(Answer {
+            code,
+            at: Instant::now(),
+        });
     }
 
     /// Whether the address of `rival` returns the same errors about as often.

@@ -3,8 +3,10 @@
 //!
 //! An overloaded address answers seldom. Its few answers are a noisy sample, and most of them may be
 //! from before the callers changed their requests. So shares are compared by likelihood ratios, and
-//! the latest answers overrule older ones that they contradict.
+//! the latest answers overrule older ones that they contradict. Answers from the same period show a
+//! difference whatever the callers did, so they decide first.
 
+use tokio::time::Instant;
 use tonic::Code;
 
 use crate::call::codes::Topic;
@@ -15,28 +17,42 @@ const SIMILAR_SHARE: f64 = 0.15;
 const DECISIVE_RATIO: f64 = 20.0;
 /// The highest share of errors that is assumed, so that one success never decides alone.
 const MAX_SHARE: f64 = 0.99;
+/// A rival needs this many successes to show that it serves what another address fails.
+const MIN_SUCCESSES: usize = 3;
+
+/// The status of one answer, and when it came.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Answer {
+    pub(super) code: Code,
+    pub(super) at: Instant,
+}
 
 /// Whether an address with the answers `rival` now returns the errors in `own` about as often. Both
 /// lists begin with the oldest answer.
-pub(super) fn are_shared(own: &[Code], rival: &[Code]) -> bool {
-    let errors = || own.iter().filter(|code| **code != Code::Ok);
-    let statuses = errors().fold(0, |bits, code| bits | bit(*code));
+pub(super) fn are_shared(own: &[Answer], rival: &[Answer]) -> bool {
+    let errors = || own.iter().filter(|answer| answer.code != Code::Ok);
+    let statuses = errors().fold(0, |bits, answer| bits | bit(answer.code));
     // A timeout or a refusal does not show that the rival would have served the call.
-    let is_alike = |code: &&Code| statuses & bit(**code) != 0 || Topic::of(**code).is_transient();
-    let all = Sample {
-        errors: rival.iter().filter(is_alike).count(),
-        answers: rival.len(),
+    let is_alike = |it: &&Answer| statuses & bit(it.code) != 0 || Topic::of(it.code).is_transient();
+    let sample = |answers: &[Answer]| Sample {
+        errors: answers.iter().filter(is_alike).count(),
+        answers: answers.len(),
     };
+    let all = sample(rival);
     if statuses == 0 || all.errors == 0 {
         return false;
     }
     let share = (errors().count() as f64 / own.len() as f64).min(MAX_SHARE);
-    if all.share() > share - SIMILAR_SHARE || !all.favours(all.share(), share) {
+    let same_period = sample(&rival[rival.partition_point(|answer| answer.at < own[0].at)..]);
+    if same_period.answers - same_period.errors >= MIN_SUCCESSES && same_period.is_below(share) {
+        return false;
+    }
+    if all.share() > share - SIMILAR_SHARE || !all.is_below(share) {
         return true;
     }
     let (mut latest, mut earlier) = (Sample::default(), all);
-    rival.iter().rev().any(|code| {
-        let error = usize::from(is_alike(&code));
+    rival.iter().rev().any(|answer| {
+        let error = usize::from(is_alike(&answer));
         latest.errors += error;
         latest.answers += 1;
         earlier.errors -= error;
@@ -59,6 +75,11 @@ struct Sample {
 impl Sample {
     fn share(self) -> f64 {
         self.errors as f64 / self.answers as f64
+    }
+
+    /// Whether these answers decisively show a lower share of errors than this one.
+    fn is_below(self, share: f64) -> bool {
+        self.share() < share && self.favours(self.share(), share)
     }
 
     /// The chance that the next answer is an error, by Laplace's rule of succession.

@@ -101,10 +101,11 @@ fn misses_send_no_calls_to_an_overloaded_replica() {
 
 #[test]
 fn a_replica_that_fails_alone_gets_no_more_than_its_share() {
-    let cases: [(&[Code], usize); 6] = [
+    let cases: [(&[Code], usize); 7] = [
         (&[NotFound], 0),
         (&[NotFound], 30),
         (&[NotFound], 60),
+        (&[NotFound], 80),
         (&[Unauthenticated], 0),
         (&[Unauthenticated], 60),
         (&[Unauthenticated], 90),
@@ -127,4 +128,14 @@ fn a_replica_that_fails_alone_gets_no_more_than_its_share() {
             assert!(share < fair + 0.05, "it gets {share} with {case:?}");
         }
     }
+}
+
+#[test]
+fn a_run_of_misses_does_not_hide_a_replica_without_data() {
+    let [empty, healthy] = [(); 2].map(|()| ErrorShare::default());
+    for call in 0..60 {
+        empty.count(NotFound);
+        healthy.count(if call < 45 { Code::Ok } else { NotFound });
+    }
+    assert!(!empty.is_shared_by(&healthy));
 }
