@@ -13,11 +13,9 @@ const DECREASE: f64 = 0.7;
 const INCREASE: f64 = 0.02;
 /// Number of consecutive successes over which the ceiling's step grows by another `INCREASE`.
 const STREAK: f64 = 100.0;
-/// A success adds at least its latency divided by this time. So however slow the upstream is, a ceiling that
-/// is in use doubles in about 7 s.
+/// After a spell of refusals, a success adds at least its latency divided by this time. So however slow the
+/// upstream is, a ceiling that is in use doubles in about 7 s.
 const RISE_TIME: Duration = Duration::from_secs(10);
-/// Refusals that recur after the ceiling has risen to this fraction of the last ones' level show a lasting limit.
-const RISEN: f64 = 0.85;
 /// Refusals are no accident once they exceed this share of the latest replies.
 const FREQUENT: f64 = 0.1;
 /// Weight of the newest reply in the smoothed share of refusals.
@@ -32,11 +30,11 @@ pub(super) struct Ceiling {
     batches: f64,
     /// Successes since it was last lowered.
     streak: f64,
-    /// The batches in flight at the last refusal that lowered it.
-    refused_at: Option<f64>,
-    /// The upstream has refused about that number twice, and not carried it since. Rising with time would
-    /// then only fail calls again and again.
-    has_limit: bool,
+    /// When it was last lowered, unless a batch that left later has succeeded.
+    lowered: Option<Instant>,
+    /// It rises with time up to here, like TCP's window up to its slow-start threshold. A whole spell of refusals
+    /// lowers this once. A lasting limit leaves the ceiling above it, and so is not probed any sooner.
+    threshold: f64,
     /// The most batches that were lately in flight with one that succeeded.
     carried: f64,
     /// The share of refusals among all batches, and among those that were alone in flight.
@@ -51,8 +49,8 @@ impl Default for Ceiling {
         Self {
             batches: f64::INFINITY,
             streak: 0.0,
-            refused_at: None,
-            has_limit: false,
+            lowered: None,
+            threshold: 0.0,
             carried: 0.0,
             refused: 0.0,
             refused_alone: 0.0,
@@ -83,26 +81,22 @@ impl Ceiling {
         if sample.outcome == Outcome::Success {
             self.carried = (CARRIED_KEPT * self.carried).max(in_flight);
             self.streak += 1.0;
-            if self
-                .refused_at
-                .take_if(|level| in_flight >= *level)
-                .is_some()
-            {
-                self.has_limit = false;
-            }
-            let by_time = if self.has_limit {
-                0.0
-            } else {
-                sample.rtt().div_duration_f64(RISE_TIME)
-            };
+            self.lowered.take_if(|lowered| *lowered <= sample.sent);
+            self.threshold = self.threshold.max(DECREASE * in_flight);
+            let by_time = sample.rtt().div_duration_f64(RISE_TIME);
+            let by_time = by_time.min(self.threshold - self.batches);
             self.batches += by_time.max(INCREASE * (1.0 + self.streak / STREAK));
         }
         let is_congestion =
             is_queueing || in_flight > self.carried.ceil() || self.refused > FREQUENT;
         if is_refused && is_congestion {
-            let before = self.refused_at.replace(in_flight);
-            self.has_limit |=
-                self.streak > 0.0 && before.is_some_and(|level| self.batches > RISEN * level);
+            let is_first = self.lowered.replace(sample.now).is_none();
+            if self.quota_until.is_some() {
+                // Lone batches are refused too, so these refusals show no limit on requests.
+                self.threshold = f64::INFINITY;
+            } else if is_first {
+                self.threshold = DECREASE * in_flight;
+            }
             self.batches = self.batches.min(DECREASE * in_flight).max(1.0);
             self.streak = 0.0;
         }
@@ -114,16 +108,18 @@ mod tests {
     use super::*;
     use crate::limit::HeldBack;
 
-    /// The refusals in this number of rounds at a server that takes 2 s, and holds at most `most` requests.
-    fn refusals(ceiling: &mut Ceiling, most: u32, rounds: u32) -> u32 {
-        let (sent, mut refused) = (Instant::now(), 0);
+    /// Runs `rounds` at a server that takes 2 s, and holds at most `most` requests. Returns its refusals.
+    fn refusals(ceiling: &mut Ceiling, now: &mut Instant, most: u32, rounds: u32) -> u32 {
+        let mut refused = 0;
         for _ in 0..rounds {
+            let sent = *now;
+            *now += Duration::from_secs(2);
             let allowed = ceiling.batches().min(20.0) as u32;
-            for in_flight in 1..=allowed.min(most + 1) {
+            for in_flight in (1..=allowed).rev() {
                 let is_refused = in_flight > most;
                 let sample = Sample {
                     sent,
-                    now: sent + Duration::from_secs(2),
+                    now: *now,
                     entries: 1,
                     in_flight,
                     held_back: HeldBack::Batch,
@@ -135,7 +131,7 @@ mod tests {
                         Outcome::Success
                     },
                 };
-                ceiling.learn(&sample, false);
+                ceiling.learn(&sample, true);
                 refused += u32::from(is_refused);
             }
         }
@@ -144,9 +140,21 @@ mod tests {
 
     #[test]
     fn a_lasting_limit_is_probed_seldom_and_its_end_is_found() {
-        let mut ceiling = Ceiling::default();
-        assert!(refusals(&mut ceiling, 8, 100) <= 10);
-        refusals(&mut ceiling, 100, 30);
+        let (mut ceiling, mut now) = (Ceiling::default(), Instant::now());
+        refusals(&mut ceiling, &mut now, 20, 5);
+        refusals(&mut ceiling, &mut now, 8, 10);
+        assert!(refusals(&mut ceiling, &mut now, 8, 100) <= 8);
+        refusals(&mut ceiling, &mut now, 100, 30);
         assert!(ceiling.batches() > 20.0);
+    }
+
+    #[test]
+    fn a_spell_of_refusals_costs_little_once_it_has_ended() {
+        let (mut ceiling, mut now) = (Ceiling::default(), Instant::now());
+        refusals(&mut ceiling, &mut now, 20, 5);
+        refusals(&mut ceiling, &mut now, 0, 2);
+        assert!(ceiling.batches() < 2.0);
+        refusals(&mut ceiling, &mut now, 20, 20);
+        assert!(ceiling.batches() > 10.0, "{ceiling:?}");
     }
 }
