@@ -182,7 +182,7 @@ scenarios:
     then: {policy: [["next_batch", "keep"]]}
   - given: {policy: [*wrong_key]}
     reason: they have the same text, so entry_key keeps them apart
-    step: Otherwise give each sample its own text, with {{run}} in it
+    step: give each sample its own text, with {{run}} in it
     then: {samples: [['"one"', '"one {{run}}"'], ['"two"', '"two {{run}}"']]}
 
   # ---- Only the owner knows.

@@ -66,8 +66,14 @@ pub(crate) struct KeySetting {
 }
 
 impl KeySetting {
-    pub(crate) fn of(rule: &Method) -> Self {
-        let is_entry_key = rule.plan.keys() == KeyUse::Distinct;
+    /// The setting of `rule` that keeps some of these calls apart. A rule can have both.
+    pub(crate) fn of<'a>(rule: &Method, calls: impl IntoIterator<Item = &'a Piece>) -> Self {
+        let mut seen = BTreeSet::new();
+        let is_new = |piece: &Piece| {
+            let keys = BTreeSet::from_iter(piece.key_hashes());
+            keys.into_iter().all(|key| seen.insert(*key))
+        };
+        let is_entry_key = rule.plan.keys() == KeyUse::Distinct && !calls.into_iter().all(is_new);
         let fields = match &rule.plan.rules().matching {
             Matching::Key(pairs) if !is_entry_key => {
                 Vec::from_iter(pairs.iter().map(|pair| pair.entry.name.clone()))
@@ -90,18 +96,19 @@ impl KeySetting {
     /// be the owner's, and another key would let writes merge that do not now.
     pub(crate) fn remedy(&self) -> String {
         let fields = &self.fields;
-        let (for_appends, settings) = if self.is_entry_key {
+        let (settings, without_key) = if self.is_entry_key {
             (
-                "If calls only append, and never depend on each other, set on_duplicate_key: keep. ",
                 "entry_key and on_duplicate_key",
+                ". If no two calls can affect each other, set on_duplicate_key: keep",
             )
         } else {
-            ("", "reply.match")
+            ("reply.match", "")
         };
         let sort = if self.sorts { ", and also sort," } else { "" };
         format!(
-            "if other fields identify a record, remove {settings}{sort} from the rule, and verify --write chooses again. \
-             {for_appends}Otherwise give each sample its own {fields}, with {{{{run}}}} in it"
+            "give each sample its own {fields}, with {{{{run}}}} in it. Keep that key if calls that share it can affect \
+             each other, like withdrawals from one wallet. If they cannot, remove {settings}{sort} from the rule, and \
+             verify --write chooses again{without_key}"
         )
     }
 }
@@ -213,7 +220,7 @@ impl Sharing<'_> {
                 found.extend(fields.into_iter().map(|path| self.differing_field(path)));
             }
             if found.is_empty() {
-                found.push(Separator::SameKey(KeySetting::of(self.rule)));
+                found.push(Separator::SameKey(KeySetting::of(self.rule, [own, others])));
             }
             found
         });

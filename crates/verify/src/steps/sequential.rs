@@ -123,7 +123,7 @@ fn settings(draft: &Draft<'_>, selector: &str, value: &str) -> Vec<Setting> {
         settings.push(setting(
             "entry_key",
             format!("[{fields}]"),
-            "Copied from reply.match. It should identify a record.",
+            "Copied from reply.match.",
         ));
     }
     settings.push(setting(ON_DUPLICATE_KEY, value, ""));

@@ -196,9 +196,7 @@ pub(crate) fn refusal_of_size(
     match (divided, findings.doubt) {
         (Ok(Divided::Rejected(error)), _) => Some(Status::new(error.code.into(), error.message)),
         (_, Some(more @ Doubt::More(_))) => Some(Status::ok(more.to_string())),
-        _ if baseline.is_fresh() && !is_kept_apart => {
-            Some(Status::ok("some calls got no answer"))
-        }
+        _ if baseline.is_fresh() && !is_kept_apart => Some(Status::ok("some calls got no answer")),
         _ => None,
     }
 }
@@ -215,13 +213,12 @@ impl Judgement {
         for (trial, split) in splits {
             match split {
                 Split::Prevented if trial.purpose == Purpose::Valid => {
-                    let can_merge =
-                        |entry: &Entry| mergeable(rule, entry.call.piece.message()).is_some();
-                    let key = trial
+                    let pieces = trial
                         .entries
                         .iter()
-                        .all(can_merge)
-                        .then(|| KeySetting::of(rule));
+                        .map(|entry| mergeable(rule, entry.call.piece.message()));
+                    let key = Option::from_iter(pieces)
+                        .map(|pieces: Vec<_>| KeySetting::of(rule, &pieces));
                     judgement.flaws.push(Flaw::kept_apart(trial, key));
                 }
                 Split::Prevented => {
