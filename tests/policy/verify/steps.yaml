@@ -271,7 +271,7 @@ scenarios:
       proto: [["message Found { string id = 1;", "message Found { int32 price = 3; string id = 1;"]]
       policy: [*test_get]
     reason: reply.price differs from that of a single call
-    step: set window.max_entries below 8
+    step: set window.max_entries to 7
     then: {policy: [["max_entries: 11", "max_entries: 7"]]}
   - given:
       proto: [&hits ["message Found { string id = 1;", "message Found { int64 hits = 3; string id = 1;"]]

@@ -54,8 +54,8 @@ pub(crate) enum Reason {
     Trial {
         trial: String,
         kind: FlawKind,
-        /// The size of its batch, if smaller ones have passed.
-        large_batch: Option<usize>,
+        /// The largest batch that has passed, if only larger ones have failed.
+        passed_size: Option<usize>,
         field: String,
     },
     /// A sample got another answer through the proxy.
@@ -184,7 +184,7 @@ impl Reason {
         Self::Trial {
             trial: flaw.trial.clone(),
             kind: flaw.kind.clone(),
-            large_batch: flaw.is_of_large_batch().then_some(flaw.calls),
+            passed_size: flaw.passed_size,
             field: flaw.difference.field.clone(),
         }
     }

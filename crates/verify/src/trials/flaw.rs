@@ -20,6 +20,9 @@ pub(crate) struct Flaw {
     /// The number of calls in the trial.
     #[serde(skip)]
     pub(crate) calls: usize,
+    /// The largest batch that has passed, if only larger ones have failed.
+    #[serde(skip)]
+    pub(crate) passed_size: Option<usize>,
     #[serde(skip)]
     pub(crate) kind: FlawKind,
     /// Whether the caller is not told: it gets OK, or its write is applied twice.
@@ -48,6 +51,7 @@ impl Flaw {
             trial: trial.name.clone(),
             purpose: trial.purpose,
             calls: trial.entries.len(),
+            passed_size: None,
             kind,
             is_wrong,
             difference,

@@ -62,9 +62,11 @@ impl Reason {
                 ..
             } => change("create its record in an earlier sample"),
             Self::Trial {
-                large_batch: Some(calls),
+                passed_size: Some(calls),
                 ..
-            } => change(format!("set window.max_entries below {calls}")),
+            } => change(format!(
+                "set window.max_entries to {calls}, the largest batch that passed"
+            )),
             Self::Trial {
                 kind: FlawKind::Answer,
                 field,
