@@ -238,6 +238,22 @@ scenarios:
     reason: whether parts follow the order of the entries
     step: "write `match: position` under reply. That is your promise"
     then: {policy: [["{subresponse_field: rows", "{match: position, subresponse_field: rows"]]}
+  - server: assigns_ids
+    given:
+      proto: &assigned_id [["string text = 2; }\nmessage Rows", "string text = 2; string owner = 3; }\nmessage Rows"], ["rpc Get(Key)", "rpc Get(Owner)"], ["message Key {", "message Owner { string owner = 1; }\nmessage Key {"]]
+      policy:
+        - &by_assigned_id ["reply: {subresponse_field: rows}", "reply: {subresponse_field: rows, match: {key: {id: id}}}"]
+        - ["mode: observe", "mode: observe\n    unbatchable_if: [{field: id, is: empty}]"]
+        - &no_get ["  - selector: t.Table/Get\n    mode: off\n    read: true\n    call: t.Table/GetAll\n    batched_field: ids\n    lift: {fields: {id: ids}}\n    window: {max_entries: 11}\n    reply:\n      subresponse_field: rows\n", ""]
+      samples: &owners [['"id"', '"owner"']]
+    reason: they lack id
+    step: remove that condition if the server assigns it
+    then: {policy: [["    unbatchable_if: [{field: id, is: empty}]\n", ""]]}
+  - server: assigns_ids
+    given: {proto: *assigned_id, policy: [*by_assigned_id, *no_get], samples: *owners}
+    reason: the key of reply.match does not find the parts
+    step: "write `match: position` under reply"
+    then: {policy: [["{key: {id: id}}", "position"]]}
   - server: reverses_parts
     given:
       proto: [["rpc Put(", "rpc UpdateRow("]]

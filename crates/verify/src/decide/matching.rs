@@ -117,6 +117,9 @@ impl<'d> Inquiry<'_, 'd> {
             }
         }
         let is_by_position = matches!(self.rule().plan.rules().matching, Matching::Position(_));
+        if !is_by_position && !is_right && self.may_go_by_position() {
+            self.object(Reason::KeyFindsNoParts);
+        }
         if !is_right || !is_by_position {
             return;
         }
@@ -127,6 +130,20 @@ impl<'d> Inquiry<'_, 'd> {
             Order::Untested => self.ask(Unknown::OrderOfEqualParts, is_open),
             Order::Confirmed | Order::Irrelevant => {}
         }
+    }
+
+    /// Whether no trial speaks against `position`, and none for it.
+    fn may_go_by_position(&self) -> bool {
+        let (case, selector) = (self.case, self.case.selector());
+        let all = matches(&self.draft, selector, case.keys);
+        let mut by_position = all
+            .iter()
+            .filter(|found| found.settings[0].value == POSITION);
+        by_position.any(|Match { draft, .. }| {
+            case.judge(draft).divides_rightly()
+                && judge::order(case.baseline, &case.evidence.trials, draft.rule(selector))
+                    == Order::Unknown
+        })
     }
 
     /// Whether only the key finds the part of an update. No trial can guess a record's other names, such as

@@ -58,6 +58,8 @@ pub(crate) enum Reason {
         passed_size: Option<usize>,
         field: String,
     },
+    /// The key of `reply.match` finds no parts. Positions might, but no trial shows their order.
+    KeyFindsNoParts,
     /// A sample got another answer through the proxy.
     SampleDiffers {
         line: usize,
@@ -197,7 +199,8 @@ impl Reason {
             | Self::KeyAliases { severity, .. }
             | Self::RefusalsUnreadable { severity, .. } => *severity,
             Self::Trial { kind, .. } if kind.is_failure() => Severity::Failure,
-            Self::SampleDiffers { .. }
+            Self::KeyFindsNoParts
+            | Self::SampleDiffers { .. }
             | Self::ReplacesList
             | Self::BatchRefused { .. }
             | Self::EqualReadsDiffer { .. }

@@ -136,7 +136,12 @@ impl Diagnosis {
 fn unmerged(sharing: &Sharing<'_>, calls: &[Candidate]) -> Option<String> {
     let mut reasons = Vec::from_iter(calls.iter().filter_map(|call| sharing.scan(call).err()));
     if reasons.len() * 2 <= calls.len() {
-        reasons.retain(|reason| !matches!(reason, Separator::Condition(..) | Separator::CallId(_)));
+        reasons.retain(|reason| {
+            !matches!(
+                reason,
+                Separator::Condition(..) | Separator::UnsetKey(_) | Separator::CallId(_)
+            )
+        });
     }
     let why = reasons.first()?;
     Some(format!(

@@ -20,6 +20,7 @@ use serde_json::Value;
 use super::{
     has_value,
     message::{from_json, to_json},
+    relations::last_step,
 };
 
 /// The most calls, and the most elements of a list, whose fields are compared. Each field costs an encoding.
@@ -42,6 +43,8 @@ pub(crate) struct Candidate {
 pub(crate) enum Separator {
     /// A condition under `unbatchable_if` holds for this field.
     Condition(String, FieldState),
+    /// A write lacks this field, by which its part would be found, and a condition keeps it apart for that.
+    UnsetKey(String),
     /// This field lies outside the entries, and differs.
     Field(String),
     Header(String),
@@ -254,6 +257,9 @@ impl Sharing<'_> {
             {
                 Separator::CallId(path.clone())
             }
+            (Reason::Condition, Some((path, FieldState::Empty))) if self.finds_write_by(path) => {
+                Separator::UnsetKey(path.clone())
+            }
             (Reason::Condition, Some((path, state))) => Separator::Condition(path.clone(), *state),
             (Reason::ManyFields, _) => Separator::Message(
                 "they have over 64 fields or 16 KiB outside their entries".into(),
@@ -265,6 +271,14 @@ impl Sharing<'_> {
                 reason.as_str()
             )),
         })
+    }
+
+    /// Whether the rule is a write's, and matches its parts by the request's field at `path`.
+    fn finds_write_by(&self, path: &str) -> bool {
+        let rules = self.rule.plan.rules();
+        let is_key = |name: &str| last_step(name) == last_step(path);
+        !rules.read
+            && matches!(&rules.matching, Matching::Key(pairs) if pairs.iter().any(|pair| is_key(&pair.entry.name)))
     }
 
     fn may_lift(&self) -> bool {
@@ -431,6 +445,10 @@ impl fmt::Display for Separator {
                     "they lack {path}, which is under unbatchable_if; add two that set it"
                 )
             }
+            Self::UnsetKey(path) => write!(
+                to,
+                "they lack {path}, which is under unbatchable_if; add two that set it, or remove that condition if the server assigns it"
+            ),
             Self::Field(path) => write!(
                 to,
                 "they differ in {path}; add two that agree, or `call_id: {path}` {ONLY_NAMES}"

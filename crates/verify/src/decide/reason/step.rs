@@ -73,6 +73,7 @@ impl Reason {
                 ..
             }
             | Self::SampleDiffers { field, .. } => ignoring(field),
+            Self::KeyFindsNoParts => Unknown::Order.step(),
             Self::EqualReadsDiffer { fields } => change(format!(
                 "if callers may share one answer, pass {}",
                 ignore_flag(fields)
@@ -147,7 +148,7 @@ impl Unknown {
             )),
             Self::Order => change(
                 "if the batch method answers in order, write `match: position` under reply. That is your \
-                 promise, which no trial can prove",
+                 promise. Only a sample that reads a record by the returned id can test it",
             ),
             Self::OrderOfEqualParts => change("add samples whose answers differ"),
             Self::BatchSize => change("put {{run}} into the samples' keys"),

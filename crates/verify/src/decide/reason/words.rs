@@ -62,6 +62,10 @@ impl fmt::Display for Reason {
                  line {line} gets {code}"
             ),
             Self::Trial { trial, kind, field, .. } => write!(to, "{trial}: {}", kind.describe(field)),
+            Self::KeyFindsNoParts => to.write_str(
+                "the key of reply.match does not find the parts, as when the server assigns it, and no trial could \
+                 show their order",
+            ),
             Self::SampleDiffers { line, field } => {
                 write!(to, "for line {line}, {field} differs from that of a single call")
             }
