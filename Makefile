@@ -40,7 +40,7 @@ QUICK := --locked --no-fail-fast $(FILTER) -- --quiet --test-threads=$(TEST_THRE
 NEXTEST := FERRY_PYTHON="$(VENV)/bin/python" NODE_PATH="$(NODE)/node_modules" \
 	PATH="$$PATH:$$(dirname "$$(scripts/tool cargo-nextest)")" \
 	scripts/dev nextest run --locked --run-ignored all $(if $(FILTER),--no-tests=warn)
-# The examples have no test harness, so nextest cannot list them.
+# Without the examples, which `make test-all` runs by themselves: nextest cannot list them.
 TEST_TARGETS := --lib --test '*'
 SIMULATOR := --package ferry-simulator --lib --cargo-profile simulator
 # All of the sidecar, and nothing that needs RocksDB.
@@ -67,7 +67,7 @@ check: setup-check
 ##: test         the quick tests of every crate; needs only what the demo needs (FILTER=store::)
 .PHONY: test
 test:
-	scripts/test-total scripts/dev test --workspace --tests $(QUICK)
+	scripts/test-total scripts/dev test --workspace $(TEST_TARGETS) $(QUICK)
 
 ##: test-all     also the slow tests, and those with etcd, Prometheus, Chromium and other clients (FILTER=store::)
 .PHONY: test-all
