@@ -110,7 +110,7 @@ fn key_of(entry: &Value) -> String {
 impl Rows {
     fn answer(&mut self, quirk: Quirk, method: &str, asked: &Value) -> Result<Value, Code> {
         self.requests += 1;
-        let is_read = matches!(method, "Get" | "GetAll");
+        let is_read = matches!(method, "Get" | "GetAll" | "Find");
         let is_batch = method.ends_with("All");
         if is_batch && quirk == Quirk::HasStubs {
             return Err(Code::Unimplemented);
@@ -134,7 +134,14 @@ impl Rows {
         }
         let mut parts = Vec::new();
         for entry in &entries {
-            let part = if is_read {
+            let part = if method == "Find" {
+                let is_owned = |row: &&Value| row["owner"] == entry["owner"];
+                self.rows
+                    .values()
+                    .find(is_owned)
+                    .cloned()
+                    .ok_or(Code::NotFound)
+            } else if is_read {
                 self.rows.get(&key_of(entry)).cloned().ok_or(Code::NotFound)
             } else {
                 self.put(quirk, entry.clone(), is_batch)

@@ -142,6 +142,22 @@ scenarios:
     step: add a read of what the samples write
     then:
       samples: [['"two"}}', "\"two\"}}\n{\"method\": \"Get\", \"request\": {\"id\": \"{{a.id}}\"}}\n{\"method\": \"Get\", \"request\": {\"id\": \"{{b.id}}\"}}"]]
+  - server: assigns_ids
+    given:
+      proto:
+        - ["message Row { string id = 1; ", "message Row { string owner = 1; "]
+        - ["rpc Get(Key)", "rpc Find(Owner) returns (Found);\n  rpc Get(Key)"]
+        - ["message Key {", "message Owner { string owner = 1; }\nmessage Key {"]
+      samples:
+        - ['"Put", "request": {"id": "{{run}}-a"', '"Put", "name": "a", "request": {"owner": "{{run}}-a"']
+        - ['"Put", "request": {"id": "{{run}}-b"', '"Put", "name": "b", "request": {"owner": "{{run}}-b"']
+        - ['"id": "{{run}}-a', '"id": "{{a.id}}']
+        - ['"id": "{{run}}-b', '"id": "{{b.id}}']
+      flags: [[" --write", ""]]
+    reason: no trial can refute on_error.atomic
+    step: add such a read
+    then:
+      samples: [['"two"}}', "\"two\"}}\n{\"method\": \"Find\", \"request\": {\"owner\": \"{{run}}-a\"}}\n{\"method\": \"Find\", \"request\": {\"owner\": \"{{run}}-b\"}}"]]
   - given:
       proto: [["message Found { string id = 1; ", "message Found { "]]
       policy: [*test_get]

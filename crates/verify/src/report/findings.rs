@@ -24,6 +24,9 @@ use crate::{
     },
 };
 
+const UNTESTED_PROMISE: &str = "no trial can refute on_error.atomic, since the reads need an id that a refused batch \
+    does not return; if the service can find records by a field that callers send, add such a read";
+
 /// The result for the samples of one method.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct Findings {
@@ -207,6 +210,9 @@ impl Findings {
         self.has_enough_samples = !conclusion.needs_samples();
         self.shares_call_errors = conclusion.shares_call_errors;
         self.is_order_promised = conclusion.is_order_promised;
+        if conclusion.is_atomicity_untested {
+            self.warnings.push(Warning::Note(UNTESTED_PROMISE.into()));
+        }
         self.isolates_errors = !baseline.is_read()
             && baseline.can_read_back()
             && !conclusion.shares_errors
