@@ -82,6 +82,8 @@ enum Quirk {
     ReplacesAll,
     /// A batch stores other text than a single call.
     Garbles,
+    /// A batch of over eight entries stores other text than single calls.
+    GarblesLargeBatches,
     /// An invalid entry of a batch gets a code in its part.
     HasStatuses,
     /// A call of the batch method ignores all fields but the list.
@@ -128,6 +130,10 @@ impl Rows {
         if quirk == Quirk::RefusesRepeats && keys.len() < entries.len() {
             return Err(Code::InvalidArgument);
         }
+        let quirk = match quirk {
+            Quirk::GarblesLargeBatches if entries.len() > 8 => Quirk::Garbles,
+            other => other,
+        };
         let before = self.rows.clone();
         if quirk == Quirk::ReplacesAll && method == "PutAll" {
             self.rows.clear();

@@ -305,6 +305,10 @@ scenarios:
     reason: reply.price differs from that of a single call
     step: set window.max_entries to 7
     then: {policy: [["max_entries: 11", "max_entries: 7"]]}
+  - server: garbles_large_batches
+    reason: "a batch of 10 valid calls: the stored records differ"
+    step: if you know that the server treats batches above some size differently
+    then: {policy: [["max_entries: 10", "max_entries: 8"]]}
   - given:
       proto: [&hits ["message Found { string id = 1;", "message Found { int64 hits = 3; string id = 1;"]]
       policy: [*test_get]

@@ -10,7 +10,7 @@ use crate::{
     owner::refusal_answers::OpenField,
     samples::sharing::Separator,
     trials::{
-        flaw::{Flaw, FlawKind},
+        flaw::{Flaw, FlawKind, SizeEvidence},
         lab::Unusable,
     },
 };
@@ -54,8 +54,7 @@ pub(crate) enum Reason {
     Trial {
         trial: String,
         kind: FlawKind,
-        /// The largest batch that has passed, if only larger ones have failed.
-        passed_size: Option<usize>,
+        size: SizeEvidence,
         field: String,
     },
     /// The key of `reply.match` finds no parts. Positions might, but no trial shows their order.
@@ -186,7 +185,7 @@ impl Reason {
         Self::Trial {
             trial: flaw.trial.clone(),
             kind: flaw.kind.clone(),
-            passed_size: flaw.passed_size,
+            size: flaw.size,
             field: flaw.difference.field.clone(),
         }
     }

@@ -105,7 +105,10 @@ impl KeySetting {
                 ". If no two calls can affect each other, set on_duplicate_key: keep",
             )
         } else {
-            ("reply.match", "")
+            (
+                "reply.match",
+                ". Do so too if the server assigns that field",
+            )
         };
         let sort = if self.sorts { ", and also sort," } else { "" };
         format!(

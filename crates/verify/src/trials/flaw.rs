@@ -20,15 +20,24 @@ pub(crate) struct Flaw {
     /// The number of calls in the trial.
     #[serde(skip)]
     pub(crate) calls: usize,
-    /// The largest batch that has passed, if only larger ones have failed.
     #[serde(skip)]
-    pub(crate) passed_size: Option<usize>,
+    pub(crate) size: SizeEvidence,
     #[serde(skip)]
     pub(crate) kind: FlawKind,
     /// Whether the caller is not told: it gets OK, or its write is applied twice.
     pub(crate) is_wrong: bool,
     #[serde(flatten)]
     pub(crate) difference: Difference,
+}
+
+/// Whether the size of its batch may have caused a flaw.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum SizeEvidence {
+    None,
+    /// Only the large batch has failed. A rare entry explains that as well, and a smaller window would hide it.
+    Suspected,
+    /// Batches of the same reads pass up to this size.
+    PassesUpTo(usize),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,7 +60,7 @@ impl Flaw {
             trial: trial.name.clone(),
             purpose: trial.purpose,
             calls: trial.entries.len(),
-            passed_size: None,
+            size: SizeEvidence::None,
             kind,
             is_wrong,
             difference,

@@ -3,7 +3,10 @@
 use std::fmt;
 
 use super::{Question, Reason, Unknown};
-use crate::trials::{flaw::FlawKind, lab::Unusable};
+use crate::trials::{
+    flaw::{FlawKind, SizeEvidence},
+    lab::Unusable,
+};
 
 /// What the user does about a reason.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -62,7 +65,14 @@ impl Reason {
                 ..
             } => change("create its record in an earlier sample"),
             Self::Trial {
-                passed_size: Some(calls),
+                size: SizeEvidence::Suspected,
+                ..
+            } => change(
+                "if you know that the server treats batches above some size differently, set window.max_entries \
+                 to that size. Otherwise keep it observed: a rare entry may be the cause, which small trials miss",
+            ),
+            Self::Trial {
+                size: SizeEvidence::PassesUpTo(calls),
                 ..
             } => change(format!(
                 "set window.max_entries to {calls}, the largest batch that passed"
