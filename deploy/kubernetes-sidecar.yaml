@@ -120,7 +120,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       initContainers:
         - name: ferry
-          image: registry.example/ferry:0.1.8
+          image: registry.example/ferry:0.1.9
           # This makes the init container a sidecar.
           restartPolicy: Always
           args: [proxy, --policy, /etc/ferry/policy.yaml]
