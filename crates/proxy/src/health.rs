@@ -126,6 +126,15 @@ impl HealthService {
 }
 
 impl Known {
+    /// Tells the present upstream that a client watches. A reload may have replaced it.
+    fn on_watch(&self) {
+        if let Self::ToUpstream(upstream) = self
+            && let Some(upstream) = upstream()
+        {
+            upstream.on_watch();
+        }
+    }
+
     fn status(&self, service: &str, state: ServingState) -> ServingStatus {
         match self {
             Self::Listed(all) if !service.is_empty() && !all.load().contains(service) => {
@@ -193,6 +202,7 @@ impl Health for HealthService {
                 let last_sent = last_sent?;
                 loop {
                     let state = *states.borrow_and_update();
+                    service.0.services.on_watch();
                     let status = service.0.services.status(&service.1, state);
                     let draining = state == ServingState::Draining;
                     if draining || last_sent != Some(status) {

@@ -315,6 +315,11 @@ impl RemoteClient {
         self.picker.serves(service)
     }
 
+    /// Notes that a client calls the health service's Watch.
+    pub(crate) fn on_watch(&self) {
+        self.picker.on_watch();
+    }
+
     /// Whether each endpoint can be reached, as far as is known, by its name in the policy.
     #[must_use]
     pub fn endpoints_up(&self) -> BTreeMap<String, bool> {

@@ -142,6 +142,11 @@ impl AddressSet {
         }
     }
 
+    /// Lets the polls fall back on Watch, because a client calls it.
+    pub(super) fn on_watch(&self) {
+        self.events.polled.on_watch();
+    }
+
     /// Keeps the polls frequent, because a call or a client's Watch depends on them.
     pub(super) fn on_use(&self) {
         self.events.polled.on_use();

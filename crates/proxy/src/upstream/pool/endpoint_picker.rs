@@ -199,6 +199,11 @@ impl EndpointPicker {
         sets().any(|set| set.serves(service))
     }
 
+    /// Notes that a client calls the health service's Watch.
+    pub(crate) fn on_watch(&self) {
+        self.address_sets.iter().for_each(|set| set.on_watch());
+    }
+
     /// Sends all calls to `at` at first, and not to the first endpoint.
     pub(crate) fn begin_at(&self, at: usize) {
         self.methods().fail_over(0, at);

@@ -50,6 +50,8 @@ pub(super) struct PolledServices {
     /// `""` is the whole server.
     names: watch::Sender<Vec<Arc<str>>>,
     used: watch::Sender<()>,
+    /// Whether a client has called Watch.
+    is_watched: Arc<AtomicBool>,
     /// Whether a poller has yet to hear of a use. Most calls only read this.
     awaits_use: Arc<AtomicBool>,
     /// How many addresses have a stale verdict. Most calls only read this, too.
@@ -64,6 +66,14 @@ impl PolledServices {
             all.extend(is_new.then(|| service.into()));
             is_new
         });
+    }
+
+    /// A client calls Watch, as it would at each address without ferry.
+    pub(super) fn on_watch(&self) {
+        if !self.is_watched.swap(true, Ordering::AcqRel) {
+            // A poller whose Check was refused would otherwise rest for a minute.
+            self.names.send_modify(|_| {});
+        }
     }
 
     /// A call or a client's Watch depends on the addresses' health.
@@ -131,7 +141,16 @@ pub(super) async fn poll_health(pool: &ConnectionPool, services: PolledServices)
             let connection = pool.first_connection().await;
             let used = services.next_use();
             let all = names.borrow_and_update().clone();
-            let round = poll_round(pool, &connection, &all, &mut sources, may_be_slow).await;
+            let may_watch = services.is_watched.load(Ordering::Acquire);
+            let round = poll_round(
+                pool,
+                &connection,
+                &all,
+                &mut sources,
+                may_watch,
+                may_be_slow,
+            )
+            .await;
             (connection, used, round)
         };
         let (connection, mut used, round) = refresh(stale.take(), next_round).await;
@@ -182,15 +201,19 @@ async fn poll_round(
     connection: &Arc<Connection>,
     services: &[Arc<str>],
     sources: &mut [Source],
+    may_watch: bool,
     may_be_slow: bool,
 ) -> Round {
     let mut took = Duration::ZERO;
     let (mut has_answer, mut is_silent) = (false, false);
     let (mut has_verdict, mut is_not_serving) = (false, false);
     for (service, source) in services.iter().zip(sources) {
-        let polled = source
-            .poll(connection, &pool.target, service, may_be_slow)
-            .await;
+        let target = &pool.target;
+        let polled = if may_watch {
+            source.poll(connection, target, service, may_be_slow).await
+        } else {
+            source.check(connection, target, service).await
+        };
         let is_covered = polled.answer == Answer::Verdict(ServingStatus::NotServing);
         pool.not_serving.set(service, is_covered, &pool.target);
         has_verdict |= polled.answer.is_verdict();

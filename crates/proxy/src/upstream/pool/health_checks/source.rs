@@ -1,7 +1,8 @@
 //! Gets an address's verdict on one service: from Check, or else from the first message of Watch.
 //!
 //! Clients with health checking call only Watch (gRFC A17), so a server may guard Check with credentials
-//! or let it run long. But Check comes first, since a handwritten Watch may not notice that it is cancelled.
+//! or let it run long. But a handwritten Watch may not notice that it is cancelled, and then each poll costs the
+//! server a thread for good. So Watch is called only if Check is of no use, and clients show that Watch is in use.
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
@@ -80,6 +81,24 @@ pub(super) struct Source {
 }
 
 impl Source {
+    /// Polls `service` with Check alone.
+    pub(super) async fn check(
+        &mut self,
+        connection: &Arc<Connection>,
+        target: &Target,
+        service: &Arc<str>,
+    ) -> Polled {
+        let checked = timed(
+            Arc::clone(connection),
+            target.clone(),
+            Method::Check,
+            Arc::clone(service),
+        )
+        .await;
+        self.has_working_check |= checked.answer.is_verdict() && checked.took < SLOW_CHECK;
+        checked
+    }
+
     /// Polls `service`. While Watch stands in, Check is tried again only in a poll that `may_be_slow`.
     pub(super) async fn poll(
         &mut self,

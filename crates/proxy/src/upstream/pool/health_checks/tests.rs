@@ -55,7 +55,14 @@ struct Replica {
 }
 
 impl Replica {
+    /// Its clients call Watch.
     async fn start(check: Does, watch: Does) -> Self {
+        let replica = Self::unwatched(check, watch).await;
+        replica.services.on_watch();
+        replica
+    }
+
+    async fn unwatched(check: Does, watch: Does) -> Self {
         let target = Target {
             address: Address::Tcp(([127, 0, 0, 1], 9).into()),
             name: "replica".into(),
@@ -219,6 +226,23 @@ async fn watch_stands_in_for_an_unusable_check() {
             }
         }
         assert!(lock(&replica.service).checks <= max_checks, "{check:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn watch_is_not_called_before_a_client_calls_it() {
+    for check in [
+        Does::Fail(Code::Unauthenticated),
+        Does::Fail(Code::Unavailable),
+        HANGS,
+    ] {
+        let replica = Replica::unwatched(check, QUICK).await;
+        replica.stop_serving();
+        replica.traffic(30 * SECOND).await;
+        assert_eq!(lock(&replica.service).watches, 0, "{check:?}");
+        replica.services.on_watch();
+        replica.traffic(7 * SECOND).await;
+        assert!(replica.is_avoided(), "{check:?}");
     }
 }
 
