@@ -10,12 +10,13 @@ mod apart;
 mod attempt;
 mod blame;
 mod election;
+mod entry_time;
 mod isolate;
 mod verdict;
 
 use std::{
     sync::{
-        Arc, Mutex,
+        Arc, Mutex, MutexGuard,
         atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
     task::{Context, Poll},
@@ -25,6 +26,7 @@ use std::{
 use bytes::Bytes;
 use ferry_layers::{
     batch::{Batch, BatchError},
+    clock::now,
     lock::lock,
 };
 use ferry_policy::{Method, OnError};
@@ -38,6 +40,7 @@ use self::{
     attempt::{Attempt, Share, code_of, in_time},
     blame::Blame,
     election::Backoff,
+    entry_time::EntryTime,
     isolate::Allowance,
 };
 use super::{
@@ -72,6 +75,7 @@ struct Resends {
     errors: MethodErrors,
     budget: RetryBudget,
     allowance: Allowance,
+    entry_time: Mutex<EntryTime>,
     has_write_ids: bool,
     requests: Arc<MethodRequests>,
 }
@@ -140,6 +144,7 @@ impl RetryLayer {
             errors,
             budget: RetryBudget::new(methods, counted.clone()),
             allowance: Allowance::default(),
+            entry_time: Mutex::default(),
             has_write_ids: has_write_ids(index),
             requests: Arc::default(),
         };
@@ -283,6 +288,10 @@ impl<S: Below> Recovering<S> {
         &self.rules.methods[self.batch.requests[0].method].budget
     }
 
+    fn entry_time(&self) -> MutexGuard<'_, EntryTime> {
+        lock(&self.rules.methods[self.batch.requests[0].method].entry_time)
+    }
+
     fn requests(&self) -> &Arc<MethodRequests> {
         &self.rules.methods[self.batch.requests[0].method].requests
     }
@@ -301,6 +310,8 @@ impl<S: Below> Recovering<S> {
         let answer = in_time(first, &batch.handed_over, retry).await;
         request.end(code_of(&answer));
         if let Ok(reply) = &answer {
+            self.entry_time()
+                .on_answer(batch.entries, now() - self.sent);
             audit::sample(batch, reply, || Batches::new(self.below.clone()));
         }
         let reply = match answer {

@@ -12,7 +12,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use ferry_layers::batch::BatchError;
+use ferry_layers::{batch::BatchError, clock::now};
 use futures_util::future::join_all;
 use tokio::time::timeout;
 use tonic::Status;
@@ -126,7 +126,8 @@ impl<S: Below> Recovering<S> {
     }
 
     /// Sends one read of `share`, whose batch got HTTP 504 as this `status`, and bisects the others if
-    /// that one is served. `None` if it is not: in an outage, bisection would double the calls.
+    /// that one is served. `None` if it is not, or if the size cannot be the cause: in an outage or a stall,
+    /// bisection would double the calls.
     pub(super) async fn bisect_if_served(&self, share: &Share, status: &Status) -> Option<Parts> {
         let batch = &self.batch;
         let allowance = &self.rules.methods[batch.requests[0].method].allowance;
@@ -135,7 +136,10 @@ impl<S: Below> Recovering<S> {
         // The other half of the time lets the callers retry before their deadlines.
         let patience = share.remains() / 2;
         let may_resend = matches!(Throttle::of(status), Throttle::After(pause) if pause < patience);
-        if !allowance.is_left() || !may_resend {
+        let is_stray = self
+            .entry_time()
+            .is_stray(batch.entries, now() - self.sent, now());
+        if is_stray || !allowance.is_left() || !may_resend {
             return None;
         }
         let mut lone = share.part(place..place + 1);
