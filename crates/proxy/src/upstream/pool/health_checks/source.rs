@@ -76,6 +76,8 @@ pub(super) struct Source {
     overtaken: Option<JoinHandle<Polled>>,
     /// Set while Watch stands in for Check: when Check is due for another try.
     retry_check_at: Option<Instant>,
+    /// What Watch said when a Check that has worked began to fail, and when. It is not asked again while that lasts.
+    stand_in: Option<(Answer, Instant)>,
     /// Until then, a failed Check is not followed by Watch.
     skip_watch_until: Option<Instant>,
 }
@@ -153,6 +155,15 @@ impl Source {
                 }
             },
         };
+        let is_over = |(_, at): &mut (Answer, Instant)| {
+            checked.answer.is_verdict() && at.elapsed() > SKIP_FOR
+        };
+        self.stand_in.take_if(is_over);
+        if let Some((answer, _)) = self.stand_in
+            && matches!(checked.answer, Answer::Failed | Answer::Silent)
+        {
+            return Polled { answer, ..checked };
+        }
         let skips_watch = self.skip_watch_until.is_some_and(|at| Instant::now() < at);
         if !checked.answer.needs_watch() || checked.answer == Answer::Failed && skips_watch {
             return checked;
@@ -168,6 +179,9 @@ impl Source {
                 if failure == Answer::Failed
                     || failure == Answer::Silent && self.has_working_check =>
             {
+                if self.has_working_check {
+                    self.stand_in = Some((watched.answer, Instant::now()));
+                }
                 Polled {
                     took: checked.took + watched.took,
                     ..watched

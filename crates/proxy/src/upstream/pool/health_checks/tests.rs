@@ -247,6 +247,22 @@ async fn watch_is_not_called_before_a_client_calls_it() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_spell_of_failed_checks_costs_one_watch() {
+    let replica = Replica::start(QUICK, QUICK).await;
+    for spell in 1..=2 {
+        replica.traffic(70 * SECOND).await;
+        assert!(!replica.is_avoided());
+        replica.stop_serving();
+        lock(&replica.service).check = Does::Fail(Code::Unavailable);
+        replica.traffic(100 * SECOND).await;
+        assert!(replica.is_avoided());
+        let mut service = lock(&replica.service);
+        assert_eq!(service.watches, spell);
+        (service.check, service.status) = (QUICK, ServingStatus::Serving);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_slow_check_counts_where_watch_is_of_no_use() {
     for watch in [ABSENT, HANGS, Does::Fail(Code::Unauthenticated)] {
         let replica = Replica::start(Does::Answer(4 * SECOND), watch).await;
