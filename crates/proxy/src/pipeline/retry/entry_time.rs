@@ -7,19 +7,30 @@ use std::time::{Duration, Instant};
 /// A stall without any answer explains further timeouts for this many times the gateway's timeout.
 const STALL_TIMEOUTS: u32 = 5;
 
+/// Answers this many times quicker than the timeout say nothing: they may be cache hits, and such a server has room for halves.
+const QUICK: u32 = 10;
+
 /// What the answered batches of a method say about its timeouts.
 #[derive(Debug, Default)]
 pub(super) struct EntryTime {
-    /// The least time that they took for each entry.
-    least: Option<Duration>,
+    /// The one that took the least time for each entry.
+    best: Option<Answered>,
     /// When a stray timeout came, unless an answer has followed. Batches grow in a stall, so their size misleads.
     stalled: Option<Instant>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Answered {
+    each: Duration,
+    took: Duration,
 }
 
 impl EntryTime {
     pub(super) fn on_answer(&mut self, entries: u32, took: Duration) {
         let each = took / entries.max(1);
-        self.least = Some(self.least.map_or(each, |least| least.min(each)));
+        if self.best.is_none_or(|best| each < best.each) {
+            self.best = Some(Answered { each, took });
+        }
         self.stalled = None;
     }
 
@@ -32,10 +43,15 @@ impl EntryTime {
         {
             return true;
         }
-        let Some(least) = self.least.filter(|least| *least < took / entries.max(1)) else {
+        self.best.take_if(|best| best.took * QUICK < took);
+        let Some(best) = self
+            .best
+            .as_mut()
+            .filter(|best| best.each < took / entries.max(1))
+        else {
             return false;
         };
-        self.least = Some(least * 2);
+        best.each *= 2;
         self.stalled = Some(now);
         true
     }
@@ -68,6 +84,13 @@ mod tests {
         assert!(time.is_stray(3, SECOND, began));
         assert!(time.is_stray(30, SECOND, began + 3 * SECOND));
         assert!(!time.is_stray(30, SECOND, began + 6 * SECOND));
+    }
+
+    #[test]
+    fn cache_hits_do_not_make_a_timeout_stray() {
+        let mut time = EntryTime::default();
+        time.on_answer(25, 2 * MS);
+        assert!(!time.is_stray(25, SECOND, now()));
     }
 
     #[test]
