@@ -28,8 +28,9 @@ impl Board {
         let (first, last) = (self.seeds.start, self.seeds.end - 1);
         let names = Vec::from_iter(self.rows.iter().map(|(row, _)| row.name())).join(" | ");
         let rule = "---|".repeat(self.rows.len() + 1);
+        let release = env!("CARGO_PKG_VERSION");
         format!(
-            "Per cent good / collapsed, on seeds {first} to {last}:\n\n| {subject} | {names} |\n|{rule}"
+            "Per cent good / collapsed with ferry {release}, on seeds {first} to {last}:\n\n| {subject} | {names} |\n|{rule}"
         )
     }
 
