@@ -31,7 +31,7 @@ linearizable:
 	scripts/dev test --locked --test main many_histories -- --ignored --nocapture
 
 RELEASE := 07af60c6
-RELEASES := $(RELEASE) 05fc8066 1a4f3e68 1712c2e0 760e0fb8 00a74c69 0986ff6d 79242617 03eec9a8 dd4d9120
+RELEASES := $(RELEASE) 05fc8066 1a4f3e68 1712c2e0 760e0fb8 00a74c69 0986ff6d 79242617 03eec9a8 dd4d9120 af27bae6
 .PHONY: test-upgrade
 test-upgrade: setup-build $(RELEASES:%=$(CACHE)/ferry-%-debug)
 	for release in $(RELEASES); do $(MAKE) test-upgrade-from FROM=$$release; done

@@ -1,7 +1,8 @@
-//! The items that the releases 1a4f3e68, 79242617 and dd4d9120 added, in the notation of the parent module.
+//! The public items that the releases 1a4f3e68, 79242617, dd4d9120 and af27bae6 added, in the
+//! notation of the parent module.
 //!
-//! With them, the lists also cover the releases 1712c2e0, 760e0fb8, 00a74c69, 0986ff6d and 03eec9a8:
-//! every item that those added is `#[doc(hidden)]`.
+//! With these items, the lists also cover the releases 1712c2e0, 760e0fb8, 00a74c69, 0986ff6d and
+//! 03eec9a8, which added only `#[doc(hidden)]` items.
 
 use std::{num::NonZeroU32, ops::RangeInclusive};
 
@@ -33,6 +34,7 @@ enums! {
 
 values! {
     telemetry::names::AUDITS: &str;
+    telemetry::names::BYPASSED: &str;
     telemetry::names::DISK_FREE: &str;
     telemetry::names::DISK_SIZE: &str;
     telemetry::names::DISK_USED: &str;
