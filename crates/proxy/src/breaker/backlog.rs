@@ -1,33 +1,42 @@
-//! Whether the upstream keeps up with single calls, as their waits show. PURE.
+//! Detects whether the upstream keeps up with unbatched calls, from how long calls wait and how
+//! many are shed. PURE (no clock, IO or async).
+//!
+//! A *backlog* is a noticeable wait, and *overload* is a long wait or a shed call. The ledger uses
+//! them to waive or shorten suspensions. The tests of guessed keys use a backlog to let calls merge
+//! sooner.
 
 use std::time::{Duration, Instant};
 
-/// A call that has waited this long shows a backlog. That finding holds for the second time.
+/// A call that has waited this long shows a backlog.
 const BACKLOGGED_AFTER: Duration = Duration::from_millis(250);
+/// How long a backlog is assumed to last after such a call.
 const BACKLOGGED_FOR: Duration = Duration::from_secs(1);
-/// A call shows overload once it has waited this long, and for this many latencies of a single call.
-/// A slow server alone causes shorter waits.
+/// A call shows overload once it has waited this long, and also for `OVERLOAD_LATENCIES` times the
+/// mean latency of a batch of one. A server that is merely slow causes shorter waits.
 const OVERLOAD_WAIT: Duration = Duration::from_secs(1);
 const OVERLOAD_LATENCIES: u32 = 4;
-/// Overload is lasting once calls have kept arriving for the first of these times, and had such waits for the second.
+/// Overload is lasting once the calls of one `Spell` have kept arriving for this long, and the
+/// spell has lasted for `LASTING_WAITS`.
 const LASTING_ARRIVALS: Duration = Duration::from_secs(2);
 const LASTING_WAITS: Duration = Duration::from_secs(10);
-/// It is also lasting above this share of shed calls, in which the newest call has this weight.
+/// Overload is also lasting while the share of shed calls exceeds this. From zero, that takes six
+/// shed calls in a row.
 const LASTING_SHED: f64 = 0.15;
+/// The weight of the newest call in the share of shed calls.
 const SHED_GAIN: f64 = 1.0 / 32.0;
-/// The newest latency is one part in this number of the mean.
+/// The newest latency has a weight of `1 / SMOOTHING` in the mean.
 const SMOOTHING: u32 = 4;
 
-/// How far the upstream is from carrying single calls.
+/// How badly the upstream is overloaded by unbatched calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Overload {
     /// A call has waited long, or was shed. It may be part of a burst that the upstream serves in time.
     Brief,
-    /// Many calls are shed, or have found a long queue for some time.
+    /// Many calls are shed, or calls have had long waits for some time.
     Lasting,
 }
 
-/// Calls that have waited long, each of which arrived before the one before it had left.
+/// An unbroken run of long waits: each call arrived before the previous one had left the queue.
 #[derive(Clone, Copy, Debug)]
 struct Spell {
     first_arrived: Instant,
@@ -40,12 +49,13 @@ pub(crate) struct Backlog {
     /// The mean latency of batches of one.
     latency: Option<Duration>,
     spell: Option<Spell>,
-    /// The share of the latest calls that ferry or the upstream has shed.
+    /// A moving average of the share of calls that ferry or the upstream has shed. Each completed
+    /// batch of one counts as a call that was not shed.
     shed: f64,
 }
 
 impl Backlog {
-    /// Notes that a call has `waited`. Returns whether there is a backlog.
+    /// Records that a call has `waited`. Returns whether there is a backlog.
     pub(crate) fn on_wait(&mut self, now: Instant, waited: Duration) -> bool {
         if waited >= BACKLOGGED_AFTER {
             self.until = Some(now + BACKLOGGED_FOR);
@@ -59,7 +69,8 @@ impl Backlog {
         self.shed -= SHED_GAIN * self.shed;
     }
 
-    /// The overload that a shed call shows. Its deadline may just have been short.
+    /// Records a shed call, and returns the overload that it shows. A few shed calls show only
+    /// brief overload, since their deadlines may have been short.
     pub(super) fn on_shed(&mut self) -> Overload {
         self.shed += SHED_GAIN * (1.0 - self.shed);
         if self.shed > LASTING_SHED {
@@ -69,8 +80,9 @@ impl Backlog {
         }
     }
 
-    /// The overload that a call shows which leaves `now`, and has `waited`. Patient callers are shed
-    /// late or never, so their wait must show it too.
+    /// Records that a call leaves the queue after it has `waited`, and returns the overload that
+    /// this shows, if any. Shedding alone would miss overload, because calls with long deadlines
+    /// are shed late or never.
     pub(super) fn overload(&mut self, now: Instant, waited: Duration) -> Option<Overload> {
         if waited < OVERLOAD_WAIT.max(self.latency? * OVERLOAD_LATENCIES) {
             return None;

@@ -1,8 +1,17 @@
-//! The back-off of one partition, identity or method, under one schedule. PURE.
+//! The back-off of one partition, identity or method, under one [`Schedule`]. The ledger owns the
+//! back-offs, and passes events to them. PURE (no clock, IO or async).
 //!
-//! A harmful batch is a strike, and runs up a debt. Enough strikes suspend merging, and a relapse
-//! doubles the suspension. Where the schedule allows it, the calls that later batches save pay the
-//! debt off, and the strikes with it.
+//! Each harmful batch is a *strike*, and adds its cost in upstream calls to a *debt*. Enough
+//! strikes suspend merging. A *relapse* is a suspension that begins soon after the previous one,
+//! and lasts twice as long. Under `Schedule::Brief`, the calls that later batches save pay off the
+//! debt, which also clears the strikes.
+//!
+//! For example, three batches of a partition each take 5 more upstream calls than forwarding would
+//! have. The third suspends merging for 2 s, and leaves a debt of 5. If later batches save 5 calls,
+//! the debt is cleared. If instead another batch does harm within 2 s of the suspension's end,
+//! merging is suspended for 4 s.
+//!
+//! The *parts* of a method are its identities, and the parts of an identity are its partitions.
 
 use std::time::{Duration, Instant};
 
@@ -14,22 +23,28 @@ use super::{
     terms::{Exit, Reach, Schedule, Trigger},
 };
 
-/// A suspension widens only if this many parts of an identity or a method agree, and none of its shared
-/// batches has been answered for this long.
+/// Under `Reach::Widening`, an identity or a method is suspended only if this many of its parts
+/// have had strikes.
 const AGREEING: usize = 3;
+/// The debt must also be this old. Any shared batch that saves calls clears the debt of its
+/// identity and its method.
 const UNDISPUTED: Duration = Duration::from_secs(2);
-/// How long strikes do not count after overload has ended a suspension. Otherwise an overloaded
-/// upstream would lose its batches again at once.
+/// How long strikes are ignored after overload has ended a suspension. Otherwise merging would be
+/// suspended again at once, while the upstream is still overloaded.
 const RESPITE: Duration = Duration::from_secs(30);
-/// The least time between two trials of a stub, or of a batch method that denies an identity.
+/// The least time that a suspension lasts before a reconnection ends it early, for another trial of
+/// a stub.
 const BETWEEN_TRIALS: Duration = Duration::from_secs(30);
-/// Under overload it is at most one part in this number of the suspension. A trial then risks one call, while many are shed.
+/// Overload ends the suspension for a stub or a denied identity after `1 / OVERLOADED_SHARE` of its
+/// length, or after `BETWEEN_TRIALS` if that is shorter. The trial risks one call, while many are
+/// being shed.
 const OVERLOADED_SHARE: u32 = 60;
-/// The time until a stub's next trial if single calls get UNIMPLEMENTED too. A trial then fails
-/// only a call that would fail anyway.
+/// The time until a stub's next trial if unbatched calls get UNIMPLEMENTED too. The trial can then
+/// fail only a call that would fail anyway.
 const DISPUTED_LENGTH: Duration = Duration::from_secs(1);
 
-/// Batches also fail in an outage. Only a single call that succeeds between two of them blames merging.
+/// The state of the test that distinguishes harm by merging from an outage, in which batches fail
+/// too. Merging is blamed only if an unbatched call succeeds between two failed batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Probe {
     Unasked,
@@ -37,14 +52,14 @@ enum Probe {
     Succeeded(Instant),
 }
 
-/// The harmful batches that have not been made up for.
+/// The strikes and their cost, until they are paid off or forgotten.
 #[derive(Debug)]
 struct Debt {
-    /// In upstream calls.
+    /// The cost that remains to be paid off, in upstream calls.
     calls: u64,
     strikes: u32,
     since: Instant,
-    /// The partitions or identities that they belong to.
+    /// The hashes of up to `AGREEING` distinct parts that have had strikes.
     parts: Vec<u64>,
     probe: Probe,
 }
@@ -54,10 +69,11 @@ pub(super) struct Backoff {
     level: Level,
     schedule: Schedule,
     debt: Option<Debt>,
-    /// The latest strike, or the end of the suspension after it.
+    /// The time of the latest strike, or the end of the suspension that it caused.
     pub(super) last: Instant,
-    /// The latest suspension, which may have ended, and its length.
+    /// The latest suspension, which may have ended.
     latest: Option<Suspension>,
+    /// The nominal length of the latest suspension, which a relapse doubles.
     length: Duration,
     respite_until: Instant,
 }
@@ -79,7 +95,7 @@ impl Backoff {
         self.latest.as_ref().filter(|latest| latest.holds(now))
     }
 
-    /// Whether it has a debt that saved calls would pay off.
+    /// Returns whether there is a debt that saved calls would pay off.
     pub(super) const fn is_in_debt(&self) -> bool {
         self.schedule.is_paid_off() && self.debt.is_some()
     }
@@ -90,18 +106,21 @@ impl Backoff {
             .is_some_and(|debt| debt.probe == Probe::Due)
     }
 
-    /// Whether its latest suspension was for denied batches, and none has been served since.
+    /// Returns whether the latest suspension was for denied batches. That holds after the
+    /// suspension has ended too, until the back-off is reset, as when the batch method serves the
+    /// identity.
     pub(super) fn was_denied(&self) -> bool {
         self.latest.as_ref().map(Suspension::exit) == Some(Exit::Access)
     }
 
-    /// Whether it has nothing left to remember.
+    /// Returns whether the back-off can be dropped: it has no recent debt, and a new suspension
+    /// would not be a relapse.
     pub(super) fn is_settled(&self, now: Instant) -> bool {
         let is_owed = self.debt.is_some() && now < self.last + self.schedule.memory();
         !is_owed && !self.would_relapse(now)
     }
 
-    /// Whether a suspension that began now would be twice as long as the latest.
+    /// Returns whether a suspension that began `now` would be a relapse.
     fn would_relapse(&self, now: Instant) -> bool {
         let probation = if self.schedule.is_paid_off() {
             self.length
@@ -116,9 +135,10 @@ impl Backoff {
         !matches!(self.level, Level::Partition(_))
     }
 
-    /// Counts the `harm` of a batch of this `part`. Returns whether that suspends merging.
+    /// Records a strike for a batch of `part` that did `harm`. Returns whether it suspends merging.
     pub(super) fn strike(&mut self, now: Instant, part: u64, harm: &Harm) -> bool {
-        // Such a batch left before the suspension. A lasting one shows the latest evidence.
+        // Ignore a batch that fails during a suspension, since it was sent before the suspension
+        // began. A lasting suspension is replaced instead, to show the latest evidence.
         let is_late = self.suspension(now).is_some() && self.schedule != Schedule::Lasting;
         if is_late || now < self.respite_until {
             return false;
@@ -130,7 +150,8 @@ impl Backoff {
         is_convinced
     }
 
-    /// Adds to the debt. Returns whether the evidence is complete. If it lacks only a probe, one becomes due.
+    /// Adds a strike to the debt, and returns whether the evidence suffices for a suspension.
+    /// Requests a probe if the cause needs one, and at most one strike is missing.
     fn owe(&mut self, now: Instant, part: u64, harm: &Harm) -> bool {
         let terms = harm.evidence.trigger.terms();
         let has_parts = self.has_parts();
@@ -151,7 +172,7 @@ impl Backoff {
         let has_strikes = debt.strikes >= terms.strikes;
         let is_complete = match (terms.reach, terms.exit, debt.probe) {
             (Reach::Widening, ..) if has_parts && !parts_agree => false,
-            // Another partition has had the first strike.
+            // The ledger strikes the method only after another partition has had a strike.
             (Reach::Spreading, ..) if has_parts => true,
             (_, Exit::Outage, Probe::Succeeded(at)) => has_strikes && at <= harm.sent,
             (_, Exit::Outage, _) => {
@@ -163,7 +184,8 @@ impl Backoff {
             _ => has_strikes,
         };
         if is_complete {
-            // The next harmful batch is enough, unless merging has paid for this one.
+            // Keep the strikes, so that the next harmful batch suspends merging again, unless saved
+            // calls have paid for this batch by then.
             debt.calls = harm.cost;
         }
         is_complete
@@ -183,9 +205,9 @@ impl Backoff {
         self.latest = Some(Suspension::new(evidence, until));
     }
 
-    /// Books an `event` of its calls that is no harm.
+    /// Applies an `event` other than `Event::Harm`.
     pub(super) fn on(&mut self, now: Instant, event: &Event) {
-        // Batches that end during a suspension left before it.
+        // A batch that completes during a suspension was sent before it, and pays nothing off.
         let may_pay = self.is_in_debt() && self.suspension(now).is_none();
         match *event {
             Event::Single(answer) => self.on_single(now, answer),
@@ -230,7 +252,7 @@ impl Backoff {
         }
     }
 
-    /// The upstream cannot carry single calls.
+    /// Ends the suspension early if its `Exit` allows that under this `overload`.
     pub(super) fn on_overload(&mut self, now: Instant, overload: Overload) {
         match (self.exit(now), overload) {
             (Some(Exit::Overload), _) => {
@@ -238,7 +260,8 @@ impl Backoff {
                 self.last = now;
                 self.respite_until = now + RESPITE;
             }
-            // A role that lacks the batch method loses a call with each trial, so a burst is not enough.
+            // If an identity may not call the batch method, each trial fails a call, so brief
+            // overload is not enough.
             (Some(Exit::Change), _) | (Some(Exit::Access), Overload::Lasting) => {
                 self.end_after(now, BETWEEN_TRIALS.min(self.length / OVERLOADED_SHARE));
             }
@@ -246,12 +269,13 @@ impl Backoff {
         }
     }
 
-    /// What else than time ends the suspension that holds `now`.
+    /// Returns the early-exit condition of the suspension in force at `now`, if there is one.
     fn exit(&self, now: Instant) -> Option<Exit> {
         self.suspension(now).map(Suspension::exit)
     }
 
-    /// Ends the suspension if it has lasted for `least`. A relapse still doubles it.
+    /// Ends the suspension if it has lasted for at least `least`. A relapse still doubles its full
+    /// length.
     fn end_after(&mut self, now: Instant, least: Duration) {
         if now + self.length >= self.last + least
             && let Some(latest) = &mut self.latest

@@ -1,4 +1,5 @@
-//! A set of status codes. PURE.
+//! A bit set of gRPC status codes. Bisection and the breaker use it to track which errors fail a
+//! whole batch. PURE (no clock, IO or async).
 
 use tonic::Code;
 

@@ -1,4 +1,5 @@
-//! What a breaker hears, and what it answers. PURE.
+//! The breaker's input and output: the [`Event`]s that are reported to it, and the [`Admission`]
+//! that it returns for a batch. PURE (no clock, IO or async).
 
 use std::time::{Duration, Instant};
 
@@ -6,33 +7,36 @@ use tonic::Code;
 
 use super::{evidence::Evidence, terms::Trigger};
 
-/// A failed call counts as this many upstream calls. Merging therefore pays while it fails less than
-/// one call in five.
+/// The cost of a failed call, in upstream calls. Each merged call that succeeds saves about one, so
+/// merging pays while it fails fewer than one call in five.
 pub(super) const COST_OF_FAILURE: u64 = 4;
 
 #[derive(Debug)]
 pub(crate) enum Event {
     Harm(Harm),
-    /// A shared batch was answered, and took this many upstream calls less than forwarding would have.
+    /// A shared batch was answered, and took this many fewer upstream calls than forwarding would
+    /// have.
     Saved(u64),
-    /// A batch of one agreed with a guess.
+    /// The reply to a batch of one agreed with a guess.
     Agreed,
     /// The batch method has served this identity for the first time.
     Permitted,
-    /// A call leaves as the probe that [`Admission::Probe`] asked for.
+    /// A call is being sent as the probe that [`Admission::Probe`] asked for.
     Probing,
-    /// A caller's own call was answered.
+    /// An unbatched call was answered.
     Single(Answer),
     /// A batch of one took this long.
     Latency(Duration),
     /// The connection on which the batch method got UNIMPLEMENTED has closed.
     Reconnected,
-    /// A call was shed. Single calls of any partition may be the cause.
+    /// A call was shed. This applies to all scopes, since any partition's unbatched calls may have
+    /// caused the overload.
     Shed,
-    /// The upstream refused a single call as a quota on requests would.
+    /// The upstream rejected a single call with RESOURCE_EXHAUSTED, as a quota on requests would.
     Throttled,
 }
 
+/// The outcome of an unbatched call. `Denied` stands for PERMISSION_DENIED and UNAUTHENTICATED.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Answer {
     Ok,
@@ -40,17 +44,18 @@ pub(crate) enum Answer {
     Failed(Code),
 }
 
-/// What merging has cost in one batch.
+/// The harm that merging did in one batch.
 #[derive(Debug)]
 pub(crate) struct Harm {
-    /// In upstream calls.
+    /// The cost, in upstream calls.
     pub(crate) cost: u64,
     pub(crate) sent: Instant,
     pub(crate) evidence: Evidence,
 }
 
 impl Event {
-    /// This number of `calls` got no answer of their own from a batch that was `sent` then.
+    /// Returns the harm of a batch that was sent at `sent`, and left this number of `calls` without
+    /// an answer of their own.
     pub(crate) const fn failed(calls: usize, sent: Instant, evidence: Evidence) -> Self {
         Self::Harm(Harm {
             cost: calls as u64 * COST_OF_FAILURE,
@@ -60,17 +65,19 @@ impl Event {
     }
 }
 
-/// Whether calls may share a batch.
+/// The breaker's decision on whether calls may share a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Admission {
     Free,
-    /// They may, but their partition's batches have lately done harm. A lone call leaves unchanged.
+    /// Calls may merge, but their partition's recent harm is not paid off. A lone call is sent
+    /// unchanged.
     InDebt,
-    /// The next call leaves unchanged, to show whether the upstream has an outage.
+    /// The next call is sent unchanged, to test whether the upstream has an outage.
     Probe,
-    /// A suspension for denied batches has ended. One call tries the batch method before any share it.
+    /// A suspension for denied batches has ended. One call tries the batch method before calls
+    /// merge again.
     Trial,
     Suspended(Trigger),
-    /// They are suspended, but may merge while the backlog lasts.
+    /// Merging is suspended, but calls may merge while the backlog lasts.
     Waived(Trigger),
 }

@@ -1,22 +1,23 @@
-//! What the upstream's answers show against merging, and whom that concerns. PURE.
+//! The [`Evidence`] against merging that the breaker keeps and logs, and the [`Scope`] and
+//! [`Level`] that say which calls it concerns. PURE (no clock, IO or async).
 
 use ferry_layers::wire::frame::STATUS_NAMES;
 use tonic::{Code, Status};
 
 use super::{codes::Codes, terms::Trigger};
 
-/// The most bytes of a model's name, or of the upstream's text, that are repeated.
+/// The most bytes that are quoted from a model's name or from the upstream's error message.
 const QUOTED_BYTES: usize = 200;
 
-/// The calls that may share a batch, as hashes: their partition, and the identity that it belongs to.
-/// An event that concerns the whole method may have any scope.
+/// Identifies the calls that may share a batch, by the hashes of their identity and their
+/// partition. An event that concerns the whole method may have any scope.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Scope {
     pub(crate) identity: u64,
     pub(crate) partition: u64,
 }
 
-/// Whose calls a suspension covers, widest first.
+/// The calls that a suspension covers, ordered from widest to narrowest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Level {
     Method,
@@ -39,13 +40,14 @@ impl Level {
 pub(crate) struct Evidence {
     pub(crate) trigger: Trigger,
     what: String,
-    /// The upstream's own text, which may hold a caller's data.
+    /// The upstream's error message, quoted. It may contain a caller's data.
     said: Option<String>,
-    /// The key of the policy that would help.
+    /// The policy setting that could fix the problem.
     key: Option<&'static str>,
-    /// The upstream rejected the caller's credentials, which no key of the policy can change.
+    /// Whether the upstream rejected the caller's credentials, which no policy setting can fix.
     is_unauthenticated: bool,
-    /// The errors of single calls that would fail a batch.
+    /// The codes of unbatched calls that would have failed a whole batch. Only `Exit::FewFailures`
+    /// uses them.
     pub(super) fatal: Codes,
 }
 
@@ -70,7 +72,7 @@ impl Evidence {
         Self { key, ..self }
     }
 
-    /// The upstream ended that with `status`.
+    /// Adds the upstream's `status` to the description.
     pub(crate) fn with_status(self, status: &Status) -> Self {
         Self {
             what: format!(
@@ -84,7 +86,8 @@ impl Evidence {
         }
     }
 
-    /// In words, with the upstream's own if the reader `may_see_data`.
+    /// Returns the description, with any advice. It includes the upstream's error message only if
+    /// the reader `may_see_data`.
     pub(crate) fn describe(&self, may_see_data: bool) -> String {
         let mut text = self.what.clone();
         if may_see_data && let Some(said) = &self.said {

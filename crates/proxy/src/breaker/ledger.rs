@@ -1,7 +1,9 @@
-//! The back-offs of one method or model. PURE.
+//! The ledger, which holds the breaker's state: all back-offs of one method or model. PURE (no
+//! clock, IO or async).
 //!
-//! An event is booked to its partition, its identity and the method. Each decides for itself, so a
-//! retreat is no wider than its evidence. Without evidence there is no back-off.
+//! An event goes to the back-offs of its partition, its identity and the method. Each of them
+//! decides separately, so a suspension is no wider than its evidence. A back-off is created only by
+//! a strike.
 
 use std::{
     collections::BTreeMap,
@@ -18,13 +20,15 @@ use super::{
     terms::{Exit, Reach, Schedule},
 };
 
-/// The most back-offs of one schedule. Beyond that, the one that has been quiet for longest goes.
+/// The most back-offs per schedule. A further one evicts the back-off whose latest strike or
+/// suspension is the oldest.
 const MAX_BACKOFFS: usize = 1_024;
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
 
 type Key = (Level, Schedule);
 
-/// The levels of `scope`, widest first, each with the part of it that `scope` is.
+/// Returns the levels that contain `scope`, widest first. Each comes with the hash of its part that
+/// contains `scope`: the identity for the method, and the partition for the identity.
 const fn levels(scope: Scope) -> [(Level, u64); 3] {
     [
         (Level::Method, scope.identity),
@@ -49,7 +53,7 @@ impl Ledger {
         self.backoffs.is_empty()
     }
 
-    /// Forgets what has lapsed.
+    /// Drops the settled back-offs, at most once per `SWEEP_EVERY`.
     pub(super) fn sweep(&mut self, now: Instant) {
         if self.swept.is_none_or(|at| now >= at + SWEEP_EVERY) {
             self.swept = Some(now);
@@ -57,7 +61,8 @@ impl Ledger {
         }
     }
 
-    /// Whether calls of `scope` may share a batch, if the first of them has `waited`.
+    /// Decides whether calls of `scope` may share a batch. `waited` is how long the first of them
+    /// has waited.
     pub(super) fn admit(&mut self, now: Instant, scope: Scope, waited: Duration) -> Admission {
         self.sweep(now);
         let is_backlogged = self.backlog.on_wait(now, waited);
@@ -84,7 +89,7 @@ impl Ledger {
         }
     }
 
-    /// Books an `event`. Returns the widest level that it suspends.
+    /// Records an `event`. Returns the widest level at which it begins a suspension, if any.
     pub(super) fn on(&mut self, now: Instant, scope: Scope, event: &Event) -> Option<Level> {
         self.sweep(now);
         match event {
@@ -107,8 +112,8 @@ impl Ledger {
         None
     }
 
-    /// The widest suspension of all. Of one level's, a lasting one counts first, and then the briefest,
-    /// whose evidence is the most recent.
+    /// Returns the widest suspension in force. Within a level it prefers `Schedule::Lasting`, and
+    /// then `Schedule::Brief`, whose evidence is the most recent.
     pub(super) fn widest(&self, now: Instant) -> Option<(Level, &Suspension)> {
         let all = self.backoffs.iter();
         all.filter_map(|(key, backoff)| Some((*key, backoff.suspension(now)?)))

@@ -1,7 +1,9 @@
-//! The circuit breaker of one method or model. It suspends merging when the upstream's answers speak
-//! against it. The windows ask it to admit a batch, and the pipeline reports events to it.
+//! The circuit breaker of one method or model. It suspends merging when the upstream's answers show
+//! that merging does harm. The windows ask it to admit each batch, and the pipeline reports events
+//! to it.
 //!
-//! `terms.rs` says what each cause leads to, and `backoff.rs` carries that out.
+//! `terms.rs` has the terms of the suspension for each cause, and `backoff.rs` applies them.
+//! `ledger.rs` holds the back-offs of the method, and of its identities and partitions.
 
 mod backlog;
 mod backoff;
@@ -26,7 +28,8 @@ pub(crate) use self::{
 };
 use crate::gated::Gated;
 
-/// A scope costs two hashes, so its methods ask for one only while they have evidence.
+/// The circuit breaker. Its methods take the [`Scope`] as a closure, because computing one costs
+/// two hashes, and is needless while there is no evidence.
 #[derive(Debug)]
 pub(crate) struct Breaker {
     ledger: Gated<Ledger>,
@@ -41,7 +44,8 @@ impl Breaker {
         }
     }
 
-    /// Whether calls of this `scope` may share a batch, if the first of them has `waited`.
+    /// Decides whether calls of `scope` may share a batch. `waited` is how long the first of them
+    /// has waited.
     pub(crate) fn admit(&self, scope: impl FnOnce() -> Scope, waited: Duration) -> Admission {
         if self.ledger.is_clear() {
             return Admission::Free;
@@ -51,7 +55,8 @@ impl Breaker {
             .with(|ledger, now| ledger.admit(now, scope, waited))
     }
 
-    /// Books an `event` of this `scope`, and logs a suspension that it begins.
+    /// Records an `event` for `scope`, and logs any suspension that it begins. A doubt or a
+    /// conflict is logged even if merging goes on.
     pub(crate) fn on(&self, scope: impl FnOnce() -> Scope, event: &Event) {
         if self.ledger.is_clear() && !matches!(event, Event::Harm(_)) {
             return;
@@ -97,13 +102,14 @@ impl Breaker {
             .with(|ledger, now| matches!(ledger.widest(now), Some((Level::Method, _))))
     }
 
-    /// The cause of its widest suspension.
+    /// Returns the cause of the widest suspension in force.
     pub(crate) fn cause(&self) -> Option<Trigger> {
         self.ledger
             .with(|ledger, now| Some(ledger.widest(now)?.1.evidence.trigger))
     }
 
-    /// Its widest suspension in words, with the upstream's own if the reader `may_see_data`.
+    /// Describes the widest suspension in force. Includes the upstream's error message only if the
+    /// reader `may_see_data`.
     pub(crate) fn describe(&self, may_see_data: bool) -> Option<String> {
         self.ledger.with(|ledger, now| {
             let (level, suspension) = ledger.widest(now)?;

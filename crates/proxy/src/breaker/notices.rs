@@ -1,4 +1,5 @@
-//! Logs why the calls of one method or model do not merge, without repeating itself.
+//! Logs rate-limited warnings on why the calls of one method or model do not merge. The breaker and
+//! the run-time checks in `learned/` use it.
 
 use std::{
     sync::Mutex,
@@ -17,7 +18,7 @@ const MAX_LOGGED: usize = 8;
 #[derive(Debug)]
 pub(crate) struct Notices {
     pub(crate) method: String,
-    /// Names the model at the start of a description, if there is one.
+    /// The start of each description: the model's name, or empty if there is no model.
     pub(crate) prefix: String,
     logged: Mutex<Vec<(String, Instant)>>,
 }
@@ -31,7 +32,9 @@ impl Notices {
         }
     }
 
-    /// Logs `describe(true)`, which has the upstream's own words, unless `describe(false)` is no news.
+    /// Logs `describe(true)`, which may include the upstream's error message. Logs nothing if the
+    /// same finding, or `MAX_LOGGED` others, were logged within `LOG_AGAIN`. Findings are compared
+    /// by `describe(false)`, which omits that message.
     pub(crate) fn warn(&self, describe: impl Fn(bool) -> Option<String>) {
         let (Some(finding), Some(whole)) = (describe(false), describe(true)) else {
             return;

@@ -1,4 +1,5 @@
-//! One suspension, and what the single calls during it show. PURE.
+//! One suspension of merging. It counts the outcomes of unbatched calls, from which its back-off
+//! decides whether to end, shorten or extend it. PURE (no clock, IO or async).
 
 use std::time::Instant;
 
@@ -6,12 +7,13 @@ use tonic::Code;
 
 use super::{event::Answer, evidence::Evidence, terms::Exit};
 
-/// Merging was not why batches failed once this many unbatched calls have failed too, if they also
-/// reach the share that `SINGLES_PER_FAILURE` sets.
+/// The least number of failed unbatched calls that shows an outage, and so that merging was not why
+/// batches failed. They must also reach the share that `SINGLES_PER_FAILURE` sets.
 const FAILED_SINGLES: u64 = 3;
 /// At least one in this many unbatched calls must have failed to show an outage.
 const SINGLES_PER_FAILURE: u64 = 3;
-/// The number of denied single calls that shows that a denial was not about the batch method.
+/// If this many unbatched calls are denied, and the next one is not, the denial was not specific to
+/// the batch method.
 const DENIED_SINGLES: u64 = 3;
 /// Bisecting large batches takes more requests than single calls once one call in this number fails.
 const BREAK_EVEN: u64 = 6;
@@ -23,7 +25,7 @@ pub(super) struct Suspension {
     pub(super) until: Option<Instant>,
     singles: u64,
     failed: u64,
-    /// The denied single calls; `None` once one was permitted.
+    /// The number of unbatched calls that were denied; `None` once one was not denied.
     denied: Option<u64>,
 }
 
@@ -46,7 +48,8 @@ impl Suspension {
         self.evidence.trigger.terms().exit
     }
 
-    /// Counts a single call. Returns whether merging turns out not to have been the cause.
+    /// Records the `answer` to an unbatched call. Returns whether the answers show that merging was
+    /// not the cause of the suspension.
     pub(super) fn is_refuted_by(&mut self, now: Instant, answer: Answer) -> bool {
         self.singles += 1;
         let counts = match answer {
@@ -69,16 +72,17 @@ impl Suspension {
         }
     }
 
-    /// Whether this `answer` of one of its first single calls suggests that the batch method is no stub:
-    /// the callers' own method passes on the same status.
+    /// Returns whether `answer` suggests that the batch method is not a stub after all: one of the
+    /// first unbatched calls got UNIMPLEMENTED too, from the callers' own method.
     pub(super) fn is_disputed_by(&self, answer: Answer) -> bool {
         self.exit() == Exit::Change
             && self.singles <= FAILED_SINGLES
             && answer == Answer::Failed(Code::Unimplemented)
     }
 
-    /// Extends it `until` then, if single calls show that bisection would still not pay. A batch could
-    /// show that only by overloading the upstream again.
+    /// Extends the suspension to `until` if unbatched calls still fail too often for bisection to
+    /// pay, and returns whether it did. Testing that with batches would overload the upstream
+    /// again.
     pub(super) fn renew(&mut self, until: Instant) -> bool {
         let is_renewed =
             self.exit() == Exit::FewFailures && self.failed * BREAK_EVEN >= self.singles;

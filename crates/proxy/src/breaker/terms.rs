@@ -1,4 +1,6 @@
-//! The causes of a suspension, and the terms of each. PURE.
+//! The causes of a suspension, and the table of their *terms*: which calls each cause suspends,
+//! after how many strikes, for how long, and what ends the suspension early. `backoff.rs` and
+//! `ledger.rs` apply the terms. PURE (no clock, IO or async).
 
 use std::{ops::RangeInclusive, time::Duration};
 
@@ -6,52 +8,61 @@ const MINUTE: Duration = Duration::from_secs(60);
 const TEN_MINUTES: Duration = Duration::from_secs(600);
 const DAY: Duration = Duration::from_secs(24 * 3_600);
 
-/// What suspends merging.
+/// The cause of a suspension.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Trigger {
-    /// Batches fail, although single calls succeed.
+    /// Batches fail, although unbatched calls succeed.
     Failures,
     /// The server lacks the batch method.
     Unimplemented,
-    /// It may have left that method to a stub, so each trial fails a call.
+    /// The batch method may be a stub. No probe can confirm that, so each trial fails a call.
     Stub,
-    /// The method has succeeded, but now refuses one partition.
+    /// The batch method has succeeded, but returns UNIMPLEMENTED for one partition.
     PartialStub,
     /// The batch method denies an identity that it has never served.
     Denied,
+    /// A reply was in doubt.
     Doubt,
     /// Several writes of one batch were in doubt, and failed.
     WritesInDoubt,
-    /// Callers of a write have had replies without a field that the descriptors lack, or whose count was wrong.
+    /// The reply to a write had a field that the descriptors lack, or a wrong count.
     LostField,
+    /// A shared batch of writes failed with ALREADY_EXISTS or NOT_FOUND.
     Conflict,
     /// Recovery takes more calls than merging saves.
     Cost,
     /// Bisection takes more calls than merging saves, because one failing call makes the upstream
     /// refuse its whole batch.
     Bisection,
+    /// An audit found that batched and unbatched reads get different answers.
     Audit,
+    /// Replies have not confirmed a guessed key.
     Guess,
+    /// A KServe model's calls cannot merge.
     Model,
-    /// The rule and the upstream's descriptors disagree. Only a load begins and ends that.
+    /// The rule is stopped, because it does not fit the upstream's descriptors. Only loading the
+    /// policy begins or ends that.
     Descriptors,
 }
 
-/// Whose calls are suspended.
+/// Which calls a cause suspends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Reach {
     Partition,
     Identity,
     Method,
-    /// The partition, and its identity or the method once several of their parts agree.
+    /// The partition. Also the identity once several of its partitions have had strikes, and the
+    /// method once several identities have.
     Widening,
-    /// The partition, and the method once a second partition is affected. The harm is too great to
-    /// repeat for each, and if tokens keep changing, no partition fails twice.
+    /// The partition, and the whole method once a second partition is affected. The harm is too
+    /// great to repeat for every partition, and if tokens keep changing, no partition ever fails
+    /// twice.
     Spreading,
 }
 
-/// How long a suspension lasts. Causes with one schedule share their strikes. The first in this order
-/// that suspends a call is its cause.
+/// How long a suspension lasts. Causes with the same schedule share a back-off, and so their
+/// strikes. If several suspensions of one level cover a call, the first in this order is reported
+/// as the cause.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Schedule {
     /// Until an operator ends it.
@@ -61,22 +72,25 @@ pub(super) enum Schedule {
     Brief,
 }
 
-/// What else than time ends a suspension.
+/// The condition, apart from time, that ends a suspension.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Exit {
     None,
-    /// Single calls fail too, so this is an outage.
+    /// Unbatched calls fail too, which shows an outage.
     Outage,
-    /// The batch method serves the identity, or its single calls were denied too and no longer are.
-    /// One call tries that when the suspension ends, which it does early under lasting overload.
+    /// The batch method serves the identity, or the identity's unbatched calls were denied too and
+    /// have stopped being denied. When the suspension expires, one call tries the batch method.
+    /// Lasting overload makes it expire early.
     Access,
-    /// The upstream cannot carry the single calls.
+    /// The upstream is overloaded by the unbatched calls.
     Overload,
-    /// A trial has become worth its risk: the server may have been replaced, or cannot carry the single calls.
+    /// A trial has become worth its risk: the server may have been replaced, or is overloaded by
+    /// the unbatched calls.
     Change,
-    /// It is waived during a backlog, in which more calls would be shed than batches fail.
+    /// The suspension is waived during a backlog, in which shedding would fail more calls than
+    /// merging does.
     Backlog,
-    /// Time alone is not enough: single calls must also rarely get an error that would fail a batch.
+    /// The suspension is extended while unbatched calls often get an error that would fail a batch.
     FewFailures,
 }
 
@@ -85,7 +99,7 @@ pub(super) struct Terms {
     /// The `cause` in metrics.
     label: &'static str,
     pub(super) reach: Reach,
-    /// The harmful batches that it takes. Evidence that needs no second batch runs up no debt.
+    /// The number of harmful batches that suspends merging. If it is one, no debt is recorded.
     pub(super) strikes: u32,
     pub(super) schedule: Schedule,
     pub(super) exit: Exit,
@@ -127,7 +141,8 @@ impl Trigger {
 }
 
 impl Schedule {
-    /// The first length, which doubles with each relapse, and the longest.
+    /// Returns the range from a first suspension's length, which doubles with each relapse, to the
+    /// longest. Returns `None` for a suspension that does not expire.
     pub(super) const fn lengths(self) -> Option<RangeInclusive<Duration>> {
         match self {
             Self::Lasting => None,
@@ -137,12 +152,13 @@ impl Schedule {
         }
     }
 
-    /// Whether the calls that later batches save make up for a strike.
+    /// Returns whether the calls that later batches save can pay off a strike.
     pub(super) const fn is_paid_off(self) -> bool {
         matches!(self, Self::Brief)
     }
 
-    /// Strikes are forgotten this long after the latest, or after the suspension that it began.
+    /// Returns how long strikes are remembered, from the latest strike or from the end of the
+    /// suspension that it caused.
     pub(super) const fn memory(self) -> Duration {
         if self.is_paid_off() {
             MINUTE

@@ -11,11 +11,12 @@ use ferry_layers::clock::now;
 
 use super::record::{CallRecord, milliseconds};
 
-/// The most ids of a call that its line shows, and the most bytes of each.
+/// The most call ids that a log line shows.
 const MAX_IDS: usize = 4;
+/// The most bytes of each call id that a log line shows.
 const MAX_ID_BYTES: usize = 128;
 
-/// Which calls get a line.
+/// Chooses the calls that get a line.
 #[derive(Clone, Copy, Debug)]
 pub struct AccessLog(NonZeroU32);
 
@@ -47,9 +48,7 @@ impl AccessLog {
     }
 }
 
-/// The line of one call.
-///
-/// It is written when this is dropped.
+/// The access log's line for one call. It is written when this value is dropped.
 #[derive(Debug)]
 pub struct AccessLine {
     started: Instant,
@@ -57,46 +56,47 @@ pub struct AccessLine {
     call_id: Option<String>,
     http: Option<u16>,
     status: Option<u32>,
-    /// Whether its answer has to end with a status.
+    /// Whether the call is gRPC, so that its response must end with a status.
     is_grpc: bool,
-    /// Whether all of its answer was passed on.
+    /// Whether the whole response was passed on.
     has_ended: bool,
     record: Option<Arc<CallRecord>>,
 }
 
 impl AccessLine {
-    /// When the call arrived.
+    /// Returns when the call arrived.
     #[must_use]
     pub fn started(&self) -> Instant {
         self.started
     }
 
-    /// Records the values of the headers that name the call.
+    /// Records the values of the call-id headers.
     pub(crate) fn set_call_ids<'a>(&mut self, ids: impl Iterator<Item = &'a [u8]>) {
         self.call_id = joined_ids(ids);
     }
 
-    /// Records that the call was in a batch, or was meant to be.
+    /// Attaches the `record` of a call that was submitted for batching. The line takes its batch
+    /// fields from that record.
     pub fn on_batch(&mut self, record: Arc<CallRecord>) {
         self.record = Some(record);
     }
 
-    /// Records that its answer began, with this HTTP status.
+    /// Records that the response began, with this HTTP status.
     pub fn on_head(&mut self, http: u16) {
         self.http = Some(http);
     }
 
-    /// Records its gRPC status.
+    /// Records the call's gRPC status.
     pub fn on_status(&mut self, status: u32) {
         self.status = Some(status);
     }
 
-    /// Records whether it is a gRPC call.
+    /// Records whether the request is a gRPC call.
     pub(crate) const fn set_grpc(&mut self, is_grpc: bool) {
         self.is_grpc = is_grpc;
     }
 
-    /// Records that its answer is complete.
+    /// Records that the response is complete.
     pub(crate) const fn on_end(&mut self) {
         self.has_ended = true;
     }
@@ -114,7 +114,8 @@ impl AccessLine {
     }
 }
 
-/// The values of the headers that name a call, as logs show them.
+/// Formats a call's ids for the log: truncated, escaped and joined by spaces. Returns `None` if the
+/// result is empty.
 pub(crate) fn joined_ids<'a>(ids: impl Iterator<Item = &'a [u8]>) -> Option<String> {
     let ids = ids.take(MAX_IDS);
     let ids = ids.map(|id| id[..id.len().min(MAX_ID_BYTES)].escape_ascii().to_string());
@@ -139,7 +140,8 @@ impl Drop for AccessLine {
             batch_entries = sent.map(|sent| sent.entries),
             waited_ms = record.and_then(CallRecord::waited).map(milliseconds),
             upstream_ms = record.and_then(CallRecord::upstream).map(milliseconds),
-            // In the form in which collectors show it, so that it can be searched for there.
+            // Use the format in which trace collectors show the id, so that it can be searched for
+            // there.
             trace_id = trace.map(|caller| format!("{:032x}", caller.trace)),
             "{}",
             self.message(),

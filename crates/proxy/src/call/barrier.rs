@@ -1,20 +1,23 @@
-//! Makes calls wait for earlier calls of other methods on the same keys, where the policy
-//! says that the methods conflict.
+//! Makes a call wait for earlier calls on the same keys, where the policy says that their methods
+//! conflict. `pipeline/barrier.rs` applies this before a call joins a window.
 //!
-//! A call of a method that others wait for holds a guard. The guard lives in the call and in
-//! the batch that carries it, and ends when the last copy of either is dropped. So it ends
-//! at the right time however the call does: with an answer, with a refusal, because its
-//! caller leaves the window, or with a batch that is late. A later call gets two things at
-//! once: the earlier guards that it has to wait for, and a guard of its own. So calls on one
-//! key pass in the order in which they came, and no two wait for each other.
+//! If other methods wait for a call's method, the call holds a *guard*. The call and its batch each
+//! have a clone, and the guard ends when the last clone is dropped, or on a write receipt. That
+//! covers every way in which a call can end: a reply, a rejection, a cancellation in the window, or
+//! a batch that completes late. A new call gets its own guard and the list of earlier guards
+//! atomically. Calls on one key therefore pass in arrival order, and cannot deadlock.
 //!
-//! Calls of one method and key form one generation as long as nobody starts to wait for
-//! them in between. A generation is waited for as a whole, and ends only after those before
-//! it. So however many calls are under way, a new one waits for one guard per key and
-//! method.
+//! Consecutive calls of one method and key form a *generation*, which closes when another call
+//! starts to wait for it. A generation ends only after all its calls and all earlier generations
+//! have ended. A new call therefore waits for at most one generation per key and method, however
+//! many calls are in progress.
 //!
-//! Waiting calls wake in any order. So a write that waits also holds a place in the line of its
-//! own method and key, and later writes wait until it has joined a window.
+//! For example, if `Set` and `Delete` wait for each other, and Set 1, Set 2, Delete 1 and Set 3
+//! arrive for one key, the first two form a generation. Delete 1 waits for both, and Set 3 waits
+//! for Delete 1.
+//!
+//! Waiting calls wake in any order. A waiting write therefore also takes a place in the *line* of
+//! its own method and key, and later writes wait until it has joined a window.
 
 use std::{
     collections::HashMap,
@@ -25,22 +28,23 @@ use std::{
 use ferry_layers::{lock::lock, wire::key_hash};
 use tokio::{sync::watch, time::timeout_at};
 
-/// A method and one of its keys, as hashes. If two pairs collide, their calls wait for each
-/// other, which costs a moment and breaks no promise.
+/// The hashes of a method and one of its keys. A collision only makes unrelated calls wait briefly
+/// for each other, which breaks no guarantee.
 type MethodKey = (u64, u64);
 
-/// What a barrier demands of the calls of one method.
+/// The barrier settings of one method.
 #[derive(Clone, Debug)]
 pub struct BarrierRule {
     own: u64,
     awaited: bool,
     awaits: Vec<u64>,
-    /// Stands for the method's waiting calls, as if they were of a method of their own.
+    /// The hash under which the method's line is tracked, as if it were a separate method. `None`
+    /// if the method's calls may overtake each other.
     line: Option<u64>,
 }
 
 impl BarrierRule {
-    /// The rule for calls of `path`, which wait for calls of the methods in `awaits`.
+    /// Returns the rule for calls of `path`, which wait for calls of the methods in `awaits`.
     ///
     /// `awaited` says whether calls of another method wait for these.
     #[must_use]
@@ -62,27 +66,26 @@ impl BarrierRule {
     }
 }
 
-/// A call's place in the order of its keys.
-///
-/// It is held until all clones are dropped.
+/// Keeps later calls on a call's keys waiting, until it is released or all its clones are dropped.
 #[derive(Clone, Debug)]
 pub struct BarrierGuard {
     own: Arc<Mutex<Vec<Arc<Generation>>>>,
 }
 
 impl BarrierGuard {
-    /// Ends it for all clones, once no copy of the call can take effect any more.
+    /// Ends the guard for all clones. Call this only once no attempt of the call can take effect
+    /// any more.
     pub(crate) fn release(&self) {
         lock(&self.own).clear();
     }
 }
 
-/// Calls of one method and key that are waited for as a whole. They are over when this is
+/// Calls of one method and key that are waited for together. The generation ends when this value is
 /// dropped.
 #[derive(Debug, Default)]
 struct Generation {
-    /// Made when somebody begins to wait. It is larger than all else here, and a call may have
-    /// very many keys.
+    /// Wakes the waiters when dropped. It is created only for the first waiter, because it is
+    /// large, and a call may have very many keys.
     ends: OnceLock<watch::Sender<()>>,
     /// The generation after this one, kept alive so that it cannot end first.
     next: OnceLock<Arc<Self>>,
@@ -102,7 +105,7 @@ impl Drop for Generation {
 #[derive(Debug)]
 struct Latest {
     generation: Weak<Generation>,
-    /// Somebody waits for this generation, so no further call may join it.
+    /// Whether a call waits for this generation, in which case no further call may join it.
     awaited: bool,
 }
 
@@ -121,24 +124,23 @@ pub struct EarlierCalls {
 }
 
 impl EarlierCalls {
-    /// Whether there are no earlier calls to wait for.
+    /// Returns whether there are no earlier calls to wait for.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.ends.is_empty()
     }
 
-    /// Waits until all earlier calls are over, or until `deadline`.
-    ///
-    /// Returns whether they are over.
+    /// Waits until all earlier calls have ended, or until `deadline`. Returns whether they have
+    /// ended.
     pub async fn finished(mut self, deadline: Option<Instant>) -> bool {
         self.wait(deadline).await
     }
 
-    /// Like `finished`, but the call keeps its place in the line until `self` is dropped.
+    /// Waits as `finished` does, but keeps the call's place in the line until `self` is dropped.
     pub(crate) async fn wait(&mut self, deadline: Option<Instant>) -> bool {
         let all = async {
             for end in &mut self.ends {
-                // Nothing is ever sent: an error means that the generation is over.
+                // Nothing is ever sent: an error means that the generation has ended.
                 while end.changed().await.is_ok() {}
             }
         };
@@ -152,22 +154,22 @@ impl EarlierCalls {
     }
 }
 
-/// The calls under way, by method and key.
+/// Tracks the calls in progress, by method and key.
 #[derive(Debug, Default)]
 pub struct Barriers(Mutex<Generations>);
 
 #[derive(Debug, Default)]
 struct Generations {
     held: HashMap<MethodKey, Latest>,
-    /// Calls registered since the map was last cleared of those that are over.
+    /// The number of keys registered since ended generations were last removed from `held`.
     registered: usize,
 }
 
 impl Barriers {
-    /// Registers a call with these keys.
+    /// Registers a call with these `keys`.
     ///
-    /// Returns its own guard, if any other method waits for it, and the calls that it has to
-    /// wait for.
+    /// Returns the call's own guard, if any method waits for its method, and the earlier calls that
+    /// it has to wait for.
     pub fn enter(&self, rule: &BarrierRule, keys: &[u64]) -> (Option<BarrierGuard>, EarlierCalls) {
         let mut generations = lock(&self.0);
         let mut earlier = EarlierCalls {
@@ -196,8 +198,8 @@ impl Barriers {
         let guard = rule.awaited.then(|| BarrierGuard {
             own: Arc::new(Mutex::new(generations.join_all(rule.own, keys))),
         });
-        // Rare enough to cost each call little, frequent enough that finished calls never
-        // make up most of the map.
+        // Sweep rarely enough to keep the amortised cost low, and often enough that ended
+        // generations never make up most of the map.
         if generations.registered > generations.held.len() / 2 + 1_024 {
             generations.registered = 0;
             generations.held.retain(|_, last| last.is_under_way());
@@ -212,7 +214,8 @@ impl Generations {
         keys.iter().map(|key| self.join((method, *key))).collect()
     }
 
-    /// The generation that a call joins if it comes to `method_key` now.
+    /// Returns the open generation of `method_key`. Starts a new one if the latest has ended or is
+    /// being waited for.
     fn join(&mut self, method_key: MethodKey) -> Arc<Generation> {
         let last = self.held.get(&method_key);
         let under_way = last.and_then(|last| Some((last.awaited, last.generation.upgrade()?)));
@@ -223,7 +226,7 @@ impl Generations {
         };
         let own = Arc::<Generation>::default();
         if let Some(earlier) = earlier {
-            // It is the latest of its key, so it has no successor yet.
+            // `earlier` was the latest generation of its key, so it has no successor yet.
             let _ = earlier.next.set(Arc::clone(&own));
         }
         let last = Latest {
@@ -362,7 +365,7 @@ mod tests {
         let [set, delete] = both();
         let (mut guards, mut awaited) = (Vec::new(), 0);
         for n in 0..10_000 {
-            // In twos, so that some calls of one method follow each other as well.
+            // Alternate in pairs, so that some calls of one method follow each other too.
             let rule = if n / 2 % 2 == 0 { &set } else { &delete };
             let (guard, earlier) = barriers.enter(rule, &[7]);
             guards.push(guard);
@@ -377,7 +380,8 @@ mod tests {
         let barriers = Barriers::default();
         let [set, delete] = both();
         let (first, _) = barriers.enter(&set, &[1]);
-        // Each came after the first one and left before it, which makes a long chain.
+        // These calls arrive after the first one and end before it, which builds a long chain of
+        // generations.
         for _ in 0..100_000 {
             drop(barriers.enter(&delete, &[1]));
             drop(barriers.enter(&set, &[1]));

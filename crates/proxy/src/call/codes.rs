@@ -1,25 +1,26 @@
-//! The one table of what a status code is about. The limit, the breakers, recovery and the endpoints'
-//! health all read it.
+//! Classifies gRPC status codes. The limit, the breakers, recovery and the endpoints' health all
+//! use this one table.
 
 use http::HeaderMap;
 use tonic::{Code, Status};
 
 use super::{Failure, GatewayError};
 
-/// How servers in C++, Go, Java and Rust say that they will not handle a message because of its size.
+/// Phrases by which servers in C++, Go, Java and Rust reject a message for its size.
 const TOO_LARGE: [&str; 3] = ["larger than max", "too large", "exceeds maximum size"];
 
-/// What ferry says for HTTP 413. gRPC maps that to UNKNOWN, and a second tier of release 0.1.8 sends only this text.
+/// ferry's status message for HTTP 413. It is matched as text, because gRPC maps 413 to UNKNOWN,
+/// and a second tier that runs release 0.1.8 gives no other sign.
 pub(crate) const HTTP_TOO_LARGE: &str =
     "the upstream answered with HTTP 413: the request is too large";
 
-/// What a status code is about.
+/// The category of a status code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Topic {
     Success,
-    /// Whether one record exists. Clients often take that for success.
+    /// A record is missing, or exists already. Clients often treat that as success.
     Record,
-    /// Something else in the request.
+    /// Another problem with the request.
     Request,
     Credentials,
     /// The server lacks the method or a feature.
@@ -28,7 +29,7 @@ pub(crate) enum Topic {
     Server,
     Overload,
     Outage,
-    /// The call ran out of time, or was given up.
+    /// The call timed out or was cancelled.
     Time,
 }
 
@@ -51,18 +52,19 @@ impl Topic {
         }
     }
 
-    /// Whether some entries of a batch may be the cause.
+    /// Returns whether some entries of a batch may have caused the error.
     pub(crate) const fn may_blame_entries(self) -> bool {
         matches!(self, Self::Record | Self::Request | Self::Server)
     }
 
-    /// Whether it says only that the upstream cannot serve now. Batching is the remedy for that.
+    /// Returns whether the error says only that the upstream cannot serve now. Batching relieves
+    /// that condition.
     pub(crate) const fn is_transient(self) -> bool {
         matches!(self, Self::Overload | Self::Outage | Self::Time)
     }
 }
 
-/// Whether `status` refuses a message for its size.
+/// Returns whether `status` rejects a message for its size.
 pub(crate) fn is_too_large(status: &Status) -> bool {
     matches!(status.code(), Code::ResourceExhausted | Code::OutOfRange)
         && TOO_LARGE.iter().any(|text| status.message().contains(text))
@@ -70,7 +72,7 @@ pub(crate) fn is_too_large(status: &Status) -> bool {
         || Failure::of(status).gateway_error() == Some(GatewayError::TooLarge)
 }
 
-/// Whether `status` refuses the caller's credentials, or what they allow.
+/// Returns whether `status` rejects the caller's credentials or permissions.
 pub(crate) fn is_denied(status: &Status) -> bool {
     matches!(
         status.code(),
@@ -78,7 +80,7 @@ pub(crate) fn is_denied(status: &Status) -> bool {
     )
 }
 
-/// The number of the status in `trailers`.
+/// Returns the numeric `grpc-status` in `trailers`.
 pub(crate) fn code_in(trailers: &HeaderMap) -> Option<i32> {
     trailers
         .get(Status::GRPC_STATUS)?

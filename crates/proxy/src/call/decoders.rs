@@ -1,12 +1,14 @@
-//! Where messages are decoded that may take long, so that other calls go on meanwhile.
+//! Runs slow decompression and compression without stalling other calls. Routing, the pipeline and
+//! forwarding to local services use it.
 //!
-//! No bound on what a message decodes to bounds the time that it takes: an empty block has ten
-//! bits, and the decoder makes the same tables for it as for a full one. So a few megabytes may
-//! take seconds, and decode to nothing.
+//! A bound on the decompressed size does not bound the time. An empty deflate block has ten bits,
+//! yet the decoder builds the same tables for it as for a full one. A few megabytes may therefore
+//! take seconds, and decompress to nothing.
 //!
-//! For such work a thread hands its other tasks to another one (`block_in_place`). tokio has 512
-//! threads for that, and once all of them are taken no task runs any more. So a call waits for its
-//! place without a thread if it can, and of those that cannot only so many may wait.
+//! The work runs in `block_in_place`, which moves the thread's other tasks to another thread. tokio
+//! has 512 threads for that, and no task runs once all are taken. A call therefore waits for its
+//! *place*, a semaphore permit for the work, asynchronously if it can. At most `THREADS` calls may
+//! block a thread while they wait.
 
 use std::{
     future::poll_fn, num::NonZero, pin::pin, sync::LazyLock, task::ready,
@@ -19,15 +21,15 @@ use tokio::{
     task::block_in_place,
 };
 
-/// How many threads may wait for a place: half of tokio's.
+/// The most threads that `Decoders::run` may block at once: half of tokio's blocking threads.
 const THREADS: usize = 256;
 
-/// The decoders of this process. There is one place for each processor, since each decoder holds up
-/// to a whole message in memory.
+/// The process-wide instance. It has only one place per processor, since each decoder may hold a
+/// whole message in memory.
 pub(crate) static DECODERS: LazyLock<Decoders> =
     LazyLock::new(|| Decoders::new(available_parallelism().map_or(1, NonZero::get), THREADS));
 
-/// A few places for long work, given out in the order in which they are asked for.
+/// Limits how much slow work runs at once. Places are granted in FIFO order.
 pub(crate) struct Decoders {
     places: Semaphore,
     threads: Semaphore,
@@ -41,8 +43,8 @@ impl Decoders {
         }
     }
 
-    /// Does `work` once a place is free, and keeps its thread until then. `None` if too many
-    /// threads wait already.
+    /// Blocks the thread until a place is free, and runs `work`. Returns `None`, without running
+    /// it, if too many threads are blocked already.
     pub(crate) fn run<T>(&self, work: impl FnOnce() -> T) -> Option<T> {
         if !has_threads() {
             return Some(work());
@@ -54,12 +56,14 @@ impl Decoders {
         }))
     }
 
-    /// Awaits `work`, any poll of which may take long. Each waits for a place, without a thread.
+    /// Awaits `work`, any poll of which may be slow. Each poll first waits for a place, without
+    /// blocking a thread.
     pub(crate) async fn run_future<F: Future>(&self, work: F) -> F::Output {
         let (mut work, mut turn) = (pin!(work), pin!(self.places.acquire()));
         poll_fn(|cx| {
             let _place = ready!(turn.as_mut().poll(cx));
-            // It joins the line only when it is polled, which is once `work` can go on.
+            // The new acquisition joins the semaphore's queue only at the next poll, when `work`
+            // can make progress.
             turn.set(self.places.acquire());
             match has_threads() {
                 true => block_in_place(|| work.as_mut().poll(cx)),
@@ -70,7 +74,8 @@ impl Decoders {
     }
 }
 
-/// Whether another thread can take over this one's tasks. Only in tests is there none.
+/// Returns whether this thread belongs to a multi-threaded runtime, in which another thread can
+/// take over its tasks.
 fn has_threads() -> bool {
     Handle::try_current()
         .is_ok_and(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread)
@@ -103,7 +108,7 @@ mod tests {
             let (decoding, most) = (Arc::clone(&decoding), Arc::clone(&most));
             let decode = move || {
                 most.fetch_max(decoding.fetch_add(1, SeqCst) + 1, SeqCst);
-                // Stands for a message that takes as long.
+                // Simulate a message that takes 50 ms to decode.
                 let (_open, never) = mpsc::channel::<()>();
                 let _ = never.recv_timeout(Duration::from_millis(50));
                 decoding.fetch_sub(1, SeqCst);

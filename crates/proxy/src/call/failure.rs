@@ -1,7 +1,7 @@
-//! A failure: its status, and what caused it.
+//! Attaches a typed [`Cause`] to the status of a failed call or batch.
 //!
-//! The released services have `Status` as their error, so the cause travels as the status's source.
-//! It states what happened. `pipeline/recover.rs` decides what follows from that.
+//! The public services have `Status` as their error type, so the cause is stored as the status's
+//! error source. It states only what happened. `pipeline/recover.rs` decides what to do about it.
 
 use std::{error::Error as _, sync::Arc};
 
@@ -15,30 +15,30 @@ use super::{
 };
 use crate::call::ReplyMetadata;
 
-/// What is behind a status. One without a cause describes what ferry saw of the upstream, and
-/// does not say what was done there.
+/// The cause of an error status. A status without one describes only what ferry observed, and does
+/// not say what the upstream did with the call.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Cause {
-    /// The upstream ended the call with it.
+    /// The upstream ended the call with this status.
     #[error("the upstream's own status")]
     Upstream {
-        /// Its number, which tonic turns into UNKNOWN if it is the service's own.
+        /// The numeric code as received. tonic turns a non-standard code into UNKNOWN.
         code: i32,
-        /// The headers and trailers that it came with, if it came over the wire.
+        /// The reply's headers and trailers, if the status came from a remote upstream.
         sent: Option<ReplyMetadata>,
         form: Asked,
     },
     /// A proxy between ferry and the service answered with HTTP 413, 502 or 504.
     #[error("a gateway's HTTP error")]
     Gateway(GatewayFailure),
-    /// UNIMPLEMENTED from a method that has not succeeded on this connection. The batch had no effect:
-    /// a probe got the same, it was a read, or the policy says so.
+    /// UNIMPLEMENTED from a batch method that has not succeeded on this connection. The batch had
+    /// no effect: a probe got the same status, the batch was a read, or the policy says so.
     #[error("the server lacks the batch method")]
     NoBatchMethod,
     /// The server lacks the caller's own method, which returned this UNIMPLEMENTED status.
     #[error("the server lacks the caller's own method")]
     NoOwnMethod(Status),
-    /// An OK reply reports it for one entry, with this number.
+    /// An OK reply reports an error with this numeric code for one entry.
     #[error("the status of one entry")]
     Entry(i32),
     /// An OK reply to a shared read reports this code for one entry, but it may be another entry's.
@@ -47,28 +47,30 @@ pub(crate) enum Cause {
     /// An OK reply reports that some entries made the whole batch fail.
     #[error("the reply rejects the batch")]
     RejectedInReply,
-    /// The method, of which no descriptor is known, answers with a stream.
+    /// The method has no known descriptor, and turned out to reply with a stream.
     #[error("the reply is a stream")]
     Streams,
-    /// The reply of an equal read is slow or large. Callers take it from here, or else are forwarded.
+    /// The reply to merged equal reads is slow or large, and is streamed to the callers through
+    /// this [`Tee`]. A caller that gets no share of it is forwarded.
     #[error("the reply is passed on as it comes")]
     PassedOn(Tee),
-    /// The reply exceeds ferry's bound.
+    /// The reply exceeds ferry's size limit.
     #[error("the reply is too large")]
     ReplyTooLarge,
-    /// The call is a read, or had no effect, and the reply does not answer it.
+    /// The reply has no part for the call, which is a read or had no effect.
     #[error("the reply does not answer the call")]
     NoPart,
-    /// The reply fits no rule, or the call's part may be another's.
+    /// The reply cannot be split by the policy's rule, or the call's part may be another call's.
     #[error("the reply could not be matched")]
     Unmatched { is_in_doubt: bool },
-    /// No answer came within the policy's `attempt_timeout`.
+    /// No answer arrived within the policy's `attempt_timeout`.
     #[error("the attempt timed out")]
     AttemptTimedOut,
     /// There was no connection, so nothing was sent.
     #[error("there was no connection")]
     Unreachable,
-    /// The connection was lost after the call was sent, and after these headers of its reply, if any.
+    /// The connection was lost after the call was sent. Holds the reply's headers, if they had
+    /// arrived.
     #[error("the connection was lost")]
     Lost(Option<ReplyMetadata>),
     /// A proxy between ferry and the service lost its connection after the call was sent, and
@@ -77,19 +79,19 @@ pub(crate) enum Cause {
     LostBeyond(Option<ReplyMetadata>),
 }
 
-/// How the upstream was asked.
+/// The form in which a request was sent to the upstream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Asked {
-    /// For several calls at once.
+    /// A shared batch.
     Shared,
-    /// For one call, converted to a batch of one.
+    /// One call, converted to a batch of one.
     Converted,
-    /// By a caller's own call.
+    /// A caller's own call, unchanged.
     Unchanged,
 }
 
 impl Cause {
-    /// `status`, with this cause.
+    /// Returns `status` with this cause attached.
     pub(crate) fn of(self, mut status: Status) -> Status {
         status.set_source(Arc::new(self));
         status
@@ -109,7 +111,7 @@ impl<'a> Failure<'a> {
         Self { status, cause }
     }
 
-    /// The failure of one caller, if its `error` has a status.
+    /// Returns the failure in one caller's `error`, or `None` if that error holds no status.
     pub(crate) fn of_part(error: &'a BatchError<Status>) -> Option<Self> {
         match error {
             BatchError::Upstream(status) | BatchError::Own(status) => Some(Self::of(status)),
@@ -121,7 +123,8 @@ impl<'a> Failure<'a> {
         Topic::of(self.status.code())
     }
 
-    /// How the upstream was asked, if the status is its own. A gateway's refusal of the request's size counts as such.
+    /// Returns the form of the request if the status came from the upstream, and otherwise `None`.
+    /// A gateway's HTTP 413 counts as coming from the upstream.
     pub(crate) const fn asked(self) -> Option<Asked> {
         match self.cause {
             Some(Cause::Upstream { form, .. }) => Some(*form),
@@ -134,7 +137,7 @@ impl<'a> Failure<'a> {
         }
     }
 
-    /// The HTTP error with which a gateway answered.
+    /// Returns the HTTP error, if the failure is a gateway's.
     pub(crate) const fn gateway_error(self) -> Option<GatewayError> {
         match self.cause {
             Some(Cause::Gateway(gateway)) => Some(gateway.error),
@@ -142,14 +145,15 @@ impl<'a> Failure<'a> {
         }
     }
 
-    /// Whether the upstream refused a single call as a quota on requests would.
+    /// Returns whether the upstream rejected a single call as a quota on requests would: with
+    /// RESOURCE_EXHAUSTED, and not for its size.
     pub(crate) fn suggests_quota(self) -> bool {
         self.status.code() == Code::ResourceExhausted
             && matches!(self.asked(), Some(Asked::Unchanged | Asked::Converted))
             && !is_too_large(self.status)
     }
 
-    /// Whether it stands in an OK reply in the place of a caller's part.
+    /// Returns whether the failure means that the reply had no trustworthy part for the caller.
     pub(crate) const fn lacks_part(self) -> bool {
         matches!(
             self.cause,
@@ -158,17 +162,20 @@ impl<'a> Failure<'a> {
     }
 }
 
-/// The cause of `status`, if it has one.
+/// Returns the cause of `status`, if it has one.
 pub(crate) fn cause(status: &Status) -> Option<&Cause> {
     Failure::of(status).cause
 }
 
-/// The trailer by which one ferry tells another that a call may have taken effect although its status
-/// is UNAVAILABLE.
+/// The trailer by which ferry signals to a ferry in front of it that a call may have taken effect,
+/// although its status is UNAVAILABLE.
 pub(crate) const OUTCOME_UNKNOWN: &str = "ferry-outcome-unknown";
 
-/// `status`, unless its call was lost: a direct caller would then get UNAVAILABLE. It also
-/// gets the headers that had come, after which its retry policy repeats nothing (gRFC A6).
+/// Converts the status of a lost call to the UNAVAILABLE that a direct caller would get, marked
+/// with [`OUTCOME_UNKNOWN`]. Returns any other status unchanged.
+///
+/// The caller also gets any reply headers that had arrived, after which its retry policy does not
+/// repeat the call (gRFC A6).
 pub(crate) fn as_direct(status: Status) -> Status {
     let Some(Cause::Lost(sent) | Cause::LostBeyond(sent)) = cause(&status) else {
         return status;
@@ -191,7 +198,7 @@ pub(crate) fn as_direct(status: Status) -> Status {
     cause.of(lost)
 }
 
-/// Marks `status` as given by the upstream.
+/// Marks `status` as returned by the upstream.
 pub fn from_upstream(status: Status) -> Status {
     let cause = Cause::Upstream {
         code: status.code() as i32,
@@ -201,12 +208,13 @@ pub fn from_upstream(status: Status) -> Status {
     cause.of(status)
 }
 
-/// Whether the upstream gave `status`.
+/// Returns whether `status` came from the upstream.
 pub(crate) fn is_from_upstream(status: &Status) -> bool {
     Failure::of(status).asked().is_some()
 }
 
-/// Whether `status` says only that the upstream cannot serve now, or that the call was lost.
+/// Returns whether `status` says only that the upstream cannot serve now, or that the call was
+/// lost.
 #[doc(hidden)]
 pub fn is_transient(status: &Status) -> bool {
     let failure = Failure::of(status);

@@ -1,4 +1,6 @@
-//! The HTTP errors with which a gateway, a proxy between ferry and the service, answers a batch.
+//! The HTTP errors with which a gateway can answer a batch. Here, a *gateway* is any proxy between
+//! ferry and the service. `pipeline/gateway_answer.rs` detects these errors, and recovery acts on
+//! them.
 
 use http::{HeaderMap, HeaderValue, StatusCode};
 
@@ -7,14 +9,14 @@ use super::{Asked, ReplyMetadata};
 /// The trailer in which one ferry passes a gateway's HTTP status to the tier in front of it.
 const HTTP_STATUS: &str = "ferry-http-status";
 
-/// An HTTP status that says more of a batch than the `grpc-status` beside it.
+/// An HTTP status that says more about a batch's failure than the accompanying `grpc-status` does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum GatewayError {
-    /// 413: the request exceeds a limit on its bytes.
+    /// 413: the request exceeds a size limit.
     TooLarge,
-    /// 502: the gateway could not reach the service, or lost it.
+    /// 502: the gateway could not reach the service, or lost its connection to it.
     BadGateway,
-    /// 504: the gateway stopped waiting, and the service may still be at work.
+    /// 504: the gateway stopped waiting, and the service may still be processing the request.
     Timeout,
 }
 
@@ -48,11 +50,11 @@ impl GatewayError {
     }
 }
 
-/// How a gateway has failed a batch.
+/// The details of a batch's failure at a gateway.
 #[derive(Clone, Debug)]
 pub(crate) struct GatewayFailure {
     pub(crate) error: GatewayError,
-    /// The answer had that HTTP status itself, and no `grpc-status`.
+    /// Whether the response had only the HTTP status, and no `grpc-status`.
     pub(crate) is_plain: bool,
     /// The gateway's trailers, if the callers get its `grpc-status`.
     pub(crate) sent: Option<ReplyMetadata>,

@@ -1,16 +1,15 @@
-//! Reads the `grpc-timeout` header.
+//! Parses the `grpc-timeout` header, from which a call's deadline is computed.
 
 use std::time::Duration;
 
 use http::{HeaderMap, HeaderName};
 
-/// The header in which a caller says how long it will wait. It is kept as a parsed name
-/// because every call is asked for it, and a string would be parsed each time. A call has so few
-/// headers that comparing it with them costs less than looking it up, which hashes it.
+/// The header's name, parsed once because it is looked up in every call. `timeout` searches for it
+/// linearly: a call has so few headers that this is cheaper than hashing the name.
 static GRPC_TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 
-/// How long the caller is ready to wait. `None` if it did not say, or not in gRPC's way, which
-/// is at most eight digits and a unit.
+/// Returns the caller's timeout. Returns `None` if the header is absent, or is not in gRPC's format
+/// of at most eight digits and a unit.
 #[must_use]
 pub fn timeout(headers: &HeaderMap) -> Option<Duration> {
     let (_, told) = headers.iter().find(|(name, _)| **name == GRPC_TIMEOUT)?;

@@ -1,4 +1,5 @@
-//! Lets calls with equal metadata share one copy of it. A token is often larger than the message.
+//! Interns identities, so that calls with equal metadata share one copy of it. This saves memory,
+//! since a token is often larger than the message.
 
 use std::{
     cell::RefCell,
@@ -15,12 +16,14 @@ use super::{HASHER, Identity};
 static IN_USE: LazyLock<Mutex<HashMap<u64, Weak<Identity>>>> = LazyLock::new(Mutex::default);
 
 thread_local! {
-    /// Most calls have the identity of the call before them, and need neither hash nor lock.
+    /// This thread's latest identity. Most calls have the same identity as the previous call, and
+    /// then need neither a hash nor the lock.
     static LAST: RefCell<Weak<Identity>> = const { RefCell::new(Weak::new()) };
 }
 
 impl Identity {
-    /// The equal identity that other calls hold, or else this one.
+    /// Returns an equal identity that other calls already hold, or else registers and returns this
+    /// one.
     pub(crate) fn shared(self) -> Arc<Self> {
         let if_equal = |other: &Weak<Self>| other.upgrade().filter(|it| it.key == self.key);
         if let Some(last) = LAST.with_borrow(if_equal) {

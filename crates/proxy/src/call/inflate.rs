@@ -1,8 +1,8 @@
-//! Decodes compressed messages, up to a bound.
+//! Decompresses gRPC messages, up to a size limit.
 //!
-//! Messages are merged as encoded bytes, so a compressed one has to be decoded before it can
-//! share a batch. Decoding stops at the bound, since a few kilobytes can stand for gigabytes.
-//! If ferry does not know an encoding, the call goes to the upstream alone and as it came.
+//! Messages are merged as protobuf bytes, so a compressed message must be decompressed before it
+//! can share a batch. Decompression stops at the limit, since a few kilobytes can expand to
+//! gigabytes. A call in an encoding that ferry does not know is sent unbatched and unchanged.
 
 use std::io::{self, Read};
 
@@ -22,31 +22,31 @@ pub enum Encoding {
     Gzip,
     /// RFC 1950, which is what gRPC calls deflate.
     Deflate,
-    /// One that ferry does not know, or none.
+    /// No compression, or an encoding that ferry does not know.
     Other,
 }
 
 /// Why a compressed message cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum InflateError {
-    /// It decodes to more than the bound.
+    /// The decompressed message exceeds the limit.
     #[error(
         "message of {compressed} compressed bytes: must be at most {bound} bytes decompressed, and \
          is more; send less, or raise max_message_bytes in the policy"
     )]
     TooLarge {
-        /// Its bytes as they came.
+        /// The compressed size, in bytes.
         compressed: usize,
-        /// The most that it may decode to.
+        /// The limit on the decompressed size, in bytes.
         bound: usize,
     },
-    /// It is not in the encoding that the headers of its call name.
+    /// The message is not valid in the encoding that `grpc-encoding` names.
     #[error(
         "message of {compressed} compressed bytes: is not compressed as grpc-encoding says \
          ({error}); compress it with that encoding"
     )]
     Broken {
-        /// Its bytes as they came.
+        /// The compressed size, in bytes.
         compressed: usize,
         /// The decoder's error.
         error: io::Error,
@@ -54,7 +54,7 @@ pub enum InflateError {
 }
 
 impl Encoding {
-    /// The encoding that the headers of a call name.
+    /// Returns the encoding that `grpc-encoding` names in `headers`.
     #[must_use]
     pub fn of(headers: &HeaderMap) -> Self {
         match headers.get(GRPC_ENCODING).map(|value| value.as_bytes()) {
@@ -72,8 +72,8 @@ impl Encoding {
         }
     }
 
-    /// Decodes `compressed`, which may come to at most `bound` bytes. `None` if ferry does not
-    /// know the encoding.
+    /// Decompresses `compressed` to at most `bound` bytes. Returns `None` if ferry does not know
+    /// the encoding.
     pub fn inflate(self, compressed: &[u8], bound: usize) -> Option<Result<Bytes, InflateError>> {
         match self {
             Self::Gzip => Some(read(
@@ -150,8 +150,8 @@ mod tests {
 
     #[test]
     fn a_bomb_costs_no_more_memory_than_the_bound_allows() {
-        // It has a thousandth of the bytes that it decodes to. Further down, two of them
-        // follow each other.
+        // The bomb expands about a thousandfold. Below, two copies are also joined into one gzip
+        // stream.
         let bomb = gzip(&vec![0; 4 << 20]);
         assert!(bomb.len() < 8 << 10, "{} bytes", bomb.len());
         let told = inflated(Encoding::Gzip, &bomb, 1 << 10).unwrap_err();
@@ -164,7 +164,7 @@ mod tests {
         assert_eq!(looked_at.0, (1 << 10) + 1, "bytes that were decoded");
     }
 
-    /// Endless zeros, which count how many of them were read.
+    /// An endless source of zeros that counts the bytes read.
     struct Counting(usize);
 
     impl Read for Counting {

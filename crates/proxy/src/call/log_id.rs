@@ -1,4 +1,5 @@
-//! The id by which the debug log follows one call. The spans of the call and of its batches show it.
+//! The id by which one call can be followed through the debug log. It appears in the spans of the
+//! call and of its batches.
 
 use std::fmt;
 
@@ -6,14 +7,15 @@ use tracing::{Span, debug_span, field::Empty};
 
 use super::Call;
 
-/// It is random and of one width, so that a search finds no other call, also across restarts.
+/// A call's id in the debug log. It is random and has a fixed width, so that a search for it finds
+/// no other call, even across restarts.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LogId(u64);
 
 const DIGITS: usize = 12;
 
 impl LogId {
-    /// A new id and the span of its call, unless debug logging is off.
+    /// Returns a new id and the span for its call, or `None` if debug logging is off.
     #[inline]
     pub(crate) fn with_span() -> Option<(Self, Span)> {
         let span = debug_span!("call", id = Empty);
@@ -32,7 +34,8 @@ impl fmt::Display for LogId {
     }
 }
 
-/// The span of a request with these `calls`. It has no parent, so a resend names only its own calls.
+/// Returns the span for a batch of these `calls`. It has no parent, so that a resend's span lists
+/// only the calls that are resent.
 pub(crate) fn batch_span(calls: &[Call]) -> Span {
     let ids = || {
         let ids = calls

@@ -1,4 +1,5 @@
-//! A call as the windows hold it, and what every stage needs of it: its status, its compression.
+//! [`Call`], the form in which a call waits in a window, and the types that all stages of the proxy
+//! share: identities, statuses, failures, compression, barriers and records.
 
 mod access_log;
 mod barrier;
@@ -57,10 +58,10 @@ pub use submit::Submit;
 
 static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
 
-/// Any service that takes batches.
+/// A type-erased service that takes batches.
 pub type Batches = BoxCloneSyncService<Batch<Call>, BatchReply, Status>;
 
-/// One call as a window holds it: bytes, not a decoded message.
+/// One call as a window holds it. Its message stays encoded.
 #[derive(Clone, Debug)]
 pub struct Call {
     /// The index of its method in the policy.
@@ -72,16 +73,17 @@ pub struct Call {
     /// The metadata that identifies its caller, the same for the whole partition;
     /// `None` if there is none.
     pub identity: Option<Arc<Identity>>,
-    /// The host that the call is addressed to, the same for the whole partition; `None`
-    /// where the upstream is not told.
+    /// The host that the call is addressed to, the same for the whole partition; `None` if the host
+    /// is not passed on to the upstream.
     pub authority: Option<Authority>,
     /// When its caller stops waiting.
     pub deadline: Option<Instant>,
-    /// Where to record what becomes of the call, if anybody asked.
+    /// The call's record, which carries its own metadata to the batch, and the reply's metadata and
+    /// the batch's details back. `None` if the call needs none of that.
     pub record: Option<Arc<CallRecord>>,
-    /// Whether its caller has a span that is not recorded.
+    /// Whether the caller sent a `traceparent` that does not name a sampled span.
     pub is_unrecorded: bool,
-    /// Its place in the order of calls on its keys, if other methods wait for this one.
+    /// The guard that keeps later calls on the same keys waiting, if any method waits for this one.
     pub barrier_guard: Option<BarrierGuard>,
 }
 
@@ -94,7 +96,9 @@ impl Call {
         self.record.as_ref()?.codec
     }
 
-    /// The encoding that keeps it apart from plain calls. They must not fail for an encoding that they did not choose.
+    /// Returns the compression that keeps this call out of a batch with uncompressed calls, which
+    /// must not fail for an encoding that they did not choose. Returns `None` for gzip once the
+    /// upstream is known to accept it.
     pub(crate) fn separating_codec(&self) -> Option<Codec> {
         let takes_gzip = |knowledge: &Arc<Knowledge>| knowledge.takes_gzip.load(Relaxed);
         match self.codec()? {
@@ -103,12 +107,13 @@ impl Call {
         }
     }
 
-    /// Whether it was in a conflict before, and so shares no batch.
+    /// Returns whether the call repeats one whose shared batch failed with a conflict. Such a call
+    /// shares no batch.
     pub(crate) fn is_retry(&self) -> bool {
         self.record.as_ref().is_some_and(|it| it.common.is_retry)
     }
 
-    /// Why it leaves as its caller's own call, if that has been decided.
+    /// Returns why the call is sent unbatched, if that has been decided.
     pub(crate) fn unbatched(&self) -> Option<Unbatched> {
         self.record.as_ref()?.unbatched()
     }
@@ -122,7 +127,7 @@ impl Call {
     }
 }
 
-/// Whom evidence concerns that a call with this `piece` brings.
+/// Returns the breaker's scope for a call with this `identity`, `host` and message.
 pub(crate) fn scope_of(
     identity: Option<&Identity>,
     host: Option<&Authority>,
@@ -136,7 +141,7 @@ pub(crate) fn scope_of(
     }
 }
 
-/// What a call of this `scope` is recognised by when it is made again.
+/// Returns a hash of a call's partition and entries, by which ferry recognises a retry of the call.
 pub(crate) fn fingerprint(scope: Scope, plan: &Plan, piece: &Piece) -> u64 {
     HASHER.hash_one((scope.partition, plan.entries_hash(piece)))
 }
@@ -144,16 +149,16 @@ pub(crate) fn fingerprint(scope: Scope, plan: &Plan, piece: &Piece) -> u64 {
 /// The metadata that identifies a caller.
 #[derive(Debug)]
 pub struct Identity {
-    /// The headers that the upstream is sent.
+    /// The headers that are sent to the upstream.
     pub headers: HeaderMap,
-    /// The identity in a canonical form: two keys are equal exactly when the metadata is, whatever
-    /// order the headers came in.
+    /// The identity in canonical form. Two keys are equal exactly when the certificates and the
+    /// headers are, whatever the order of the header names.
     pub key: Bytes,
 }
 
 impl Identity {
-    /// The identity made of `headers` and the digest of the caller's certificate, which
-    /// is empty if the caller has none.
+    /// Returns the identity made of `headers` and the digest of the caller's certificate. The
+    /// digest is empty if the caller has no certificate.
     #[must_use]
     pub fn new(headers: HeaderMap, certificate: &[u8]) -> Self {
         let mut names: Vec<_> = headers.keys().collect();
@@ -178,8 +183,8 @@ impl Identity {
         }
     }
 
-    /// The flow in which its calls take turns with others. Callers cannot choose it, and it is
-    /// never 0, the flow of calls without an identity.
+    /// Returns the identity's flow for fair queueing. It comes from a randomly keyed hash, so
+    /// callers cannot choose it. It is never 0, the flow of calls without an identity.
     pub(crate) fn flow(&self) -> u8 {
         HASHER.hash_one(&self.key).to_le_bytes()[0].max(1)
     }
@@ -213,7 +218,8 @@ impl<R> Classify<R, Status> for ByStatus {
             Topic::Overload if !is_too_large(status) => Outcome::Exhausted,
             Topic::Time if status.code() == Code::DeadlineExceeded => Outcome::TimedOut,
             Topic::Outage => Outcome::Unavailable,
-            // To look for one record is the call's whole work.
+            // NOT_FOUND or ALREADY_EXISTS is a normal answer to an unchanged call: looking up the
+            // record was its whole work.
             Topic::Record if failure.asked() == Some(Asked::Unchanged) => Outcome::Success,
             _ => Outcome::Failed,
         }

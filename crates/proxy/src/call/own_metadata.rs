@@ -1,4 +1,8 @@
-//! The metadata of a call that keeps it from no batch, and what of it a batch carries.
+//! Decides which of its callers' own metadata a batch carries, and gives a shared batch its own
+//! call ids. The pipeline uses this to build a request's headers and to filter the reply's.
+//!
+//! A call's *own metadata* is the headers that may differ within a batch, such as trace context,
+//! call ids and `user-agent`.
 
 use std::ops::RangeInclusive;
 
@@ -13,20 +17,22 @@ use tonic::metadata::{BinaryMetadataValue, MetadataMap};
 use super::Call;
 use crate::call::{CallRecord, OwnMetadata, TRACEPARENT};
 
-/// A shared batch continues no trace whose headers have more bytes. A server takes 8 KiB of metadata by
-/// default, and would refuse all callers of the batch.
+/// The most bytes of trace and baggage headers that a shared batch takes from a caller. By default
+/// a server accepts 8 KiB of metadata, and exceeding that would fail every caller of the batch.
 const MAX_TRACE_BYTES: usize = 1 << 10;
 
 const REQUEST_ID: &str = "x-request-id";
-/// An optional call id that the server parses, and so would refuse as a UUID.
+/// An optional call id whose format the server checks, so that a UUID would be rejected. A batch
+/// omits it if the callers' format cannot be imitated.
 const SPANNER_REQUEST_ID: &str = "x-goog-spanner-request-id";
-/// A binary id has its callers' length within these bounds. Fewer bytes would repeat, and more could
-/// push a batch over the server's limit on metadata.
+/// A batch's binary id is as long as a caller's if that length is in this range, and otherwise has
+/// `UUID_BYTES`. Shorter ids would repeat, and longer ones could exceed the server's limit on
+/// metadata.
 const BINARY_ID_BYTES: RangeInclusive<usize> = 6..=96;
 const UUID_BYTES: usize = 16;
 
-/// Whether a reply's header of this `name` may repeat what a shared batch took from one of its
-/// `callers`, or its own id.
+/// Returns whether the reply header `name` may echo a trace, baggage or call-id header of a shared
+/// batch with these `callers`. Its value would then belong to one caller, or to the batch.
 pub(crate) fn is_echo<'a>(
     name: &HeaderName,
     mut callers: impl Iterator<Item = &'a OwnMetadata>,
@@ -46,8 +52,11 @@ fn trace_bytes(own: &OwnMetadata) -> usize {
     fields.map(|it| it.0.as_str().len() + it.1.len()).sum()
 }
 
-/// Adds to the `headers` of a batch what it carries of its `callers`' own metadata, oldest first.
-/// One call that `is_unbatched` carries all of its own.
+/// Adds the own metadata of `callers`, given oldest first, to their batch's `headers`.
+///
+/// A batch of one carries all of its caller's, except that `Role::Ignored` headers need
+/// `is_unbatched`. A shared batch carries the tags that all callers have in common, and one
+/// caller's trace and baggage.
 pub(crate) fn carry<'a>(
     callers: impl ExactSizeIterator<Item = &'a OwnMetadata> + Clone,
     is_unbatched: bool,
@@ -65,7 +74,7 @@ pub(crate) fn carry<'a>(
         *role == Role::Tags && callers.clone().all(has)
     };
     replace(headers, oldest.iter().filter(is_common));
-    // `min_by_key` takes the first of equals.
+    // `min_by_key` returns the first minimum, so the oldest caller wins a tie.
     let modest = callers.filter(|own| trace_bytes(own) <= MAX_TRACE_BYTES);
     if let Some(continued) = modest.min_by_key(|own| rank(own)) {
         let fields = continued.iter();
@@ -76,8 +85,9 @@ pub(crate) fn carry<'a>(
     }
 }
 
-/// Gives a shared `batch` an id of its own under each call-id header that a caller sent, since a server
-/// may require one. An id that the access log shows is also sent as `x-request-id`.
+/// Gives a shared `batch` an id of its own under each call-id header that a caller sent, since the
+/// server may require one. If the access log shows the batch's id, that id is also sent as
+/// `x-request-id`.
 pub(crate) fn add_batch_id(batch: &Batch<Call>, headers: &mut HeaderMap) {
     if batch.requests.len() == 1 {
         return;
@@ -91,7 +101,8 @@ pub(crate) fn add_batch_id(batch: &Batch<Call>, headers: &mut HeaderMap) {
     let logged = records().find_map(CallRecord::logged_batch_seed);
     let fresh = fastrand::u64(..);
     let seed = logged.map_or(fresh, |(_, seed)| seed);
-    // A server may take two requests with one id for the same.
+    // A resend gets a different id, since a server may treat two requests with one id as
+    // duplicates.
     let resend = batch.handed_over.at().map(|_| fresh);
     let text_id = |shape: &IdShape| {
         HeaderValue::try_from(shape.id(seed, resend)).expect("letters, digits and a caller's bytes")
@@ -119,12 +130,12 @@ pub(crate) fn add_batch_id(batch: &Batch<Call>, headers: &mut HeaderMap) {
     }
 }
 
-/// The shape of the `x-request-id` of these `calls`.
+/// Returns the format of the `x-request-id` values of `calls`.
 pub(crate) fn request_id_shape(calls: &[Call]) -> IdShape {
     IdShape::of(&values(calls, REQUEST_ID))
 }
 
-/// What `calls` have sent under the header `name`.
+/// Returns the values that `calls` sent for the header `name`.
 fn values<'a>(calls: &'a [Call], name: &str) -> Vec<&'a [u8]> {
     let records = calls.iter().flat_map(|call| &call.record);
     let fields = records.flat_map(|record| &record.common.own);
@@ -132,7 +143,8 @@ fn values<'a>(calls: &'a [Call], name: &str) -> Vec<&'a [u8]> {
     named.map(|(_, value, _)| value.as_bytes()).collect()
 }
 
-/// Random bytes in base64, as many as a caller's `id` has.
+/// Returns a random binary id in base64, as long as the caller's `id` if `BINARY_ID_BYTES` allows
+/// that.
 fn binary_id(id: &HeaderValue) -> HeaderValue {
     let digits = id.as_bytes().iter().take_while(|byte| **byte != b'=');
     let mut length = digits.count() * 3 / 4;
@@ -144,6 +156,7 @@ fn binary_id(id: &HeaderValue) -> HeaderValue {
     HeaderValue::from_bytes(encoded.as_encoded_bytes()).expect("base64")
 }
 
+/// Appends `fields` to `headers`. A baggage field replaces any existing header of its name.
 fn replace<'a>(
     headers: &mut HeaderMap,
     fields: impl Iterator<Item = &'a (HeaderName, HeaderValue, Role)> + Clone,
@@ -156,8 +169,9 @@ fn replace<'a>(
     }
 }
 
-/// How little a caller's trace deserves to be continued. A sampled `traceparent` is first, since
-/// the batch's own span is a child of that.
+/// Ranks a caller's trace for the batch to continue; the lowest rank wins. A sampled `traceparent`
+/// ranks first, since the batch's own span is its child. Other sampled traces follow, then
+/// unsampled ones, then callers without a trace.
 fn rank(own: &OwnMetadata) -> u8 {
     let fields = own.iter().filter(|it| it.2 == Role::Trace);
     let ranks = fields.map(|(name, value, _)| match is_sampled(name, value) {
@@ -168,7 +182,7 @@ fn rank(own: &OwnMetadata) -> u8 {
     ranks.min().unwrap_or(3)
 }
 
-/// Whether this field says that its trace is recorded.
+/// Returns whether this trace header marks its trace as sampled.
 fn is_sampled(name: &HeaderName, value: &HeaderValue) -> bool {
     let text = value.to_str().unwrap_or_default();
     match name.as_str() {
@@ -182,7 +196,8 @@ fn is_sampled(name: &HeaderName, value: &HeaderValue) -> bool {
         "x-cloud-trace-context" => text.ends_with(";o=1"),
         "x-amzn-trace-id" => text.contains("Sampled=1"),
         "sw8" => text.starts_with("1-"),
-        // A version, then the trace, the span and the options, each after its number.
+        // The format is a version byte, then the trace id (16 bytes), the span id (8 bytes) and the
+        // options (1 byte), each preceded by its field number.
         "grpc-trace-bin" => {
             let field = HeaderMap::from_iter([(name.clone(), value.clone())]);
             let field = MetadataMap::from_headers(field);

@@ -1,8 +1,10 @@
-//! Receipts, by which a node of ferry's own store confirms that it honoured a resend's write id.
+//! Write receipts, by which a node of ferry's own store confirms that it honoured a batch's write
+//! id. The retry layer asks for them, and the store's nodes give them.
 //!
-//! An attempt that timed out holds its calls' barriers, since it may still be applied. A successful
-//! resend rules that out only if its id was recorded. RobustMQ has the same methods and ignores
-//! ids, and so does a node whose clock is far behind.
+//! An attempt that timed out keeps its calls' barrier guards, since it may still be applied. A
+//! successful resend rules that out only if the upstream recorded its write id. Success alone does
+//! not prove that: RobustMQ has the same methods but ignores write ids, and so does a node whose
+//! clock is far behind.
 
 use std::sync::Arc;
 
@@ -14,7 +16,8 @@ use super::{Call, Identity, ReplyMetadata};
 pub const KEY: &str = "ferry-write-receipt";
 const YES: HeaderValue = HeaderValue::from_static("1");
 
-/// Asks for a receipt for the batch with this `first` call, if it holds barriers.
+/// Asks for a receipt for the batch whose `first` call this is, if that call holds a barrier guard.
+/// The request travels among the headers of the call's identity, so the call must have one.
 pub(crate) fn ask(first: &mut Call) {
     if first.barrier_guard.is_some()
         && let Some(identity) = &mut first.identity
@@ -26,7 +29,7 @@ pub(crate) fn ask(first: &mut Call) {
     }
 }
 
-/// Whether a call with this `identity` asks for a receipt.
+/// Returns whether a call with this `identity` asks for a receipt.
 #[must_use]
 pub fn is_asked(identity: Option<&Identity>) -> bool {
     identity.is_some_and(|identity| identity.headers.contains_key(KEY))
@@ -42,7 +45,8 @@ pub fn give(call: &Call) {
     }
 }
 
-/// Removes the receipt from the `metadata` of a successful reply, and releases the barriers of its `calls`.
+/// If the `metadata` of a successful reply has a receipt, removes the receipt and releases the
+/// barrier guards of `calls`.
 pub(crate) fn redeem(calls: &[Call], metadata: &mut ReplyMetadata) {
     if calls[0].barrier_guard.is_some() && metadata.trailers.remove(KEY).is_some() {
         for guard in calls.iter().flat_map(|call| &call.barrier_guard) {

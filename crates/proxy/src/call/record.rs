@@ -1,9 +1,9 @@
-//! Records of what became of single calls, for whoever wants to know. That may be the
-//! caller, with a `ferry-explain` header; the traces; or the access log.
+//! The record of one call, which the call shares with its batch. It carries the call's own metadata
+//! to the batch, and the reply's metadata back.
 //!
-//! The record also carries the call's own metadata to its batch, and the reply's back. Records that
-//! somebody asked for are counted, so that batches are searched for them only while there may be
-//! any.
+//! A record is *asked for* if the call's outcome is wanted for `ferry-explain`, for a trace or for
+//! a log. It then also holds the batch's size and timings. Such records are counted, so that
+//! batches are searched for them only while any exist.
 
 use std::{
     fmt::Write as _,
@@ -27,41 +27,43 @@ use crate::{
     telemetry::Sent,
 };
 
-/// The header with which a caller asks what became of its call, and in which it gets the
-/// answer.
+/// The request header with which a caller asks how its call was handled, and the response header
+/// that answers.
 pub const EXPLAIN: &str = "ferry-explain";
 /// The header in which a caller names its span.
 pub const TRACEPARENT: &str = "traceparent";
 
-/// The metadata of a call that keeps it from no batch, and that a batch may carry.
+/// A call's headers that may differ within a batch, each with the role that decides whether a batch
+/// carries it.
 pub(crate) type OwnMetadata = Vec<(HeaderName, HeaderValue, Role)>;
 
-/// The part of a record that is mostly the same as the last call's.
+/// The part of a record that usually equals the previous call's, and is then shared with it.
 #[derive(Debug)]
 pub(crate) struct Common {
-    /// Mostly just a `user-agent`.
+    /// The call's own metadata, usually just a `user-agent`.
     pub(crate) own: OwnMetadata,
-    /// Where its batch reports what the reply shows.
+    /// The learned state of the call's method or model, which the reply to its batch updates.
     pub(crate) knowledge: Option<Arc<Knowledge>>,
-    /// It was in a conflict before, and so shares no batch.
+    /// Whether the call repeats one whose shared batch failed with a conflict. Such a call shares
+    /// no batch.
     pub(crate) is_retry: bool,
 }
 
-/// Why a call that could share a batch leaves as its caller's own call.
+/// Why a call that could share a batch is sent unbatched.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Unbatched {
-    /// Its batch did not answer it.
+    /// The reply to the call's batch did not answer it.
     Unanswered,
-    /// Its part of that reply may have been another's.
+    /// The call's part of the batch's reply may have been another call's.
     Doubt,
-    /// Its breaker is open.
+    /// The breaker has suspended merging.
     Suspended,
     /// ferry is bypassed, and the call needs a write id or may need a conversion.
     Bypass,
 }
 
 impl Unbatched {
-    /// Its name in metrics and explanations.
+    /// Returns the name used in metrics and in `ferry-explain`.
     pub(crate) const fn label(self) -> &'static str {
         match self {
             Self::Unanswered => "unanswered",
@@ -76,14 +78,14 @@ thread_local! {
     static LAST: Last<Common> = const { Last::new(Weak::new()) };
 }
 
-/// How many records exist, over all dispatchers of a sidecar.
+/// Counts the live records that were asked for, across all dispatchers of a proxy.
 #[derive(Clone, Debug, Default)]
 pub struct CallRecords(Arc<AtomicUsize>);
 
 impl CallRecords {
     /// Starts the record of a call that arrived at `arrived`.
     ///
-    /// `wants_explain` is whether its caller wants to be told; `trace` is the caller's span,
+    /// `wants_explain` says whether the caller sent `ferry-explain`. `trace` is the caller's span,
     /// if the batch is to be linked to it.
     #[must_use]
     pub fn start(
@@ -100,7 +102,7 @@ impl CallRecords {
         ))
     }
 
-    /// Like `start`, but extends the `record` that the call already has for its batch.
+    /// Starts a record as `start` does, but keeps the contents of the call's existing `record`.
     pub(crate) fn start_with(
         &self,
         arrived: Instant,
@@ -108,8 +110,8 @@ impl CallRecords {
         trace: Option<TraceContext>,
         record: CallRecord,
     ) -> CallRecord {
-        // Relaxed is enough: whatever reads the record gets it through a channel, which orders
-        // this.
+        // `Relaxed` is enough: readers get the record through a channel, which orders this
+        // increment before their reads.
         self.0.fetch_add(1, Ordering::Relaxed);
         CallRecord {
             asked: Some(Box::new(Asked {
@@ -127,27 +129,27 @@ impl CallRecords {
         }
     }
 
-    /// Whether any call has a record now.
+    /// Returns whether any record that was asked for exists.
     #[must_use]
     pub fn any(&self) -> bool {
         self.0.load(Ordering::Relaxed) > 0
     }
 }
 
-/// What became of one call.
+/// The record of one call: its metadata, and how it was batched and answered.
 ///
-/// If the call was split among groups, this is about the part that was sent, and the part that
-/// was answered, first.
+/// If the call was split among Raft groups, each value comes from the first piece to be sent or
+/// answered.
 #[derive(Debug)]
 pub struct CallRecord {
-    /// `None` if nobody asked what becomes of the call.
+    /// The details for `ferry-explain`, traces and logs. `None` if the record was not asked for.
     asked: Option<Box<Asked>>,
     pub(crate) common: Arc<Common>,
-    /// Whose upstream connection the call takes if it shares no batch.
+    /// The client's connection, which selects the upstream connection if the call shares no batch.
     pub(crate) client: Option<Arc<Connected>>,
-    /// How its message was compressed, if its batch is to keep that.
+    /// The compression of the call's message, if its batch is to use it too.
     pub(crate) codec: Option<Codec>,
-    /// How its reply may be compressed.
+    /// The compression that the caller accepts for its reply.
     pub(crate) accepts: Option<Codec>,
     unbatched: OnceLock<Unbatched>,
     metadata: OnceLock<Arc<ReplyMetadata>>,
@@ -158,7 +160,7 @@ struct Asked {
     arrived: Instant,
     wants_explain: bool,
     trace: Option<TraceContext>,
-    /// Whether the access log has a line for it.
+    /// Whether the access log has a line for the call.
     is_logged: bool,
     log_id: Option<LogId>,
     batch_id: OnceLock<(Arc<IdShape>, u64)>,
@@ -176,7 +178,7 @@ pub(crate) struct ReplyMetadata {
 }
 
 impl CallRecord {
-    /// The record of a call that nobody asks about.
+    /// Returns a record that was not asked for, and so only carries metadata.
     pub(crate) fn unasked(
         own: OwnMetadata,
         knowledge: Option<Arc<Knowledge>>,
@@ -207,7 +209,8 @@ impl CallRecord {
         }
     }
 
-    /// The record of a copy of the call, whose fate is nothing to the caller.
+    /// Returns a record for an audit's copy of the call. The copy's outcome does not reach the
+    /// original record.
     pub(crate) fn of_copy(&self) -> Self {
         Self {
             client: self.client.clone(),
@@ -232,7 +235,7 @@ impl CallRecord {
         self
     }
 
-    /// From now on the call leaves as its caller's own.
+    /// Marks the call to be sent unbatched from now on. The first reason given is kept.
     pub(crate) fn set_unbatched(&self, why: Unbatched) {
         self.unbatched.get_or_init(|| why);
     }
@@ -246,12 +249,12 @@ impl CallRecord {
         self.metadata.get_or_init(|| Arc::clone(metadata));
     }
 
-    /// The metadata of the reply to the call's batch, if it had any.
+    /// Returns the metadata of the reply to the call's batch, if there was any.
     pub(crate) fn metadata(&self) -> Option<&ReplyMetadata> {
         self.metadata.get().map(|metadata| &**metadata)
     }
 
-    /// Sets whether the call has a line in the access log, and its id there.
+    /// Sets whether the call has a line in the access log, and the call's id in the debug log.
     pub(crate) fn logged(mut self, is_logged: bool, log_id: Option<LogId>) -> Self {
         if let Some(asked) = &mut self.asked {
             asked.is_logged = is_logged;
@@ -271,7 +274,7 @@ impl CallRecord {
             .map(|asked| asked.batch_id.set((Arc::clone(shape), seed)));
     }
 
-    /// The shape and the seed of the id of the call's batch, if the access log shows it.
+    /// Returns the format and the seed of the batch's id, if the call has a line in the access log.
     pub(crate) fn logged_batch_seed(&self) -> Option<(&IdShape, u64)> {
         let asked = self.asked.as_ref().filter(|asked| asked.is_logged)?;
         asked.batch_id.get().map(|(shape, seed)| (&**shape, *seed))
@@ -284,51 +287,52 @@ impl CallRecord {
 
     /// Records that the call's batch was sealed.
     pub fn on_sent(&self, sent: Sent) {
-        // Another part of a split call may have been first.
+        // Another piece of a split call may have set this first.
         let _ = self.asked.as_ref().map(|asked| asked.sent.set(sent));
     }
 
-    /// Records that the call's batch was answered, `upstream` after it was sealed.
+    /// Records that the call's batch was answered. `upstream` is the time since the batch was
+    /// sealed.
     pub fn on_answered(&self, upstream: Duration) {
         let _ = self.asked.as_ref().map(|own| own.upstream.set(upstream));
     }
 
-    /// Whether the caller wants to be told.
+    /// Returns whether the caller sent `ferry-explain`.
     #[must_use]
     pub fn wants_explain(&self) -> bool {
         self.asked.as_ref().is_some_and(|asked| asked.wants_explain)
     }
 
-    /// The caller's span, if the batch is to be linked to it.
+    /// Returns the caller's span, if the batch is to be linked to it.
     #[must_use]
     pub fn trace(&self) -> Option<TraceContext> {
         self.asked.as_ref()?.trace
     }
 
-    /// The batch that the call left with, if it left with one.
+    /// Returns the details of the call's batch, once that has been sealed.
     #[must_use]
     pub fn sent(&self) -> Option<Sent> {
         self.asked.as_ref()?.sent.get().copied()
     }
 
-    /// The time from the call's arrival to the sealing of its batch.
+    /// Returns the time from the call's arrival to the sealing of its batch.
     #[must_use]
     pub fn waited(&self) -> Option<Duration> {
         let arrived = self.asked.as_ref()?.arrived;
         Some(self.sent()?.at.saturating_duration_since(arrived))
     }
 
-    /// The time from the sealing of its batch to the upstream's answer.
+    /// Returns the time from the sealing of the call's batch to the upstream's answer.
     #[must_use]
     pub fn upstream(&self) -> Option<Duration> {
         self.asked.as_ref()?.upstream.get().copied()
     }
 
-    /// Everything, as the header for the caller: [`explained`], then what is known of its
-    /// batch.
+    /// Returns the value of the `ferry-explain` header: the fields of [`explained`], followed by
+    /// what is known of the call's batch.
     ///
     /// # Panics
-    /// Never: the text is always valid in a header.
+    /// If `outcome` or `reason` is not valid in a header value.
     #[must_use]
     pub fn explained(&self, outcome: &str, reason: Option<&str>) -> HeaderValue {
         let mut text = words(outcome, reason);
@@ -358,8 +362,8 @@ impl Drop for Asked {
     }
 }
 
-/// What the caller of a call that was in no batch is told, as a dictionary of structured fields
-/// (RFC 8941): `outcome=alone, reason=metadata`.
+/// Returns the value of the `ferry-explain` header for a call that was in no batch. It is a
+/// dictionary of structured fields (RFC 8941), such as `outcome=alone, reason=metadata`.
 ///
 /// # Panics
 /// If `outcome` or `reason` is not made of visible ASCII.
@@ -379,7 +383,8 @@ fn value(text: String) -> HeaderValue {
     HeaderValue::try_from(text).expect("words, figures and punctuation")
 }
 
-/// In milliseconds, cut to whole microseconds: further digits would mean nothing.
+/// Converts `duration` to milliseconds, truncated to whole microseconds. Further digits would be
+/// noise.
 pub(super) fn milliseconds(duration: Duration) -> f64 {
     duration.as_micros() as f64 / 1e3
 }

@@ -1,4 +1,5 @@
-//! The answer to a batch, in the form in which its callers receive it.
+//! [`BatchReply`], the answer to a batch, which the batch layer fans out to the callers. Also
+//! converts the errors found while splitting a reply to statuses.
 
 use bytes::Bytes;
 use ferry_layers::{
@@ -36,7 +37,8 @@ impl Split<Status> for BatchReply {
     type Part = Bytes;
 
     fn measures_work(&self) -> bool {
-        // An entry's own error is part of a reply. A call's status is not, and may come at once.
+        // An entry's own error is part of a reply, so the upstream did the work. A status for a
+        // whole call may be an immediate rejection.
         let is_reply = |part: &Result<_, BatchError<Status>>| match part {
             Ok(_) => true,
             Err(BatchError::Own(status)) => !is_from_upstream(status),
@@ -69,8 +71,8 @@ impl Split<Status> for BatchReply {
     }
 }
 
-/// The status for a reply that cannot be given to the callers. Each of them learns why, and
-/// none learns what the reply said to the others.
+/// Returns the status for a reply that cannot be split among its callers. It gives the reason, but
+/// reveals nothing of the other callers' parts.
 pub(crate) fn of_split(error: &SplitError) -> Status {
     let code = match error {
         SplitError::NotHeld { code, .. } => Code::from(*code),
@@ -79,9 +81,11 @@ pub(crate) fn of_split(error: &SplitError) -> Status {
     Status::new(code, error.to_string())
 }
 
-/// The status of one entry, as the upstream's reply has it. A code that gRPC does not know
-/// becomes UNKNOWN, and the details are dropped: they would still contain the old code, and
-/// clients reject such a contradiction. The caller is sent the code as it was.
+/// Converts one entry's error in a reply to a status.
+///
+/// A non-standard code becomes UNKNOWN, and its details are dropped: they would still contain the
+/// old code, and clients reject such a mismatch. Unless the original code is negative,
+/// `Cause::Entry` keeps it, so that it can be sent to the caller.
 pub(crate) fn of_entry(status: EntryStatus) -> Status {
     let code = Code::from(status.code);
     let details = match code as i32 == status.code {

@@ -1,5 +1,5 @@
-//! `google.rpc.Status`, which `grpc-status-details-bin` holds, and what an upstream says about
-//! when to call again.
+//! `google.rpc.Status`, the message in `grpc-status-details-bin`, and the retry delay that an
+//! upstream asks for. The pipeline uses them to shorten error details and to time resends.
 
 use std::time::Duration;
 
@@ -40,8 +40,9 @@ impl Detail {
 }
 
 impl RpcStatus {
-    /// This status with another `message` and the details that fit into `bytes`, `RetryInfo`
-    /// first; `None` if not even the message does.
+    /// Returns this status with `message` in place of its own, and with the details that fit into
+    /// an encoded size of `bytes`. `RetryInfo` has priority. Returns `None` if not even the message
+    /// fits.
     pub(crate) fn within(mut self, message: String, bytes: usize) -> Option<Self> {
         self.message = message;
         let mut details = std::mem::take(&mut self.details);
@@ -55,7 +56,7 @@ impl RpcStatus {
     }
 }
 
-/// When a failed call may be made again.
+/// When the upstream allows a failed call to be retried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Throttle {
     After(Duration),
@@ -63,7 +64,8 @@ pub(crate) enum Throttle {
 }
 
 impl Throttle {
-    /// What `status` asks for. A pushback that is negative or no number forbids a retry (gRFC A6).
+    /// Returns the longest delay that `status` asks for in its pushback or `RetryInfo`, or zero if
+    /// it has neither. A pushback that is negative or not a number forbids a retry (gRFC A6).
     pub(crate) fn of(status: &Status) -> Self {
         let mut delay = Duration::ZERO;
         if let Some(pushback) = status.metadata().get(PUSHBACK) {

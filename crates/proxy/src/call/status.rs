@@ -1,4 +1,4 @@
-//! The one table of what can go wrong, and the gRPC status that a caller gets for it.
+//! Maps the errors of reading, checking and batching a call to the gRPC statuses that callers get.
 
 use std::time::Duration;
 
@@ -15,18 +15,18 @@ use super::inflate::InflateError;
 /// The trailer that tells a client when to try again, in milliseconds.
 pub const PUSHBACK: &str = "grpc-retry-pushback-ms";
 
-/// Bytes of a caller's own words that its answer repeats. They are few, since an answer is
-/// kept until it is read.
+/// The most bytes of a caller's own text that an error response quotes. The limit is low because a
+/// response stays in memory until it is read.
 const EXCERPT: usize = 200;
 
-/// The beginning of `said`, which is all that an answer repeats of it.
+/// Truncates a caller's text to the length that an error response may quote.
 #[must_use]
 pub fn excerpt(said: &str) -> &str {
     &said[..said.floor_char_boundary(EXCERPT)]
 }
 
-/// The status for a call whose body is not exactly one message. gRPC asks for UNIMPLEMENTED
-/// where the number of messages is wrong, and for INTERNAL where a frame is broken.
+/// Returns the status for a call whose body is not exactly one message. gRPC specifies
+/// UNIMPLEMENTED for a wrong number of messages, and INTERNAL for a broken frame.
 #[must_use]
 pub fn of_frame(error: FrameError) -> Status {
     let code = match error {
@@ -36,14 +36,14 @@ pub fn of_frame(error: FrameError) -> Status {
     Status::new(code, error.to_string())
 }
 
-/// The status for a message that is not valid for its method, and so cannot be part of any
+/// Returns the status for a message that is not valid for its method, and so cannot be part of any
 /// batch.
 #[must_use]
 pub fn of_scan(error: &ScanError) -> Status {
     Status::new(Code::InvalidArgument, error.to_string())
 }
 
-/// The status for a compressed message that cannot be read.
+/// Returns the status for a message that cannot be decompressed.
 #[must_use]
 pub fn of_inflate(error: &InflateError) -> Status {
     let code = match error {
@@ -53,7 +53,7 @@ pub fn of_inflate(error: &InflateError) -> Status {
     Status::new(code, error.to_string())
 }
 
-/// The status for a message that is longer than its method takes.
+/// Returns the status for a message that exceeds its method's size limit.
 #[must_use]
 pub fn too_large(bytes: usize, bound: usize) -> Status {
     Status::new(
@@ -65,8 +65,8 @@ pub fn too_large(bytes: usize, bound: usize) -> Status {
     )
 }
 
-/// The status for a message that did not come whole before its caller's deadline, or before
-/// ferry's own timeout.
+/// Returns the status for a message that did not arrive in full before the caller's deadline or
+/// `guards.message_timeout`.
 #[must_use]
 pub fn message_timeout() -> Status {
     let what = "the message did not arrive completely in time; send it faster, or raise the call's \
@@ -74,7 +74,8 @@ pub fn message_timeout() -> Status {
     Status::new(Code::DeadlineExceeded, what)
 }
 
-/// The status for a message that has come in part, from a client that has too many of those.
+/// Returns the status for a partly received message, on a connection whose unfinished messages
+/// exceed its share of memory.
 #[must_use]
 pub fn too_many_unfinished() -> Status {
     let what = "unfinished messages hold too much memory, and this connection has more than its \
@@ -83,8 +84,8 @@ pub fn too_many_unfinished() -> Status {
     Status::new(Code::ResourceExhausted, what)
 }
 
-/// The status for a client that does not read the answers it already has. It gets this in
-/// place of another one.
+/// Returns the status that a client gets instead of a reply while its unread replies exceed its
+/// share of memory.
 #[must_use]
 pub fn too_many_unread() -> Status {
     let what = "unread answers hold too much memory, and this connection has more than its share \
@@ -93,18 +94,18 @@ pub fn too_many_unread() -> Status {
     Status::new(Code::ResourceExhausted, what)
 }
 
-/// The status for an entry that got no answer of its own.
+/// Returns the status for a call to which the batch layer returned `error`.
 ///
-/// `spread`, from 0 to 1, places this caller within the jitter of the pushback, so that
-/// callers that are refused together do not come back together.
+/// `spread` is a random number from 0 to 1 that sets this caller's jitter of the pushback, so that
+/// callers that are rejected together do not retry together.
 #[must_use]
 pub fn of_batch(error: BatchError<Status>, shed: ShedAnswer, spread: f64) -> Status {
     match error {
         BatchError::Upstream(mut status) => {
             let told = status.metadata().get(PUSHBACK);
             let told = told.and_then(|told| told.to_str().ok()?.parse().ok());
-            // A negative number, which forbids to come again, stays as it is. Jitter only
-            // lengthens the others: the upstream wants no call before that time.
+            // A negative pushback forbids a retry, and stays unchanged. Jitter only lengthens a
+            // positive one, by up to half, since the upstream wants no call any earlier.
             if let Some(told) = told.filter(|told| *told > 0) {
                 let pushback = pushback_ms(Duration::from_millis(told), 0.5 + spread / 2.0);
                 status
@@ -123,7 +124,7 @@ pub fn of_batch(error: BatchError<Status>, shed: ShedAnswer, spread: f64) -> Sta
         BatchError::Shed { retry_after, .. } => {
             of_shed(error.to_string(), shed, retry_after, spread)
         }
-        // Unanswered, and whatever else says nothing of the outcome.
+        // `Unanswered`, and any other error that leaves the outcome unknown.
         _ => Status::new(Code::Unknown, error.to_string()),
     }
 }
@@ -144,7 +145,7 @@ pub(crate) fn of_shed(
     status
 }
 
-/// Whether the upstream's status says that nothing took effect.
+/// Returns whether the upstream's status says that nothing took effect.
 pub(crate) fn is_refusal(status: &Status) -> bool {
     matches!(
         status.code(),
@@ -152,7 +153,8 @@ pub(crate) fn is_refusal(status: &Status) -> bool {
     )
 }
 
-/// How long the backlog takes to drain, times U(0.5, 1.5), but at least a millisecond.
+/// Returns `drain` times `0.5 + spread`, in milliseconds, and at least 1. For a shed call, `drain`
+/// is the time that the backlog takes to clear.
 fn pushback_ms(drain: Duration, spread: f64) -> u64 {
     let jittered = drain.mul_f64(0.5 + spread.clamp(0.0, 1.0));
     u64::try_from(jittered.as_millis())
@@ -193,8 +195,7 @@ mod tests {
     #[test]
     fn whatever_the_reason_for_shedding_the_policys_status_is_told_with_a_pushback() {
         for reason in [QueueBytes, QueueWait, Deadline] {
-            // Even where the backlog is nearly gone, callers are not told to come back at
-            // once.
+            // Even if the backlog is nearly gone, the pushback is not zero.
             let status = of_batch(shed(reason, Duration::ZERO), SHED, 0.5);
             assert_eq!(status.code(), Code::ResourceExhausted, "{reason:?}");
             let pushback = status.metadata().get(PUSHBACK).expect("it was asked for");

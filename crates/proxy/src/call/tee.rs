@@ -1,8 +1,10 @@
-//! Gives one reply to several callers while it arrives.
+//! Streams one reply to several callers while it is still arriving. The pipeline uses this when the
+//! reply to merged equal reads is slow or large.
 //!
-//! The quickest reader sets the pace. The others read from a buffer, so none holds up another.
-//! If the first message is too large for that, one reader keeps the reply, and the others make their own calls.
-//! So does a reader that falls behind the buffer.
+//! The fastest reader pulls data from the upstream. The others read from a buffer, so no reader
+//! blocks another. A reader that falls behind the buffer is *detached*: it makes its own call, and
+//! continues from that reply. If the first message is too large to buffer, all readers but one are
+//! detached.
 
 mod resume;
 
@@ -26,39 +28,43 @@ use tonic::{Status, body::Body};
 use self::resume::{Prefix, resume};
 use crate::memory::{self, Charge, Reading};
 
-/// The most that a reader may lag before it stops sharing the reply.
+/// The most bytes by which a reader may lag before it is detached.
 const MAX_LAG_BYTES: usize = 256 << 20;
-/// The most that the reader of a stream may lag under memory pressure.
+/// The lower limit on the lag that applies to a stream under memory pressure.
 const SHORT_LAG_BYTES: usize = 1 << 20;
 const ENCODING: &str = "grpc-encoding";
 
-/// The responses that callers have yet to take.
+/// A shared reply, held as one response for each caller that has not yet taken its own.
 #[derive(Default)]
 pub(crate) struct Tee(Mutex<Vec<Response<Reader>>>);
 
+/// The upstream's reply and its buffer, shared by all readers.
 struct Source {
     body: Body,
-    /// The data that some reader has yet to read, and the number of its first chunk.
+    /// The buffered chunks, which some reader may not have read yet.
     chunks: VecDeque<(Bytes, Charge)>,
+    /// The sequence number of the first chunk in `chunks`.
     first: usize,
     bytes: usize,
     trailers: Option<HeaderMap>,
-    /// By reader: the number of its next chunk.
+    /// For each attached reader, the sequence number of its next chunk.
     cursors: BTreeMap<usize, usize>,
     waiting: Arc<Waiting>,
     extent: Extent,
-    /// The data before the first chunk. It is kept up only while several readers share the reply.
+    /// The checksum of the data that has been dropped from the buffer. It is updated only while
+    /// several readers share the reply.
     dropped: Crc,
     dropped_bytes: usize,
-    /// The readers that are to make their own calls, and what each has read.
+    /// The readers that must make their own calls, and the prefix that each has read.
     detached: BTreeMap<usize, Prefix>,
     on_stream: Option<Box<dyn FnOnce() + Send>>,
 }
 
-/// How much of the reply has come.
+/// How far the reply has arrived.
 enum Extent {
     Headers,
-    /// The first message lacks this number of bytes. Memory for all of it is reserved.
+    /// The first message still lacks `missing` bytes. If several readers share it, memory for the
+    /// whole message is reserved.
     Message {
         missing: usize,
         _reserved: Reading,
@@ -66,20 +72,21 @@ enum Extent {
     Stream,
 }
 
-/// By reader.
+/// The wakers of the readers that wait for the upstream, by reader id.
 #[derive(Default)]
 struct Waiting(Mutex<BTreeMap<usize, Waker>>);
 
 struct Reader {
     source: Arc<Mutex<Source>>,
     id: usize,
-    /// The reply to the caller's own call, which is sent when this is polled.
+    /// The reply to the caller's own call. That call is not sent until this body is polled.
     own: Body,
     is_detached: bool,
 }
 
 impl Tee {
-    /// The call is cancelled once all of this number of `readers` are gone.
+    /// Shares `body` among this number of `readers`. The upstream call is cancelled when no
+    /// attached reader remains.
     pub(crate) fn new(headers: &HeaderMap, body: Body, readers: usize) -> Self {
         let source = Arc::new(Mutex::new(Source {
             body,
@@ -109,8 +116,9 @@ impl Tee {
         Self(Mutex::new((0..readers).map(response).collect()))
     }
 
-    /// One caller's response. Its `own` call is made only if it cannot have the shared reply.
-    /// `on_stream` is called if a second message comes.
+    /// Returns one caller's response. `own` is the caller's own call, which is made only if no
+    /// share is left or the reader is detached. `on_stream` is called if the reply has a second
+    /// message; only the latest caller's callback is kept.
     pub(crate) fn take<F>(
         &self,
         own: F,
@@ -133,7 +141,9 @@ impl Tee {
     }
 }
 
-/// The rest of `response`, for a caller who has already got headers with this `encoding`.
+/// Returns the body of `response`, for a caller that has already received headers with this
+/// `encoding`. A Trailers-Only response becomes trailers. An HTTP error or an incompatible encoding
+/// becomes UNAVAILABLE.
 fn after_headers(response: Response<Body>, encoding: Option<HeaderValue>) -> Body {
     let (head, body) = response.into_parts();
     let own = head.headers.get(ENCODING);
@@ -199,7 +209,7 @@ impl Source {
                 self.trim();
                 let unreserved = if self.is_stream() { chunk.len() } else { 0 };
                 self.bytes += chunk.len();
-                // A slice would keep a whole read buffer in memory.
+                // Copy the chunk, since a slice would keep a whole read buffer in memory.
                 self.chunks
                     .push_back((Bytes::copy_from_slice(&chunk), Charge::of(unreserved)));
             }
@@ -213,11 +223,13 @@ impl Source {
         matches!(self.extent, Extent::Stream)
     }
 
-    /// `reader` has fetched this `chunk`.
+    /// Updates `extent` for a `chunk` that `reader` has fetched. Detaches the other readers if the
+    /// first message cannot be buffered.
     fn extend(&mut self, chunk: &[u8], reader: usize) {
         if matches!(self.extent, Extent::Headers) && !chunk.is_empty() {
             let Some(mut length) = chunk.get(1..HEADER) else {
-                // Without a length, only the bounds of a stream protect the memory.
+                // The chunk is too short to hold the message's length, so apply a stream's memory
+                // limits.
                 self.extent = Extent::Stream;
                 return;
             };
@@ -246,7 +258,8 @@ impl Source {
         }
     }
 
-    /// Drops what all have read, and what exceeds the bound.
+    /// Drops the chunks that all readers have read. While the buffer exceeds its limit, also drops
+    /// unread chunks, and detaches the readers that needed them.
     fn trim(&mut self) {
         let slowest = |source: &Self| source.cursors.values().copied().min().unwrap_or(usize::MAX);
         let is_short = self.is_stream() && memory::room_to_hold() < SHORT_LAG_BYTES;
@@ -269,7 +282,8 @@ impl Source {
         }
     }
 
-    /// Has some readers make their own calls. They must have read exactly what is dropped.
+    /// Detaches the readers for which `is_meant(id, cursor)` holds. They must have read exactly the
+    /// data that has been dropped so far.
     fn detach(&mut self, is_meant: impl Fn(usize, usize) -> bool) {
         let read = Prefix {
             bytes: self.dropped_bytes,

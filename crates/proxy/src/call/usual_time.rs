@@ -1,8 +1,9 @@
-//! What a call counts as once its callers have left, by how long calls of its method take.
+//! Tracks a method's usual latency, to decide how the limit treats a request whose callers have
+//! left. `route/turn.rs` and `pipeline/cancel.rs` use it.
 //!
-//! Many clients send no deadline, and only reset a call when their own timer fires. To the limit,
-//! that is a timeout if an idle upstream would have answered by then. Some servers work on regardless, so
-//! the call keeps its permit for as long as one usually takes.
+//! Many clients send no deadline, and just reset the call when their own timer fires. The limit
+//! counts that as a timeout if an idle upstream would have answered by then. Some servers keep
+//! working on a cancelled call, so the request keeps its permit for as long as one usually takes.
 
 use std::{sync::Mutex, time::Duration};
 
@@ -10,11 +11,12 @@ use ferry_layers::lock::lock;
 
 /// The latency that is assumed before any call has been answered.
 const FIRST_GUESS: Duration = Duration::from_secs(1);
-/// Each slower answer raises the estimate by one part in so many, so that it follows a longer path.
+/// Each slower answer raises the least latency by up to `1 / RISE`, so that the estimate follows a
+/// lasting increase, such as a longer network path.
 const RISE: u32 = 256;
-/// The newest latency is one part in this number of the mean.
+/// The newest latency has a weight of `1 / SMOOTHING` in the mean.
 const SMOOTHING: u32 = 4;
-/// The most least latencies that a typical call takes.
+/// The cap on the typical latency, as a multiple of the least latency.
 const MAX_TYPICAL_OF_LEAST: u32 = 4;
 
 #[derive(Debug, Default)]
@@ -28,7 +30,9 @@ struct Latencies {
 pub(crate) struct UsualTime(Mutex<Latencies>);
 
 impl UsualTime {
-    /// By the limit's verdict, an answer that is quicker than `shortcut_below` has skipped the work.
+    /// Records an answer's latency. Ignores one below `shortcut_below`, the limiter's threshold for
+    /// replies that skipped the work, such as cache hits. A least latency below that threshold is
+    /// discarded too.
     pub(crate) fn on_answer(&self, took: Duration, shortcut_below: Duration) {
         if took < shortcut_below {
             return;
@@ -48,13 +52,13 @@ impl UsualTime {
         lock(&self.0).mean.unwrap_or(FIRST_GUESS)
     }
 
-    /// The mean, unless a few slow calls dominate it.
+    /// Returns the mean latency, capped so that a few slow calls cannot dominate it.
     pub(crate) fn typical(&self) -> Duration {
         let least = lock(&self.0).least.unwrap_or(FIRST_GUESS);
         self.mean().min(MAX_TYPICAL_OF_LEAST * least)
     }
 
-    /// Whether a call that was given up after this time counts as a timeout.
+    /// Returns whether a call that was cancelled after it had `waited` counts as a timeout.
     pub(crate) fn is_outlasted(&self, waited: Duration) -> bool {
         waited > lock(&self.0).least.unwrap_or(FIRST_GUESS)
     }

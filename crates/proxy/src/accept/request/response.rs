@@ -1,4 +1,6 @@
-//! What goes back to a caller: one message, a status, or an upstream's reply.
+//! Builds the responses that the dispatcher sends to callers: one message, a status, or a forwarded
+//! reply. Also reports each response to the metrics, the access log and the connection's memory
+//! guard.
 
 use std::{
     pin::Pin,
@@ -24,27 +26,26 @@ pub(super) const GRPC: HeaderValue = HeaderValue::from_static("application/grpc"
 const TEXT: HeaderValue = HeaderValue::from_static("text/plain");
 pub(super) const OK: HeaderValue = HeaderValue::from_static("0");
 
-/// What a client that speaks HTTP/1 is told, in HTTP/1.
+/// The text of the error response to a client that speaks HTTP/1.
 pub(crate) const HTTP_1: &str = "this port speaks gRPC: use HTTP/2 without TLS, with prior \
                                  knowledge, or set upstream.http1 in ferry's policy\n";
 
-/// A reply's body: one message and its trailers, nothing, or what an upstream
-/// streams.
+/// The body of a response: one message and its trailers, nothing, or a forwarded stream.
 #[allow(clippy::large_enum_variant)] // a box would cost each forwarded call an allocation
 #[derive(Debug, Default)]
 pub enum ResponseBody {
-    /// One framed message, and after it `grpc-status: 0`.
+    /// One framed message, followed by `grpc-status: 0`.
     Message(Bytes),
-    /// The message has gone out, and only its trailers are left.
+    /// The message has been sent, and only the trailers remain.
     Trailers,
-    /// Everything has gone out, or the status was in the headers.
+    /// Everything has been sent, or the status was in the headers.
     #[default]
     Nothing,
-    /// From a remote upstream, passed on as it comes.
+    /// A remote upstream's reply, passed on as it arrives.
     Remote(RemoteBody),
-    /// From a service of this process, or from ferry itself.
+    /// A reply from a service in this process, or from ferry itself.
     Local(LocalReply),
-    /// One of these two, with a line in the access log.
+    /// A `Remote` or `Local` body whose call has a line in the access log.
     Logged(Box<Logged>),
 }
 
@@ -66,7 +67,8 @@ pub struct Logged {
     line: Box<AccessLine>,
 }
 
-/// The answer to a unary call that went well: `message` in its frame, then `grpc-status: 0`.
+/// Returns the response to a successful unary call: `message` in a gRPC frame, then
+/// `grpc-status: 0`.
 #[must_use]
 pub fn message(message: &[u8]) -> Response<ResponseBody> {
     let mut response = Response::new(ResponseBody::Message(frame::framed(message)));
@@ -74,13 +76,13 @@ pub fn message(message: &[u8]) -> Response<ResponseBody> {
     response
 }
 
-/// The answer to a call that failed: a status, in headers alone.
+/// Returns the Trailers-Only response to a call that failed with `status`.
 #[must_use]
 pub fn status(status: Status) -> Response<ResponseBody> {
     status.into_http()
 }
 
-/// The answer to a request that is not a gRPC call: an HTTP status and a line of text.
+/// Returns a plain-text HTTP response, for a request that is not a gRPC call.
 pub(crate) fn http(code: StatusCode, line: String) -> Response<ResponseBody> {
     let mut response = Response::new(ResponseBody::Local(Body::new(line).into()));
     *response.status_mut() = code;
@@ -88,7 +90,8 @@ pub(crate) fn http(code: StatusCode, line: String) -> Response<ResponseBody> {
     response
 }
 
-/// The refusal of a request with this `head`, which is not a gRPC call, in HTTP's own terms.
+/// Returns the HTTP error for a request that is not a gRPC call: 405 unless it is a POST, and
+/// otherwise 415 for its content type.
 pub(super) fn not_grpc(head: &Parts) -> Response<ResponseBody> {
     if head.method != Method::POST {
         let why = format!(
@@ -111,7 +114,8 @@ pub(super) fn not_grpc(head: &Parts) -> Response<ResponseBody> {
     http(StatusCode::UNSUPPORTED_MEDIA_TYPE, why)
 }
 
-/// Counts a call by the status of its `response`, now or when the trailers pass.
+/// Counts a call under the status of its `response`: at once if the status is known, and otherwise
+/// when the body ends.
 pub(super) fn count_call(response: &mut Response<ResponseBody>, mut count: CallCount) {
     match (code_at_head(response), response.body_mut()) {
         (Some(code), _) => count.end(code),
@@ -121,7 +125,7 @@ pub(super) fn count_call(response: &mut Response<ResponseBody>, mut count: CallC
     }
 }
 
-/// The code that a call ends with, unless that depends on its trailers.
+/// Returns the call's final status code, or `None` if that depends on the trailers.
 fn code_at_head(response: &Response<ResponseBody>) -> Option<usize> {
     if matches!(response.body(), ResponseBody::Message(_)) {
         return Some(Code::Ok as usize);
@@ -135,8 +139,9 @@ fn code_at_head(response: &Response<ResponseBody>) -> Option<usize> {
     }
 }
 
-/// Counts the large parts of an answer until `to` has taken them. No upstream's flow control
-/// holds back the head of an answer, or a message that was made here.
+/// Charges the large headers and a large `Message` body to the connection `to`, as unread bytes,
+/// until they are dropped. They need this bound because no upstream's flow control holds back
+/// headers, or a message that ferry has built.
 pub(super) fn count_unread(response: &mut Response<ResponseBody>, to: &Arc<ClientConnection>) {
     hold_large(response.headers_mut(), to);
     if let ResponseBody::Message(message) = response.body_mut() {
@@ -144,7 +149,8 @@ pub(super) fn count_unread(response: &mut Response<ResponseBody>, to: &Arc<Clien
     }
 }
 
-/// Counts the large values of `headers` until `to` has taken them.
+/// Charges each large value in `headers` to the connection `to`, as unread bytes, until the value
+/// is dropped.
 pub(super) fn hold_large(headers: &mut HeaderMap, to: &Arc<ClientConnection>) {
     for value in headers.values_mut() {
         if value.len() >= SMALL {
@@ -158,8 +164,8 @@ pub(super) fn hold_large(headers: &mut HeaderMap, to: &Arc<ClientConnection>) {
     }
 }
 
-/// Notes how the call of `line` was answered, or arranges for its end to be
-/// noted: the status of a forwarded call may come in its trailers.
+/// Records `response` in the access log's `line`. Wraps a forwarded body so that the line is
+/// written when the body ends, because the status may be in the trailers.
 pub(super) fn logged(
     mut line: Box<AccessLine>,
     response: Response<ResponseBody>,
@@ -209,7 +215,7 @@ impl Logged {
 }
 
 impl ResponseBody {
-    /// Takes in what the upstream sends while the client reads nothing.
+    /// Buffers the data that a remote upstream sends while the client is not reading.
     pub(crate) fn park(&mut self, cx: &mut Context<'_>) {
         match self {
             Self::Remote(body) => body.park(cx),
@@ -262,8 +268,8 @@ impl HttpBody for ResponseBody {
             Self::Remote(body) => body.size_hint(),
             Self::Local(body) => body.size_hint(),
             Self::Logged(logged) => logged.body.size_hint(),
-            // It would become a `content-length`: two allocations for each call, and no
-            // gRPC client asks for it.
+            // An exact size would become a `content-length` header. That costs two allocations per
+            // call, and no gRPC client needs it.
             Self::Message(_) | Self::Trailers | Self::Nothing => SizeHint::default(),
         }
     }

@@ -1,4 +1,8 @@
-//! The task that runs observed calls through the real scheduler, to forecast what batching would save.
+//! The task that forecasts what batching would save in observe mode. The observer in `observe.rs`
+//! sends it each observed call and its latency.
+//!
+//! A *shadow* is an instance of the real scheduler that batches these calls in simulation, and
+//! sends nothing. There is one shadow for each `Model`.
 
 use std::{
     sync::Arc,
@@ -20,11 +24,11 @@ use crate::{
     telemetry::{ObservedCounts, ObservedMetrics},
 };
 
-/// Events that the task takes at once.
+/// The most events that the task takes from its channel at once.
 const AT_ONCE: usize = 256;
-/// How often the shadows' time advances when nobody calls.
+/// How often the shadows' clocks advance while no events arrive.
 const CATCH_UP: Duration = Duration::from_secs(1);
-/// How often the log says what was observed.
+/// How often the observations are logged.
 const REPORT: Duration = Duration::from_secs(60);
 
 const ONE_AT_A_TIME: LimitSettings = LimitSettings {
@@ -33,31 +37,32 @@ const ONE_AT_A_TIME: LimitSettings = LimitSettings {
     max: 1,
 };
 
-/// What the task is told.
+/// An event from the observer.
 #[derive(Debug)]
 pub(super) enum ShadowEvent {
-    /// A call that would have stood in a window.
+    /// A call that would have joined a window, with its arrival time.
     Call(Instant, Partition, ShadowCall),
-    /// The head of the upstream's answer came this long after a call of this method was passed on.
+    /// A method's index, and the time from forwarding one of its calls to the reply's headers.
     Answer(usize, Duration),
 }
 
-/// What a shadow assumes.
+/// The assumptions under which a shadow runs.
 #[derive(Clone, Copy)]
 enum Model {
     /// The policy as it is.
     Present,
     /// The policy with `window.close: fixed`.
     Lingering,
-    /// This method has one batch in flight for as long as a call takes now. By Little's law, a batch
-    /// then gathers all calls that are in flight at once.
+    /// Only the method with this index is simulated. It has one batch in flight, which takes as
+    /// long as an observed call. By Little's law, a batch then holds as many calls as are observed
+    /// in flight at once.
     Backlogged(usize),
 }
 
-/// Counts the shadows' batches.
+/// Records the shadows' batches in the metrics.
 struct Tally<C> {
     rules: C,
-    /// By method.
+    /// Indexed by method.
     metrics: Vec<Arc<ObservedMetrics>>,
 }
 
@@ -76,11 +81,11 @@ impl<C: Coalesce<Call, Partition = Partition>> Tally<C> {
     }
 }
 
-/// The models of all observed methods.
+/// The shadows of all observed methods.
 pub(super) struct Shadows<C> {
     models: Vec<(Model, Shadow<Partition>)>,
     tally: Tally<C>,
-    /// By method, whether a call has been answered.
+    /// For each method, whether a latency has been observed yet.
     has_latency: Vec<bool>,
 }
 
@@ -127,7 +132,7 @@ impl<C: Coalesce<Call, Partition = Partition> + Clone> Shadows<C> {
         }
     }
 
-    /// Runs until the observer is gone.
+    /// Processes `events` until the observer drops the sender, and then logs a final report.
     pub(super) async fn run(mut self, mut events: mpsc::Receiver<ShadowEvent>) {
         let metrics = self.tally.metrics.iter();
         let mut reported: Vec<_> = metrics.map(|method| method.counts()).collect();
@@ -139,7 +144,8 @@ impl<C: Coalesce<Call, Partition = Partition> + Clone> Shadows<C> {
             for (model, shadow) in &mut self.models {
                 match count {
                     Ok(0) => shadow.drain(now(), &mut self.tally.of(*model)),
-                    // A call that still waits to be seen would come too late.
+                    // Do not advance the clocks: calls that are still in the channel arrived before
+                    // now, and would miss their batches.
                     Ok(_) => {}
                     Err(_) => shadow.advance(now(), &mut self.tally.of(*model)),
                 }
@@ -178,7 +184,7 @@ impl<C: Coalesce<Call, Partition = Partition> + Clone> Shadows<C> {
         }
     }
 
-    /// Logs what was observed since the counts that were `reported` last.
+    /// Logs each method's observations since the counts in `reported`, and updates those counts.
     fn report(&self, reported: &mut [ObservedCounts]) {
         for (method, reported) in self.tally.metrics.iter().zip(reported) {
             let counts = method.counts();
@@ -213,7 +219,7 @@ mod tests {
         }
     }
 
-    /// Observes 1,500 calls that come at this interval, and each take this long.
+    /// Observes 1,500 calls that arrive at intervals of `every`, and each take `latency`.
     async fn observed(every: Duration, latency: Duration) -> Arc<ObservedMetrics> {
         let metrics = Arc::new(Metrics::default().observed("/s.S/M").unwrap());
         let (start, limit) = (now(), LimitSettings::default());
@@ -267,7 +273,7 @@ mod tests {
             forecast.to_string().contains("would save nothing"),
             "{forecast}"
         );
-        // Three calls come within each linger of 2 ms.
+        // Three calls arrive within each linger of 2 ms.
         let lingering = metrics.linger_forecast().unwrap().to_string();
         assert!(
             lingering.contains("would save 1000 upstream calls"),

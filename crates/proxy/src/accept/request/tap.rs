@@ -1,4 +1,5 @@
-//! Hands copies of forwarded calls to `ferry record`. A proxy without a tap runs none of this.
+//! The tap, which sits in front of the dispatcher and hands copies of forwarded calls to
+//! `ferry record`. Other commands have no tap, and run none of this code.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -36,19 +37,22 @@ use crate::{
     upstream::pool::status_in,
 };
 
-/// The largest request that is copied: what gRPC servers accept by default.
+/// The largest request message that is copied. gRPC servers accept this much by default.
 const MAX_REQUEST_BYTES: usize = 4 << 20;
-/// A larger reply is not looked at. It is no error.
+/// Copying of a reply stops once it exceeds this size. The caller still gets the whole reply.
 const MAX_REPLY_BYTES: usize = 256 << 10;
-/// The most copies of one method's calls at a time. Further calls are only counted.
+/// The most copies of one method's calls that may exist at once. Further calls are only counted.
 const MAX_COPIES: usize = 32;
-/// A request that takes longer to arrive goes on as a stream, uncopied.
+/// How long the tap waits for a whole request. A slower request is streamed to the upstream, and
+/// its message is not copied.
 const UPLOAD_TIME: Duration = Duration::from_secs(2);
-/// Clients choose the paths, so only so many of them are counted, and none that is longer.
+/// The most paths that are counted. Clients choose the paths, so their number and length need
+/// bounds.
 const MAX_PATHS: usize = 1_000;
+/// The length of the longest path that is counted.
 const MAX_PATH_BYTES: usize = 256;
 
-/// Counts all calls, and copies those of some unary methods.
+/// Counts gRPC calls by path, and copies the calls of selected unary methods.
 #[derive(Debug)]
 pub struct Tap {
     copies: HashMap<String, Arc<Semaphore>>,
@@ -57,12 +61,12 @@ pub struct Tap {
     to: mpsc::UnboundedSender<Exchange>,
 }
 
-/// A call that has been answered.
+/// A copy of a completed call: its request, reply and status.
 #[derive(Debug)]
 pub struct Exchange {
-    /// Its method.
+    /// The method's path.
     pub path: String,
-    /// The headers of its request.
+    /// The request's headers.
     pub headers: HeaderMap,
     /// The upstream's status.
     pub status: Status,
@@ -73,7 +77,8 @@ pub struct Exchange {
 }
 
 impl Exchange {
-    /// The message of its request, unless that is too large or cannot be decompressed.
+    /// Returns the request message, or `None` if it was not copied in full or cannot be
+    /// decompressed.
     pub fn request(&self) -> Option<Bytes> {
         message(
             self.request.as_ref()?,
@@ -82,7 +87,7 @@ impl Exchange {
         )
     }
 
-    /// The message of its reply, unless that is too large or cannot be decompressed.
+    /// Returns the reply message, or `None` if it was not copied in full or cannot be decompressed.
     pub fn reply(&self) -> Option<Bytes> {
         message(
             &Bytes::copy_from_slice(self.reply.bytes()),
@@ -99,7 +104,7 @@ fn message(body: &Bytes, encoding: Encoding, bound: usize) -> Option<Bytes> {
     }
 }
 
-/// Whether `message` is in the single form that `plan` lifts.
+/// Returns whether `message` is in the single form that `plan` lifts.
 pub fn has_single_form(plan: &Plan, message: &Bytes) -> bool {
     match plan.scan(message) {
         Ok(Scan::Merge(piece)) => piece.form() == Form::Single,
@@ -108,15 +113,18 @@ pub fn has_single_form(plan: &Plan, message: &Bytes) -> bool {
     }
 }
 
-/// The list form of a `body` that has the single form.
+/// Converts a request `body` from the single form to the batch form, framed and uncompressed.
+/// Returns `None` if it is unreadable or not in the single form.
 fn lifted(plan: &Plan, body: &Bytes, headers: &HeaderMap) -> Option<Bytes> {
     let message = message(body, Encoding::of(headers), MAX_REQUEST_BYTES)?;
     has_single_form(plan, &message).then(|| frame::framed(&plan.lifted(&message)))
 }
 
 impl Tap {
-    /// A tap for the methods with these `paths`, and the receiver of their calls. A call in the single form
-    /// of one of the `lifts` is copied as it came, and forwarded as a list of one.
+    /// Returns a tap that copies calls to `paths`, and the receiver of the copies.
+    ///
+    /// If a call to a method in `lifts` has the single form, the tap copies it unchanged, but
+    /// forwards it in the batch form.
     pub fn new(
         paths: impl Iterator<Item = String>,
         lifts: impl Iterator<Item = (String, Arc<Plan>)>,
@@ -136,7 +144,7 @@ impl Tap {
         )
     }
 
-    /// The number of calls so far, by their paths.
+    /// Returns the number of calls so far for each path.
     pub fn counts(&self) -> BTreeMap<String, u64> {
         lock(&self.counts).clone()
     }
@@ -150,7 +158,7 @@ impl Tap {
         }
     }
 
-    /// Has `dispatcher` answer one call.
+    /// Passes one call to `dispatcher`, and counts, copies or lifts the call as configured.
     pub async fn answer<S: Submit>(
         self: Arc<Self>,
         dispatcher: Arc<Dispatcher<S>>,
@@ -227,7 +235,8 @@ fn status_of(headers: &HeaderMap) -> Status {
     status_in(headers).unwrap_or_else(|| Status::new(Code::Unknown, "the reply has no status"))
 }
 
-/// A reply on its way to the caller.
+/// A reply body that copies its data into `exchange`, and sends the exchange to the tap's receiver
+/// when the trailers arrive.
 struct TappedReply {
     body: ResponseBody,
     exchange: Option<Exchange>,

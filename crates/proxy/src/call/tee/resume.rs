@@ -1,4 +1,5 @@
-//! Continues a shared reply from the caller's own call, if that begins with the same bytes.
+//! Switches a detached reader from the shared reply to the reply to its own call. That works only
+//! if the new reply begins with the bytes that the reader has already read.
 
 use std::time::Duration;
 
@@ -12,17 +13,19 @@ use tonic::{Status, body::Body};
 
 use super::{ended_with, trailers_of};
 
-/// A stream of live events never repeats what has been read, and may take hours to send as much.
+/// The time allowed for the caller's own reply to repeat the bytes already read. A stream of live
+/// events never repeats them, and may take hours to send as many.
 const CATCH_UP_WITHIN: Duration = Duration::from_secs(30);
 
-/// What a caller has read of a reply.
+/// The length and CRC-32 of the data that a caller has read from the shared reply.
 #[derive(Clone, Copy)]
 pub(super) struct Prefix {
     pub(super) bytes: usize,
     pub(super) checksum: u32,
 }
 
-/// The rest of the caller's `own` reply, after what it has `read` of the shared one.
+/// Returns the caller's `own` reply without the prefix that it has already `read`. The body ends
+/// with UNAVAILABLE if `own` does not repeat that prefix within `CATCH_UP_WITHIN`.
 pub(super) fn resume(mut own: Body, read: Prefix) -> Body {
     if read.bytes == 0 {
         return own;
@@ -42,7 +45,8 @@ pub(super) fn resume(mut own: Body, read: Prefix) -> Body {
     Body::new(StreamBody::new(rest.flatten()))
 }
 
-/// Reads the `prefix` from `body`, and returns the rest of its last chunk. `None` if `body` differs.
+/// Reads past `prefix` in `body`, and returns the remainder of the last chunk read. Returns `None`
+/// if `body` does not begin with the prefix.
 async fn skip(body: &mut Body, prefix: Prefix) -> Option<Bytes> {
     let mut checksum = Crc::new();
     let mut missing = prefix.bytes;
