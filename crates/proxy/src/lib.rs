@@ -1,4 +1,5 @@
-//! ferry's proxy. Its modules follow a call, and imports run one way:
+//! ferry's proxy, which accepts gRPC calls, and batches or forwards them. Its modules follow the
+//! path of a call, and each imports only from those to its right:
 //!
 //! ```text
 //! accept ─► route ─► {pipeline, forward} ─► {upstream, clients} ─► {call, http2} ─► learned ─► {breaker, telemetry} ─► memory

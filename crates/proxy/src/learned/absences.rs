@@ -1,4 +1,8 @@
-//! Whether NOT_FOUND in a shared reply is its caller's own, as single calls have confirmed.
+//! Decides whether NOT_FOUND for one entry of a shared reply can be trusted.
+//!
+//! Some servers report one entry's error for its neighbours too, so the pipeline resends such a
+//! read unbatched to confirm the error. If parts are matched by key, those resends stop once enough
+//! of them in a row have confirmed NOT_FOUND.
 
 use std::sync::{Arc, Mutex};
 
@@ -28,13 +32,15 @@ impl Absences {
         matches!(self.subject.plan.rules().matching, Matching::Key(_))
     }
 
-    /// A part that names its key and says NOT_FOUND is about that key. Any other error may spread to
-    /// neighbours, however many were their callers' own before.
+    /// Returns whether a part's error with this `code` needs no confirmation. Only NOT_FOUND in a
+    /// part that names its key can qualify. Any other error may spread to neighbours, however often
+    /// it has been confirmed.
     pub(crate) fn is_reliable(&self, code: i32) -> bool {
         code == Code::NotFound as i32 && self.is_keyed() && lock(&self.proof).holds()
     }
 
-    /// A single call has confirmed an error with this `code`, or has not.
+    /// Records whether an unbatched resend got the same error `code` as the call's part in the
+    /// shared reply.
     pub(crate) fn on_confirmation(&self, code: i32, agrees: bool) {
         if code != Code::NotFound as i32 {
             return;
@@ -50,7 +56,8 @@ impl Absences {
         }
     }
 
-    /// What to do if only the lack of a key keeps NOT_FOUND from being trusted.
+    /// Returns the advice to set `reply.match`, if only the lack of a key keeps NOT_FOUND from
+    /// being trusted.
     pub(super) fn advice(&self) -> Option<&'static str> {
         (!self.is_keyed() && lock(&self.proof).holds()).then_some(MATCH_BY_KEY)
     }

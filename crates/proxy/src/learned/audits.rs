@@ -1,8 +1,9 @@
-//! When the next audit of a method is due.
+//! Counts a method's calls to decide when its next audit is due. `pipeline/audit.rs` runs the
+//! audits.
 
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 
-/// One call in this number is audited.
+/// The number of calls from the end of one audit to the start of the next.
 const AUDIT_EVERY: i64 = 100;
 
 #[derive(Debug)]
@@ -19,7 +20,8 @@ impl AuditSchedule {
         }
     }
 
-    /// Counts `calls`. If this returns `true`, no other audit is due before [`Self::end`].
+    /// Counts `calls`, and returns whether an audit is due. After `true`, the caller must call
+    /// [`Self::end`], and no other audit is due until then.
     pub(crate) fn begin(&self, calls: usize) -> bool {
         let calls = calls as i64;
         self.is_audited
@@ -27,7 +29,8 @@ impl AuditSchedule {
             && self.calls_left.swap(i64::MAX, Relaxed) <= 0
     }
 
-    /// If it `has_differed`, the next batch shows whether other partitions agree.
+    /// Ends an audit. If it found a difference, the next one is due at once, to show whether other
+    /// partitions are affected too.
     pub(crate) fn end(&self, has_differed: bool) {
         let calls = if has_differed { 0 } else { AUDIT_EVERY };
         self.calls_left.store(calls, Relaxed);

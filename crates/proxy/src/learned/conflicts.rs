@@ -1,5 +1,6 @@
-//! The calls of batches that failed over one record. They go unbatched when they are made again, so
-//! that each gets its own answer.
+//! Remembers the calls of shared writes that failed with a *conflict*: ALREADY_EXISTS or NOT_FOUND,
+//! which concerns only one of the batch's records. When a client retries such a call, the
+//! dispatcher finds it here and sends it unbatched, so that it gets its own answer.
 
 use std::{
     collections::HashMap,
@@ -8,8 +9,9 @@ use std::{
 
 use crate::gated::Gated;
 
-/// The most calls that are remembered, and for how long.
+/// The most calls that are remembered. Further ones are ignored.
 const MAX_CALLS: usize = 8_192;
+/// How long a call is remembered.
 const REMEMBERED: Duration = Duration::from_secs(30);
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
 
@@ -18,7 +20,7 @@ pub(crate) struct Conflicts(Gated<Calls>);
 
 #[derive(Debug, Default)]
 struct Calls {
-    /// By their fingerprints.
+    /// When each call expires, by its fingerprint.
     until: HashMap<u64, Instant>,
     swept: Option<Instant>,
 }
@@ -38,6 +40,8 @@ impl Conflicts {
         })
     }
 
+    /// Returns whether a call is remembered. `call` computes its fingerprint, and is skipped if no
+    /// call is remembered.
     #[inline]
     pub(crate) fn contains(&self, call: impl FnOnce() -> u64) -> bool {
         if self.0.is_clear() {

@@ -1,16 +1,19 @@
-//! How far the tests of a guess have come, be it about keys or about a model's rows. PURE.
+//! Describes how far a guess has been tested, in one form for both guessed keys (`keys.rs`) and a
+//! model's rows (`rows.rs`). `passage.rs` decides from it whether calls merge. Pure logic, with no
+//! clock or IO.
 
 use crate::breaker::Evidence;
 
+/// The current state of a guess.
 #[derive(Debug)]
 pub(super) struct Standing {
-    /// The most entries of a batch; `None` while calls may not merge.
+    /// The most entries that a batch may have, or `None` while calls may not merge.
     pub(super) max_entries: Option<u32>,
-    /// Whether it needs no more tests.
+    /// Whether the guess needs no more tests.
     pub(super) is_proven: bool,
     /// Whether a shared reply has seemed reordered, and tests have yet to decide.
     pub(super) is_disputed: bool,
-    /// What a test has shown against it.
+    /// The evidence against the guess, if a test has contradicted it.
     pub(super) objection: Option<Evidence>,
     pub(super) progress: Progress,
 }
@@ -34,7 +37,7 @@ impl Standing {
         },
     };
 
-    /// Why calls may not merge, after this `prefix`.
+    /// Returns the reason why calls may not merge, starting with `prefix`, or `None` if they may.
     pub(super) fn describe(&self, prefix: &str) -> Option<String> {
         if self.max_entries.is_some() {
             return None;

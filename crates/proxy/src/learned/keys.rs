@@ -1,4 +1,5 @@
-//! Runs the trials of a method's guessed keys on its replies.
+//! Tests a method's guessed keys against the replies that the pipeline reports. This is the
+//! thread-safe driver of `trials.rs`, which holds the logic.
 
 use std::{sync::Arc, time::Duration};
 
@@ -31,7 +32,7 @@ struct State {
 }
 
 impl GuessedKeys {
-    /// `None` if no key is guessed.
+    /// Returns `None` if the method has no guessed key.
     pub(super) fn new(subject: &Arc<Subject>, breaker: &Arc<Breaker>) -> Option<Self> {
         let is_inferred = match subject.guess? {
             Guess::Rows => return None,
@@ -50,7 +51,9 @@ impl GuessedKeys {
         })
     }
 
-    /// For a batch whose first call has `waited`. Each reply checks the keys, so calls may merge early.
+    /// Returns the standing of the keys for a batch whose first call has waited for `waited`. Calls
+    /// may merge before the tests are complete, because every shared reply is still checked against
+    /// the keys.
     pub(super) fn standing(&self, waited: Duration) -> Standing {
         if self.state.is_clear() {
             return Standing::PROVEN;
@@ -80,7 +83,7 @@ impl GuessedKeys {
         self.state.with(|state, _| state.trials.trust())
     }
 
-    /// Tests the keys against the batch method's `reply` to one call of this `scope` with this `piece`.
+    /// Tests the keys against the batch method's `reply` to a batch of one, which held `piece`.
     pub(crate) fn test(&self, scope: Scope, piece: &Piece, reply: &[u8]) {
         let Some(echoes) = self.subject.plan.echoes(reply, piece) else {
             return;
@@ -97,9 +100,9 @@ impl GuessedKeys {
         }
     }
 
-    /// Tests the keys against the `reply` of the caller's own method. This lets a resent read
-    /// settle its dispute, and fixed batching merge its first burst of writes. Only the batch
-    /// method can confirm an inferred key.
+    /// Tests the keys against a `reply` from the caller's own method. A resent read can thus settle
+    /// its dispute, and fixed batching can merge its first burst of writes. Does nothing for an
+    /// inferred key, which only the batch method can confirm.
     pub(crate) fn test_own(&self, piece: &Piece, reply: &[u8]) {
         let plan = &self.subject.plan;
         if self.subject.guess == Some(Guess::Clues)
@@ -112,7 +115,8 @@ impl GuessedKeys {
         }
     }
 
-    /// A shared reply seemed reordered by these `fields`. Returns whether more tests may settle that.
+    /// Records that a shared reply seemed reordered, judging by `fields`. Returns whether further
+    /// tests may settle the dispute, which is the case if the tests were not yet complete.
     pub(super) fn dispute(&self, fields: Fields, evidence: &Evidence) -> bool {
         if fields.is_empty() {
             return false;

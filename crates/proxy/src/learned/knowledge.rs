@@ -1,4 +1,5 @@
-//! All that is known of one method or model. The pipeline reports to its parts directly.
+//! Holds everything that ferry has learned about one method, or about one model of a method. The
+//! pipeline reports most events directly to the fields of [`Knowledge`].
 
 use std::{
     sync::{Arc, atomic::AtomicBool},
@@ -16,7 +17,8 @@ use super::{
 };
 use crate::breaker::{Breaker, Event, Evidence, Notices, Scope, Trigger};
 
-/// Reads in doubt are resent. While they are less than one in this number of a batch, merging still pays.
+/// A reply is not reported to the breaker if fewer than 1/4 of its reads are in doubt. Those reads
+/// are resent, and merging still saves calls.
 const FEW_IN_DOUBT: usize = 4;
 
 #[derive(Debug)]
@@ -30,7 +32,7 @@ pub(crate) struct Knowledge {
     pub(crate) resends: Resends,
     pub(crate) conflicts: Conflicts,
     pub(crate) audits: AuditSchedule,
-    /// A request with gzip has succeeded, and none has been refused since.
+    /// Whether a gzip-compressed request has succeeded, and none has been refused since.
     pub(crate) takes_gzip: AtomicBool,
 }
 
@@ -51,7 +53,8 @@ impl Knowledge {
         }
     }
 
-    /// The standing of the method's guess, for a batch whose first call has `waited`.
+    /// Returns the standing of the method's guess, for a batch whose first call has waited for
+    /// `waited`.
     pub(super) fn standing(&self, waited: Duration) -> Standing {
         match (&self.keys, &self.rows) {
             (Some(keys), _) => keys.standing(waited),
@@ -60,7 +63,7 @@ impl Knowledge {
         }
     }
 
-    /// What single calls have shown of the guessed keys.
+    /// Returns which guessed fields can be trusted as keys. Without tests, their names decide.
     pub(crate) fn trust(&self) -> Trust {
         match &self.keys {
             Some(keys) => keys.trust(),
@@ -68,7 +71,8 @@ impl Knowledge {
         }
     }
 
-    /// A reply to this number of `calls` of `scope` is in `doubt` for those that are `concerned`.
+    /// Handles a reply that is in `doubt` for `concerned` of its batch's `calls`. Depending on the
+    /// doubt, this disputes the guessed keys, reports to the breaker, or does nothing.
     pub(crate) fn on_doubt(&self, scope: Scope, doubt: &Doubt, concerned: usize, calls: usize) {
         let evidence = |trigger| Evidence::new(trigger, doubt.to_string()).see(doubt.key());
         let report = |trigger| {
@@ -79,7 +83,7 @@ impl Knowledge {
         match (doubt, &self.keys) {
             (Doubt::Reordered(fields), Some(keys))
                 if keys.dispute(*fields, &evidence(Trigger::Doubt)) => {}
-            // A write cannot be resent.
+            // Unlike a read, a write cannot be resent to get the field that its caller missed.
             (Doubt::UnknownField(_) | Doubt::UnknownList(_) | Doubt::Count { .. }, _)
                 if !is_read =>
             {
@@ -95,26 +99,28 @@ impl Knowledge {
         }
     }
 
-    /// Ends all suspensions, and keeps what is proved.
+    /// Ends all suspensions, and forgets the conflicts and that the callers' own method is absent.
+    /// Test results are kept.
     pub(super) fn resume(&self) {
         self.methods.set_lacks_own(false);
         self.breaker.resume();
         self.conflicts.forget_all();
     }
 
-    /// Whether nothing is lost if this model is forgotten.
+    /// Returns whether nothing has been learned that would be lost by evicting this model.
     pub(super) fn is_empty(&self) -> bool {
         !self.breaker.has_evidence()
             && self.conflicts.is_empty()
             && self.rows.as_ref().is_none_or(ModelRows::is_untested)
     }
 
-    /// Whether nothing keeps all of its calls from merging.
+    /// Returns whether at least some calls may merge.
     pub(super) fn may_merge(&self) -> bool {
         !self.breaker.suspends_all() && self.standing(Duration::ZERO).max_entries.is_some()
     }
 
-    /// Why some or all of its calls may not merge now.
+    /// Returns why some or all calls may not merge now, followed by any advice on the policy.
+    /// Returns `None` if there is neither.
     pub(super) fn why_not_merging(&self, may_see_data: bool) -> Option<String> {
         let unproven = || {
             self.standing(Duration::ZERO)

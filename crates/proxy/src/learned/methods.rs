@@ -1,4 +1,6 @@
-//! Which of the two methods the server implements, the callers' own and the batch method, and for whom.
+//! Tracks whether the server implements the batch method and the callers' *own* method, which is
+//! the one that clients call. Also tracks which identities may use the batch method. The pipeline
+//! reports answers here, and consults the result to choose a method for a batch of one.
 
 use std::{
     sync::{
@@ -17,22 +19,25 @@ use crate::{
     gated::Gated,
 };
 
-/// After this many unconfirmed UNIMPLEMENTED from the callers' own method, which has never succeeded,
-/// it is taken for a stub. A single one may be about its call.
+/// If the callers' own method has never succeeded, ferry treats it as a stub after this many
+/// UNIMPLEMENTED errors that no probe has confirmed. A single such error may concern only its call.
 const OWN_REFUSALS: u32 = 3;
-/// The keys that help if the batch method is a stub, and if the callers' own is.
+/// The setting to suggest if the batch method is a stub.
 const IF_STUB: &str = "call (or set mode: off if the server lacks that method)";
+/// The setting to suggest if the callers' own method is a stub.
 const IF_OWN_STUB: &str = "lone_call (set it to batched if the server has only the batch method)";
 
-/// What UNIMPLEMENTED from the batch method turns out to be.
+/// The diagnosis of an UNIMPLEMENTED error from the batch method.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Refusal {
-    /// The batch had no effect, and the method has not succeeded on its connection.
+    /// The method is absent: the batch had no effect, and the method has never succeeded on that
+    /// connection.
     Absent,
-    /// Writes got it on such a connection, and may have run. A stub or an entry may be the cause.
+    /// A batch of writes failed on a connection where the method has never succeeded, and no probe
+    /// confirmed its absence. The writes may have run. The cause may be a stub or an entry.
     Unconfirmed { is_trial: bool },
-    /// Writes got it on a connection where the method has succeeded. An entry may be the cause, or a
-    /// proxy may have picked another replica.
+    /// A batch of writes failed on a connection where the method has succeeded. The cause may be an
+    /// entry, or a proxy that picked another replica.
     WhereServed { is_trial: bool },
 }
 
@@ -64,7 +69,8 @@ impl Methods {
         }
     }
 
-    /// Whether the batch method has succeeded, so that the failure of a batch of one is its caller's own.
+    /// Returns whether the batch method has ever succeeded. If so, the failure of a batch of one is
+    /// attributed to its call, and not to batching.
     pub(crate) fn has_worked(&self) -> bool {
         self.has_worked.load(Relaxed)
     }
@@ -76,7 +82,7 @@ impl Methods {
                 .with(|presence, _| presence.needs_trial(scope()))
     }
 
-    /// Returns `false` if another trial is in flight.
+    /// Claims the right to send a trial. Returns `false` if another trial is in flight.
     pub(super) fn begin_trial(&self) -> bool {
         self.presence.with(Presence::begin_trial)
     }
@@ -93,17 +99,21 @@ impl Methods {
         }
     }
 
-    /// The batch method, which is not the callers' own, has served this `scope`.
+    /// Records that the batch method has served the identity of `scope`. Called only if the batch
+    /// method differs from the callers' own.
     pub(crate) fn on_permitted(&self, scope: Scope) {
         if self.permitted.insert(scope.identity) {
             self.breaker.on(|| scope, &Event::Permitted);
         }
     }
 
-    /// It has denied this `scope`. A client's role may list only the methods that the client calls.
+    /// Records that the batch method has denied the identity of `scope`. Reports that to the
+    /// breaker if the identity has never been served: a client's role may list only the methods
+    /// that the client itself calls.
     pub(crate) fn on_denied(&self, scope: Scope, status: &Status) {
         if !self.permitted.contains(scope.identity) {
-            // No setting helps, and the other callers still merge.
+            // The evidence suggests no setting, because none would help. Other identities still
+            // merge.
             let what = "its credentials are invalid or do not cover the batch method, since all its batches have failed";
             self.report(
                 scope,
@@ -112,7 +122,9 @@ impl Methods {
         }
     }
 
-    /// It has answered this `scope` with UNIMPLEMENTED, as this `status`.
+    /// Handles an UNIMPLEMENTED `status` from the batch method for calls of `scope`. Depending on
+    /// `refusal`, this reports to the breaker, or requires a trial before writes merge again, or
+    /// both.
     pub(crate) fn on_refusal(&self, scope: Scope, refusal: Refusal, status: &Status) {
         let doubt_writes = || {
             if !self.subject.plan.rules().read {
@@ -157,7 +169,8 @@ impl Methods {
             .warn(|with_data| Some(evidence.describe(with_data)));
     }
 
-    /// Whether the server has said that it lacks the callers' own method, and not since the batch method.
+    /// Returns whether the callers' own method is considered absent, and their calls can be
+    /// converted to the batch method instead. UNIMPLEMENTED from the batch method resets this.
     pub(crate) fn lacks_own(&self) -> bool {
         self.lacks_own.load(Relaxed) && self.subject.can_convert
     }
@@ -166,8 +179,9 @@ impl Methods {
         self.lacks_own.store(lacks, Relaxed);
     }
 
-    /// Whether an UNIMPLEMENTED from the own method of calls of `scope` may mean that the server has
-    /// only the batch method. Once the former has worked, that status is about the call.
+    /// Returns whether UNIMPLEMENTED from the callers' own method could mean that the server has
+    /// only the batch method. Once the own method has succeeded, that status concerns only its
+    /// call.
     pub(crate) fn may_lack_own(&self, scope: impl FnOnce() -> Scope) -> bool {
         let lacks_batch_method = || {
             self.breaker.admit(scope, Duration::ZERO)
@@ -181,17 +195,20 @@ impl Methods {
             && !lacks_batch_method()
     }
 
-    /// Whether batches go to another method than the callers' own, and that has never succeeded.
+    /// Returns whether the callers' own method differs from the batch method, and has never
+    /// succeeded.
     pub(crate) fn is_own_untried(&self) -> bool {
         self.subject.plan.rules().own_path.is_some() && !self.own_has_worked.load(Relaxed)
     }
 
-    /// Whether the server may still turn out to lack the callers' own method, and ferry could then convert their calls.
+    /// Returns whether the server may still turn out to lack the callers' own method, and ferry
+    /// could then convert their calls.
     pub(crate) fn may_need_conversion(&self) -> bool {
         self.subject.can_convert && self.is_own_untried()
     }
 
-    /// A write got this UNIMPLEMENTED `status` from its own method, and may have run.
+    /// Records that a write got the UNIMPLEMENTED `status` from its own method, and that no probe
+    /// confirmed the method's absence. The write may have run.
     pub(crate) fn on_own_refusal(&self, status: &Status) {
         if self.own_refusals.fetch_add(1, Relaxed) >= OWN_REFUSALS - 1 {
             self.set_lacks_own(true);
@@ -200,9 +217,11 @@ impl Methods {
         self.warn(&evidence.with_status(status).see(IF_OWN_STUB));
     }
 
-    /// A batch of one has failed with this `status`. If only a guess sent its call there, the next call tries
-    /// its own method again, which may word that error differently. A stub fails that call, so this happens only
-    /// once with a batch method that serves calls.
+    /// Records that the batch method failed a batch of one with `status`.
+    ///
+    /// If the call went there only because its own method seems to be a stub, the next call tries
+    /// the own method again, since that method may report the error differently. A real stub fails
+    /// that next call, so once the batch method is known to serve calls, this is tried only once.
     pub(crate) fn on_lone_failure(&self, status: &Status) {
         let serves =
             self.has_worked() || matches!(status.code(), Code::NotFound | Code::AlreadyExists);

@@ -1,5 +1,11 @@
-//! What ferry learns about a method while it runs, with one type for each question. It outlives reloads
-//! that change nothing for it. ARCHITECTURE.md has the table of all learned state.
+//! Holds what ferry learns about each method at run time, with one type for each question. The
+//! pipeline reports the upstream's answers here, and asks how large a batch may be. The state
+//! survives a reload that does not affect its method. `docs/dev/checks.md` lists all learned state.
+//!
+//! - A *guess* is an assumption about how a reply splits among callers: which fields are keys, or
+//!   that a model returns one row for each input row.
+//! - A *test* is a batch of one whose reply confirms or contradicts a guess.
+//! - A *model* is one of the models behind a KServe inference method. Each is tracked separately.
 
 mod absences;
 mod audits;
@@ -40,15 +46,16 @@ pub(crate) use self::{
 };
 use crate::{breaker::Trigger, telemetry::BreakerMetrics};
 
-/// The most models of a method that are known. Calls of further ones do not merge.
+/// The most models that are tracked for a method. Calls to further models do not merge.
 const MAX_MODELS: usize = 1_024;
-/// The most of them that a description names.
+/// The most models that `why_not_merging` describes.
 const MAX_NAMED: usize = 16;
 
-/// What is known of one method, and of each of its models.
+/// Everything that ferry has learned about one method, and about each of its models.
 #[derive(Debug)]
 pub struct MethodKnowledge {
-    /// The method's own. If it has models, this one is for those beyond the bound, and never merges.
+    /// The state of the method itself. If the method has models, this stands for all those beyond
+    /// `MAX_MODELS`, and never allows merging.
     own: Arc<Knowledge>,
     models: Mutex<HashMap<u64, Arc<Knowledge>>>,
     hasher: RandomState,
@@ -56,7 +63,7 @@ pub struct MethodKnowledge {
 }
 
 impl MethodKnowledge {
-    /// For a `method` of `policy` that has had no calls.
+    /// Creates the state for a `method` of `policy` that has had no calls yet.
     pub fn new(policy: &Policy, method: &MethodState, metrics: &BreakerMetrics) -> Self {
         let subject = Subject::of(policy, method, metrics);
         Self {
@@ -67,19 +74,21 @@ impl MethodKnowledge {
         }
     }
 
-    /// Whether it still holds for this `method` of `policy`, in front of the same upstream.
+    /// Returns whether this state is still valid for `method` under a reloaded `policy`. The caller
+    /// must check that the upstream is the same.
     pub fn holds_for(&self, policy: &Policy, method: &MethodState) -> bool {
         let own = self.subject();
         own.is_like(&Subject::of(policy, method, &own.metrics))
     }
 
-    /// Ends all suspensions, and keeps what is proved.
+    /// Ends all suspensions of the method and its models. Test results are kept.
     pub fn resume(&self) {
         self.own.resume();
         lock(&self.models).values().for_each(|it| it.resume());
     }
 
-    /// Whether the upstream has refused the callers' own method, so that only batches serve them.
+    /// Returns whether the upstream seems to lack the callers' own method, so that only the batch
+    /// method can serve them.
     pub fn lacks_single_method(&self) -> bool {
         self.own.methods.lacks_own()
     }
@@ -88,7 +97,8 @@ impl MethodKnowledge {
         &self.own.subject
     }
 
-    /// What applies to a call with this `piece`.
+    /// Returns the state that applies to the call with this `piece`: its model's if the method has
+    /// models, and otherwise the method's.
     #[inline]
     pub(crate) fn of(&self, piece: &Piece) -> Arc<Knowledge> {
         match self.subject().plan.rules().has_models {
@@ -120,8 +130,9 @@ impl MethodKnowledge {
         new
     }
 
-    /// Why some or all calls of the method may not merge now. That has the upstream's own words if the
-    /// reader `may_see_data` of callers.
+    /// Returns why some or all calls of the method may not merge now, and any advice on the policy.
+    /// The text quotes the upstream's error messages only if `may_see_data`, since they can contain
+    /// callers' data.
     pub fn why_not_merging(&self, may_see_data: bool) -> Option<String> {
         if !self.subject().plan.rules().has_models {
             return self.own.why_not_merging(may_see_data);
@@ -136,18 +147,19 @@ impl MethodKnowledge {
         (!all.is_empty()).then(|| all.join(". "))
     }
 
-    /// Whether some calls of the method may merge now.
+    /// Returns whether at least some calls of the method may merge now.
     pub fn may_merge(&self) -> bool {
         self.own.may_merge() || lock(&self.models).values().any(|it| it.may_merge())
     }
 
-    /// Whether merging is suspended because a reply had a field that the descriptors lack.
+    /// Returns whether merging is suspended because a write's reply had a field that the
+    /// descriptors lack, or a wrong count.
     #[doc(hidden)]
     pub fn has_lost_field(&self) -> bool {
         self.own.breaker.cause() == Some(Trigger::LostField)
     }
 
-    /// The audits so far by their result, if the method has any.
+    /// Returns the number of audits so far for each result, or `None` if the method is not audited.
     pub fn audits(&self) -> Option<BTreeMap<&'static str, u64>> {
         let count = |result| (result, self.subject().audits(result).get());
         self.subject()

@@ -1,61 +1,66 @@
-//! What is known of one model: its configuration, and the shapes of its outputs. PURE.
+//! Tracks one model's configuration and the shapes of its outputs, and decides when to request the
+//! configuration again. `rows.rs` drives it. Pure logic, with no clock or IO.
 
 use std::{
     collections::HashMap,
     time::{Duration, Instant},
 };
 
-/// The most input shapes and versions that are remembered.
+/// The most pairs of input shape and version that are remembered.
 const MAX_SHAPES: usize = 64;
+/// The most model versions that are remembered.
 const MAX_VERSIONS: usize = 8;
-/// After this many refusals of its configuration, a model merges without it.
+/// After this many refused requests for its configuration, a model may merge without one.
 const REFUSALS: u32 = 3;
-/// The pause after a failed request for the configuration. It doubles once the model merges without one.
+/// The pause after a failed request for the configuration. Once the model may merge without a
+/// configuration, the pause doubles with each failure.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
-/// The longest such pause.
+/// The longest pause between requests for the configuration.
 const MAX_PAUSE: Duration = Duration::from_secs(20);
-/// The longest pause if the server lacks the method, which only a new release changes.
+/// The longest pause if the server lacks `ModelConfig`, which only a new release can change.
 const MAX_PAUSE_IF_ABSENT: Duration = Duration::from_secs(600);
 
 /// The answer to a request for a model's configuration.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum ConfigAnswer {
-    /// The most rows of a batch.
+    /// The model takes batches of up to this many rows.
     Rows(u32),
-    /// Why the model takes no batches.
+    /// The model takes no batches, for this reason.
     Unfit(&'static str),
-    /// The server says that it cannot answer now.
+    /// The server returned a status for an outage or overload.
     Refused,
     /// The server returned another error, which may be permanent.
     Failed,
-    /// The server lacks the method.
+    /// The server lacks the `ModelConfig` method.
     Absent,
-    /// No answer came.
+    /// The request timed out, or its connection failed.
     Lost,
 }
 
-/// What the rows of a reply show.
+/// The result of checking the rows of a reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Rows {
     Usual,
-    /// A version that has not answered before, and replaces another.
+    /// The reply is from a new version of the model, so earlier findings may not hold.
     OfNewVersion,
-    /// Their number or shape depends on values, and so on the other callers of a batch.
+    /// The number or shape of the rows depends on the input's values, and therefore on the other
+    /// calls in a batch.
     Ragged,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Model {
-    /// `None` until the configuration is known, or the model merges without it.
+    /// The most rows in a batch. `None` while the configuration is unknown or forbids batches, and
+    /// `u32::MAX` if ferry has given up waiting for it.
     pub(super) max_rows: Option<u32>,
-    /// `max_rows` comes from the configuration.
+    /// Whether `max_rows` comes from the configuration.
     is_configured: bool,
     is_asking: bool,
     refusals: u32,
-    /// The pause after the latest failed request, and its end.
+    /// The length of the pause after the latest failed request.
     pause: Duration,
     paused_until: Option<Instant>,
-    /// From the hash of an input shape and a version to that of the outputs' shapes.
+    /// Maps the hashes of an input shape and a version to the hash of the outputs' shapes.
     shapes: HashMap<(u64, u64), u64>,
     versions: Vec<u64>,
 }
@@ -69,7 +74,8 @@ impl Model {
             && !std::mem::replace(&mut self.is_asking, true)
     }
 
-    /// Returns whether the model begins to merge without its configuration, after too many refusals.
+    /// Records the `answer` to a request for the configuration. Returns `true` if this refusal is
+    /// the one after which the model may merge without a configuration.
     pub(super) fn on_config(&mut self, now: Instant, answer: ConfigAnswer) -> bool {
         self.is_asking = false;
         let (gives_up, longest_pause) = match answer {
@@ -78,7 +84,7 @@ impl Model {
                 self.is_configured = true;
                 return false;
             }
-            // The breaker spaces these requests.
+            // No pause is needed: the breaker suspends the model, which delays the next request.
             ConfigAnswer::Unfit(_) => {
                 self.max_rows = None;
                 return false;
@@ -91,7 +97,7 @@ impl Model {
             ConfigAnswer::Failed => (true, MAX_PAUSE),
             ConfigAnswer::Absent => (true, MAX_PAUSE_IF_ABSENT),
         };
-        // Calls do not merge while they wait for the configuration, so that pause stays short.
+        // Keep the pause short as long as the missing configuration keeps calls from merging.
         self.pause = match self.max_rows {
             Some(_) => (2 * self.pause).clamp(FIRST_PAUSE, longest_pause),
             None => FIRST_PAUSE,
@@ -135,7 +141,7 @@ impl Model {
 mod tests {
     use super::*;
 
-    /// The seconds between requests while each gets `answer`.
+    /// Returns the seconds between successive requests, if each gets `answer`.
     fn pauses(model: &mut Model, now: &mut Instant, answer: ConfigAnswer) -> [u64; 7] {
         assert!(model.claim_config_request(*now));
         [(); 7].map(|()| {

@@ -1,4 +1,5 @@
-//! Decides from all that is known how large a batch may be, and how a batch of one leaves.
+//! Combines the breaker's admission with the open tests and trials into two decisions: how large a
+//! batch may be, for the windows, and how a batch of one is sent, for `pipeline/deliver.rs`.
 
 use std::time::Duration;
 
@@ -7,15 +8,16 @@ use ferry_layers::wire::rules::Guess;
 use super::{guesses::Standing, knowledge::Knowledge};
 use crate::breaker::{Admission, Event, Scope, Trigger};
 
-/// How a batch of one call leaves.
+/// How a batch of one is sent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Passage {
-    /// As the policy says.
+    /// As the policy's `lone_call` specifies.
     #[default]
     Usual,
     /// In the batch form, so that its reply tests a guess.
     Test,
-    /// In the batch form, so that its reply tests a guess and shows whether the batch method is implemented and permitted.
+    /// In the batch form, so that its reply shows whether the batch method is implemented and
+    /// permitted. The reply also tests any guess.
     Trial,
     /// As the caller's own call.
     Unchanged,
@@ -23,7 +25,7 @@ pub(crate) enum Passage {
     Suspended(Trigger),
 }
 
-/// What other calls of its method there are when a batch of one leaves.
+/// Whether the method has other calls, in flight or waiting, when a batch of one is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Company {
     None,
@@ -32,7 +34,8 @@ pub(crate) enum Company {
 }
 
 impl Knowledge {
-    /// The most entries of a batch of this `scope`, whose first call has `waited`.
+    /// Returns the most entries that a batch of `scope` may have, if its first call has waited for
+    /// `waited`. A result of 1 means that calls may not merge.
     pub(crate) fn max_entries(&self, scope: impl Fn() -> Scope, waited: Duration) -> u32 {
         if self.subject.stop.is_some() {
             return 1;
@@ -47,7 +50,8 @@ impl Knowledge {
         }
     }
 
-    /// How a batch of one call of this `scope` leaves now. The caller must end a trial.
+    /// Decides how a batch of one of `scope` is sent now. After [`Passage::Trial`], the caller must
+    /// call `end_trial` when the batch has finished.
     pub(crate) fn passage(&self, scope: impl Fn() -> Scope, company: Company) -> Passage {
         if self.subject.stop.is_some() {
             return Passage::Suspended(Trigger::Descriptors);
@@ -67,8 +71,9 @@ impl Knowledge {
         let standing = self.standing(Duration::ZERO);
         let has_lone_path = self.subject.plan.rules().lone_path.is_some();
         if admission == Admission::Trial || self.methods.needs_trial(scope) {
-            // A trial may fail its call, so a call that has no use for batches makes none.
-            // A linger asks for batches although no call waits, and gathers none before the trial.
+            // A trial may fail its call, so risk one only if batches are needed. Fixed batching
+            // needs them even if no other call waits: its windows gather no calls until the trial
+            // has succeeded.
             let needs_batches = company == Company::Waiting
                 || !has_lone_path
                 || admission == Admission::Trial && self.subject.is_fixed;
@@ -89,7 +94,10 @@ impl Knowledge {
         Passage::Test
     }
 
-    /// Clues need their proof only for calls that could merge, or once parts seem reordered.
+    /// Returns whether a batch of one may go to its own method although the guess is unproven.
+    /// Fields that are only clues to the parts' order need no test if the method has no other
+    /// calls, or if its calls already merge as reads or under fixed batching. A dispute always
+    /// needs tests.
     fn may_skip_test(&self, standing: &Standing, company: Company) -> bool {
         let needs_no_test = self.subject.is_fixed || self.subject.plan.rules().read;
         self.subject.guess == Some(Guess::Clues)

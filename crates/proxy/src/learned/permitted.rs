@@ -1,11 +1,12 @@
-//! The identities for which a batch method has succeeded, in bounded memory and without a lock.
+//! Remembers the identities for which a batch method has succeeded, in bounded memory and without a
+//! lock. `methods.rs` does not suspend an identity for a denial if it is listed here.
 
 use std::sync::{
     OnceLock,
     atomic::{AtomicU64, Ordering::Relaxed},
 };
 
-/// An identity replaces another whose hash has the same remainder.
+/// The size of the table. An identity evicts any other whose hash maps to the same slot.
 const SLOTS: u64 = 1_024;
 
 #[derive(Debug, Default)]

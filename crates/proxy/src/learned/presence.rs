@@ -1,23 +1,27 @@
-//! Whether UNIMPLEMENTED has put a write's batch method in doubt. PURE.
+//! Tracks whether UNIMPLEMENTED has made it doubtful that the server implements a write's batch
+//! method. `methods.rs` drives it. Pure logic, with no clock or IO.
 //!
-//! Only a real call ends that doubt: a generated stub differs from a handler in nothing else. So one
-//! call at a time tries the method, and a stub fails no further shared batch.
+//! Only a real call can end the doubt, because nothing else distinguishes a generated stub from a
+//! handler. So the affected calls stop merging, and one at a time is sent to the batch method as a
+//! *trial*, which the glossary calls a canary. A stub thus fails no further shared batch.
 
 use std::time::{Duration, Instant};
 
 use crate::breaker::{Level, Scope};
 
-/// A trial that has not ended after this time no longer keeps the next one from starting. It may hang.
+/// How long a trial in flight blocks the next one. The bound is needed because a trial may hang.
 const TRIAL_HOLDS: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Default)]
 pub(super) struct Presence {
-    /// The calls that share no batch until a trial succeeds: those of the method, or of one partition.
+    /// Which calls may not merge until a trial succeeds: all of the method, or those of one
+    /// partition.
     doubted: Option<Level>,
     trial_began: Option<Instant>,
 }
 
 impl Presence {
+    /// Returns whether the batch method is in doubt for no call.
     pub(super) const fn is_shown(&self) -> bool {
         self.doubted.is_none()
     }
@@ -27,7 +31,8 @@ impl Presence {
             || self.doubted == Some(Level::Partition(scope.partition))
     }
 
-    /// Returns `false` if another trial is in flight.
+    /// Claims the right to send a trial. Returns `false` if another trial began less than
+    /// `TRIAL_HOLDS` ago and has not ended.
     pub(super) fn begin_trial(&mut self, now: Instant) -> bool {
         if self.trial_began.is_some_and(|at| now < at + TRIAL_HOLDS) {
             return false;
@@ -40,7 +45,8 @@ impl Presence {
         self.trial_began = None;
     }
 
-    /// The method has succeeded. Unless that was a trial, another replica may still lack it.
+    /// Records a success of the batch method. Only a trial ends a doubt about the whole method,
+    /// since another success may come from a different replica.
     pub(super) fn on_success(&mut self, is_trial: bool) {
         if is_trial || self.doubted != Some(Level::Method) {
             self.doubted = None;
@@ -51,8 +57,9 @@ impl Presence {
         self.doubted = Some(Level::Method);
     }
 
-    /// Calls of `scope` got UNIMPLEMENTED on a connection where the method has succeeded. Their entries
-    /// may be the cause, so others are concerned only once a second partition agrees. Returns who is.
+    /// Records that calls of `scope` got UNIMPLEMENTED on a connection where the method has
+    /// succeeded, and returns which calls are in doubt as a result. The entries may be the cause,
+    /// so the doubt covers only their partition until a second partition fails too.
     pub(super) fn doubt(&mut self, scope: Scope) -> Level {
         let own = Level::Partition(scope.partition);
         let level = match self.doubted {

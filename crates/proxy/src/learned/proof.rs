@@ -1,4 +1,6 @@
-//! How far single calls have proved a guess that one disagreement refutes. PURE.
+//! Counts the consecutive replies that agree with a guess, where one disagreement restarts the
+//! count. Used for a model's rows (`rows.rs`) and for NOT_FOUND in shared replies (`absences.rs`).
+//! Pure logic, with no clock or IO.
 
 use super::guesses::Progress;
 use crate::breaker::Evidence;
@@ -10,10 +12,10 @@ const MAX_REPLIES: u32 = 1_024;
 
 #[derive(Debug)]
 pub(super) struct Proof {
-    /// Agreeing replies in a row, and how many are needed.
+    /// The number of agreeing replies in a row. The proof is complete at `needed`.
     streak: u32,
     needed: u32,
-    /// What has contradicted the guess, until the proof is complete.
+    /// The evidence that last contradicted the guess. Cleared when the proof is complete.
     pub(super) objection: Option<Evidence>,
 }
 
@@ -39,7 +41,7 @@ impl Proof {
         }
     }
 
-    /// Whether the latest reply agreed.
+    /// Returns whether the latest reply agreed.
     pub(super) const fn has_begun(&self) -> bool {
         self.streak > 0
     }
@@ -51,7 +53,8 @@ impl Proof {
         }
     }
 
-    /// A guess that is only sometimes wrong may pass by chance, so each time it needs more.
+    /// Restarts the proof, and doubles the replies needed, because a guess that is only sometimes
+    /// wrong could pass by chance.
     pub(super) fn refute(&mut self) {
         self.streak = 0;
         self.needed = (2 * self.needed).min(MAX_REPLIES);

@@ -1,4 +1,6 @@
-//! Whether reads are often resent for lack of a part. This only leads to advice, and changes no answer.
+//! Detects that reads are often resent because their parts are empty or absent, and then advises
+//! setting `reply.missing`. The advice goes to the log and to `why_not_merging`, and affects no
+//! call.
 
 use std::sync::{Arc, Mutex, Once};
 
@@ -6,9 +8,10 @@ use ferry_layers::lock::lock;
 
 use super::subject::Subject;
 
-/// Resends are frequent if a sample has this many. Fewer are not worth the risk of a wrong promise.
+/// Resends count as frequent once a sample has this many. Saving fewer is not worth the risk of a
+/// wrong `reply.missing`.
 const FREQUENT_RESENDS: usize = 32;
-/// The most reads in a sample.
+/// The number of reads after which a sample ends, if it has too few resends.
 const SAMPLE_READS: usize = 20 * FREQUENT_RESENDS;
 
 const SET_MISSING: &str = "many reads are resent singly because their parts are empty or absent; \
@@ -54,7 +57,7 @@ impl Resends {
         }
     }
 
-    /// A reply to this number of `reads` causes this number of `resends`.
+    /// Records a reply to `reads` calls, of which `resends` must be resent.
     pub(crate) fn on_reply(&self, reads: usize, resends: usize) {
         let mut sample = lock(&self.sample);
         sample.add(reads, resends);

@@ -1,4 +1,6 @@
-//! Tests whether a model's replies split into one row for each row of their requests.
+//! Tests whether a model's replies have one output row of a fixed shape for each input row, so that
+//! they can be split among callers. The pipeline reports replies and the model's configuration
+//! here.
 
 use std::sync::{Arc, Mutex};
 
@@ -21,7 +23,8 @@ use crate::breaker::{Breaker, Event, Evidence, Scope, Trigger};
 pub(crate) struct ModelRows {
     subject: Arc<Subject>,
     breaker: Arc<Breaker>,
-    /// False if this stands for all models beyond the bound. It then never gets a configuration.
+    /// `false` if this stands for all models beyond `MAX_MODELS`. No configuration is requested
+    /// then, so their calls never merge.
     is_one_model: bool,
     state: Mutex<State>,
 }
@@ -33,7 +36,7 @@ struct State {
 }
 
 impl ModelRows {
-    /// `None` if the method has no models.
+    /// Returns `None` if the method has no models, or is only observed.
     pub(super) fn new(
         subject: &Arc<Subject>,
         breaker: &Arc<Breaker>,
@@ -47,7 +50,8 @@ impl ModelRows {
         })
     }
 
-    /// No reply can check whose row is whose, so calls merge only once the proof is complete.
+    /// Returns the model's standing. Calls merge only once the proof is complete, because a shared
+    /// reply does not show which row belongs to which caller.
     pub(super) fn standing(&self) -> Standing {
         let State { model, proof } = &*lock(&self.state);
         let max_entries = if proof.holds() { model.max_rows } else { None };
@@ -65,7 +69,8 @@ impl ModelRows {
         !proof.has_begun() && proof.objection.is_none()
     }
 
-    /// Whether the `reply` to this number of `rows` like those of `piece` may be split.
+    /// Returns whether `reply` may be split. It answers `rows` input rows of the same shape as
+    /// those of `piece`. Irregular rows or a new model version restart the proof.
     pub(crate) fn check(&self, piece: &Piece, rows: u32, reply: &[u8]) -> bool {
         let input = key_hash([&piece.partition()[..]]);
         let version = key_hash([kserve::version(reply)]);
@@ -86,7 +91,7 @@ impl ModelRows {
         false
     }
 
-    /// A test of this `scope` has passed that check.
+    /// Counts a test of `scope` whose reply has passed [`Self::check`].
     pub(crate) fn on_agreement(&self, scope: Scope) {
         let proof = &mut lock(&self.state).proof;
         if !proof.holds() {

@@ -1,4 +1,5 @@
-//! The parts of a method's policy on which all that is learned of it depends.
+//! Captures the parts of a method's policy on which its learned state depends. A reload keeps that
+//! state only if the old and the new [`Subject`] are alike.
 
 use std::sync::Arc;
 
@@ -20,20 +21,24 @@ pub(crate) struct Subject {
     /// The method that clients call.
     pub(crate) path: String,
     pub(crate) plan: Arc<Plan>,
-    /// The type of its reply, if it is audited.
+    /// The method's reply type, if the method is audited.
     pub(crate) audited: Option<MessageDescriptor>,
     pub(super) guess: Option<Guess>,
-    /// The policy asks for batches from the first call on.
+    /// Whether the method uses fixed batching, which asks for batches from the first call on.
     pub(super) is_fixed: bool,
-    /// Why no calls may merge, whatever is learned.
+    /// Why the rule is stopped, if it is. No calls merge then, whatever has been learned.
     pub(super) stop: Option<Stop>,
-    /// A suspension for a field that only one of these sends ends with that release.
+    /// How the replies of the running releases differ from the plan. A change here discards the
+    /// learned state, so a suspension for a field that only one release sends ends with that
+    /// release.
     pub(super) rivals: Rivals,
-    /// Whether a reply of the batch method can be turned into that of the caller's own.
+    /// Whether a reply of the batch method can be converted to a reply of the caller's own method.
     pub(super) can_convert: bool,
-    /// For asking a replica whether it has the count that the plan checks.
+    /// The headers for the reflection request that asks a replica whether its reply type has a
+    /// count field. See `pipeline/absent_count.rs`.
     pub(crate) reflection_headers: HeaderMap,
-    /// What else the evidence depends on.
+    /// The batch method. Like the next two fields, it is kept because a change invalidates the
+    /// learned state.
     target: String,
     on_error: OnError,
     is_observed: bool,
@@ -67,11 +72,13 @@ impl Subject {
         }
     }
 
-    /// Whether the policy says that an entry may cause UNIMPLEMENTED.
+    /// Returns whether `on_error.bisect` lists UNIMPLEMENTED, which means that an entry may cause
+    /// that status.
     pub(crate) fn bisects_unimplemented(&self) -> bool {
         self.on_error.bisect.contains(&Code::Unimplemented)
     }
 
+    /// Returns whether state that was learned for `self` is also valid for `other`.
     pub(super) fn is_like(&self, other: &Self) -> bool {
         let audited = [self, other].map(|it| it.audited.as_ref().map(|it| it.descriptor_proto()));
         self.plan.is_like(&other.plan)

@@ -1,24 +1,36 @@
-//! What single calls have shown of the fields that ferry guesses to be keys. PURE.
+//! Decides from tests which of a method's guessed fields are keys, and when its calls may merge.
+//! `keys.rs` drives it. Pure logic, with no clock or IO.
 //!
-//! A read in doubt is resent, so reads merge until a reply disputes their order. A write in doubt
-//! fails, so writes are tested first.
+//! A test of a field is an *echo* if the part repeats the entry's value, and a *difference* if it
+//! does not. A field's last 32 tests classify it. For example, an id with 29 echoes and 3
+//! differences is a key: those three calls may have used an *alias*, another name for the same
+//! record. Any other field needs 16 echoes and no difference.
+//!
+//! A *dispute* begins when a shared reply seems reordered by a field that is not a proven key. A
+//! read in doubt can be resent, so reads merge until there is a dispute. A write in doubt fails, so
+//! writes are tested before they merge.
 
 use ferry_layers::wire::rules::{Echo, Echoes, Fields, Trust};
 
 use super::guesses::Progress;
 
-/// This many tests decide what can be decided. A trial remembers as many.
+/// The number of tests that normally completes the testing. It is also the length of each field's
+/// history.
 const TESTS: u32 = u32::BITS;
-/// Urgent writes merge after this many tests, even if none has shown a key.
+/// Under a backlog or fixed batching, writes may merge after this many tests, even if no field has
+/// proved to be a key.
 const FEW_TESTS: u32 = 3;
-/// An id may differ once in this many echoes: those calls used aliases.
+/// An id may have one difference for this many echoes, and still be a key. Such differences are
+/// attributed to aliases.
 const ECHOES_AN_ALIAS: u32 = 8;
-/// The echoes that make a key of a field that is no id, and the differences that make a result of any.
+/// The number of echoes that makes a key of a field that is not an id. Also the number of
+/// differences that makes a result of a field that has never echoed.
 const MANY: u32 = 16;
-/// A field that is no id, and differs this often, is a previous value rather than a key with aliases.
+/// A field that is not an id, and has echoes but also this many differences, is taken for a
+/// previous value rather than a key with aliases.
 const OFTEN: u32 = 8;
 
-/// The latest tests of one field, with a bit for each.
+/// The history of one field. `echoes` and `differences` have one bit for each of its latest tests.
 #[derive(Debug)]
 struct Trial {
     identifies: bool,
@@ -35,12 +47,15 @@ impl Trial {
         self.differences = self.differences << 1 | u32::from(!is_echo);
     }
 
-    /// Whether its few echoes were all permuted. Each of those calls may have named a record and its partner.
+    /// Returns whether the field has echoed fewer than `MANY` times, and only ever permuted. That
+    /// is weak evidence: each of those calls may have named two records whose parts refer to each
+    /// other.
     fn is_ambiguous(&self) -> bool {
         !self.has_echoed_in_order && (1..MANY).contains(&self.echoes.count_ones())
     }
 
-    /// A field that is no id may be a previous value, which equals the new one in many writes.
+    /// Returns whether the tests show the field to be a key. A field that is not an id needs more
+    /// evidence: it may hold the previous value, which equals the new one in many writes.
     fn is_key(&self) -> bool {
         let echoes = self.echoes.count_ones();
         let differences = self.differences.count_ones();
@@ -53,6 +68,7 @@ impl Trial {
         }
     }
 
+    /// Returns whether the field holds a value that the server produces, such as an assigned id.
     fn is_result(&self) -> bool {
         self.echoes == 0 && self.differences.count_ones() >= MANY
     }
@@ -61,28 +77,30 @@ impl Trial {
         !self.identifies && self.echoes != 0 && self.differences.count_ones() >= OFTEN
     }
 
-    /// Whether more tests may make a key of it, without which a reordered reply fails its callers.
+    /// Returns whether more tests may show the field to be a key. That is worth waiting for:
+    /// without a key, a reordered reply fails its callers.
     fn is_promising(&self) -> bool {
         self.echoes != 0 && !self.is_key() && !self.is_unrelated()
     }
 }
 
-/// Why writes would merge before their tests are complete.
+/// The reason, if any, to merge writes before their tests are complete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Urgency {
     None,
-    /// The policy asks for batches.
+    /// The policy asks for batches from the first call on.
     FixedBatching,
-    /// The upstream does not keep up with single calls.
+    /// The upstream does not keep up with batches of one.
     Backlog,
 }
 
-/// The trials of one method.
+/// The test histories of all guessed fields of one method.
 #[derive(Debug)]
 pub(super) struct Trials {
     fields: Vec<Trial>,
     is_read: bool,
-    /// The one field is the policy's inferred key, and parts have no order to fall back on.
+    /// Whether the only field is a key with `inferred: true`. Parts cannot be matched by position
+    /// instead then.
     is_inferred: bool,
     /// Tests since the start, or since the latest dispute.
     tests: u32,
@@ -90,12 +108,14 @@ pub(super) struct Trials {
     answered: u32,
     /// The fields by which a shared reply seemed reordered, until tests have decided.
     disputed: Fields,
-    /// The callers' own method has answered with another value, so its replies no longer count.
+    /// Whether a reply of the callers' own method has had a difference. Its replies are ignored
+    /// from then on.
     has_own_difference: bool,
 }
 
 impl Trials {
-    /// `identifies` says for each guessed field whether it is named like an id.
+    /// Creates untested histories. `identifies` says for each guessed field whether it is an id:
+    /// the `entry_key`, or named like an id.
     pub(super) fn new(identifies: Vec<bool>, is_read: bool, is_inferred: bool) -> Self {
         let untested = |identifies| Trial {
             identifies,
@@ -119,7 +139,8 @@ impl Trials {
             let places = 0..self.fields.len();
             places.filter(|place| holds(&self.fields[*place])).collect()
         };
-        // A list of failures has no part for most tests, and nothing but its key to go by.
+        // Trust an inferred key once the tests are settled, even without echoes. A reply that lists
+        // only failures has no part in most tests, and only the key can match its parts.
         let is_unopposed = self.is_inferred && self.is_settled();
         Trust {
             keys: if is_unopposed {
@@ -132,12 +153,13 @@ impl Trials {
         }
     }
 
-    /// Whether calls merge, and need no further test.
+    /// Returns whether calls may merge and need no further test.
     pub(super) fn is_settled(&self) -> bool {
         self.is_complete() && !self.is_refuted()
     }
 
-    /// If no field is a key but one nearly is, as many tests again may outlast its aliases.
+    /// Returns whether enough tests have run. If no field is a key but one may become one, twice as
+    /// many are needed, so that differences from aliases can drop out of its history.
     pub(super) fn is_complete(&self) -> bool {
         let may_find_key = !self.has_key() && self.fields.iter().any(Trial::is_promising);
         self.tests >= if may_find_key { 2 * TESTS } else { TESTS }
@@ -151,12 +173,14 @@ impl Trials {
         !self.disputed.is_empty()
     }
 
-    /// Whether a part has lately not repeated the inferred key. Two such entries would fail their batch.
+    /// Returns whether the inferred key has a difference in its history. Two entries with such a
+    /// difference would fail their batch.
     pub(super) fn is_refuted(&self) -> bool {
         self.is_inferred && self.fields.iter().any(|trial| trial.differences != 0)
     }
 
-    /// Whether calls may merge although the trials are not settled. Each reply still checks the order.
+    /// Returns whether calls may merge although the tests are not settled. The order of each shared
+    /// reply is still checked.
     pub(super) fn allow_early(&self, urgency: Urgency) -> bool {
         if self.is_disputed() {
             return false;
@@ -186,7 +210,7 @@ impl Trials {
         }
     }
 
-    /// Notes the batch method's reply to a single call.
+    /// Records a test: the batch method's reply to a batch of one.
     pub(super) fn on_test(&mut self, echoes: &Echoes) {
         if self.is_settled() {
             return;
@@ -205,8 +229,8 @@ impl Trials {
         }
     }
 
-    /// Notes a reply of the callers' own method. It can confirm a key, but only the batch method can
-    /// show that a field is none.
+    /// Records a reply of the callers' own method. Such a reply can confirm a key, but only the
+    /// batch method can show that a field is not one.
     pub(super) fn on_own_reply(&mut self, echoes: &Echoes) {
         self.has_own_difference |= echoes.contains(&Some(Echo::Different));
         if !self.has_own_difference && echoes.contains(&Some(Echo::Same)) {
@@ -214,11 +238,12 @@ impl Trials {
         }
     }
 
-    /// A shared reply seemed reordered by these `fields`, so the tests begin again.
+    /// Starts a dispute, because a shared reply seemed reordered by `fields`. The count of tests
+    /// restarts, unless one of the fields is a proven key.
     pub(super) fn on_dispute(&mut self, fields: Fields) {
         let trusted = self.trust().keys;
         let mut places = 0..self.fields.len();
-        // Tests may have decided while that batch was in flight.
+        // A field may have become a key while that batch was in flight.
         if !fields.is_empty() && !places.any(|place| fields.has(place) && trusted.has(place)) {
             self.disputed = fields;
             self.tests = 0;
@@ -230,7 +255,8 @@ impl Trials {
 mod tests {
     use super::*;
 
-    /// The trials of a write with one field, after tests that `e`choed, were `p`ermuted or `d`iffered.
+    /// Returns the state of a write with one field after `tests`, in which `e` is an echo, `p` a
+    /// permuted echo and `d` a difference.
     fn after(identifies: bool, is_inferred: bool, tests: &str) -> Trials {
         let mut trials = Trials::new(vec![identifies], false, is_inferred);
         run(&mut trials, tests);

@@ -1,5 +1,6 @@
-//! Reads the reply to a converted call by the status rule of each running release, since any of them
-//! may have sent it.
+//! Checks whether the upstream's running releases would agree on whether a reply shows a failure.
+//! During a rollout their status rules can differ, and any of them may have sent the reply.
+//! `pipeline/deliver.rs` asks this for each converted batch of one.
 
 use bytes::Bytes;
 use ferry_layers::wire::{
@@ -25,7 +26,8 @@ impl Verdict {
                 Self::Failure
             }
             Ok(Divided::Rejected(_)) | Err(SplitError::NotHeld { .. }) => Self::Failure,
-            // Any field that only the other release has puts a read in doubt.
+            // For a read, an unclear result proves nothing: any field that only another release has
+            // would cause it.
             _ if plan.rules().read => Self::NoFailure,
             _ => Self::Unclear,
         }
@@ -33,7 +35,9 @@ impl Verdict {
 }
 
 impl Knowledge {
-    /// Whether the releases disagree on whether the `reply` to a batch of this one `piece` shows a failure.
+    /// Returns whether the releases disagree on whether `reply` shows a failure. `reply` answers a
+    /// batch of one that held `piece`. `is_whole` is `false` if the reply's stream ended with an
+    /// error.
     pub(crate) fn is_disputed(&self, reply: &Bytes, piece: &Piece, is_whole: bool) -> bool {
         let verdict = |plan: &Plan| Verdict::of(plan, reply, piece, is_whole);
         let mut rivals = self.subject.rivals.plans.iter();

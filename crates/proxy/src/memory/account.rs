@@ -1,4 +1,6 @@
-//! Who holds how much. Each account is a part of the process's, which the budget bounds.
+//! Records how much memory each part of the proxy holds. A [`Charge`] counts towards the process's
+//! total, which the budget bounds, and optionally towards the [`Account`] of one connection or
+//! feature.
 
 use std::sync::{
     Arc,
@@ -7,7 +9,7 @@ use std::sync::{
 
 use super::{is_short, recharge};
 
-/// A message below this size is part of the charge for its call.
+/// A message below this many bytes is not charged, because the fixed charge for its call covers it.
 pub(crate) const SMALL_MESSAGE: usize = 512;
 
 /// The bytes that one connection or one feature holds.
@@ -19,7 +21,7 @@ impl Account {
         self.0.load(Relaxed)
     }
 
-    /// A charge of no bytes yet.
+    /// Returns an empty charge on this account.
     pub(crate) fn open(self: &Arc<Self>) -> Charge {
         Charge {
             bytes: 0,
@@ -27,7 +29,8 @@ impl Account {
         }
     }
 
-    /// Charges a message of so many `bytes`, and one copy of it. A small one touches no shared count.
+    /// Charges twice `bytes`, for a message and one copy of it. A small message is not charged,
+    /// which avoids updating shared counters.
     #[inline]
     pub(crate) fn charge_message(self: &Arc<Self>, bytes: usize) -> Charge {
         if bytes < SMALL_MESSAGE {
@@ -39,7 +42,8 @@ impl Account {
     }
 }
 
-/// Bytes that are charged until this is dropped. By default they are the process's alone.
+/// A number of bytes that stays charged until this value is dropped. The default charge is empty,
+/// and belongs to no account.
 #[derive(Debug, Default)]
 pub(crate) struct Charge {
     bytes: usize,
@@ -65,8 +69,9 @@ impl Charge {
         }
     }
 
-    /// Grows for something that ferry can do without, unless memory is short or the account would
-    /// exceed its `cap`.
+    /// Charges `more` bytes for something that ferry can do without. Returns `false`, and charges
+    /// nothing, if memory is short or the account would exceed `cap`. Without an account, `cap`
+    /// applies to this charge.
     pub(crate) fn try_grow(&mut self, more: usize, cap: usize) -> bool {
         let held = self.account.as_ref().map_or(self.bytes, |it| it.held());
         let has_room = held + more <= cap && !is_short();

@@ -1,8 +1,11 @@
-//! The memory budget of the process. Without one, nothing is charged or held back.
+//! Enforces the memory budget of the process. Code that reads from clients or the upstream asks
+//! here whether to go on. Without a budget, no call is held back or shed for memory.
 //!
-//! Calls are charged for what they hold. When `rule.rs` finds that too much, the clients that hold more
-//! than their share are first held back and then shed, and flow-control windows shrink. A call that has
-//! been sent is never dropped.
+//! Each open call is *charged* an estimate of the memory that it holds. The budget is *spent* while
+//! the charges exceed the allowance that `rule.rs` computes. Clients that hold more than their
+//! share are then *held back*, which means that ferry stops reading from them. If that does not
+//! help, their calls are shed. Flow-control windows shrink too. A call that has been sent to the
+//! upstream is never dropped.
 
 mod account;
 mod replies;
@@ -30,16 +33,17 @@ pub(crate) use self::{
     rule::{HOLD, Intake},
 };
 
-/// The charge for an open call, with a small message.
+/// The bytes charged for an open call, including a small message.
 pub(crate) const CALL: usize = 2 << 10;
-/// What a connection is taken to need.
+/// The estimated bytes that a client connection needs.
 const CONNECTION: usize = 128 << 10;
 /// The usual read buffer of an HTTP/1 connection to the upstream.
 pub(crate) const HTTP1_BUFFER: usize = 32 << 10;
-/// How long a reading of the resident memory is used, and how often those who wait ask again.
+/// How long a reading of the resident memory is cached. Tasks that wait for memory poll at this
+/// interval, or at a multiple of it.
 pub(crate) const RECHECK: Duration = Duration::from_millis(5);
 
-/// The source of the status of a call that is shed for memory.
+/// The error that marks a status as shed for lack of memory. It is stored as the status's source.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "ferry's memory budget is spent, and the call was not sent; retry later, or raise the memory limit and restart ferry"
@@ -54,7 +58,7 @@ impl From<Spent> for Status {
     }
 }
 
-/// Whether `status` sheds a call for memory.
+/// Returns whether `status` is that of a call that was shed for lack of memory.
 pub(crate) fn is_refusal(status: &Status) -> bool {
     status.source().is_some_and(|source| source.is::<Spent>())
 }
@@ -64,10 +68,13 @@ static BUDGET: OnceLock<Budget> = OnceLock::new();
 #[derive(Debug, Default)]
 struct Budget {
     limit: usize,
+    /// The sum of all charges, in bytes.
     held: AtomicUsize,
+    /// The bytes of `held` that are replies which clients have not read yet.
     unread: AtomicUsize,
     shed: AtomicU64,
-    /// [`Shortage::is_on`] when it was last asked, so that calls need no lock outside a shortage.
+    /// The latest result of [`Shortage::is_on`], cached so that calls need no lock outside a
+    /// shortage.
     is_short: AtomicBool,
     state: Mutex<State>,
 }
@@ -115,7 +122,8 @@ impl Budget {
     }
 }
 
-/// Gives the process a budget of `limit` bytes, before it serves. Later calls change nothing.
+/// Sets the process's budget to `limit` bytes. Call it before serving; only the first call has an
+/// effect.
 pub fn set_limit(limit: usize) {
     BUDGET.get_or_init(|| Budget {
         limit,
@@ -123,13 +131,14 @@ pub fn set_limit(limit: usize) {
     });
 }
 
-/// The budget in bytes.
+/// Returns the budget in bytes, if there is one.
 #[doc(hidden)]
 pub fn limit() -> Option<usize> {
     BUDGET.get().map(|budget| budget.limit)
 }
 
-/// The bytes that count against the budget.
+/// Returns the process's resident bytes. If the system does not report them, returns the sum of the
+/// charges.
 pub(crate) fn used() -> usize {
     BUDGET
         .get()
@@ -138,17 +147,18 @@ pub(crate) fn used() -> usize {
         .unwrap_or(0)
 }
 
-/// How many calls have been shed for memory.
+/// Returns how many calls have been shed for lack of memory.
 pub(crate) fn shed_calls() -> u64 {
     BUDGET.get().map_or(0, |budget| budget.shed.load(Relaxed))
 }
 
-/// What happens to new calls now. Whoever takes in data asks this first.
+/// Returns whether new calls are accepted, held back or shed now. Also updates [`is_short`], so
+/// code that takes in data must call this first.
 pub(crate) fn intake() -> Intake {
     BUDGET.get().map_or(Intake::Open, Budget::intake)
 }
 
-/// Whether the clients that use the memory are held back now.
+/// Returns whether clients that exceed their share should be held back now.
 pub(crate) fn holds_back() -> bool {
     BUDGET.get().is_some_and(|budget| {
         budget.intake() == Intake::Held
@@ -156,12 +166,13 @@ pub(crate) fn holds_back() -> bool {
     })
 }
 
-/// What each of so many `connections` may hold however short memory is.
+/// Returns each connection's *share*: the bytes that it may hold even in a shortage, if there are
+/// `connections` in all. Returns `None` without a budget.
 pub(crate) fn share(connections: usize) -> Option<usize> {
     Some(reserve(limit()?) / connections.max(1))
 }
 
-/// Whether so little is left that flow control may not hold clients back in time.
+/// Returns whether so little memory is left that flow control may not stop clients in time.
 pub(crate) fn is_near_limit() -> bool {
     BUDGET.get().is_some_and(|budget| {
         let resident = lock(&budget.state).resident;
@@ -169,21 +180,23 @@ pub(crate) fn is_near_limit() -> bool {
     })
 }
 
-/// Waits while [`holds_back`].
+/// Waits until [`holds_back`] is false, so that clients may be read again.
 pub(crate) async fn until_read() {
     while holds_back() {
         tokio::time::sleep(4 * RECHECK).await;
     }
 }
 
-/// Whether [`intake`] has lately found the budget spent.
+/// Returns whether there is a shortage, which means that [`intake`] has recently found the budget
+/// spent.
 pub(crate) fn is_short() -> bool {
     BUDGET
         .get()
         .is_some_and(|budget| budget.is_short.load(Relaxed))
 }
 
-/// The status of a call that has not been sent, if it must be shed.
+/// Returns the status with which to shed an unsent call, and counts the call as shed. Returns
+/// `None` if calls are not being shed.
 #[inline]
 pub(crate) fn refusal() -> Option<Status> {
     (is_short() && intake() == Intake::Shed).then_some(())?;
@@ -191,14 +204,16 @@ pub(crate) fn refusal() -> Option<Status> {
     Some(Spent.into())
 }
 
-/// Changes the count of answers that wait for their clients, which are part of what is charged.
+/// Replaces `before` with `bytes` in the total of replies that clients have not read yet. Those
+/// replies must also be charged separately.
 pub(crate) fn recount_unread(before: usize, bytes: usize) {
     if let Some(budget) = BUDGET.get() {
         budget.unread.fetch_add(bytes.wrapping_sub(before), Relaxed);
     }
 }
 
-/// Whether those answers alone have spent the budget. Finishing calls then frees nothing.
+/// Returns whether unread replies alone exceed the allowance. Finishing more calls would then free
+/// no memory.
 fn is_spent_on_answers() -> bool {
     BUDGET.get().is_some_and(|budget| {
         let unread = budget.unread.load(Relaxed);
@@ -206,20 +221,20 @@ fn is_spent_on_answers() -> bool {
     })
 }
 
-/// Whether the allowance covers a charge of so many `bytes`.
+/// Returns whether `bytes` is within the allowance, regardless of the current charges.
 fn allows(bytes: usize) -> bool {
     BUDGET
         .get()
         .is_none_or(|budget| bytes <= budget.allowance(&mut lock(&budget.state), now()))
 }
 
-/// Whether a listener with so many `open` connections has room for another.
+/// Returns whether memory allows another connection on a listener that has `open` connections.
 pub(crate) fn admits_connection(open: usize) -> bool {
     let bytes = open.saturating_mul(CONNECTION);
     limit().is_none_or(|limit| bytes <= reserve(limit)) || allows(bytes)
 }
 
-/// Changes a charge of `before` bytes.
+/// Replaces `before` with `bytes` in the sum of all charges.
 pub(crate) fn recharge(before: usize, bytes: usize) {
     if let Some(budget) = BUDGET.get().filter(|_| before != bytes) {
         budget.held.fetch_add(bytes.wrapping_sub(before), Relaxed);

@@ -1,6 +1,9 @@
-//! Large replies to batches take turns while the budget is spent. Flow control holds back the rest.
-//! While it is spent on answers that clients have not read, no batch is sent, and only a reply that
-//! fits into the free memory has a turn.
+//! Limits the memory that the upstream's replies take. The pipeline asks here before it sends a
+//! batch, and while it reads the reply.
+//!
+//! While the budget is spent, large replies take turns at being read, and flow control holds back
+//! the others. If the budget is spent on replies that clients have not read, no batch is sent, and
+//! a reply gets a turn only if it fits into the free memory.
 
 use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
@@ -12,28 +15,31 @@ use tonic::Status;
 
 use super::{BUDGET, Charge, HOLD, Intake, RECHECK, Spent, allows, intake, is_spent_on_answers};
 
-/// A smaller reply fits its flow-control window, so it takes no less memory unread.
+/// The size in bytes from which a reply waits for a turn. A smaller reply fits into its
+/// flow-control window, so leaving it unread would save no memory.
 const LARGE: usize = 64 << 10;
-/// The longest wait for each frame. Waiting replies may fill their connection's window, and would
-/// then stall the one whose turn it is.
+/// The longest that a reply waits for a turn after each frame. Waiting replies may fill their
+/// connection's flow-control window, and would then stall the reply that has the turn.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// Replies that could be streamed are held only while all charges are within this part of the budget.
+/// A large reply that could be streamed is buffered only while all charges stay within 1/3 of the
+/// budget.
 const HELD_IN_BUDGET: usize = 3;
 
 static TURN: Semaphore = Semaphore::const_new(1);
 
-/// One reply that is being read.
+/// The memory charges and the turn of one reply that is being read.
 #[derive(Debug, Default)]
 pub(crate) struct Reading {
     _charge: Charge,
-    /// The charge for all of it, if it is held by choice.
+    /// The charge for the whole reply, if it is buffered although it could be streamed.
     reserved: Charge,
     turn: Option<SemaphorePermit<'static>>,
 }
 
 impl Reading {
-    /// Returns whether a reply of this number of `bytes`, which could also be streamed, may be held.
+    /// Reserves memory to buffer a reply of `bytes` that could also be streamed. Returns `false` if
+    /// there is no room.
     pub(crate) fn reserve(&mut self, bytes: usize) -> bool {
         let more = bytes.saturating_sub(self.reserved.bytes());
         let fits = more <= room_to_hold();
@@ -43,7 +49,8 @@ impl Reading {
         fits
     }
 
-    /// Waits until more may be read of a reply of at least so many `bytes`, of which some are `here`.
+    /// Waits until the next frame of the reply may be read. The reply has at least `bytes` in all,
+    /// of which `here` have arrived.
     pub(crate) async fn proceed(&mut self, here: usize, bytes: usize) {
         if bytes < LARGE || bytes <= self.reserved.bytes() {
             return;
@@ -56,7 +63,8 @@ impl Reading {
             && Instant::now() < until
         {
             Box::pin(sleep(RECHECK)).await;
-            // A reply without a turn may outlast its batch's timeout, although it took effect.
+            // Grant the turn whenever the reply fits. Without one, it may outlast its batch's
+            // timeout although the batch has taken effect.
             if !is_spent_on_answers() || allows(2 * bytes) {
                 self.turn = TURN.try_acquire().ok();
             }
@@ -64,7 +72,8 @@ impl Reading {
     }
 }
 
-/// The largest reply to hold now, if it could also be streamed.
+/// Returns the size in bytes of the largest reply that may be buffered now, if it could also be
+/// streamed.
 pub(crate) fn room_to_hold() -> usize {
     BUDGET.get().map_or(usize::MAX, |budget| {
         let room = (budget.limit / HELD_IN_BUDGET).saturating_sub(budget.held.load(Relaxed));
@@ -72,10 +81,12 @@ pub(crate) fn room_to_hold() -> usize {
     })
 }
 
-/// Waits until a batch of so many `calls` may be sent. Returns whether it has waited.
+/// Waits until unread replies leave room to send a batch, which has `calls` calls. Returns whether
+/// it had to wait.
 ///
 /// # Errors
-/// If clients have not read enough by the time that they are no longer held back themselves.
+/// Sheds the batch if there is still no room after twice `HOLD`. By then, holding the clients back
+/// has failed too.
 pub(crate) async fn room_for_replies(calls: usize) -> Result<bool, Status> {
     let mut since = None;
     while is_spent_on_answers() {

@@ -1,35 +1,43 @@
-//! When the memory budget is spent, and what then happens to new calls. PURE.
+//! Decides when the memory budget is spent, and what then happens to new calls. The parent module
+//! drives it. Pure logic, with no clock or IO.
 //!
-//! Neither figure is enough by itself. Resident memory includes everything, also the store, but the
-//! allocator returns it late, so calls would be shed long after a burst. What open calls hold is
-//! current, but only an estimate. So the resident memory decides how much they may hold.
+//! There are two measures of memory, and neither is enough. Resident memory includes everything,
+//! even the store, but the allocator releases it late, so calls would be shed long after a burst.
+//! The charges of open calls are current, but only an estimate. So the resident memory sets an
+//! *allowance*, and the charges are compared with that.
+//!
+//! For example, with a limit of 1,000 MiB, the allowance is unbounded below 500 MiB resident. It is
+//! 400 MiB at 600 MiB resident, and about 4 MiB from 800 MiB on.
 
 use std::time::{Duration, Instant};
 
 /// How long clients are held back before their calls are shed.
 pub(crate) const HOLD: Duration = Duration::from_secs(1);
-/// A shortage is over once there has been room for so long.
+/// A shortage ends once the budget has not been spent for this long.
 const CALM: Duration = Duration::from_secs(5);
 
-/// Near the limit, one call a second is shed for so many bytes of it. A refusal takes memory too:
-/// HTTP/2 remembers an unfinished call for five seconds.
+/// Paces shedding once 2/3 of the limit is resident: one call per second for this many bytes of the
+/// limit, or 4,096 per second at 256 MiB. Shedding takes memory too, because HTTP/2 remembers an
+/// unfinished call for five seconds.
 const BYTES_PER_REFUSAL: f64 = 65_536.0;
 
 /// What happens to new calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Intake {
     Open,
-    /// They are not read.
+    /// Clients that exceed their share are not read.
     Held,
     Shed,
 }
 
-/// What calls may hold however much is resident, so that some are always served.
+/// Returns the smallest allowance. It applies however much is resident, so that some calls are
+/// always served.
 pub(super) const fn floor(limit: usize) -> usize {
     limit / 256
 }
 
-/// What the clients that hold little may hold together. They are never held back or shed.
+/// Returns the bytes that are divided into the connections' shares. A connection within its share
+/// is neither held back nor shed, unless memory is nearly exhausted.
 pub(super) const fn reserve(limit: usize) -> usize {
     limit / 16
 }
@@ -38,8 +46,9 @@ pub(super) const fn is_near(limit: usize, resident: usize) -> bool {
     resident > limit / 4 * 3
 }
 
-/// What calls may hold. A message counts twice, so each can still be copied into a batch. The last
-/// fifth of the `limit` is for the program's code and the kernel's socket buffers.
+/// Returns the bytes that may be charged in all, which is twice the free memory. Messages are
+/// charged at twice their size, so each can still be copied into a batch. The last fifth of `limit`
+/// is left for the program's code and the kernel's socket buffers.
 pub(super) fn allowance(limit: usize, resident: usize) -> usize {
     if resident < limit / 2 {
         return usize::MAX;
@@ -48,15 +57,15 @@ pub(super) fn allowance(limit: usize, resident: usize) -> usize {
     (2 * free).max(floor(limit))
 }
 
-/// A time in which the budget is spent again and again.
+/// A period in which the budget is repeatedly spent.
 #[derive(Debug, Default)]
 pub(super) struct Shortage {
     last_full: Option<Instant>,
-    /// Since when there has been no room at all.
+    /// Since when the budget has been spent without interruption.
     full_since: Option<Instant>,
-    /// Holding clients back has not helped.
+    /// Whether holding clients back has failed in this shortage, so that calls are shed instead.
     sheds: bool,
-    /// Until when no client is read, to pay for calls that were shed.
+    /// Until when clients are held back to pace shedding. Each shed call extends this.
     paused_until: Option<Instant>,
 }
 

@@ -1,4 +1,6 @@
-//! Lets consecutive calls hold one copy of what they have in common. A client's calls come in runs.
+//! Saves memory by letting consecutive calls on a thread share one `Arc` of the data that they have
+//! in common. Remembering only the last value is enough, because a client's calls arrive in runs.
+//! Call records and `wait_for_ready` use this.
 
 use std::{
     cell::RefCell,
@@ -6,10 +8,11 @@ use std::{
     thread::LocalKey,
 };
 
-/// The copy that a thread has handed out last.
+/// The value that [`shared`] last returned on this thread.
 pub(crate) type Last<T> = RefCell<Weak<T>>;
 
-/// The `last` copy, if it is still in use and `is_equal` to `value`. Otherwise `value` itself.
+/// Returns the `last` value if it is still in use and equals `value`. Otherwise returns `value` in
+/// a new `Arc`, and stores that as the last.
 #[inline]
 pub(crate) fn shared<T>(
     last: &'static LocalKey<Last<T>>,

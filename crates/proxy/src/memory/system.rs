@@ -1,24 +1,28 @@
-//! What Linux says about this process's memory. Elsewhere nothing is known.
+//! Reads the process's resident memory and its cgroup limit from Linux, for the memory budget. On
+//! other systems, both are `None`.
 
 use std::{fs::read_to_string, path::Path};
 
 /// Version 1 of cgroups writes "no limit" as a number above this.
 const UNLIMITED: u64 = 1 << 60;
 
-/// Resident bytes that the kernel cannot reclaim.
+/// Returns the anonymous resident bytes, which the kernel cannot reclaim.
 pub(super) fn resident() -> Option<usize> {
     let status = read_to_string("/proc/self/status").ok()?;
     let kib = status.split_once("RssAnon:")?.1.split_whitespace().next()?;
     kib.parse::<usize>().ok()?.checked_mul(1024)
 }
 
-/// The lowest memory limit of this process's cgroup and its ancestors.
+/// Returns the lowest memory limit of this process's cgroup and its ancestors in bytes, or `None`
+/// if there is none.
 #[must_use]
 pub fn cgroup_limit() -> Option<u64> {
     limit_in(|path| read_to_string(path).ok())
 }
 
-/// A container may see its own cgroup as the root, and no folder of the name that it is told.
+/// Finds the lowest limit in the files that `read` returns. Missing files are skipped: a container
+/// may see its own cgroup mounted as the root, with no directory at the path that
+/// `/proc/self/cgroup` names.
 fn limit_in(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
     let limit_of = |line: &str| {
         let (controllers, group) = line.split_once(':')?.1.split_once(":/")?;

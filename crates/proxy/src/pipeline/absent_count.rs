@@ -1,6 +1,8 @@
-//! Completes a batch's reply that lacks a count of entries or successes, so that it is judged by its own release.
+//! Fills in a count of entries or successes that a batch's reply lacks, before `deliver.rs` checks
+//! the reply. Callers never see the count.
 //!
-//! Either every entry has failed, or the replica does not count. Callers never get the count.
+//! proto3 does not encode a 0, so an absent count means either that every entry has failed, or that
+//! the replica's release does not report the count. ferry finds out which by reflection.
 
 use std::time::Duration;
 
@@ -12,10 +14,12 @@ use tokio::time::{Instant, timeout};
 use super::deliver::Delivery;
 use crate::upstream::{Omission, Omitted, Origin, RemoteClient};
 
-/// The most time for reading the replica's descriptors. Callers wait for at most half of their own.
+/// The longest time for reading the replica's descriptors. Callers with a deadline wait for at most
+/// half of their remaining time.
 const MAX_READ: Duration = Duration::from_secs(5);
 
-/// Adds each count that the `reply` from `origin` lacks. A release may have any of them without the others.
+/// Adds each missing count to `reply`, which came from `origin`. Each count is handled separately,
+/// since a release may have some without the others.
 pub(super) async fn complete(
     reply: &mut Bytes,
     delivery: Delivery<'_>,
@@ -33,7 +37,8 @@ pub(super) async fn complete(
     }
 }
 
-/// Adds one `count` to the `reply`, unless the replica cannot be asked.
+/// Appends `count` to `reply`: 0 if the replica reports this count, and otherwise the number of
+/// entries. Appends nothing if the replica's descriptors cannot be read.
 async fn add(
     reply: &mut Bytes,
     count: &Count,
@@ -56,11 +61,13 @@ async fn add(
         omits_zero: count.omits_zero,
     };
     let (client, headers) = (client.clone(), knowledge.subject.reflection_headers.clone());
-    // Later batches use the answer too, so these callers' deadline must not cut it short.
+    // Ask in a separate task. Later batches use the answer too, so these callers' deadline must not
+    // cancel the request.
     let asked =
         tokio::spawn(async move { omission.meaning(&client, &headers, now + MAX_READ).await });
     let meaning = timeout(wait, asked).await.ok().and_then(Result::ok);
-    // Callers who cannot wait for it are told that their outcome is unknown.
+    // If the callers cannot wait for the answer, assume 0. That puts the reply in doubt, so they
+    // learn that their outcome is unknown.
     let successes: u32 = match meaning.unwrap_or(Omitted::Zero) {
         Omitted::Zero => 0,
         Omitted::NotReported => calls.iter().map(|call| call.piece.entries()).sum(),

@@ -1,8 +1,10 @@
-//! Compares the batched answer to a read with the single one, in the background.
+//! Runs audits in the background: compares a read's batched answer with its unbatched answer, and
+//! reports a lasting difference to the breaker. The retry layer offers enforced batches through
+//! [`sample`], and observe mode offers calls through [`Sampler`].
 //!
-//! A write between the two makes them differ too. So a difference counts only if it persists: while
-//! batch and single call are repeated in turn, the single answer stays the same in that field, and
-//! the batched one never equals it.
+//! A write between the two requests also makes the answers differ. So after a difference, both
+//! requests are repeated in turn. A field counts as different only if its unbatched value stays the
+//! same throughout, and its batched value never equals that.
 
 use std::{
     collections::BTreeSet,
@@ -28,20 +30,24 @@ use crate::{
     learned::Knowledge,
 };
 
-/// A flag that writers flip at random passes for a difference in one of 4^ROUNDS audits.
+/// How often both requests are repeated after a difference. A flag that writers flip at random is
+/// mistaken for a difference in one of 4^ROUNDS audits.
 const ROUNDS: usize = 12;
-/// The pause after an audit, which bounds their cost at any rate of calls.
+/// The pause after each audit, which bounds the cost of audits at any call rate.
 const PAUSE: Duration = Duration::from_millis(100);
 /// Larger messages are not audited, since a comparison takes many times their memory.
 const MAX_BYTES: usize = 256 << 10;
-/// In observe mode a batch has up to so many calls, which arrived within this time.
+/// In observe mode, the most calls in an audited batch.
 const SAMPLED_CALLS: usize = 4;
+/// In observe mode, how long calls are gathered for an audited batch. The first call offered after
+/// this time ends the gathering.
 const SAMPLED_WITHIN: Duration = Duration::from_secs(10);
 
-/// What a caller gets.
+/// A caller's reply, or the code of its error.
 type Answer = Result<Bytes, Code>;
 
-/// Audits one call of a `batch` that got this `reply`, if an audit is due. `upstream` is behind the limit.
+/// Starts an audit of one random call of `batch`, if the batch is shared and an audit is due.
+/// `reply` is the batch's reply. `upstream` must return a service that is subject to the limit.
 pub(super) fn sample(batch: &Batch<Call>, reply: &BatchReply, upstream: impl FnOnce() -> Batches) {
     let calls = &batch.requests;
     if let Some(knowledge) = calls[0].knowledge()
@@ -53,10 +59,10 @@ pub(super) fn sample(batch: &Batch<Call>, reply: &BatchReply, upstream: impl FnO
     }
 }
 
-/// Gathers observed calls of one method into the batches that it audits.
+/// Gathers the calls of one observed method into small batches, and audits them.
 pub struct Sampler {
     upstream: Batches,
-    /// The calls of the next audit, and when the first of them came.
+    /// When the first call for the next audit arrived, and the calls gathered so far.
     next: Mutex<Option<(Instant, Vec<Call>)>>,
 }
 
@@ -67,7 +73,7 @@ impl std::fmt::Debug for Sampler {
 }
 
 impl Sampler {
-    /// For the first method of `upstream`, which is behind the limit.
+    /// Creates a sampler for the first method of `upstream`, which must be subject to the limit.
     pub fn new(upstream: Batches) -> Self {
         Self {
             upstream,
@@ -75,7 +81,8 @@ impl Sampler {
         }
     }
 
-    /// Offers a `call` that was forwarded.
+    /// Offers a forwarded `call` for the next audit, and starts that audit once enough calls have
+    /// been gathered.
     pub(crate) fn offer(&self, call: Call) {
         let Some(knowledge) = call
             .knowledge()
@@ -120,7 +127,7 @@ fn may_share(knowledge: &Knowledge, one: &Call, other: &Call) -> bool {
         && !(repeats_key && knowledge.subject.plan.keys() == KeyUse::Distinct)
 }
 
-/// A copy of `call` that holds no barrier, and whose answers do not reach its caller.
+/// Returns a copy of `call` that holds no barrier, and whose answers do not reach its caller.
 fn copy(call: &Call) -> Call {
     Call {
         record: call.record.as_ref().map(|it| Arc::new(it.of_copy())),
@@ -129,10 +136,11 @@ fn copy(call: &Call) -> Call {
     }
 }
 
-/// The audit of the call at one `place` of a batch.
+/// An audit of `calls[place]`.
 struct Audit {
     upstream: Batches,
-    /// Its batches wait under the same limit as this one.
+    /// The template for the audit's batches, which makes them wait under the same limit as the
+    /// audited batch.
     like: HandedOver,
     knowledge: Arc<Knowledge>,
     calls: Vec<Call>,
@@ -176,7 +184,9 @@ impl Audit {
         self.knowledge.audits.end(result == "different");
     }
 
-    /// `None` if an answer is lacking, or if writes explain the differences.
+    /// Returns the fields in which the batched and unbatched answers keep differing. The set is
+    /// empty if the answers agree at once. Returns `None` if an answer is unavailable or too large,
+    /// or if a difference does not last, as after a concurrent write.
     async fn lasting_differences(&self, reply: Option<BatchReply>) -> Option<BTreeSet<String>> {
         let batched = match reply {
             Some(reply) => self.part(reply)?,

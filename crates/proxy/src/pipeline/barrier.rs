@@ -1,8 +1,9 @@
-//! Makes a call of a method that has a barrier wait for conflicting calls that came before it,
-//! and then passes it on to the windows. Calls of methods without a barrier are not looked at.
+//! Implements the `barrier` setting, as a layer in front of the windows. A call waits here until
+//! earlier conflicting calls with the same key have finished. Calls of methods without a barrier
+//! pass straight through.
 //!
-//! While it waits, a call holds a place in the queue, which is bounded: a single slow call may
-//! keep all other calls of its key waiting.
+//! A waiting call counts against the queue's bounds, because a single slow call may keep all other
+//! calls of its key waiting.
 
 use std::{future::ready, sync::Arc};
 
@@ -25,19 +26,20 @@ impl Submit for Batcher<Call, CallRules, Bytes, Status> {
     }
 }
 
-/// Takes calls that have a key in common one after the other, where their methods have
-/// barriers.
+/// Delays each call of a method with a barrier until the earlier conflicting calls with the same
+/// key have finished.
 #[derive(Clone, Debug)]
 pub struct BarrierWait {
     below: Arc<Windows>,
-    /// One for each method.
+    /// Each method's barrier, if it has one.
     rules: Arc<[Option<BarrierRule>]>,
     barriers: Arc<Barriers>,
 }
 
 impl BarrierWait {
-    /// Stands in front of `below`. `rules` are those of the methods, in the policy's order,
-    /// and `barriers` are shared with whatever else has calls under way.
+    /// Creates the layer in front of `below`. `rules` has one item for each method, in the policy's
+    /// order. `barriers` must be shared with any other instance that still has calls in progress,
+    /// as after a reload.
     #[must_use]
     pub fn new(below: Windows, rules: Vec<Option<BarrierRule>>, barriers: Arc<Barriers>) -> Self {
         Self {
@@ -47,7 +49,7 @@ impl BarrierWait {
         }
     }
 
-    /// A place in the queue for a call that waits in front of this.
+    /// Reserves a place in the queue for a call that waits in an outer layer.
     pub(super) fn reserve(
         &self,
         call: &Call,
@@ -57,7 +59,7 @@ impl BarrierWait {
 }
 
 impl Submit for BarrierWait {
-    /// The answer from below, after a wait for other calls if there has to be one.
+    /// The windows' answer, or a future that first waits for the earlier calls.
     type Answer =
         Either<<Windows as Submit>::Answer, BoxFuture<'static, Result<Bytes, BatchError<Status>>>>;
 
@@ -65,8 +67,7 @@ impl Submit for BarrierWait {
         let Some(rule) = &self.rules[call.method] else {
             return Either::Left(self.below.submit(call));
         };
-        // This comes before the call has its guard: a call that is refused must not leave a
-        // guard behind.
+        // Reserve the place first, so that a call that is shed leaves no guard behind.
         let reservation = match self.below.reserve(&call) {
             Ok(reservation) => reservation,
             Err(refused) => return Either::Right(ready(Err(refused)).boxed()),
@@ -83,13 +84,14 @@ impl Submit for BarrierWait {
                 .deadline
                 .filter(|deadline| *deadline <= reservation.until());
             let is_over = earlier.wait(deadline.or(Some(reservation.until()))).await;
-            // A call whose deadline has passed is told so by the windows.
+            // If the call's own deadline ended the wait, go on: the windows report the expiry.
             if !is_over && deadline.is_none() {
                 return Err(reservation.shed());
             }
             drop(reservation);
             let answer = below.submit(call);
-            // Only now may the next call of this method and key follow.
+            // Release the next call of this method and key only after this one has been submitted,
+            // to keep their order.
             drop(earlier);
             answer.await
         };
@@ -117,8 +119,9 @@ mod tests {
 
     type Line = Batcher<Call, CallRules, Bytes, Status>;
 
-    /// Sets and deletes of one key. A batch of sets is answered at once, one of deletes after
-    /// `deletes_take` or never.
+    /// Returns a barrier between sets and deletes, and the batcher behind it. A batch of sets is
+    /// answered at once. A batch of deletes is answered after `deletes_take`, or never if that is
+    /// `None`.
     fn barred(max_bytes: usize, deletes_take: Option<Duration>) -> (BarrierWait, Line) {
         let mut methods = ["/test.S/Set", "/test.S/Delete"].map(|path| {
             let mut method = rules(1 << 20).0.remove(0);

@@ -1,6 +1,8 @@
-//! Cancels a batch whose callers have all left, as their direct calls would have been.
+//! Cancels a batch whose callers have all left, as their direct calls would have been cancelled.
+//! `grpc.rs` uses this.
 //!
-//! Some servers work on regardless, so the batch keeps its permit for as long as one usually takes.
+//! Some servers keep working on a cancelled call, so the batch keeps its permit for as long as a
+//! batch usually takes.
 
 use std::time::Duration;
 
@@ -11,9 +13,12 @@ use super::timeout::unanswered;
 use crate::call::{Call, usual_time::UsualTime};
 
 impl UsualTime {
-    /// The `answer` to `batch`, which is dropped if nobody waits for it. This then ends after the
-    /// usual time, and after `timeout` at the latest. It ends as a timeout if the callers waited
-    /// for longer than the unloaded latency.
+    /// Awaits the `answer` to `batch`, but drops that future if all callers leave.
+    ///
+    /// If the batch has been sent by then, this still waits, and so keeps the permit. It returns
+    /// once the batch has lasted the mean latency, or twice its age if it is already older. That
+    /// extra wait is at most `timeout`. The error is a timeout if the callers waited for longer
+    /// than the unloaded latency or the batch's deadline has passed, and otherwise CANCELLED.
     pub(super) async fn unless_abandoned<T>(
         &self,
         batch: &Batch<Call>,
@@ -35,7 +40,8 @@ impl UsualTime {
             return Err(cancelled);
         }
         let usual = self.mean();
-        // One that has outlasted the usual time shows that the upstream has become slower.
+        // A batch that has outlasted the mean latency shows that the upstream has become slower, so
+        // raise the mean.
         let lasts = if took < usual {
             usual
         } else {

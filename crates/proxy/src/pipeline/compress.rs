@@ -1,4 +1,5 @@
-//! Compresses the batches of one method, unless the upstream lacks the encoding.
+//! Chooses the encoding of a method's batches and compresses them, for `grpc.rs`. Also detects that
+//! the upstream lacks an encoding, and then sends batches uncompressed for a while.
 
 use std::{
     collections::HashMap,
@@ -21,19 +22,21 @@ use crate::{
     memory::Charge,
 };
 
-/// The most bytes that are compressed while the thread's other tasks wait: about half a millisecond.
+/// The most bytes that are compressed inline, which blocks the thread's other tasks for about half
+/// a millisecond.
 const SHORT_BYTES: usize = 16 << 10;
 /// The longest that a batch waits for the compression of an earlier one.
 const ORDER_HOLDS: Duration = Duration::from_millis(5);
-/// How long batches stay plain after a refusal. The server may be upgraded meanwhile.
+/// How long an encoding is avoided after the upstream has refused it. It is then tried again, since
+/// the server may have been upgraded.
 const REFUSAL_HOLDS: Duration = Duration::from_secs(600);
 
 #[derive(Debug, Default)]
 pub(super) struct Compressor {
     setting: Compression,
     refused_until: Mutex<HashMap<Codec, Instant>>,
-    /// Batches leave in the order of their sealing. If a small one passed a large one here, the limit
-    /// would take that for parallel work upstream.
+    /// Keeps batches in the order in which they were sealed. If a small batch overtook a large one
+    /// during compression, the limit would conclude that the upstream works in parallel.
     order: tokio::sync::Mutex<()>,
 }
 
@@ -45,7 +48,7 @@ impl Compressor {
         }
     }
 
-    /// The encoding of a batch that holds these `calls`.
+    /// Returns the encoding for a batch of `calls`, or `None` to send it uncompressed.
     pub(super) fn codec_for(&self, calls: &[Call]) -> Option<Codec> {
         let codec = match self.setting {
             Compression::Gzip => Codec::Gzip,
@@ -55,7 +58,8 @@ impl Compressor {
         (until <= Some(Instant::now())).then_some(codec)
     }
 
-    /// Allows the reply to a plain request to be compressed, if all its `calls` do.
+    /// Adds `grpc-accept-encoding` to the `headers` of an uncompressed request, if all its `calls`
+    /// accept the same encoding and the policy allows compression.
     pub(super) fn accept(&self, calls: &[Call], headers: &mut HeaderMap) {
         if self.setting != Compression::None
             && let Some(codec) = accepted_by(calls)
@@ -69,7 +73,8 @@ impl Compressor {
             if plain.len() <= SHORT_BYTES {
                 return codec.compress(plain);
             }
-            // The calls are charged for the plain copy only.
+            // Charge for the compressed copy. The calls' own charges cover only the uncompressed
+            // one.
             let _charge = Charge::of(plain.len());
             DECODERS.run_future(async { codec.compress(plain) }).await
         };
@@ -95,14 +100,15 @@ impl Compressor {
     }
 }
 
-/// The encoding that all `calls` accept.
+/// Returns the encoding that all `calls` accept for their replies, if there is one.
 pub(super) fn accepted_by(calls: &[Call]) -> Option<Codec> {
     let mut accepted = calls.iter().map(|call| call.record.as_ref()?.accepts);
     let first = accepted.next()??;
     accepted.all(|codec| codec == Some(first)).then_some(first)
 }
 
-/// Notes what the `reply` to a request with gzip shows, whose first `call` this is.
+/// Learns from the `reply` to a gzip-compressed batch whether the upstream accepts gzip. `call` is
+/// the batch's first call.
 pub(super) fn learn_gzip(call: &Call, reply: &Received) {
     let is_refused = refusal_in(reply, Codec::Gzip).is_some();
     if let Some(knowledge) = call.knowledge()
@@ -112,25 +118,28 @@ pub(super) fn learn_gzip(call: &Call, reply: &Received) {
     }
 }
 
-/// For a frame that cannot wait. It stays `plain`, which every encoding allows, if no thread is free.
+/// Compresses the frame `plain` synchronously, for code that cannot await. If no thread is free,
+/// returns the frame uncompressed, which gRPC allows under any encoding.
 pub(super) fn compress_now(codec: Option<Codec>, plain: Bytes) -> Bytes {
     codec
         .and_then(|codec| DECODERS.run(|| codec.compress(&plain)))
         .unwrap_or(plain)
 }
 
-/// Names the encoding of a request, and allows it for the reply.
+/// Sets `codec` as the request's encoding, and accepts it for the reply.
 pub(super) fn add_headers(codec: Codec, headers: &mut HeaderMap) {
     for name in [GRPC_ENCODING, ACCEPT_ENCODING] {
         headers.insert(name, HeaderValue::from_static(codec.name()));
     }
 }
 
-/// The status of `reply`, if it suggests that the server lacks `codec`.
+/// Returns the status of `reply`, if it suggests that the server lacks `codec`.
 ///
-/// <https://github.com/grpc/grpc/blob/master/doc/compression.md> has the server list its encodings, which
-/// grpc-go does not. Neither sign proves that nothing was applied: a handler may use such words, and a
-/// proxy may pass on the list of a server to which it sent a plain request.
+/// That takes UNIMPLEMENTED with a list of encodings that omits `codec`, as
+/// <https://github.com/grpc/grpc/blob/master/doc/compression.md> specifies. grpc-go sends no list,
+/// so without one, a message that names `codec` is enough. Neither sign proves that nothing was
+/// applied: a handler's error may name the codec, and a proxy may relay the list of a server to
+/// which it sent an uncompressed request.
 pub(super) fn refusal_in(reply: &Received, codec: Codec) -> Option<&Status> {
     let status = reply.failure.as_ref()?;
     if status.code() != Code::Unimplemented || !reply.message.is_empty() {

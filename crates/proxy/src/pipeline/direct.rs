@@ -1,7 +1,7 @@
-//! A node's own listener: each call is sent as it comes, as a batch of its own.
+//! Sends each call at once as a batch of its own, with no window and no limit.
 //!
-//! There is no window and no limit. Clients that call the Raft group without a sidecar come
-//! here, and this is what ferry is measured against.
+//! A store node's own listener uses this, for clients that call the Raft group without a sidecar.
+//! It is the baseline against which ferry is measured.
 
 use std::{future::ready, sync::Arc, time::Duration};
 
@@ -21,14 +21,14 @@ use crate::{
     telemetry::MethodMetrics,
 };
 
-/// Sends each call to the upstream by itself.
+/// Sends each call to the upstream as a batch of its own.
 #[derive(Clone, Debug)]
 pub struct Direct {
     /// The upstream.
     pub upstream: Batches,
     /// How long a call may take, unless its own deadline is earlier.
     pub timeout: Duration,
-    /// Where the calls of each method are counted.
+    /// The metrics of each method, indexed by `Call::method`.
     pub metrics: Arc<[Arc<MethodMetrics>]>,
 }
 
@@ -42,7 +42,7 @@ impl Submit for Direct {
             .deadline
             .map_or(given_up, |deadline| given_up.min(deadline.into()));
         if deadline <= sent {
-            // Otherwise it would be written all the same, and its caller told that it was late.
+            // Do not send an expired call: it would be applied although its caller gets a timeout.
             return Box::pin(ready(Err(BatchError::DeadlineExceeded)));
         }
         let metrics = Arc::clone(&self.metrics[call.method]);
@@ -73,7 +73,7 @@ impl Submit for Direct {
             let part = part(answer);
             let own = matches!(part, Err(BatchError::Own(_)));
             let (sent, now) = (sent.into_std(), now());
-            // The dispatcher counts errors by kind, too, when it tells callers of them.
+            // The dispatcher also counts errors, by kind, when it returns them to the callers.
             count.metrics.on_answered(&Answering {
                 now,
                 asked: sent,
@@ -92,14 +92,14 @@ impl Submit for Direct {
     }
 }
 
-/// The one caller's part of the answer.
+/// Extracts the only caller's part from `answer`.
 fn part(answer: Result<Result<BatchReply, Status>, Elapsed>) -> Result<Bytes, BatchError<Status>> {
     let reply = answer.map_err(|_| BatchError::TimedOut)?;
     let mut parts = reply.map_err(BatchError::Upstream)?.split(1)?;
     parts.next().unwrap_or(Err(BatchError::Unanswered))
 }
 
-/// Counts the call as abandoned if its answer is no longer awaited.
+/// A guard that counts the call as abandoned if its future is dropped before the answer arrives.
 struct Count {
     metrics: Arc<MethodMetrics>,
     has_left: bool,

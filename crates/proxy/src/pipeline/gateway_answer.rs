@@ -1,4 +1,6 @@
-//! Reads a gateway's HTTP 413, 502 or 504, and decides which status the batch's callers get.
+//! Recognises HTTP 413, 502 and 504 from a gateway in front of the upstream, and decides which gRPC
+//! status the batch's callers get. `received.rs` detects such an answer, and `deliver.rs` converts
+//! it.
 
 use http::Response;
 use tonic::{Code, Status};
@@ -8,29 +10,31 @@ use crate::{
     upstream::pool::not_grpc,
 };
 
-/// An answer with one of those HTTP statuses, or another ferry's report of one.
+/// An answer with HTTP status 413, 502 or 504, or another ferry's report of such an answer.
 #[derive(Debug)]
 pub(super) struct GatewayAnswer {
     pub(super) error: GatewayError,
-    /// It has no `grpc-status`, not even another ferry's.
+    /// Whether the answer has no `grpc-status`, not even one that another ferry has added.
     is_plain: bool,
     /// The gateway's own gRPC status, and the trailers that hold it.
     pub(super) said: Option<(Status, ReplyMetadata)>,
 }
 
-/// The batch that got the answer.
+/// The properties of the failed batch that decide its status.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Failed {
     pub(super) form: Asked,
     pub(super) entries: u32,
-    /// It is a read, or its method is idempotent.
+    /// Whether the batch is a read, or its method is idempotent.
     pub(super) may_repeat: bool,
-    /// It is one copy of equal calls, each of which would have got the same answer.
+    /// Whether the batch is one request on behalf of several equal calls, each of which would have
+    /// got the same answer.
     pub(super) is_copy: bool,
 }
 
 impl GatewayAnswer {
-    /// Takes the answer out of `response`, whose headers have this gRPC `status`, if it is one.
+    /// Extracts the gateway's answer from `response`, or returns `None` if it is not one. `status`
+    /// is the gRPC status in the response's headers.
     pub(super) fn take<B>(response: &mut Response<B>, status: Option<&Status>) -> Option<Self> {
         let own = GatewayError::of(response.status());
         let relayed = status.and_then(|status| {
@@ -39,7 +43,8 @@ impl GatewayAnswer {
                 .or(is_too_large.then_some(GatewayError::TooLarge))
         });
         let error = own.or(relayed)?;
-        // Another ferry says UNKNOWN, or uses its text for 413, where the gateway gave no status.
+        // Ignore a status that another ferry has made up because the gateway gave none. That is
+        // UNKNOWN, or has ferry's message for 413.
         let is_gateways = |status: &&Status| match status.code() {
             Code::Ok => false,
             Code::Unknown => own.is_some(),
@@ -59,9 +64,12 @@ impl GatewayAnswer {
         })
     }
 
-    /// The status for the callers of `batch`. gRPC's rule is that a `grpc-status` counts, whatever the HTTP status:
-    /// <https://github.com/grpc/grpc/blob/master/doc/http-grpc-status-mapping.md>. Clients retry UNAVAILABLE, so
-    /// for a write that may have been applied, that status is subject to the rules of a lost connection.
+    /// Returns the status for the callers of `batch`.
+    ///
+    /// A `grpc-status` takes precedence over the HTTP status, as
+    /// <https://github.com/grpc/grpc/blob/master/doc/http-grpc-status-mapping.md> specifies. The
+    /// exception is UNAVAILABLE for a write that may have been applied. Clients retry that status,
+    /// so the rules for a lost connection apply to it.
     pub(super) fn into_status(self, batch: Failed) -> Status {
         let Self {
             error,
@@ -75,11 +83,13 @@ impl GatewayAnswer {
             (GatewayError::TooLarge, None) if batch.form == Asked::Shared && !batch.is_copy => {
                 Status::resource_exhausted(own.message())
             }
-            // A call that is too large by itself keeps the status that it would get directly.
+            // A call that is too large on its own gets the same status as it would directly.
             (GatewayError::TooLarge, None) => own,
             (_, Some(said)) if said.code() != Code::Unavailable || batch.may_repeat => said,
             (_, None) if batch.may_repeat => Status::unavailable(own.message()),
-            // Its size may be the cause, so a retry would meet the same, and the service may apply each attempt.
+            // Do not report a lost connection, which invites a retry. The batch's size may have
+            // caused the timeout, so a retry would time out too, and the service may apply each
+            // attempt.
             (GatewayError::Timeout, _) if batch.entries > 1 => {
                 sent = None;
                 own

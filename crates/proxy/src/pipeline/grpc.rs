@@ -1,5 +1,6 @@
-//! Sends batches to a service elsewhere: each batch is one unary call with the merged
-//! message.
+//! Sends batches to a remote service, each as one gRPC call with the merged message. This is the
+//! innermost layer of the pipeline. It also follows leader hints, and reports each outcome to the
+//! method's learned state.
 
 use std::{sync::Arc, time::Duration};
 
@@ -53,15 +54,17 @@ use crate::{
     },
 };
 
-/// By how much less time the upstream may be told than a batch has: `grpc-timeout` is a whole
-/// number of microseconds, or of milliseconds if it is long.
+/// How much shorter than the batch's real time the upstream's timeout can be. `grpc-timeout` is a
+/// whole number of microseconds, or of milliseconds if it is long.
 const ROUNDED: Duration = Duration::from_millis(1);
 
-/// Sends batches to a remote service: if there is a `tracker`, to whichever endpoint leads.
+/// Returns a service that sends batches to a remote upstream. With a `tracker`, they go to the
+/// leader.
 ///
-/// `methods` are those of a policy, in the policy's order. A batch that is not answered within
-/// `timeout` fails as DEADLINE_EXCEEDED. It does so only once the upstream has answered, or after
-/// as long again, since the upstream may still be at work on it.
+/// `methods` must be in the policy's order. A batch that is not answered within `timeout` fails
+/// with DEADLINE_EXCEEDED. The upstream may still be working on it, so the service returns only
+/// once the upstream has answered, or after a second `timeout`. If that late answer is an error,
+/// the service returns that error instead.
 #[must_use]
 pub fn remote_upstream(
     client: RemoteClient,
@@ -69,7 +72,8 @@ pub fn remote_upstream(
     methods: Vec<BatchMethod>,
     timeout: Duration,
 ) -> Batches {
-    // A program may use it without a `RetryLayer`, and reads must still get their answers.
+    // Include basic recovery: a program may use this service without a `RetryLayer`, and reads in
+    // doubt must still be resent.
     let recovery = RetryLayer::without_policy(&methods, timeout.into());
     let remote = RemoteBatches {
         client,
@@ -84,13 +88,14 @@ pub fn remote_upstream(
     Batches::new(recovery.layer(remote.into_service()))
 }
 
-/// What [`remote_upstream`] is made of.
+/// The configuration of a service that sends batches to a remote upstream, as [`remote_upstream`]
+/// does.
 pub struct RemoteBatches {
     /// The upstream.
     pub client: RemoteClient,
-    /// Its leader, if it has one.
+    /// The tracker of the upstream's leader, if batches must go to a leader.
     pub tracker: Option<LeaderTracker>,
-    /// In the policy's order.
+    /// The batched methods, in the policy's order.
     pub methods: Vec<Arc<RemoteMethod>>,
     /// How long a batch may take.
     pub timeout: BatchTimeout,
@@ -109,7 +114,8 @@ pub struct RemoteMethod {
 }
 
 impl RemoteMethod {
-    /// If it `is_idempotent`, a lost connection gives its batches UNAVAILABLE, as it does a forwarded call.
+    /// Creates the state for `method`. If `is_idempotent`, a lost connection fails its batches with
+    /// UNAVAILABLE, as it does a forwarded call.
     pub fn new(method: BatchMethod, is_idempotent: bool, compression: Compression) -> Arc<Self> {
         Arc::new(Self {
             method,
@@ -122,7 +128,7 @@ impl RemoteMethod {
 }
 
 impl RemoteBatches {
-    /// The service that sends batches.
+    /// Returns the service that sends batches.
     pub fn into_service(self) -> Batches {
         let remote = Arc::new(self);
         // Always ready: the limiter decides how much may be in flight.
@@ -205,8 +211,8 @@ impl RemoteBatches {
             is_idempotent,
             ..
         } = &*self.methods[batch.requests[0].method];
-        // The upstream is told when the last caller stops waiting; whether it can
-        // stop working then is its own business.
+        // Send the last caller's deadline to the upstream, unless the batch times out earlier or
+        // holds a barrier. Whether the upstream stops working then is up to it.
         let begun = Instant::now();
         let given_up = begun + self.timeout.of(batch, begun);
         let deadline = match batch.deadline {
@@ -218,7 +224,8 @@ impl RemoteBatches {
             method,
             batch,
             compressor,
-            // Every batch goes to the leader, if there is one.
+            // With a leader, a trial must go there too, and cannot be pinned to a suspect
+            // connection.
             suspect: self.tracker.is_none().then_some(suspect),
             dropped: &self.dropped,
             sending,
@@ -227,9 +234,9 @@ impl RemoteBatches {
         let answer = async {
             match &self.tracker {
                 Some(tracker) => {
-                    // After this time without an answer, the endpoint counts as stalled.
-                    // The answer is still awaited, but at the deadline the upstream may
-                    // end the call by itself.
+                    // An endpoint that has not answered after `stall_timeout` counts as stalled.
+                    // Its answer is still awaited, but the upstream may end the call at the
+                    // deadline.
                     let time = deadline.saturating_duration_since(begun);
                     let time = time.min(self.timeout.after);
                     let attempt = method.attempt_timeout.unwrap_or(time);
@@ -244,13 +251,14 @@ impl RemoteBatches {
     }
 }
 
-/// Whether other calls wait for the outcome of these writes. An upstream may finish a write that is
-/// cancelled or has expired, so they run on after their callers have left.
+/// Returns whether `batch` holds writes for which other calls wait at a barrier. Such a batch keeps
+/// running after its callers have left, because an upstream may finish a write that was cancelled
+/// or has expired.
 fn holds_barrier(method: &BatchMethod, batch: &Batch<Call>) -> bool {
     !method.plan.rules().read && batch.requests[0].barrier_guard.is_some()
 }
 
-/// Shows the breaker whether the batch method accepts the identity of `call`.
+/// Records whether the batch method has accepted or denied the identity of `call`.
 fn report_access(call: &Call, answer: &Result<BatchReply, Status>) {
     let Some(knowledge) = call.knowledge() else {
         return;
@@ -264,7 +272,7 @@ fn report_access(call: &Call, answer: &Result<BatchReply, Status>) {
     }
 }
 
-/// Shows the breaker the `answer` to a caller's own `call`.
+/// Reports the `answer` to a caller's own `call` to the breaker and the learned state.
 fn report_single(call: &Call, answer: &Result<BatchReply, Status>) {
     let Some(knowledge) = call.knowledge() else {
         return;
@@ -292,9 +300,11 @@ fn report_single(call: &Call, answer: &Result<BatchReply, Status>) {
     knowledge.breaker.on(|| call.scope(), &Event::Single(own));
 }
 
-/// The `status` of a failed batch, unless it only says that the batch's time is up. Servers in
-/// tonic and Java call that CANCELLED. No caller has cancelled anything, and the limit would take
-/// it for an answer. Nor does the upstream know that the time may be the policy's.
+/// Replaces `status` with ferry's own timeout status if it only reports that `deadline` has passed.
+///
+/// tonic and Java servers report an expired deadline as CANCELLED. No caller has cancelled, and the
+/// limit would take that status for an answer. The upstream's DEADLINE_EXCEEDED is replaced too,
+/// because its message cannot say that the deadline may be the policy's timeout.
 fn unless_expired(status: Status, deadline: Instant) -> Status {
     let is_over = deadline <= Instant::now() + ROUNDED;
     match is_over && matches!(status.code(), Code::Cancelled | Code::DeadlineExceeded) {
@@ -303,7 +313,7 @@ fn unless_expired(status: Status, deadline: Instant) -> Status {
     }
 }
 
-/// Sends a batch, and once more uncompressed if a probe confirms that the upstream lacks its encoding.
+/// Sends a batch. Resends it uncompressed if a probe confirms that the upstream lacks its encoding.
 async fn send(
     client: &RemoteClient,
     all: Delivery<'_>,
@@ -317,8 +327,9 @@ async fn send(
     }
 }
 
-/// Sends a batch without the calls whose callers have left since it was sealed, also if
-/// they left while it waited for a connection or to be sent again. `None` if `codec` is refused.
+/// Sends a batch once, and interprets the reply. Drops the calls whose callers have left since the
+/// batch was sealed, including while it waited for a connection or a retry. Returns `None` if a
+/// probe confirms that the upstream lacks `codec`.
 async fn send_once(
     client: &RemoteClient,
     all: Delivery<'_>,
@@ -346,7 +357,8 @@ async fn send_once(
         None => (&*method.path, merged(method, batch)),
     };
     let mut request = head(path, batch);
-    // A server may quote the call's id in its error, so a probe needs the same.
+    // Keep the headers for a probe. A server may quote the call id in its error, and the probe must
+    // get the same text.
     let probe_headers = all.may_be_probed().then(|| request.headers().clone());
     if let Some(codec) = codec {
         compress::add_headers(codec, request.headers_mut());
@@ -462,7 +474,8 @@ async fn send_once(
         }
         reply => reply,
     };
-    // Its end wakes the connection's task.
+    // Dropping the response wakes the connection's task, so keep it until the callers have been
+    // answered.
     batch.handed_over.keep(response);
     let reply = reply?;
     Ok(Some(match &pruned {
@@ -471,11 +484,10 @@ async fn send_once(
     }))
 }
 
-/// Asks the endpoint that is thought to lead, then whichever one its answer names.
+/// Sends the batch to the presumed leader, and follows the leader hints in its errors.
 ///
-/// An endpoint that does not lead took nothing, so asking the next one does not repeat
-/// any work. If an endpoint stays silent for longer than `stall_timeout`, the next batch
-/// goes elsewhere.
+/// An endpoint that is not the leader has applied nothing, so resending repeats no work. If an
+/// endpoint stays silent for longer than `stall_timeout`, the next batch goes elsewhere.
 async fn send_to_leader(
     tracker: &LeaderTracker,
     all: Delivery<'_>,
@@ -506,7 +518,7 @@ async fn send_to_leader(
     Err(no_leader())
 }
 
-/// The merged message of all calls of a batch, in a gRPC frame.
+/// Returns the merged message of all calls of `batch`, in a gRPC frame.
 fn merged(method: &BatchMethod, batch: &Batch<Call>) -> Bytes {
     let pieces = batch.requests.iter().map(|call| &call.piece);
     let mut framed =
@@ -518,7 +530,7 @@ fn merged(method: &BatchMethod, batch: &Batch<Call>) -> Bytes {
     framed.freeze()
 }
 
-/// The head of the call of `batch` to the method with this `path`.
+/// Builds the URI and headers of the request that carries `batch` to the method at `path`.
 fn head(path: &str, batch: &Batch<Call>) -> Request<()> {
     let mut request = Request::new(());
     *request.method_mut() = http::Method::POST;
@@ -549,8 +561,8 @@ fn head(path: &str, batch: &Batch<Call>) -> Request<()> {
     request
 }
 
-/// The method's path, at the host that the batch's callers named if hosts matter;
-/// otherwise the client fills in the endpoint's own name.
+/// Returns the URI of `path` at `host`, the authority that the batch's callers named. Without a
+/// `host`, the client fills in the endpoint's own name.
 fn addressed(path: &str, host: Option<&Authority>) -> Uri {
     let mut uri = http::uri::Parts::default();
     let path = PathAndQuery::try_from(path);

@@ -1,4 +1,5 @@
-//! The way of a batched call: barriers, groups, windows, retries, and the batch that is sent.
+//! The layers through which a batched call passes: barriers, sharding by group, the windows' rules,
+//! retries, and sending the batch. `src/stack/assembly.rs` stacks them.
 
 mod absent_count;
 mod audit;

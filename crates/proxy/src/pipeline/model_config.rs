@@ -1,4 +1,6 @@
-//! Asks a model server whether a model takes batches.
+//! Requests a model's configuration from a KServe server, to learn whether the model takes batches
+//! and how large they may be. `grpc.rs` triggers the request, and `learned/rows.rs` gets the
+//! answer.
 
 use std::{sync::Arc, time::Duration};
 
@@ -12,7 +14,8 @@ use crate::{
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Asks for the model of a `call` that has succeeded, with its credentials, if a request is due.
+/// Requests the configuration of `call`'s model in the background, if a request is due. Uses the
+/// credentials of `call`, which has just succeeded.
 pub(super) fn ask_if_due(client: &RemoteClient, call: &Call) {
     let Some(knowledge) = call.knowledge() else {
         return;
@@ -57,7 +60,7 @@ pub(super) fn ask_if_due(client: &RemoteClient, call: &Call) {
 fn of_failure(failure: Failure<'_>) -> ConfigAnswer {
     match (failure.cause, failure.topic()) {
         (Some(Cause::Lost(_) | Cause::Unreachable), _) | (_, Topic::Time) => ConfigAnswer::Lost,
-        // Triton also says UNAVAILABLE where it reserves the method for administrators.
+        // Triton also returns UNAVAILABLE if it restricts the method to administrators.
         (_, Topic::Outage | Topic::Overload) => ConfigAnswer::Refused,
         (_, Topic::Feature) => ConfigAnswer::Absent,
         _ => ConfigAnswer::Failed,

@@ -1,7 +1,8 @@
-//! Which calls may share a batch, and what is counted of them.
+//! Connects gRPC calls to the generic batching layer in `crates/core/src/batch/`, which knows
+//! nothing about them.
 //!
-//! The layer in `crates/core/src/batch/` knows nothing of calls. [`CallRules`] tells it, from the policy,
-//! how to group them, what they weigh and how long they may wait.
+//! [`CallRules`] answers that layer's questions from the policy: which calls may share a batch, how
+//! large they are, and how long they may wait. It also records the layer's events in the metrics.
 
 use std::{
     hash::{Hash, Hasher},
@@ -26,8 +27,8 @@ use crate::{
     telemetry::MethodMetrics,
 };
 
-/// Calls of the same method and Raft group, with the same caller's credentials and the same
-/// other fields.
+/// The key under which calls may share a batch. Such calls have the same method, Raft group,
+/// identity and other request fields, and a compatible encoding and host.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Partition {
     method: usize,
@@ -36,18 +37,19 @@ pub struct Partition {
     identity: Option<Bytes>,
     flow: u8,
     codec: Option<Codec>,
-    /// The host that its calls are addressed to, where the upstream is told.
+    /// The authority that the calls named, if ferry passes it on to the upstream.
     host: Option<Host>,
     /// The message's top-level fields other than its entries. `None` if there are none, since
     /// comparing empty `Bytes` costs more than comparing many bytes.
     other: Option<Bytes>,
-    /// Its entries go alone: it stands for calls that must leave unbatched, or for all of a flow's partitions past the bound.
+    /// Whether each call is sent in a batch of one. Set for calls that must be unbatched, and for
+    /// the partition that replaces all of a flow's partitions beyond `max_partitions`.
     overflow: bool,
 }
 
 impl Partition {
-    /// The partition of a call of this `method` and `group`, from this caller, to this `host`,
-    /// with these `other` fields.
+    /// Returns the partition of an uncompressed call. `other` holds the message's top-level fields
+    /// other than its entries.
     pub(crate) fn of(
         method: usize,
         group: u32,
@@ -71,14 +73,15 @@ impl Partition {
         Self { codec, ..self }
     }
 
-    /// The index of its method.
+    /// Returns the index of the partition's method.
     pub(crate) const fn method(&self) -> usize {
         self.method
     }
 }
 
-/// A host as the caller wrote it. It is compared byte by byte, which costs less. A caller that
-/// writes the same host differently is in another partition, which does no harm.
+/// An authority as the caller wrote it. It is compared byte by byte, which is cheaper than
+/// `Authority`'s own comparison. Another spelling of the same host lands in another partition,
+/// which is harmless.
 #[derive(Clone, Debug)]
 struct Host(Authority);
 
@@ -96,22 +99,22 @@ impl Hash for Host {
     }
 }
 
-/// What the windows have to know of a batched method.
+/// The settings that the windows need for one batched method.
 #[derive(Clone, Debug)]
 pub struct MethodRules {
-    /// Its path, by which its waiting entries are counted.
+    /// The method's path, under which its waiting entries are counted.
     pub path: String,
-    /// Bounds of its windows.
+    /// When the method's windows close, and how large its batches may be.
     pub window: WindowSettings,
-    /// Bounds of what waits for its windows.
+    /// The bounds on the method's queue.
     pub queue: QueueSettings,
     /// Whether the upstream refuses a batch in which a key occurs twice.
     pub distinct: bool,
-    /// How long a batch of it may take.
+    /// How long one of the method's batches may take.
     pub timeout: Duration,
-    /// Most of its partitions that may wait at once.
+    /// The most partitions of the method that may wait at once.
     pub max_partitions: usize,
-    /// Where its entries are counted.
+    /// The method's metrics.
     pub metrics: Arc<MethodMetrics>,
 }
 
@@ -133,7 +136,7 @@ impl Coalesce<Call> for CallRules {
     }
 
     fn detached(&self, partition: &Partition) -> Partition {
-        // A slice of a message keeps all of it in memory.
+        // Copy the bytes, because a slice would keep the whole message in memory.
         let other = partition.other.as_deref().map(Bytes::copy_from_slice);
         Partition {
             other,
@@ -154,7 +157,7 @@ impl Coalesce<Call> for CallRules {
     }
 
     fn weight(&self, call: &Call) -> Weight {
-        // The message is kept as it came until its batch is written.
+        // The whole original message stays in memory until its batch is written.
         let kept = call.piece.message().len();
         let bytes = call.piece.merged_len();
         Weight {
@@ -177,7 +180,7 @@ impl Coalesce<Call> for CallRules {
     }
 
     fn max_entries_after(&self, call: &Call, waited: Duration) -> u32 {
-        // The linger is the policy's choice, and no sign of a backlog.
+        // Subtract the linger: the policy asks for that wait, so it does not indicate a backlog.
         let waited = waited.saturating_sub(self.0[call.method].window.linger);
         let allowed = call.knowledge().map_or(u32::MAX, |knowledge| {
             knowledge.max_entries(|| call.scope(), waited)
@@ -192,9 +195,9 @@ impl Coalesce<Call> for CallRules {
 
     fn window(&self, partition: &Partition) -> WindowSettings {
         let mut window = self.0[partition.method].window;
-        // The fields that its calls share are in every batch, whatever its entries, and so is
-        // the frame. What only sets calls apart, and is never written, counts as well, but is
-        // small.
+        // Leave room for the frame header and the calls' common fields, which every batch contains.
+        // `other` may also hold bytes that only distinguish partitions and are never sent, but
+        // those are few.
         let other = HEADER + partition.other.as_ref().map_or(0, Bytes::len);
         window.max_bytes = window.max_bytes.saturating_sub(other).max(1);
         match partition.overflow {
@@ -277,8 +280,8 @@ pub(super) mod tests {
 
     const KIB: usize = 1 << 10;
 
-    /// A plan whose entries are in field 1 and have one field of bytes, their key. All entries
-    /// of a message share its field 2.
+    /// Returns a plan whose entries are in field 1, and have one field of bytes, their key. All
+    /// entries of a message share its field 2.
     pub(crate) fn plan() -> Plan {
         let field = |kind, repeated| Field {
             number: if repeated { 1 } else { 2 },
@@ -311,7 +314,7 @@ pub(super) mod tests {
         plan.expect("a plan of this test")
     }
 
-    /// A call with one entry of `entry` bytes, and `other` bytes beside it.
+    /// Returns a call with one entry of `entry` bytes, and a shared field of `other` bytes.
     pub(crate) fn call(plan: &Plan, entry: usize, other: usize) -> Call {
         let record = |number: u8, value: Vec<u8>| {
             let length = u32::try_from(value.len()).expect("a test's message is small");
@@ -354,7 +357,7 @@ pub(super) mod tests {
         }])
     }
 
-    /// The sizes of the framed batches in which these calls leave.
+    /// Returns the framed sizes of the batches into which a window cuts `calls` equal calls.
     fn sent(
         rules: &CallRules,
         plan: &Plan,

@@ -1,4 +1,6 @@
-//! Hands the unfinished reply of an equal read to its callers. Those who cannot have it are forwarded.
+//! Streams the reply to a batch of equal reads to its callers, if the reply is too slow or too
+//! large to buffer. Callers that cannot share the stream have their calls forwarded instead.
+//! `grpc.rs` uses this.
 
 use std::sync::Arc;
 
@@ -16,7 +18,8 @@ use crate::{
     upstream::{ReplyBody, pool::is_connection_lost},
 };
 
-/// The outcome of a batch whose `response` is `unfinished`. The upstream was told this `deadline`.
+/// Returns a status whose cause carries the `unfinished` `response` to the callers, or asks for
+/// their calls to be forwarded. `deadline` is the deadline that was sent to the upstream.
 pub(super) fn pass_on(
     all: Delivery<'_>,
     response: Response<ReplyBody>,
@@ -25,7 +28,8 @@ pub(super) fn pass_on(
 ) -> Status {
     let calls = &all.batch.requests;
     let status = Status::internal("the upstream's reply is slow or large, and was not passed on");
-    // The policy's batch_timeout must not end what may be a stream.
+    // The reply may be a stream, which `batch_timeout` must not cut short. Check whether the
+    // upstream got an earlier deadline than some caller's.
     let is_cut_short = unfinished.trailers.is_none()
         && deadline.is_some_and(|told| {
             calls
@@ -40,7 +44,7 @@ pub(super) fn pass_on(
     if !is_readable || is_cut_short || all.method.plan.rules().has_call_id() {
         return Cause::PassedOn(Tee::default()).of(status);
     }
-    // Only a single reader needs no buffer.
+    // A large reply goes to only one caller, because several readers would need a buffer.
     let readers = if unfinished.is_large { 1 } else { calls.len() };
     let keep_own = metadata_filter(all);
     let (mut head, rest) = response.into_parts();
@@ -58,7 +62,8 @@ pub(super) fn pass_on(
     Cause::PassedOn(Tee::new(&head.headers, body, readers)).of(status)
 }
 
-/// Removes the keys that the callers of a shared batch do not get.
+/// Returns a function that removes the metadata keys that the callers of a shared batch must not
+/// get.
 fn metadata_filter(all: Delivery<'_>) -> impl Fn(&mut HeaderMap) + use<> {
     let records = all.batch.requests.iter().flat_map(|call| &call.record);
     let callers = Vec::from_iter(records.map(|record| Arc::clone(&record.common)));
@@ -76,7 +81,7 @@ fn metadata_filter(all: Delivery<'_>) -> impl Fn(&mut HeaderMap) + use<> {
     }
 }
 
-/// A read whose connection is lost may be repeated.
+/// Turns a lost connection into UNAVAILABLE, since clients may safely retry a read.
 fn as_read(status: Status) -> Status {
     if is_connection_lost(&status) {
         return Status::unavailable(status.message());

@@ -1,7 +1,11 @@
-//! Finds out whether UNIMPLEMENTED is about the method that was called, or about an entry.
+//! Finds out whether UNIMPLEMENTED means that the server lacks the method, or concerns one of the
+//! batch's entries. `grpc.rs` asks this before calls are resent to the other method, or
+//! uncompressed.
 //!
-//! A server may apply some entries before it refuses another, and the wording does not show that.
-//! Nor may ferry ask with a message of its own: an empty list can mean "all".
+//! A server may apply some entries before it refuses another, and the error's text does not reveal
+//! that. ferry cannot test the method with a valid message of its own either, because an empty list
+//! can mean "all records". So a *probe* sends a truncated frame, which reaches no handler. If the
+//! probe gets the same error, the batch reached no handler either.
 
 use std::{sync::Mutex, time::Duration};
 
@@ -22,34 +26,36 @@ use crate::{
     upstream::Origin,
 };
 
-/// How much longer than its batch a probe may take. Some servers never answer a call without a message,
-/// and the batch's callers wait meanwhile.
+/// How much longer than its batch a probe may take. Some servers never answer a probe, and the
+/// batch's callers wait meanwhile.
 const GRACE: Duration = Duration::from_millis(500);
 const MAX_WAIT: Duration = Duration::from_secs(10);
-/// A frame that announces two bytes, and breaks off after one that is no protobuf. An empty body would not
-/// do: grpc-js 1.3 takes it for an empty message, and runs the handler. Up to 1.8 it ignores the length, so
-/// there it is the decoder that refuses this frame.
+/// A frame that announces two bytes, but ends after one, which is not valid protobuf. An empty body
+/// would not do: grpc-js 1.3 takes it for an empty message, and runs the handler. grpc-js up to 1.8
+/// ignores the length, so there the decoder must reject the frame.
 const NO_MESSAGE: [u8; 6] = [0, 0, 0, 0, 2, 0xff];
 
-/// The connection on which a method last got UNIMPLEMENTED, without having succeeded there. The next trial
-/// takes it: one that succeeds on another replica would say nothing of this one.
+/// The connection on which a batch method last got UNIMPLEMENTED without ever having succeeded
+/// there. The next trial uses this connection, because a success on another replica would say
+/// nothing about this one.
 pub(super) type Suspect = Mutex<Option<Origin>>;
 
-/// A call without a message, so that no handler runs. It takes the connection of the batch that it is
-/// about, since another might reach a replica of another version.
+/// A call without a valid message, so that no handler runs. It uses the failed batch's connection,
+/// since another connection might reach a replica of another release.
 pub(super) struct Probe<'a> {
     pub(super) origin: &'a Origin,
-    /// When that batch was sent.
+    /// When the failed batch was sent.
     pub(super) sent: Instant,
     pub(super) deadline: Option<Instant>,
 }
 
 impl Probe<'_> {
-    /// Whether a call with this `head` gets the code and the text of `status`. Silence proves nothing.
+    /// Sends the probe with the URI and headers of `head`, and returns whether it gets the same
+    /// code and text as `status`. Returns `false` if no answer arrives in time.
     pub(super) async fn confirms(&self, head: Request<()>, status: &Status) -> bool {
-        // gRPC C++'s callback API answers a request that it cannot decode with UNIMPLEMENTED and no
-        // text, which is also how it and tonic refuse an unknown method. But only the latter comes
-        // before the request has ended.
+        // If the status has no text, leave the request open. gRPC C++'s callback API answers an
+        // undecodable request with UNIMPLEMENTED and no text, which is also how it and tonic refuse
+        // an unknown method. Only the unknown method is refused before the request has ended.
         let is_whole = !status.message().is_empty();
         let request = head.map(|()| Bytes::from_static(&NO_MESSAGE));
         let refusal = async {
@@ -73,7 +79,8 @@ impl Probe<'_> {
         refusal.code() == status.code() && refusal.message() == status.message()
     }
 
-    /// It leaves the callers half of their time, so that they get their batch's status.
+    /// Returns how long to wait for the probe's answer. That is at most half of the callers'
+    /// remaining time, so that they still get their batch's status.
     fn patience(&self) -> Duration {
         let usual = (self.sent.elapsed() + GRACE).min(MAX_WAIT);
         let Some(deadline) = self.deadline else {
@@ -83,8 +90,9 @@ impl Probe<'_> {
     }
 }
 
-/// The `status` of a batch with this `head`. Its cause is [`Cause::NoBatchMethod`] if the callers' own
-/// calls are to take its place.
+/// Diagnoses an UNIMPLEMENTED `status` from the batch method, probing with `head` if necessary, and
+/// records the result. Returns `status`, with [`Cause::NoBatchMethod`] if the calls should be
+/// resent to their own method.
 pub(super) async fn examined(
     delivery: Delivery<'_>,
     status: Status,
@@ -101,7 +109,7 @@ pub(super) async fn examined(
             status
         };
     };
-    // If the caller's own method has refused it too, there is nothing to fall back on.
+    // If the callers' own method is absent too, there is nothing to fall back on.
     let has_own = !knowledge.methods.lacks_own();
     let is_read = delivery.method.plan.rules().read;
     let report = |refusal| {
@@ -111,7 +119,8 @@ pub(super) async fn examined(
     };
     let is_trial = delivery.sending.is_trial();
     if has_served.unwrap_or_else(|| knowledge.methods.has_worked()) {
-        // The method has run here, so a step after its commit may be what fails.
+        // The method has succeeded here, so it exists. The error may come from a step after the
+        // commit, so do not resend.
         if has_own && !is_read {
             report(Refusal::WhereServed { is_trial });
         }
@@ -120,7 +129,8 @@ pub(super) async fn examined(
     if let Some(suspect) = delivery.suspect {
         *lock(suspect) = Some(probe.origin.clone());
     }
-    // Bisection ends in batches of one, which the policy says are not applied.
+    // If the policy bisects UNIMPLEMENTED, it promises that a batch of one with that status was not
+    // applied. No probe is needed then.
     let is_rejected =
         delivery.batch.requests.len() == 1 && knowledge.subject.bisects_unimplemented();
     if has_own && (is_read || is_rejected) || probe.confirms(head, &status).await {
@@ -130,14 +140,15 @@ pub(super) async fn examined(
     if has_own {
         report(Refusal::Unconfirmed { is_trial });
     } else {
-        // The server may have been rolled back to one with the callers' own method.
+        // The server may have been rolled back to a release that has the callers' own method.
         knowledge.methods.set_lacks_own(false);
     }
     status
 }
 
-/// The `status` of a call with this `head` to its own method. Its cause is [`Cause::NoOwnMethod`] if a
-/// batch of one is to take its place.
+/// Diagnoses an UNIMPLEMENTED `status` from a caller's own method, probing with `head` if the call
+/// is a write. Returns `status`, with [`Cause::NoOwnMethod`] if the call should be resent to the
+/// batch method.
 pub(super) async fn examined_own(
     delivery: Delivery<'_>,
     status: Status,
@@ -154,7 +165,8 @@ pub(super) async fn examined_own(
     status
 }
 
-/// Tells the breaker if the connection that refused the batch method of `call` has closed.
+/// Notifies the breaker of `call`'s method if the `suspect` connection has closed, so that the
+/// batch method can be tried again early.
 pub(super) fn watch(suspect: &Suspect, call: &Call) {
     let is_gone = lock(suspect).as_ref().is_some_and(Origin::is_closed);
     if is_gone && let Some(knowledge) = call.knowledge() {

@@ -1,5 +1,6 @@
-//! The part of a batch whose callers still wait when the batch is sent, and how the reply to
-//! that part becomes a reply to the whole batch.
+//! Removes the calls whose callers have left from a sealed batch, just before it is sent. Also maps
+//! the smaller batch's reply back to the whole batch. The upstream services and the retry layer use
+//! this.
 
 use std::{ops::Range, sync::Arc};
 
@@ -12,19 +13,19 @@ use crate::{
     upstream::pool::CallError,
 };
 
-/// What is sent of a batch if some of its callers have left.
+/// The remainder of a batch, after some of its callers have left.
 pub struct Pruned {
-    /// The places of the calls whose callers have stayed.
+    /// The indices of the remaining calls in the whole batch.
     places: Vec<usize>,
-    /// The calls whose callers have stayed, as a batch.
+    /// The remaining calls, as a batch.
     pub calls: Batch<Call>,
 }
 
 impl Pruned {
-    /// The part of `batch` whose callers still wait; `None` if nobody has left.
+    /// Returns the part of `batch` whose callers still wait, or `None` if no caller has left.
     ///
     /// # Errors
-    /// If everybody has left.
+    /// Fails if all callers have left.
     pub fn of(batch: &Batch<Call>) -> Result<Option<Self>, CallError> {
         let places: Vec<_> = still_waiting(batch, &(0..batch.requests.len())).collect();
         batch.handed_over.clear_ghosts();
@@ -35,13 +36,14 @@ impl Pruned {
         Ok((places.len() < batch.requests.len()).then_some(Self { places, calls }))
     }
 
-    /// Turns the reply to this part into one to all calls of `batch`.
+    /// Turns the `reply` to the remaining calls into a reply to all calls of `batch`. The removed
+    /// calls get CANCELLED.
     pub fn expand_reply(&self, batch: &Batch<Call>, reply: BatchReply) -> BatchReply {
         expand_reply(reply, &self.places, &(0..batch.requests.len()))
     }
 }
 
-/// The places in `range` whose callers still wait.
+/// Returns the indices in `range` of the calls whose callers still wait.
 pub(super) fn still_waiting(
     batch: &Batch<Call>,
     range: &Range<usize>,
@@ -49,7 +51,7 @@ pub(super) fn still_waiting(
     range.clone().filter(|at| !batch.callers.has_left(*at))
 }
 
-/// The calls at these places, as a batch of their own.
+/// Returns the calls at the indices `places`, as a batch of their own.
 pub(super) fn subset(batch: &Batch<Call>, places: &[usize]) -> Batch<Call> {
     if places.len() == batch.requests.len() {
         return batch.clone();
@@ -66,7 +68,8 @@ pub(super) fn subset(batch: &Batch<Call>, places: &[usize]) -> Batch<Call> {
     }
 }
 
-/// Turns the reply to those calls of `range` that were `sent` into one to all of them.
+/// Turns the `reply` to the calls at the indices `sent` into a reply to all calls in `range`. The
+/// calls that were not sent get CANCELLED.
 pub(super) fn expand_reply(reply: BatchReply, sent: &[usize], range: &Range<usize>) -> BatchReply {
     let left = Status::cancelled("the caller left before it was sent");
     let mut parts = vec![Err(BatchError::Upstream(left)); range.len()];
