@@ -1,5 +1,10 @@
-//! Reads the upstream's answer to a batch: its messages, decompressed and within a bound, its
-//! status and its metadata.
+//! Reads the upstream's response to a batch: its messages, status and metadata. Messages are
+//! decompressed, and their size is bounded. `grpc.rs` uses this for batches, and `probe.rs` for
+//! probes.
+//!
+//! An *equal read* is a read without entries, whose calls share one request if they are identical
+//! (`Rules::merges_equal`). Its reply need not be split, so a large or slow one can be streamed to
+//! the callers instead of being read to the end.
 
 use std::time::Duration;
 
@@ -25,47 +30,53 @@ use crate::{
     upstream::pool::{is_connection_lost, not_grpc, status_in, unless_lost, unless_marked},
 };
 
-/// The most compressed bytes that are decoded while the thread's other tasks wait.
+/// The largest compressed message, in bytes, that is decoded inline, blocking the thread's other
+/// tasks. Larger ones go through `DECODERS`.
 const SHORT_BYTES: usize = 8 << 10;
 
-/// A reply that may be a stream is passed on if its message follows its headers later than this, or its status that message.
+/// For a method that may stream: how long to wait for the message after the headers. A slower reply
+/// is passed on as it arrives.
 const MESSAGE_WITHIN: Duration = Duration::from_secs(1);
+/// For a method that may stream: how long to wait for the status after the first message.
 const STATUS_WITHIN: Duration = Duration::from_millis(100);
 
-/// An answer that the upstream has ended with a status.
+/// A complete response, which the upstream has ended with a gRPC status.
 #[derive(Debug)]
 pub(super) struct Received {
-    /// Its message; that of a stream is all of its messages as one.
+    /// The reply's message. For a streaming batch method, all messages are joined into one.
     pub(super) message: Bytes,
-    /// Its status, unless that is OK.
+    /// The status, unless it is OK.
     pub(super) failure: Option<Status>,
     pub(super) metadata: ReplyMetadata,
 }
 
-/// Why there is no such answer.
+/// Why [`read`] could not return a complete response.
 #[derive(Debug)]
 pub(super) enum Unread {
-    /// The reply has at least this many bytes, which is more than its bound.
+    /// The reply exceeds its bound. It has at least this many bytes.
     TooLarge(usize),
-    /// A plain HTTP status refuses the path or the credentials.
+    /// The upstream answered HTTP 401, 403 or 404, without a `grpc-status`.
     Refused(Status),
     Gateway(Box<GatewayAnswer>),
-    /// It is not one message, of a method that may stream.
+    /// The method may stream, and its response is not unary: it has several messages, OK without a
+    /// message, or an error after a message.
     Streams,
-    /// It is that of an equal read, and is not awaited. Its response still has the headers and the rest.
+    /// The reply to an equal read is too large or too slow to buffer. The `Response` keeps its
+    /// headers and the unread part of its body, so that it can be passed on.
     Unfinished(Unfinished),
     Broken(Status),
-    /// The reply broke off with this status after this metadata had arrived.
+    /// The call was lost or its reply broke off, after this metadata had arrived.
     Cut(Status, Box<ReplyMetadata>),
 }
 
 #[derive(Debug)]
 pub(super) struct Unfinished {
-    /// What has been read of its body.
+    /// The bytes of the body that have already been read.
     pub(super) begun: Bytes,
-    /// Whether it is too large to hold. Otherwise it is slow, and may be a stream.
+    /// Whether the body is too large to buffer. If not, and `trailers` is `None`, the reply is slow
+    /// and may be a stream.
     pub(super) is_large: bool,
-    /// Set if all of it has come, but is too large to decompress.
+    /// Set if the whole reply has arrived, but is too large to decompress.
     pub(super) trailers: Option<Box<HeaderMap>>,
 }
 
@@ -75,9 +86,12 @@ impl From<Status> for Unread {
     }
 }
 
-/// Reads an answer whose messages may have `bound` bytes together. The status is in the trailers,
-/// or in the headers of an answer that has nothing else; there it counts more than HTTP's own, if
-/// no proxy lost the batch. If the method may stream although one message is expected, that is looked out for.
+/// Reads `response` to its end. Its messages may have `bound` bytes in total. `stream` is set if
+/// the batch method answers with a stream, whose messages are then joined.
+///
+/// The status comes from the trailers, or from the headers of a trailers-only response. There it
+/// overrides the HTTP status, unless the response shows that a proxy lost the call. Under
+/// `rules.may_stream`, this also detects a response that is not unary.
 pub(super) async fn read<B>(
     response: &mut Response<B>,
     bound: usize,
@@ -175,7 +189,7 @@ where
     let (mut trailers, mut reading) = (HeaderMap::new(), Reading::default());
     let mut patience = rules.may_stream.then_some(MESSAGE_WITHIN);
     while let Some(frame) = match patience {
-        // Boxed: every batch pays for the size of its future.
+        // Boxed to keep this future small: every batch allocates it.
         Some(time) => Box::pin(timeout(time, body.frame()))
             .await
             .map_err(|_| unfinished(&first, &all, false))?,
@@ -212,7 +226,8 @@ where
         }
         reading.proceed(here.len(), bytes).await;
         if rules.merges_equal && here.len() < bytes {
-            // Growing step by step would take more than was reserved.
+            // Allocate the full size at once. Incremental growth would take more memory than
+            // `reading` has reserved.
             all.reserve(bytes - all.len());
         }
     }
@@ -234,12 +249,14 @@ fn broken_off(why: &dyn std::fmt::Display) -> Status {
     ))
 }
 
-/// The length that the first frame of `body` declares, with its header.
+/// Returns the length that the first gRPC frame of `body` declares, including the frame's header.
+/// Returns `None` if the header is incomplete.
 fn framed_len(body: &[u8]) -> Option<usize> {
     Some(HEADER + body.get(1..HEADER)?.get_u32() as usize)
 }
 
-/// The message of a body that is one frame.
+/// Returns the message in `body`, which must be exactly one gRPC frame, decompressed to at most
+/// `bound` bytes.
 async fn message(body: &Bytes, encoding: Encoding, bound: usize) -> Result<Bytes, Unread> {
     let unreadable = |why: &dyn std::fmt::Display| {
         Unread::from(Status::internal(format!("the upstream's reply: {why}")))
@@ -250,7 +267,8 @@ async fn message(body: &Bytes, encoding: Encoding, bound: usize) -> Result<Bytes
     };
     let inflate = async { encoding.inflate(&compressed, bound) };
     let inflated = match compressed.len() > SHORT_BYTES {
-        // Boxed: few replies are compressed, and every batch pays for the size of its future.
+        // Boxed to keep this future small: every batch allocates it, and few replies are
+        // compressed.
         true => Box::pin(DECODERS.run_future(inflate)).await,
         false => inflate.await,
     };
@@ -264,7 +282,7 @@ async fn message(body: &Bytes, encoding: Encoding, bound: usize) -> Result<Bytes
     }
 }
 
-/// The messages of a `stream` as one message.
+/// Joins all messages in `body` into one, as `stream` specifies.
 async fn joined(
     mut body: Bytes,
     encoding: Encoding,
@@ -292,7 +310,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_lost_call_is_recognised_wherever_its_marker_stands() {
-        // 0 is the headers, and 1 the trailers.
+        // Index 0 is the headers, and index 1 the trailers.
         for (status, marker) in [(0, 0), (1, 0), (1, 1)] {
             let mut blocks = [HeaderMap::new(), HeaderMap::new()];
             blocks[status].insert("grpc-status", 14.into());

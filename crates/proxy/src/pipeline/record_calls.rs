@@ -1,9 +1,9 @@
-//! Records in the records of a batch's calls what became of the batch, and makes the batch's
-//! span.
+//! The layer that notes in each call's `CallRecord` when its batch was sent and answered. It also
+//! creates the batch's span, and holds the calls' barrier guards until the answer.
 //!
-//! It stands right below the windows, so that it sees a batch and its answer as the callers do,
-//! however often the batch was sent again. While no call has a record, batches pass without a
-//! look at their calls; those calls are then linked to no trace either.
+//! It sits directly below the windows, so it sees one request and one answer per batch, as the
+//! callers do, however often the batch is resent. Only calls that have a record are linked to the
+//! batch's trace. While no call has one, the layer skips the search for records.
 
 use std::{
     pin::Pin,
@@ -28,7 +28,7 @@ use crate::{
     telemetry::{BatchSpan, Sent, Traces},
 };
 
-/// Adds [`RecordCalls`] to a service: it records what becomes of batches.
+/// Wraps a service in [`RecordCalls`], which records when batches are sent and answered.
 #[derive(Clone, Debug)]
 pub struct RecordCallsLayer {
     records: CallRecords,
@@ -39,10 +39,10 @@ pub struct RecordCallsLayer {
 }
 
 impl RecordCallsLayer {
-    /// A layer for the calls of all dispatchers that share `records`.
+    /// Creates a layer for the calls of all dispatchers that share `records`.
     ///
-    /// `limit` is the limit that the batches wait for. With `traces`, the batches of these
-    /// `methods` have spans.
+    /// `limit` is the limit that the batches wait for. If `traces` is set, batches get spans.
+    /// `methods` are the paths of the policy's methods, in the policy's order.
     #[must_use]
     pub fn new(
         records: CallRecords,
@@ -142,8 +142,8 @@ impl RecordCallsLayer {
     }
 }
 
-/// Answers the calls of `batch` from `first` on with these `parts`, before the others. What
-/// became of them is recorded now, since their callers may look at once.
+/// Answers the calls of `batch` from index `first` on with `parts`, without waiting for the rest of
+/// the batch. Updates their records first, since the callers may read them at once.
 pub(super) fn answer_early(
     batch: &Batch<Call>,
     first: usize,
@@ -158,9 +158,11 @@ pub(super) fn answer_early(
     batch.callers.answer_from(first, parts);
 }
 
-/// The `traceparent` that ferry makes for a batch: its span's, if it has one. If its oldest
-/// caller's span is not recorded, it says that nothing is to be recorded. Without it, the
-/// upstream would begin a trace of its own, and by OpenTelemetry's defaults record it.
+/// Returns the `traceparent` header for `batch`: that of the batch's span, if it has one.
+///
+/// If the batch has no span and its oldest call is not sampled, the header has random ids and the
+/// sampled flag cleared. Without a header, the upstream would start its own trace, which
+/// OpenTelemetry records by default.
 pub(super) fn traceparent(batch: &Batch<Call>) -> Option<HeaderValue> {
     let text = match batch.trace {
         Some(span) => span.to_string(),
@@ -173,7 +175,7 @@ pub(super) fn traceparent(batch: &Batch<Call>) -> Option<HeaderValue> {
     Some(HeaderValue::try_from(text).expect("digits and dashes"))
 }
 
-/// What to update when the answer comes.
+/// The records and the span to update when the batch is answered.
 struct Pending {
     at: Instant,
     handed_over: HandedOver,
@@ -198,12 +200,14 @@ impl Pending {
 }
 
 pin_project! {
-    /// The answer to a batch, which is also recorded for its calls.
+    /// The future of [`RecordCalls`]. It updates the calls' records and ends the span when the
+    /// batch is answered.
     pub struct RecordedAnswer<F> {
         #[pin]
         answer: F,
         record: Option<Pending>,
-        // Keeps the calls' barrier guards until the answer: other calls wait for that.
+        // Keeps the calls' barrier guards alive, so that calls behind a barrier wait until the
+        // batch is answered.
         _barrier_guards: Option<Arc<Vec<Call>>>,
     }
 }
@@ -248,7 +252,7 @@ mod tests {
         let (_, before) = barriers.enter(&delete, &[1]);
         let mut waits = Box::pin(before.finished(None));
 
-        // Like an upstream that has written the batch and dropped it.
+        // Acts like an upstream client, which drops the batch once it has been sent.
         let (answer, answered) = oneshot::channel();
         let answered = Mutex::new(Some(answered));
         let below = service_fn(move |batch: Batch<Call>| {

@@ -1,6 +1,7 @@
-//! Records the status of each failed batch, for `/debug/recent`.
+//! The layer that records the status code of each failed batch, for `/debug/recent`.
 //!
-//! The windows know no statuses, and in an outage no caller may be left to receive one.
+//! No other place can do this: the windows know nothing of gRPC statuses, and in an outage every
+//! caller may have left before the status arrives.
 
 use std::{
     pin::Pin,
@@ -18,7 +19,7 @@ use crate::{
     telemetry::MethodMetrics,
 };
 
-/// Passes batches on, and records the status of those that fail.
+/// Passes batches to the inner service, and records the status code of each one that fails.
 #[derive(Clone, Debug)]
 pub struct RecordFailures<S> {
     below: S,
@@ -26,7 +27,7 @@ pub struct RecordFailures<S> {
 }
 
 impl<S> RecordFailures<S> {
-    /// `metrics` are those of the methods, in the policy's order.
+    /// Wraps `below`. `metrics` has one item for each method, in the policy's order.
     pub const fn new(below: S, metrics: Vec<Arc<MethodMetrics>>) -> Self {
         Self { below, metrics }
     }
@@ -54,7 +55,7 @@ where
 }
 
 pin_project! {
-    /// The answer to a batch, whose status is recorded if it fails.
+    /// The future of [`RecordFailures`]. It records the status code if the batch fails.
     pub struct WatchedAnswer<F> {
         metrics: Arc<MethodMetrics>,
         handed_over: HandedOver,
@@ -76,7 +77,8 @@ impl<F: Future<Output = Result<BatchReply, Status>>> Future for WatchedAnswer<F>
     }
 }
 
-/// The first error in `answer` that is not an entry's own.
+/// Returns the code of the first error in `answer`, ignoring errors that concern only one call
+/// (`BatchError::Own`).
 pub(super) fn failure_of(answer: &Result<BatchReply, Status>) -> Option<Code> {
     match answer {
         Err(status) => Some(status.code()),

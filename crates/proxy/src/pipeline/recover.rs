@@ -1,4 +1,7 @@
-//! Decides what follows a failure. ARCHITECTURE.md has this as a table. PURE.
+//! Decides how to recover from a failed batch. PURE.
+//!
+//! `retry.rs` carries the decision out. ARCHITECTURE.md shows the rules as a table, under "After a
+//! failure".
 
 use std::{sync::Arc, time::Duration};
 
@@ -12,78 +15,80 @@ use crate::call::{
 };
 use crate::call::{Unbatched, rpc_status::Throttle};
 
-/// The longest mean pause between two attempts, unless the policy begins with a longer one.
+/// The cap on the mean backoff between two attempts. If the policy's initial backoff is longer,
+/// that is the cap.
 const LONGEST_BACKOFF: Duration = Duration::from_secs(1);
-/// The fraction by which a pause that the upstream asks for may be lengthened.
+/// The largest fraction by which jitter lengthens a delay that the upstream asks for.
 const THROTTLE_JITTER: f64 = 0.2;
 
-/// What a policy says about the failed batches of one method.
+/// The policy's rules for the failed batches of one method.
 #[derive(Debug)]
 pub(super) struct MethodErrors {
     pub(super) on_error: OnError,
-    /// `None` if the layer was made without the methods' plans.
+    /// `None` if the layer was built by `RetryLayer::new`, which takes no plans.
     pub(super) plan: Option<Arc<Plan>>,
 }
 
-/// What has happened to the calls that failed.
+/// The history of the failed calls, and the other inputs that [`recover`] needs.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Attempts {
-    /// How many calls the last attempt had.
+    /// The number of calls in the last attempt.
     pub(super) calls: usize,
-    /// How many attempts they have had as they are now.
+    /// The number of attempts with this group of calls. The count restarts when a batch is split.
     pub(super) made: u32,
-    /// An attempt before those, with a larger batch, may have been applied.
+    /// Whether an earlier attempt, perhaps with a larger batch, may have been applied.
     pub(super) may_be_applied: bool,
-    /// The call has left its batch for good.
+    /// Whether the call is already being sent unbatched.
     pub(super) is_unbatched: bool,
     pub(super) lone_read: LoneRead,
-    /// The time that is left for all further attempts.
+    /// The time left for all further attempts.
     pub(super) remains: Duration,
     /// A random number from 0 to 1.
     pub(super) jitter: f64,
 }
 
-/// What became of one read that was sent by itself after its batch got HTTP 504.
+/// The result of resending one read alone, after its shared batch got HTTP 504.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum LoneRead {
     Untried,
-    /// The service answers, so the batch may have been too large.
+    /// The read was answered, so the batch may have timed out because of its size.
     Served,
-    /// It failed too, or could not be sent.
+    /// The read failed too, or was not sent.
     Failed,
 }
 
-/// What a failure says that the upstream did.
+/// What the upstream did with a batch, judged by the failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Effect {
-    /// Nothing: it could not be reached, or took no calls.
+    /// Nothing was applied: the upstream was unreachable or did not accept calls.
     NotTaken,
-    /// Nothing: it refused the batch because of some of its entries.
+    /// Nothing was applied: the upstream rejected the batch because of some of its entries.
     Rejected,
     Unknown,
 }
 
-/// What follows a failure.
+/// The action to take after a failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Recovery {
-    /// The callers get the status.
+    /// Return the status to the callers.
     Answer,
-    /// The calls are resent together after this delay.
+    /// Resend the calls together after this delay.
     Retry(Duration),
+    /// Resend the calls in two halves.
     Bisect,
-    /// One read is sent by itself, to tell a batch that takes too long from an outage.
+    /// Resend one read alone, to distinguish a batch that takes too long from an outage.
     TryOne,
-    /// A few reads are sent apart, to see whether the status is about their keys.
+    /// Resend a few reads separately, to see whether only some keys cause the status.
     Isolate,
-    /// Each call is sent as its caller's own.
+    /// Resend each call unbatched, as its caller made it.
     Singly(Unbatched),
-    /// The call is sent as a batch of one.
+    /// Resend the call to the batch method, as a batch of one.
     Convert,
-    /// The callers are told that the outcome is unknown, and their retries share no batch.
+    /// Return UNKNOWN to the callers, and send their calls unbatched when they retry.
     Conflict,
 }
 
-/// The first rule that fits applies.
+/// Returns the action to take after `failure`. The first branch that matches applies.
 pub(super) fn recover(
     method: &MethodErrors,
     failure: Failure<'_>,
@@ -92,7 +97,8 @@ pub(super) fn recover(
     let is_shared = attempts.calls > 1;
     let is_of_upstream = failure.asked().is_some();
     let is_own = attempts.is_unbatched || failure.asked() == Some(Asked::Unchanged);
-    // Equal calls would each have got what their one copy did.
+    // The calls of an equal read are identical, so each would have got the same failure. Splitting
+    // them cannot help.
     let is_copy = method.merges_equal() && !failure.lacks_part();
     if !is_own
         && !is_copy
@@ -125,8 +131,9 @@ pub(super) fn recover(
     }
 }
 
-/// Whether the calls of a shared batch of `method` get answers of their own, if the upstream keeps
-/// failing that batch with `status`. OK stands for a reply that lacks their parts.
+/// Returns whether ferry would split a shared batch of `method` to get each call its own answer, if
+/// the upstream kept failing the batch with `status`. Pass OK for a reply that lacks the calls'
+/// parts. `ferry verify` uses this.
 #[doc(hidden)]
 pub fn resends_apart(method: &Method, status: &Status) -> bool {
     let errors = MethodErrors {
@@ -171,12 +178,13 @@ impl MethodErrors {
         self.rules().is_some_and(|rules| rules.merges_equal)
     }
 
-    /// Whether a lone call goes to its own method, unless it is a trial or a test.
+    /// Returns whether a batch of one normally goes to the caller's own method. Trials and tests of
+    /// the batch method are the exception.
     pub(super) fn keeps_lone_calls(&self) -> bool {
         self.rules().is_some_and(|rules| rules.lone_path.is_some())
     }
 
-    /// Whether its batches may be retried or bisected, which takes a budget.
+    /// Returns whether the method's batches may be retried or bisected, and so need a retry budget.
     pub(super) fn has_resends(&self) -> bool {
         let bisects = self.rules().is_some_and(|rules| {
             let mut errors = rules.errors.iter();
@@ -185,8 +193,8 @@ impl MethodErrors {
         bisects || !self.on_error.is_final()
     }
 
-    /// A status that ferry made itself, for a reply that it cannot read or a call that broke off,
-    /// rejects nothing, whatever its code.
+    /// Returns what the upstream did with the batch. A status that ferry created for an unreadable
+    /// reply or a broken call is never a rejection, whatever its code.
     pub(super) fn effect(&self, failure: Failure<'_>) -> Effect {
         let code = failure.status.code();
         let is_rejected = match failure.cause {
@@ -206,7 +214,8 @@ impl MethodErrors {
         }
     }
 
-    /// Whether the upstream's status, which has this `number`, refuses a batch because of some of its entries.
+    /// Returns whether the upstream's status rejects a batch because of some of its entries.
+    /// `number` is the status code as sent, which may be a non-standard one.
     fn is_rejection(&self, failure: Failure<'_>, number: i32) -> bool {
         let code = failure.status.code();
         let is_retried = self.on_error.retry.iter().any(|it| it.on.contains(&code));
@@ -219,7 +228,7 @@ impl MethodErrors {
             || self.is_read() && blames_read
     }
 
-    /// Why the callers' own calls are to be sent in the place of a batch, if they are.
+    /// Returns the reason to resend the failed calls unbatched, or `None` if `failure` gives none.
     fn sends_singly(&self, failure: Failure<'_>, is_shared: bool) -> Option<Unbatched> {
         let is_read = self.is_read();
         let is_unanswered = match failure.cause? {
@@ -231,7 +240,8 @@ impl MethodErrors {
             _ if failure.asked().is_some() => {
                 let rules = self.rules()?;
                 let says = |text: &str| failure.status.message().contains(text);
-                // The caller's own method may word the error of a read differently.
+                // Resend a lone read after such an error, because the caller's own method may
+                // report the error differently from the batch method.
                 let is_about_call =
                     failure.topic().may_blame_entries() || is_too_large(failure.status);
                 rules.unbatch_on.iter().any(|rule| says(&rule.message))
@@ -244,15 +254,16 @@ impl MethodErrors {
         is_unanswered.then_some(Unbatched::Unanswered)
     }
 
-    /// How a shared batch is split, if a gateway may have failed it for its size.
+    /// Returns how to split a shared batch that a gateway may have failed because of its size (HTTP
+    /// 413 or 504), or `None` if it should not be split.
     fn split_for_size(&self, failure: Failure<'_>, attempts: &Attempts) -> Option<Recovery> {
         let Some(Cause::Gateway(gateway)) = failure.cause else {
             return None;
         };
         match gateway.error {
             GatewayError::TooLarge => {
-                // The service has not had the whole request. With a `grpc-status`, the 413 may be
-                // a translation of the service's own error.
+                // A plain 413 means that the service did not receive the whole request. With a
+                // `grpc-status`, the 413 may be a translation of the service's own error.
                 let is_unary = self.rules().is_none_or(|rules| rules.stream.is_none());
                 let is_first = attempts.made == 1 && !attempts.may_be_applied;
                 (gateway.is_plain && is_unary && is_first).then_some(Recovery::Bisect)
@@ -266,7 +277,8 @@ impl MethodErrors {
         }
     }
 
-    /// How long to wait before the same calls are sent again, if the policy and the time allow that.
+    /// Returns the delay before the next retry. Returns `None` if the policy or the upstream's
+    /// pushback forbids a retry, or if too little time is left.
     fn pause_before_retry(&self, failure: Failure<'_>, attempts: &Attempts) -> Option<Duration> {
         let retry = self.on_error.retry.as_ref()?;
         let may_pass = matches!(failure.cause, Some(Cause::AttemptTimedOut))
@@ -278,7 +290,7 @@ impl MethodErrors {
             Throttle::After(asked) if asked < attempts.remains => asked,
             Throttle::After(_) | Throttle::Never => return None,
         };
-        // Jitter only lengthens what the upstream asks for.
+        // Jitter may lengthen the delay that the upstream asks for, but never shortens it.
         let most_jitter = asked.mul_f64(THROTTLE_JITTER);
         let most_jitter = most_jitter.min((attempts.remains - asked) / 2);
         let pause = backoff(retry, attempts).max(asked + most_jitter.mul_f64(attempts.jitter));
@@ -286,7 +298,8 @@ impl MethodErrors {
     }
 }
 
-/// With jitter, or all batches that one failure hit would come back at once.
+/// Returns the exponential backoff, with ±50 % of jitter. Without jitter, all batches that failed
+/// together would be retried together.
 fn backoff(retry: &Retry, attempts: &Attempts) -> Duration {
     let doubled = retry.backoff * 2_u32.saturating_pow(attempts.made - 1);
     let mean = doubled.min(LONGEST_BACKOFF.max(retry.backoff));

@@ -1,7 +1,9 @@
-//! Prepares the headers and trailers of a batch's answer for its callers.
+//! Prepares the headers and trailers of a batch's response for its callers. `deliver.rs` is the
+//! main user.
 //!
-//! A batch of one call passes all of them on. The callers of a shared batch have one identity, so
-//! each gets a copy, without the keys that the policy drops and those that may repeat one caller's ids.
+//! The caller of a batch of one gets all metadata except the framing headers. The callers of a
+//! shared batch have the same identity, so each gets a copy. That copy omits the keys that the
+//! policy drops, and keys that may echo one caller's ids.
 
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
@@ -10,25 +12,29 @@ use tonic::{Status, metadata::MetadataValue};
 
 use crate::call::{ReplyMetadata, rpc_status::RpcStatus};
 
-/// gRPC clients accept 8 KiB of trailers by default. The rest is for `:status`, `content-type`
-/// and what proxies add.
+/// The most bytes of trailers to send. gRPC clients accept 8 KiB by default; the last KiB is left
+/// for `:status`, `content-type` and fields that proxies add.
 const TRAILER_BYTES: usize = 7 << 10;
-/// What HTTP/2 counts for a header beside its name and value (RFC 9113, 6.5.2).
+/// The overhead that HTTP/2 counts for each field, on top of its name and value (RFC 9113, 6.5.2).
 const FIELD_BYTES: usize = 32;
-/// A message keeps this many bytes however large the other trailers are.
+/// `grpc-message` may keep this many bytes, however large the other trailers are.
 const MIN_MESSAGE_BYTES: usize = 256;
-/// What gRPC's specification has encoded in `grpc-message`, beside bytes that are not ASCII.
+/// The ASCII bytes that gRPC requires to be percent-encoded in `grpc-message`. Non-ASCII bytes are
+/// always encoded.
 const ENCODED: &AsciiSet = &CONTROLS.add(b'%');
-/// Describe how the batch's own message was framed.
+/// Headers that describe the framing of the batch's reply, and so do not apply to the callers'
+/// replies.
 const FRAMING: [&str; 3] = ["content-type", "content-length", "grpc-encoding"];
 
-/// Keys that the callers of a shared batch do not get. One may end in `*`.
+/// Metadata keys that are not passed to the callers of a shared batch. A key that ends in `*`
+/// matches by prefix.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DroppedKeys(pub Vec<String>);
 
 impl DroppedKeys {
     pub(super) fn has(&self, name: &HeaderName) -> bool {
-        // Servers in Rust add it to every answer, and a copy for each caller is not free.
+        // Always drop `date`: Rust servers add it to every response, and copying it for each caller
+        // has a cost.
         name == header::DATE
             || !is_status(name)
                 && self.0.iter().any(|key| match key.strip_suffix('*') {
@@ -47,7 +53,8 @@ fn is_status(name: &HeaderName) -> bool {
     .contains(name)
 }
 
-/// Removes what is not for the callers: the framing, and of a shared batch the keys that `is_dropped`.
+/// Removes the fields that callers must not get: the framing headers, an empty `grpc-message`, and
+/// the keys for which `is_dropped` is true. `is_dropped` cannot remove the status fields.
 pub(super) fn keep_own(metadata: &mut ReplyMetadata, is_dropped: impl Fn(&HeaderName) -> bool) {
     for all in metadata.headers.iter_mut().chain([&mut metadata.trailers]) {
         let is_kept = |(name, value): &(&HeaderName, &HeaderValue)| {
@@ -64,8 +71,9 @@ pub(super) fn keep_own(metadata: &mut ReplyMetadata, is_dropped: impl Fn(&Header
     }
 }
 
-/// Shortens the message and the details in `trailers`, which are those of `status`, if clients
-/// would refuse them and report another code. An error that names each entry grows with its batch.
+/// Shortens the message and the details of `status` in `trailers`, if the trailers exceed
+/// [`TRAILER_BYTES`]. Clients would otherwise reject the trailers and report a different code. This
+/// can happen because an error that names each entry grows with the batch.
 pub(super) fn cut(trailers: &mut HeaderMap, status: &Status) {
     let size = |all: &HeaderMap| -> usize {
         let sizes = all
@@ -81,11 +89,12 @@ pub(super) fn cut(trailers: &mut HeaderMap, status: &Status) {
     let room = TRAILER_BYTES.saturating_sub(size(trailers) + 4 * FIELD_BYTES);
     let details = RpcStatus::decode(status.details()).ok();
     let details = details.filter(|_| !status.details().is_empty());
-    // The details repeat the message, and clients check that both are equal.
+    // The details repeat the message, and clients check that the two are equal. So leave room for
+    // both copies.
     let share = if details.is_some() { room / 4 } else { room };
     let message = shortened(status.message(), share.max(MIN_MESSAGE_BYTES));
     let encoded = encoded(&message);
-    // Base64 takes four bytes for three.
+    // Base64 encodes three bytes as four.
     let room = room.saturating_sub(encoded.len()) / 4 * 3;
     trailers.insert(Status::GRPC_MESSAGE, encoded);
     if let Some(details) = details.and_then(|details| details.within(message, room)) {
@@ -93,7 +102,8 @@ pub(super) fn cut(trailers: &mut HeaderMap, status: &Status) {
     }
 }
 
-/// The beginning of `message` that takes at most `bytes` when it is encoded.
+/// Returns `message`, truncated and marked if necessary, so that it takes at most `bytes` when
+/// percent-encoded.
 fn shortened(message: &str, bytes: usize) -> String {
     const MARK: &str = " [cut]";
     let mut len = MARK.len();
@@ -109,7 +119,8 @@ fn shortened(message: &str, bytes: usize) -> String {
     )
 }
 
-/// `message` as a value of `grpc-message`. tonic also encodes each space, which can triple it.
+/// Percent-encodes `message` as a value of `grpc-message`. tonic's encoder is not used because it
+/// also encodes every space, which can triple the length.
 fn encoded(message: &str) -> HeaderValue {
     let mut text = utf8_percent_encode(message, ENCODED).to_string();
     // HTTP/2 forbids a value that begins or ends with a space.
@@ -128,8 +139,8 @@ fn insert_details(trailers: &mut HeaderMap, details: &[u8]) {
     trailers.insert(Status::GRPC_STATUS_DETAILS, value.expect("it is base64"));
 }
 
-/// Writes the `status` of an entry, whose number is `code`, to `trailers`. A long one is cut,
-/// since an error inside an OK reply may be that of the whole batch.
+/// Writes an entry's `status` to `trailers`, with `code` as its number. Shortens a long status,
+/// since an error inside an OK reply may describe the whole batch.
 pub(crate) fn write_status(trailers: &mut HeaderMap, code: i32, status: &Status) {
     trailers.insert(Status::GRPC_STATUS, code.into());
     trailers.insert(Status::GRPC_MESSAGE, encoded(status.message()));

@@ -1,10 +1,10 @@
-//! Carries out what `recover.rs` decides about a failed batch, until each caller has an answer.
+//! The retry layer. It carries out what `recover.rs` decides about a failed batch, until every
+//! caller has an answer.
 //!
-//! This layer stands between the windows and the limit. So every resend and every audit needs a
-//! permit and queues for it, and a batch that waits between two attempts holds none. Which
-//! calls are sent again is decided when that permit is granted, as at a sealing: calls
-//! whose callers have left meanwhile are left out. `retry_budget.rs` bounds how much is sent
-//! again, and when.
+//! The layer sits between the windows and the limit. Every resend and every audit therefore queues
+//! for a permit, and a batch holds no permit between two attempts. A resend's calls are chosen when
+//! its permit is granted, as when a window is sealed, so calls whose callers have left are dropped.
+//! `retry_budget.rs` limits the rate of retries and bisections.
 
 mod apart;
 mod attempt;
@@ -58,18 +58,19 @@ use crate::{
     telemetry::{MethodRequests, Requests},
 };
 
-/// Adds [`RetryService`] to a service: it sends failed batches again where the policy allows that.
+/// Wraps a service in [`RetryService`], which resends failed batches where the policy allows it.
 #[derive(Clone, Debug)]
 pub struct RetryLayer(Arc<Rules>);
 
 #[derive(Debug)]
 struct Rules {
     methods: Vec<Resends>,
-    /// No attempt begins later than this after the first.
+    /// No attempt starts later than this after the first attempt.
     timeout: BatchTimeout,
 }
 
-/// What decides and bounds the resends of one method. An upstream may serve one method and fail another.
+/// The rules and budgets for one method's resends. Each method has its own, because an upstream may
+/// serve one method and fail another.
 #[derive(Debug)]
 struct Resends {
     errors: MethodErrors,
@@ -81,10 +82,9 @@ struct Resends {
 }
 
 impl RetryLayer {
-    /// A layer with the rules of a policy's methods, in the policy's order.
+    /// Creates a layer from the `on_error` rules of a policy's methods, in the policy's order.
     ///
-    /// A batch ends after `timeout`, however often it is sent. `counted` counts resends by
-    /// reason.
+    /// `timeout` covers all attempts of a batch together. `counted` counts resends by reason.
     #[must_use]
     pub fn new(on_error: Vec<OnError>, timeout: Duration, counted: IntCounterVec) -> Self {
         let errors = on_error.into_iter().map(|on_error| MethodErrors {
@@ -94,7 +94,8 @@ impl RetryLayer {
         Self::of(errors.collect(), |_| false, timeout.into(), counted)
     }
 
-    /// A layer that does only what the plans of these `methods` call for.
+    /// Creates a layer without `on_error` rules, which resends only where the plans of `methods`
+    /// require it.
     pub(super) fn without_policy(methods: &[BatchMethod], timeout: BatchTimeout) -> Self {
         let errors = methods.iter().map(|method| MethodErrors {
             on_error: OnError::default(),
@@ -105,7 +106,8 @@ impl RetryLayer {
         Self::of(errors.collect(), |_| false, timeout, uncounted)
     }
 
-    /// A layer for these `methods`, whose plans may ask for bisection too.
+    /// Creates a layer from the `on_error` rules and the plans of `methods`. The plans can also
+    /// require bisection.
     pub fn of_methods(methods: &[&Method], timeout: BatchTimeout, counted: IntCounterVec) -> Self {
         let errors = methods.iter().map(|method| MethodErrors {
             on_error: method.on_error.clone(),
@@ -119,7 +121,8 @@ impl RetryLayer {
         )
     }
 
-    /// Reports each request to `requests`. `methods` are those that the layer was made of.
+    /// Reports each upstream request to `requests`. `methods` must be the methods from which the
+    /// layer was built, in the same order.
     ///
     /// # Panics
     /// If the layer has been cloned.
@@ -177,8 +180,9 @@ impl<S> Layer<S> for RetryLayer {
 pub struct RetryService<S> {
     below: S,
     rules: Arc<Rules>,
-    /// The one place that a method's resends have in the line for permits. If each had its own, a caller
-    /// whose batches are all rejected would take most permits from everybody else.
+    /// One semaphore for each method, so that only one of the method's resends queues for a permit
+    /// at a time. Otherwise a caller whose batches are all rejected would take most permits from
+    /// the other callers.
     places: Arc<[Arc<Semaphore>]>,
 }
 
@@ -214,7 +218,7 @@ where
         }
         let first = self.below.call(batch.clone());
         let recovering = Recovering {
-            // A clone holds no permit.
+            // A clone of the service holds no permit, so each resend has to acquire its own.
             below: self.below.clone(),
             rules: Arc::clone(&self.rules),
             place: Arc::clone(&self.places[batch.requests[0].method]),
@@ -238,7 +242,7 @@ where
     }
 }
 
-/// A service that takes batches.
+/// The bounds that the inner service must meet, as a trait alias.
 trait Below:
     Service<Batch<Call>, Response = BatchReply, Error = Status, Future: Send + 'static>
     + Clone
@@ -261,19 +265,21 @@ impl<S> Below for S where
 type Part = Result<Bytes, BatchError<Status>>;
 type Parts = Vec<Part>;
 
-/// A batch that may have to be sent again, and the means to do so.
+/// The state of one batch, from its first attempt until all its callers are answered.
 struct Recovering<S> {
     below: S,
     rules: Arc<Rules>,
     place: Arc<Semaphore>,
     batch: Batch<Call>,
     session: Option<WriteSession>,
-    /// When it was first sent.
+    /// When the batch was first sent.
     sent: std::time::Instant,
-    /// What it has cost: itself, and the halves and single calls that have been sent for it.
+    /// The batch's cost in upstream requests: its first attempt, plus its halves and unbatched
+    /// calls. `book_cost` compares this with the number of calls.
     upstream_calls: AtomicU64,
+    /// Whether a reply was in doubt. The breaker then gets no credit for the batch.
     was_in_doubt: AtomicBool,
-    /// It outlasted a gateway, and its parts were resent.
+    /// Whether the batch hit a gateway's timeout, and was then bisected.
     was_cut_off: AtomicBool,
     blame: Mutex<Blame>,
 }
@@ -283,7 +289,7 @@ impl<S: Below> Recovering<S> {
         &self.rules.methods[self.batch.requests[0].method].errors
     }
 
-    /// What bounds the resends of the batch's method.
+    /// Returns the retry budget of the batch's method.
     fn budget(&self) -> &RetryBudget {
         &self.rules.methods[self.batch.requests[0].method].budget
     }
@@ -296,7 +302,8 @@ impl<S: Below> Recovering<S> {
         &self.rules.methods[self.batch.requests[0].method].requests
     }
 
-    /// The answer to `all` calls of the batch, whose `first` attempt is under way.
+    /// Awaits the `first` attempt, recovers from any failure, and returns the answer for `all`
+    /// calls of the batch.
     async fn run(self, all: Share, first: S::Future) -> Result<BatchReply, Status> {
         let (batch, calls) = (&self.batch, all.places.len());
         if self.errors().has_resends() {
@@ -322,7 +329,8 @@ impl<S: Below> Recovering<S> {
         Ok(reply)
     }
 
-    /// What follows this `failure` of `share`, whose attempt number `made` had so many `calls`.
+    /// Decides and logs how to recover from `failure`. The failed attempt was number `made` for
+    /// `share`, and contained `calls` calls.
     fn recovery(&self, failure: Failure<'_>, share: &Share, calls: usize, made: u32) -> Recovery {
         let attempts = Attempts {
             calls,
@@ -345,7 +353,8 @@ impl<S: Below> Recovering<S> {
         recovery
     }
 
-    /// The final answer to the calls of `share`, after the `last` attempt.
+    /// Recovers from any failure of the `last` attempt, and returns the final answer for the calls
+    /// of `share`.
     fn settle(
         &self,
         mut share: Share,
@@ -403,8 +412,9 @@ impl<S: Below> Recovering<S> {
         })
     }
 
-    /// Sends the one call of `share` to the batch method, after UNIMPLEMENTED from its own. `None` if
-    /// that status stands.
+    /// Resends the single call of `share` to the batch method, after the caller's own method
+    /// returned UNIMPLEMENTED. Returns `None` if the call could not be sent, or if the batch method
+    /// is unimplemented too. The caller then gets the original status.
     async fn convert(&self, share: &Share) -> Option<Attempt> {
         let knowledge = self.batch.requests[0].knowledge()?;
         knowledge.methods.set_lacks_own(true);
@@ -418,7 +428,11 @@ impl<S: Below> Recovering<S> {
         }
     }
 
-    /// Gives the callers of `share` the `status` of an attempt with so many `calls`.
+    /// Returns the answer for the callers of `share` when recovery ends with `status`. `calls` is
+    /// the number of calls in the last attempt.
+    ///
+    /// If an earlier attempt may have been applied, its status replaces UNAVAILABLE, which would
+    /// suggest that nothing was done.
     fn answer(&self, share: Share, calls: usize, status: Status) -> Result<BatchReply, Status> {
         let failure = Failure::of(&status);
         let is_unchanged = failure.asked() == Some(Asked::Unchanged);
@@ -445,14 +459,16 @@ impl<S: Below> Recovering<S> {
             }
         };
         if (calls == 1 || is_copy) && is_final {
-            // The call has been answered, and has not failed.
+            // The status is the upstream's answer to this very call, so do not report it as a
+            // failure of the batch.
             let own = Err(BatchError::Own(status));
             return Ok(BatchReply::Each(vec![own; share.places.len()]));
         }
         Err(status)
     }
 
-    /// Asks singly for what the `reply` to so many `calls` of `share` leaves open.
+    /// Completes an OK `reply` to `share`. Calls whose parts are missing, in doubt or unconfirmed
+    /// are resent unbatched, if `recover` allows it. `calls` is the number of calls in the attempt.
     async fn complete(&self, share: &Share, calls: usize, reply: BatchReply) -> BatchReply {
         let mut parts = match reply {
             BatchReply::Each(parts) if parts.len() == share.places.len() => parts,
@@ -484,7 +500,7 @@ impl<S: Below> Recovering<S> {
         if open.is_empty() {
             return BatchReply::Each(parts);
         }
-        // The other callers do not wait.
+        // Answer the other callers now, so that they do not wait for the resends.
         for (place, part) in share.places.clone().zip(&parts) {
             if open.binary_search_by_key(&place, |(at, _)| *at).is_err() {
                 answer_early(&self.batch, place, std::slice::from_ref(part));

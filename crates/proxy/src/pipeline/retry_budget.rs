@@ -1,14 +1,16 @@
-//! Decides when a batch may be sent again.
+//! The retry budget, which decides when the retry layer may resend a batch or a half.
 //!
-//! As long as a budget lasts, it is sent again at once. The budget is a fraction of all
-//! batches sent, so that an upstream that fails everything does not get twice the load
-//! for it.
+//! While the budget lasts, a batch is resent at once. The budget is a fraction of all batches sent,
+//! so that retries cannot double the load on an upstream that fails everything.
 //!
-//! After that, batches take turns: one is tried, and the others wait for its result. This
-//! is for a Raft group without a leader, where each call is refused at once and therefore
-//! leaves as a batch of its own: hundreds of them would exhaust any budget, while their
-//! callers have time to wait. Each try that is answered allows one more at a time, as in
-//! TCP's slow start, so all waiting batches have left soon after the upstream is back.
+//! Once the budget is spent, batches queue for a *slot*. At first there is one slot, so one batch
+//! is resent while the others wait for its result. Each answered resend adds a slot, as in TCP's
+//! slow start, and each failed one removes a slot. The queue therefore drains quickly once the
+//! upstream is back.
+//!
+//! The queue exists for a Raft group without a leader. Such a group rejects each call at once, so
+//! every call becomes a batch of its own. Hundreds of them would exhaust any budget, although their
+//! callers have time to wait.
 
 use std::{
     sync::atomic::{AtomicBool, AtomicUsize, Ordering},
@@ -22,45 +24,48 @@ use tokio::{
 };
 use tower::retry::budget::{Budget, TpsBudget};
 
-/// The period that the budget looks back on.
+/// How long a sent batch counts towards the budget.
 const REMEMBERED: Duration = Duration::from_secs(10);
-/// Resends per second that are always allowed: where little is sent, a fraction of it would
-/// be nothing.
+/// The resends per second that are always allowed. At low traffic, a fraction of the batches would
+/// allow none.
 const ALWAYS: u32 = 10;
-/// The fraction of all batches that may be sent again in addition.
+/// The fraction of all batches that may be resent, in addition to [`ALWAYS`].
 const PART: f32 = 0.2;
-/// The pause between two tries in turn while they fail.
+/// The mean delay before a queued resend, if the previous one failed.
 const PAUSE: Duration = Duration::from_millis(100);
-/// The most tries in turn at the same time.
+/// The most slots, and so the most queued resends in flight at once.
 const WIDEST: usize = 64;
-/// The most bytes of batches that wait for their turn, over all methods together.
+/// The most bytes of batches that may queue for a slot, over all methods together.
 const WAITING: usize = 64 << 20;
 
-/// Decides about the batches of one method to one upstream. Methods are kept apart because
-/// one may fail for reasons of its own, and would use up what the others need.
+/// The retry budget of one method at one upstream. Each method has its own, so that one failing
+/// method cannot use up the budget of the others.
 #[derive(Debug)]
 pub(super) struct RetryBudget {
     budget: TpsBudget,
+    /// The slots for resends beyond the budget.
     line: Semaphore,
-    /// How many permits `line` has in all.
+    /// The total number of slots in `line`, free or taken.
     width: AtomicUsize,
-    /// Whether the last try in turn failed.
+    /// Whether the last resend that held a slot failed.
     failed: AtomicBool,
+    /// The bytes of the batches that queue for a slot.
     waiting: AtomicUsize,
     /// This method's share of [`WAITING`].
     room: usize,
     counted: IntCounterVec,
 }
 
-/// The permission to send a batch again, once.
+/// Permission to resend one batch once.
 pub(super) struct RetryPermission<'a> {
     of: &'a RetryBudget,
-    /// The batch's place among the tries in turn; `None` if the budget paid for it.
+    /// The batch's slot, or `None` if the budget covered the resend.
     place: Option<SemaphorePermit<'a>>,
 }
 
 impl RetryBudget {
-    /// For one of `methods` methods. `counted` counts resends by reason.
+    /// Creates the budget of one method. `methods` is the number of methods that share [`WAITING`].
+    /// `counted` counts resends by reason.
     pub(super) fn new(methods: usize, counted: IntCounterVec) -> Self {
         Self {
             budget: TpsBudget::new(REMEMBERED, ALWAYS, PART),
@@ -82,9 +87,9 @@ impl RetryBudget {
         self.counted.with_label_values(&[reason]).inc();
     }
 
-    /// Waits until a batch of this many `bytes` may be sent again. `None` if that would be
-    /// after `end`, if too much is waiting already, or if nobody `waits` for the batch any
-    /// more.
+    /// Waits until a batch of `bytes` bytes may be resent. Returns `None` if that would be after
+    /// `end`, if the queue is full, or if `waits` reports that all of the batch's callers have
+    /// left.
     pub(super) async fn acquire(
         &self,
         reason: &str,
@@ -124,14 +129,14 @@ impl RetryBudget {
 }
 
 impl RetryPermission<'_> {
-    /// Reports whether the upstream answered. If nothing was sent, drop the permission
+    /// Reports whether the upstream answered the resend. If nothing was sent, drop the permission
     /// instead.
     pub(super) fn ended(self, answered: bool) {
         let (Some(place), of) = (self.place, self.of) else {
             return;
         };
         of.failed.store(!answered, Ordering::Relaxed);
-        // A try that fails takes its own place out of the line, unless it is the last one.
+        // An answer adds a slot. A failure removes the resend's slot, unless it is the only one.
         let width = |width: usize| match answered {
             true => (width < WIDEST).then_some(width + 1),
             false => (width > 1).then_some(width - 1),
@@ -146,7 +151,7 @@ impl RetryPermission<'_> {
     }
 }
 
-/// Bytes that are counted as waiting until this is dropped.
+/// A guard that counts a batch's bytes as queued until it is dropped.
 struct Waits<'a>(&'a AtomicUsize, usize);
 
 impl<'a> Waits<'a> {

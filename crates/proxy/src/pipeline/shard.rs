@@ -1,10 +1,12 @@
-//! Sends each call to the lane of its Raft group. A call whose entries belong to several
-//! groups is split, and answered once all of its parts are.
+//! Routes each batched call to the shard of its Raft group. A call with entries for several groups
+//! is split, and is answered once all its pieces are.
 //!
-//! A lane is what stands in front of one group: windows, a limit and a queue of its own. So a
-//! slow group holds up no calls of the others. A split call is atomic within each group, but
-//! not as a whole: one part may be applied and another not, and then its caller is told that
-//! nothing is certain. Where there is only one lane, nothing is hashed.
+//! A *shard* (`lane` in the code) is the stack in front of one group, with its own windows, limit
+//! and queue. A slow group therefore delays no calls of other groups. With only one shard, no key
+//! is hashed.
+//!
+//! A split call is atomic within each group, but not as a whole. If one piece is applied and
+//! another is not, the caller gets a status that leaves the outcome open.
 
 use std::{num::NonZeroU32, sync::Arc};
 
@@ -19,31 +21,32 @@ use tonic::Status;
 use super::partition::CallRules;
 use crate::call::{Call, Submit, Unbatched, status::is_refusal};
 
-/// What decides to which group an entry of a method belongs.
+/// The key that assigns a method's entries to Raft groups.
 #[derive(Clone, Debug)]
 pub struct GroupKey {
-    /// How its messages are read.
+    /// The plan for reading the method's requests.
     pub plan: Arc<Plan>,
     /// The numbers of the entry's fields that are hashed; all of them are strings or bytes.
     pub fields: Vec<u32>,
 }
 
-/// One lane for each group, and what chooses among them.
+/// One shard for each Raft group, and the keys that choose among the shards.
 #[derive(Clone, Debug)]
 pub struct Sharded<S> {
     lanes: Vec<S>,
     groups: NonZeroU32,
     keys: Vec<GroupKey>,
-    /// Takes the calls that need the pipeline during a bypass. It has no limit.
+    /// The shard for calls that still need the pipeline during an operator's bypass. It has no
+    /// concurrency limit.
     bypass: Option<S>,
 }
 
 impl<S> Sharded<S> {
-    /// Takes a lane for each group, in the groups' order, and the `keys` of all methods, in
-    /// the policy's order.
+    /// Creates the router from `lanes`, one for each group in the groups' order, and the `keys` of
+    /// all methods in the policy's order.
     ///
     /// # Panics
-    /// If there is no lane.
+    /// If `lanes` is empty.
     #[must_use]
     pub fn new(lanes: Vec<S>, keys: Vec<GroupKey>) -> Self {
         let groups = u32::try_from(lanes.len()).ok().and_then(NonZeroU32::new);
@@ -55,7 +58,7 @@ impl<S> Sharded<S> {
         }
     }
 
-    /// Sends the calls that leave unbatched because of a bypass to this `lane`.
+    /// Sets the shard for calls that are unbatched because of an operator's bypass.
     #[doc(hidden)]
     #[must_use]
     pub fn with_bypass(self, lane: Option<S>) -> Self {
@@ -67,7 +70,7 @@ impl<S> Sharded<S> {
 }
 
 impl<S: Submit> Submit for Sharded<S> {
-    /// The answer of the call's lane, or one made of the answers to all of its parts.
+    /// The answer of the call's shard, or the combined answers to a split call.
     type Answer = Either<S::Answer, BoxFuture<'static, Result<Bytes, BatchError<Status>>>>;
 
     fn submit(&self, mut call: Call) -> Self::Answer {
@@ -101,7 +104,7 @@ impl<S: Submit> Submit for Sharded<S> {
 }
 
 impl Sharded<Batcher<Call, CallRules, Bytes, Status>> {
-    /// Reserves a place in the queue for a call that has to wait.
+    /// Reserves room in the queue for a call that has to wait in front of the windows.
     pub(super) fn reserve(
         &self,
         call: &Call,
@@ -112,15 +115,15 @@ impl Sharded<Batcher<Call, CallRules, Bytes, Status>> {
         let GroupKey { plan, fields } = &self.keys[call.method];
         let lane = match plan.place(&call.piece, fields, self.groups) {
             Placement::One(group) => group as usize,
-            // It remains one call until it is split, so it is counted once and as a whole.
+            // The call is not split yet, so count all of it once, in the first shard.
             Placement::Several => 0,
         };
         self.lanes[lane].reserve(call)
     }
 }
 
-/// Combines the answers to all parts into one. If some parts were applied and others were not,
-/// or not for certain, UNKNOWN is the only status that is true of the whole.
+/// Combines the answers to the pieces of a split call. If some pieces were applied and others
+/// failed, the result is UNKNOWN or a timeout, since no other status is true of the whole call.
 fn combine(outcomes: Vec<Result<Bytes, BatchError<Status>>>) -> Result<Bytes, BatchError<Status>> {
     let parts = outcomes.len();
     let mut replies = Vec::with_capacity(parts);
@@ -143,7 +146,7 @@ fn combine(outcomes: Vec<Result<Bytes, BatchError<Status>>>) -> Result<Bytes, Ba
                 "the Raft groups that hold the request's entries gave different answers",
             ))),
         },
-        // Its own status says already that it may have been applied.
+        // A timeout already implies that the call may have been applied.
         Some(error @ (BatchError::DeadlineExceeded | BatchError::TimedOut)) => Err(error),
         Some(error) if applied == 0 => Err(error),
         Some(error) => Err(BatchError::Upstream(Status::unknown(format!(
@@ -153,7 +156,7 @@ fn combine(outcomes: Vec<Result<Bytes, BatchError<Status>>>) -> Result<Bytes, Ba
     }
 }
 
-/// Whether it is certain that nothing was applied.
+/// Returns whether `error` guarantees that nothing was applied.
 fn is_certain(error: &BatchError<Status>) -> bool {
     match error {
         BatchError::Shed { .. } | BatchError::Closed => true,

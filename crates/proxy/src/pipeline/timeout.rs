@@ -1,4 +1,5 @@
-//! How long the answer to a batch is awaited.
+//! Decides how long to wait for a batch's answer, and defines the statuses of an unanswered batch.
+//! The retry layer and the senders to remote and embedded upstreams use this.
 
 use std::{pin::pin, time::Duration};
 
@@ -13,14 +14,15 @@ use tonic::Status;
 use super::prune::still_waiting;
 use crate::call::Call;
 
-/// Stands for no time limit.
+/// A timeout that never expires in practice.
 const FOREVER: Duration = Duration::from_secs(365 * 86_400);
 
-/// `upstream.batch_timeout`.
+/// The timeout of a batch, as `upstream.batch_timeout` sets it.
 #[derive(Clone, Copy, Debug)]
 pub struct BatchTimeout {
     timeout: Timeout,
-    /// When a batch counts as hung. Without a timeout, it only gives up its permit then.
+    /// The time after which a batch counts as hung. A batch with neither a timeout nor a deadline
+    /// then only returns its permit, and keeps running.
     pub(crate) after: Duration,
 }
 
@@ -49,12 +51,12 @@ impl From<&Policy> for BatchTimeout {
 }
 
 impl BatchTimeout {
-    /// Whether `batch` has no deadline at all.
+    /// Returns whether `batch` has neither a timeout nor a deadline.
     pub(super) fn is_endless(self, batch: &Batch<Call>) -> bool {
         self.timeout == Timeout::Never && batch.deadline.is_none()
     }
 
-    /// How long `batch` may take from `now` on.
+    /// Returns how long `batch` may take, measured from `now`.
     pub(super) fn of(self, batch: &Batch<Call>, now: Instant) -> Duration {
         match (self.timeout, batch.deadline) {
             (Timeout::Never, None) => FOREVER,
@@ -63,7 +65,8 @@ impl BatchTimeout {
         }
     }
 
-    /// Waits for the `answer` to `batch` as long as that may take.
+    /// Awaits the `answer` to `batch`, and fails with DEADLINE_EXCEEDED if it is late. To keep the
+    /// permit while the upstream works, this waits for a late answer for up to twice the timeout.
     pub async fn wait<T>(
         self,
         batch: &Batch<Call>,
@@ -74,7 +77,8 @@ impl BatchTimeout {
         if timeout == self.after {
             return answer.await;
         }
-        // A call that hangs must not hold its permit until a deadline that nobody waits for.
+        // Give up a hung batch once all its callers have left. It would otherwise hold its permit
+        // until a distant deadline.
         let abandoned = async {
             let all = 0..batch.requests.len();
             sleep(self.after).await;
@@ -94,10 +98,12 @@ impl BatchTimeout {
     }
 }
 
-/// Waits for a batch's answer, which counts only if it comes within `timeout`.
+/// Awaits a batch's answer. A success that arrives after `timeout` becomes DEADLINE_EXCEEDED; a
+/// late error is returned as it is.
 ///
-/// The callers are answered at `timeout`, but the call goes on for as long again:
-/// dropping it would free a permit while the upstream is still at work on the batch.
+/// The batch layer answers the callers at `timeout`, but this waits for up to twice as long.
+/// Dropping the request sooner would free its permit while the upstream is still working on the
+/// batch.
 async fn answer_within<T>(
     timeout: Duration,
     answer: impl Future<Output = Result<T, Status>>,
@@ -120,13 +126,14 @@ pub(crate) fn unanswered() -> Status {
     )
 }
 
-/// The status of an unanswered batch for callers who have time left. It is UNKNOWN, since some
-/// clients (etcd's for Go) retry DEADLINE_EXCEEDED and could apply a write twice.
+/// Returns the status of an unanswered batch for callers whose deadlines have not passed. It is
+/// UNKNOWN, since some clients (etcd's for Go) retry DEADLINE_EXCEEDED and could apply a write
+/// twice.
 pub(crate) fn given_up() -> Status {
     Status::unknown(unanswered().message())
 }
 
-/// Whether `status` is that of [`given_up`].
+/// Returns whether `status` equals the one that [`given_up`] returns.
 pub(crate) fn is_given_up(status: &Status) -> bool {
     let own = given_up();
     (status.code(), status.message()) == (own.code(), own.message())
@@ -165,7 +172,7 @@ mod tests {
         let answered = tokio::spawn(answer_within(Duration::from_secs(10), reads));
         tokio::task::yield_now().await;
         tokio::time::advance(Duration::from_secs(20)).await;
-        // The timers have fired. Only then has the connection's task its turn.
+        // The timers have already fired when the connection's task runs and delivers the answer.
         tokio::task::yield_now().await;
         answer.send(()).expect("it is still awaited");
         let answered = answered.await.expect("no panic");

@@ -1,7 +1,8 @@
-//! Holds batched calls while the upstream cannot be reached, if the policy says so.
+//! The outermost layer of the pipeline. Under `upstream.wait_for_ready`, it holds batched calls
+//! while the upstream is unreachable.
 //!
-//! They wait in front of the windows, with a place in the queue's bytes. So no batch holds a permit
-//! through an outage, and the limit does not take the outage for latency.
+//! The calls wait in front of the windows, but count towards the queue's bytes. No batch therefore
+//! holds a permit through an outage, and the limit does not mistake the outage for latency.
 
 use std::{
     sync::{Arc, Weak},
@@ -26,28 +27,29 @@ use crate::{
     upstream::RemoteClient,
 };
 
-/// How long calls wait, and for whom.
+/// The upstream that calls wait for, and the settings that bound their wait.
 #[derive(Debug)]
 pub struct Waiting {
     upstream: RemoteClient,
     below: BarrierWait,
     methods: Vec<MethodState>,
-    /// For callers without a deadline.
+    /// The longest wait of a call without a deadline.
     timeout: Option<Duration>,
 }
 
-/// Submits a call again for as long as it could not be sent.
+/// Holds a call until there is a connection, and resubmits it whenever it could not be sent.
 #[derive(Debug)]
 pub struct WaitForReady {
     /// The next stage.
     pub below: BarrierWait,
-    /// `None` if calls fail at once.
+    /// `None` if calls fail at once while the upstream is unreachable.
     pub waiting: Option<Arc<Waiting>>,
 }
 
 type Outcome = Result<Bytes, BatchError<Status>>;
 
-/// What it takes to submit a call again, in a third of the size of a copy.
+/// The data needed to resubmit a call. It takes a third of the size of a cloned `Call`, because the
+/// message is scanned again when needed.
 struct Unscanned {
     common: Arc<Common>,
     message: Bytes,
@@ -56,6 +58,7 @@ struct Unscanned {
     arrived: Instant,
 }
 
+/// The fields that consecutive calls usually have in common, and so share in one allocation.
 struct Common {
     waiting: Arc<Waiting>,
     method: usize,
@@ -119,12 +122,13 @@ impl Unscanned {
         })
     }
 
-    /// Submits the call whenever there is a connection, until it has been sent.
+    /// Waits for a connection and submits the call, and repeats that as long as the call could not
+    /// be sent. `has_failed` says whether an earlier submission has already failed.
     fn outlast(self, mut has_failed: bool) -> BoxFuture<'static, Outcome> {
         Box::pin(async move {
             let waiting = &self.common.waiting;
             loop {
-                // Boxed, so that its memory is freed when the call joins a window.
+                // Boxed, so that this future's memory is freed when the call joins a window.
                 Box::pin(waiting.until_connected(&self, has_failed)).await?;
                 let attempt = waiting.below.submit(self.scan()?);
                 match attempt.await {
@@ -151,14 +155,16 @@ impl Submit for WaitForReady {
             true => kept.outlast(true),
             false => std::future::ready(Err(error)).boxed(),
         };
-        // At once, so that calls keep their order.
+        // Submit now, not when the future is first polled, so that calls keep their order.
         Either::Right(self.below.submit(call).or_else(again).boxed())
     }
 }
 
 impl Waiting {
-    /// How batched calls wait for `upstream`. The default `max_wait` is for a queue that
-    /// moves, and would end the wait of a caller who has time for a restart.
+    /// Creates the settings with which batched calls wait for `upstream`.
+    ///
+    /// `queue.max_wait` applies only if the policy sets it. Its default suits a moving queue, and
+    /// would shed callers who have time to wait for a restart.
     pub fn new(upstream: RemoteClient, below: BarrierWait, resolved: &Resolved<'_>) -> Self {
         Self {
             upstream,
@@ -207,7 +213,7 @@ impl Waiting {
         }
     }
 
-    /// Whether a call has failed only because there was no connection.
+    /// Returns whether `error` means that the call was not sent because there was no connection.
     fn was_not_sent(&self, error: &BatchError<Status>) -> bool {
         match error {
             BatchError::Upstream(status) => matches!(cause(status), Some(Cause::Unreachable)),

@@ -1,4 +1,9 @@
-//! Gives the attempts of a batch an identity, by which ferry's own store applies it once.
+//! Gives each attempt of a batch a write id, with which ferry's own store applies its calls only
+//! once. The retry layer uses this.
+//!
+//! A write id is a random session id and a range of sequence numbers, one for each call. A session
+//! serves one batch at a time, and is then reused. Its numbers only increase, and a batch's first
+//! number is at least the wall-clock time in microseconds.
 
 use std::{
     iter,
@@ -16,25 +21,29 @@ use ring::rand::{SystemRandom, generate};
 
 use crate::call::{Call, Identity};
 
-/// The sessions that carry no batch now, each with its next number. They outlive reloads.
+/// The sessions that no batch is using, each with its next sequence number. They survive reloads.
 static IDLE: Mutex<Vec<(u128, u64)>> = Mutex::new(Vec::new());
 
 /// How far a session's numbers may be ahead of the clock, in microseconds. Large batches and small
-/// corrections stay below it, and it is far less than the hour after which nodes may ignore an id.
+/// clock corrections stay below this. It is far less than the one hour ahead at which nodes may
+/// ignore an id.
 const AHEAD_MAX_MICROS: u64 = 60_000_000;
 
-/// Takes an idle session, and discards those from before the clock was set back. Their numbers
-/// cannot follow it: the store would take lower ones for repeats, and skip the writes.
+/// Takes an idle session, discarding any that are too far ahead because the clock was set back.
+/// Their numbers cannot go back with the clock: the store would treat lower numbers as duplicates,
+/// and skip the writes.
 fn take_idle(idle: &mut Vec<(u128, u64)>, now_micros: u64) -> Option<(u128, u64)> {
     iter::from_fn(|| idle.pop())
         .find(|(_, next)| next.saturating_sub(now_micros) <= AHEAD_MAX_MICROS)
 }
 
-/// A session, for as long as one batch may be sent again.
+/// A session that one batch holds for all its attempts. Dropping it returns the session to the idle
+/// ones.
 pub(super) struct WriteSession(WriteId);
 
 impl WriteSession {
-    /// Takes a session, and numbers for so many `calls`; `None` without a source of randomness.
+    /// Takes an idle session or creates one, and reserves `calls` sequence numbers. Returns `None`
+    /// if a new session is needed and the system's random source fails.
     pub(super) fn begin(calls: usize) -> Option<Self> {
         let now_micros = micros_of_day();
         let idle = take_idle(&mut lock(&IDLE), now_micros);
@@ -50,7 +59,8 @@ impl WriteSession {
         Some(Self(WriteId { session, calls }))
     }
 
-    /// Marks `attempt` as standing for these `places` of the whole batch.
+    /// Adds the write id to the metadata of `attempt`, which covers the calls at the indices
+    /// `places` of the whole batch.
     pub(super) fn mark(&self, attempt: &mut Batch<Call>, places: &Range<usize>) {
         let first = self.0.calls.start;
         let id = WriteId {

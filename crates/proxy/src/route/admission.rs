@@ -1,9 +1,13 @@
-//! The limit for calls outside a batch.
+//! Applies the concurrency limit to calls that are sent outside a batch. `single.rs` uses this.
 //!
-//! A call takes a free permit at once if nobody waits. Otherwise a call of a limited method queues
-//! a ticket, which waits in its place as a batch of one, and a call of a batched method goes to its
-//! window. That keeps the fair shares, and lets the worker notice when calls merge again.
-//! Distinct calls of an equal read queue tickets too, since each would need a window of its own.
+//! Such a call takes a permit at once if one is free and nothing is queued. Otherwise:
+//!
+//! - A call of a method under `limited` queues a *ticket*, which stands in for the call as a batch
+//!   of one.
+//! - A call of a batched method joins its window after all. That keeps the flows' shares fair, and
+//!   lets the worker notice when calls can merge again.
+//! - A *distinct* call queues a ticket too. That is a call of an equal read which has no identical
+//!   call to merge with, and so would need a window of its own.
 
 use std::{
     future::poll_fn,
@@ -36,17 +40,17 @@ use super::{
 };
 use crate::{call::ByStatus, pipeline::Partition, upstream::RemoteClient};
 
-/// The limit and the queue of one upstream.
+/// Grants the permits of one upstream's limit to calls outside a batch.
 #[derive(Clone, Debug)]
 pub struct Admission {
     limit: LimitLayer<ByStatus>,
-    /// The queue of the batched calls, whose counts the tickets share.
+    /// The queue of the batched calls. Tickets count towards its totals.
     queue: Arc<Queue>,
     methods: Arc<Methods>,
     tickets: Batcher<Ticket, Methods, (), Status>,
     /// How long a call may hold its permit.
     timeout: Duration,
-    /// A call with a later deadline holds it until then.
+    /// Whether a call whose deadline is later than `timeout` holds its permit until that deadline.
     holds_until_deadline: bool,
     counts_forwarded: bool,
 }
@@ -63,15 +67,15 @@ struct Counts {
     passed: IntCounter,
 }
 
-/// Stands in the queue for a call of a limited method.
+/// Stands in the queue for a call of a limited method, or for a distinct call.
 #[derive(Debug)]
 pub(crate) struct Ticket {
     method: usize,
     flow: u8,
-    /// What the call holds in memory.
+    /// The memory that the waiting call holds.
     bytes: usize,
     deadline: Option<Instant>,
-    /// Gives the caller its turn, and with it the way to report the upstream's status.
+    /// Sends the caller its [`Grant`] when the ticket gets a permit.
     turn: Mutex<Option<oneshot::Sender<Grant>>>,
 }
 
@@ -91,19 +95,20 @@ impl Ticket {
     }
 }
 
-/// A call that may skip its window.
+/// A call that is allowed to skip its window, and whether it has a permit yet.
 #[allow(clippy::large_enum_variant)] // It is matched at once, and never stored.
 pub(crate) enum Skipping {
     Now(Turn),
     WithoutPermit(Skip),
 }
 
-/// A call as the limit sees it: its entries, its deadline and its partition.
+/// A single call as the limit sees it: its number of entries, its deadline and its partition.
 struct Lone(u32, Option<Instant>, PartitionId);
 
 impl Admission {
-    /// Puts single calls behind `limit`, in the same `queue` as batched ones. `counter` counts those
-    /// of the limited methods among `routes`.
+    /// Creates the admission for calls that share `limit` and `queue` with the batched calls.
+    /// `timeout` is how long a call may hold its permit. `counter` counts, by outcome, the limited
+    /// and distinct calls of `routes`.
     pub fn new(
         routes: &Routes,
         (limit, queue): (&LimitLayer<ByStatus>, &Arc<Queue>),
@@ -154,7 +159,7 @@ impl Admission {
         }
     }
 
-    /// Sets whether the limit hears of the calls that take no permit.
+    /// Sets whether calls that take no permit are reported to the limit.
     #[must_use]
     pub fn counting_forwarded(self, counts_forwarded: bool) -> Self {
         Self {
@@ -163,12 +168,15 @@ impl Admission {
         }
     }
 
-    /// Reports a call that leaves now without a permit, if the limit needs to know.
+    /// Reports to the limit that a call is being sent without a permit. Returns `None` if such
+    /// calls are not counted.
     pub(super) fn on_forwarded(&self) -> Option<Forwarded> {
         self.counts_forwarded.then(|| self.limit.forwarded())
     }
 
-    /// The place of the method with this path among the limited ones, or among the equal reads.
+    /// Returns the index of the method with this `path`, as [`Ticket::new`] needs it.
+    /// `merges_equal` selects the method's entry as an equal read, instead of its entry as a
+    /// limited method.
     pub(super) fn place_of(&self, path: &str, merges_equal: bool) -> Option<usize> {
         self.methods
             .0
@@ -176,7 +184,7 @@ impl Admission {
             .position(|(method, _)| method.path == path && method.kind.merges_equal == merges_equal)
     }
 
-    /// Whether the calls of this batched `method` find no company in the windows.
+    /// Returns whether recent calls of this batched `method` found no others to merge with.
     pub(crate) fn is_futile(&self, method: usize) -> bool {
         self.queue.is_futile(method)
     }
@@ -186,7 +194,8 @@ impl Admission {
         self.methods.0[method].1.passed.inc();
     }
 
-    /// Lets a call of a batched `method` skip its window, unless it has company.
+    /// Lets a call of a batched `method` skip its window, and takes a permit for it if one is free.
+    /// Returns `None` if the call may have another to merge with.
     pub(super) fn skip(
         &self,
         method: usize,
@@ -204,7 +213,7 @@ impl Admission {
         })
     }
 
-    /// A permit for a call of a limited method, if one is free and nobody waits.
+    /// Takes a permit for the call of `ticket`, if one is free and nothing is queued.
     pub(super) fn take_for(&self, ticket: &Ticket) -> Option<Turn> {
         let partition = self.methods.partition(ticket);
         let id = self.tickets.queue().partition_id(ticket.method, &partition);
@@ -216,7 +225,8 @@ impl Admission {
         .inspect(|_| self.methods.0[ticket.method].1.sent.inc())
     }
 
-    /// `method` is the call's index in `queue`.
+    /// Takes a permit for `call`, if one is free and nothing is queued. `method` is the index of
+    /// the call's method in `queue`.
     fn take_free(&self, call: &Lone, queue: &Queue, method: usize) -> Option<Turn> {
         (self.queue.entries() == 0).then_some(())?;
         let holder = Holder::Own(self.limit.try_unmerged(call)?);
@@ -234,7 +244,8 @@ impl Admission {
         Turn::new(holder, waiter, deadline, timeout)
     }
 
-    /// Queues `ticket` until its call may be sent, also through outages of an `awaited` upstream.
+    /// Queues `ticket`, and returns its call's permit once granted. If `awaited` is set, this also
+    /// waits through outages of that upstream.
     pub(super) async fn wait(
         &self,
         ticket: &Ticket,
@@ -244,7 +255,7 @@ impl Admission {
         let mut count = CountOnDrop(&counts.left);
         let is_down = |client: &RemoteClient| !client.is_connected();
         let turn = loop {
-            // Boxed, so that only calls in an outage pay for its size.
+            // Boxed, so that only calls in an outage need the memory for this future.
             if let Some(client) = awaited.filter(|it| is_down(it))
                 && let Err(error) = Box::pin(self.until_connected(ticket, client)).await
             {
@@ -265,7 +276,8 @@ impl Admission {
         turn
     }
 
-    /// Meanwhile the call keeps only its place in the queue's bytes.
+    /// Waits until `client` is connected, or until the call's deadline. Meanwhile the call only
+    /// counts towards the queue's bytes, and does not compete for a permit.
     async fn until_connected(
         &self,
         ticket: &Ticket,
@@ -289,7 +301,7 @@ impl Admission {
         let turn = Mutex::new(Some(turn));
         let mut waits = Some(self.tickets.submit(Ticket { turn, ..*ticket }));
         let mut granted = granted.fuse();
-        // By hand, since every waiting call pays for the size of this future.
+        // A manual `poll_fn` keeps this future small. Every waiting call holds one.
         poll_fn(move |cx| {
             let mut answer = waits.take().expect("it has not ended");
             if let Poll::Ready(ended) = answer.poll_unpin(cx) {
@@ -313,7 +325,8 @@ impl Drop for CountOnDrop<'_> {
     }
 }
 
-/// Gives the ticket's caller its turn, and ends when that is over.
+/// Serves a ticket's batch: sends the caller its [`Grant`], and returns a future that ends when the
+/// caller reports the end of its call. The limit layer holds the permit until then.
 fn hold_permit(batch: &Batch<Ticket>) -> impl Future<Output = Result<Vec<()>, Status>> + use<> {
     let (end, answered) = oneshot::channel();
     if let Some(turn) = lock(&batch.requests[0].turn).take() {
@@ -359,7 +372,8 @@ impl Coalesce<Ticket> for Methods {
 
     fn kinds(&self) -> Vec<String> {
         let name = |(method, _): &(Limited, _)| {
-            // Under one name, tickets and batches share their limit and their queue's bound.
+            // An equal read's tickets use the name of its batches, so that both share one limit and
+            // one queue bound.
             let suffix = if method.kind.merges_equal {
                 ""
             } else {

@@ -1,5 +1,6 @@
-//! What the head of a call says of its caller: whether it speaks gRPC, how long it waits, who
-//! it is, and whether it asks what becomes of its call.
+//! Reads the request head of a call for the dispatcher: its content type, its deadline, the
+//! caller's identity, and whether the caller asks for an explanation. Also normalizes the head
+//! before it is forwarded.
 
 use std::{sync::Arc, time::Instant};
 
@@ -20,18 +21,18 @@ use crate::{
     http2::escaped_authority,
 };
 
-/// The content type of every gRPC call. The name of an encoding may follow it.
+/// The prefix of every gRPC content type. The name of an encoding may follow it.
 const GRPC: &[u8] = b"application/grpc";
 
-/// When the caller stops waiting. Its time runs from the arrival of the call's head, not from
-/// that of the last byte.
+/// Returns the caller's deadline, from `grpc-timeout`. Call this when the head arrives: the timeout
+/// runs from then, not from the last byte of the body.
 pub(crate) fn deadline(headers: &HeaderMap) -> Option<Instant> {
     let timeout = timeout(headers)?;
     now().checked_add(timeout)
 }
 
-/// What follows `application/grpc` in the content type of a gRPC call, such as `+proto`. `None` if
-/// the request is no gRPC call, which is a POST of that type.
+/// Returns the part of the content type after `application/grpc`, such as `+proto`. Returns `None`
+/// unless the request is a POST with a gRPC content type.
 pub(crate) fn encoding(head: &Parts) -> Option<&[u8]> {
     if head.method != http::Method::POST {
         return None;
@@ -39,23 +40,24 @@ pub(crate) fn encoding(head: &Parts) -> Option<&[u8]> {
     after_grpc(&head.headers)
 }
 
-/// Whether these `headers` have one of gRPC's content types. gRPC-Web's are none.
+/// Returns whether `headers` have a gRPC content type. gRPC-Web's types do not count.
 pub(crate) fn is_grpc(headers: &HeaderMap) -> bool {
     after_grpc(headers).is_some()
 }
 
-/// The part of the content type after `application/grpc`, if it is one of gRPC's.
+/// Returns the part of the content type after `application/grpc`, or `None` if it is not a gRPC
+/// content type.
 fn after_grpc(headers: &HeaderMap) -> Option<&[u8]> {
     let content_type = headers.get(header::CONTENT_TYPE)?;
     let rest = content_type.as_bytes().strip_prefix(GRPC)?;
     matches!(rest, [] | [b'+' | b';', ..]).then_some(rest)
 }
 
-/// Moves what `host` says to `:authority`, unless that is there, and removes `host`.
+/// Removes the `host` header, and uses its value as `:authority` if the request has none.
 ///
-/// A proxy that was called over HTTP/1 may pass on `host` in place of `:authority`, or beside
-/// it (RFC 9113, 8.3.1). Servers that get both may refuse the call, and a batch would take
-/// `host` for metadata.
+/// A proxy that was called over HTTP/1 may pass on `host` instead of `:authority`, or in addition
+/// (RFC 9113, 8.3.1). Servers that get both may reject the call, and batching would treat `host` as
+/// metadata.
 pub(crate) fn take_host<B>(request: &mut Request<B>) {
     let Some(host) = request.headers_mut().remove(header::HOST) else {
         return;
@@ -71,11 +73,11 @@ pub(crate) fn take_host<B>(request: &mut Request<B>) {
     }
 }
 
-/// Takes from the head of a call what must not be passed on.
+/// Removes the parts of a call's head that must not be forwarded.
 ///
-/// HTTP/2 can do without `content-length`. A lifted body differs in length from the one that came,
-/// and Envoy closes the connection if that header is empty or there twice. Where the policy ignores
-/// hosts, the upstream is called by its own name, as it is with a batch.
+/// `content-length` is optional in HTTP/2. It would be wrong for a lifted body, and Envoy closes
+/// the connection if the header is empty or repeated. If the policy ignores authorities, the
+/// authority is removed too, so that the upstream is addressed by its own name, as for a batch.
 pub(crate) fn trim(head: &mut Parts, rules: &MetadataRules) {
     head.headers.remove(header::CONTENT_LENGTH);
     if !rules.by_authority()
@@ -85,36 +87,38 @@ pub(crate) fn trim(head: &mut Parts, rules: &MetadataRules) {
     }
 }
 
-/// The refusal of a call whose head HTTP/2 forbids (RFC 9113, 8.3.1), although ferry's own HTTP/2
-/// machine takes it. Passed on, it would cost others their calls: Envoy closes the connection.
+/// Returns the status with which to reject a call whose `:path` does not begin with `/`. HTTP/2
+/// forbids such a path (RFC 9113, 8.3.1), but ferry's HTTP/2 library accepts it. Forwarding it
+/// would fail other calls too, because Envoy closes the connection.
 pub(crate) fn malformed(uri: &Uri) -> Option<Status> {
     let path = uri.path_and_query().map_or("", PathAndQuery::as_str);
     (!path.starts_with('/')).then(|| Status::invalid_argument(":path: must begin with /"))
 }
 
-/// The call has metadata that no batch can carry, under this key.
+/// A metadata key that no batch can carry, so that its call must be sent unbatched.
 pub(crate) struct AloneKey(pub(crate) HeaderName);
 
-/// What a batch has to know of a caller.
+/// The information from a call's head that batching needs.
 pub(crate) struct Caller {
-    /// The metadata that identifies it.
+    /// The metadata and the client certificate that identify the caller.
     pub(crate) identity: Option<Arc<Identity>>,
-    /// The authority that its call is addressed to, where that counts.
+    /// The call's `:authority`, unless the policy ignores authorities.
     pub(crate) authority: Option<Authority>,
-    /// It asks what becomes of its call.
+    /// Whether the caller asks for an explanation of how its call was handled.
     pub(crate) wants_explain: bool,
-    /// Its span, if it has one that is recorded.
+    /// The caller's span, if its `traceparent` is sampled.
     pub(crate) trace: Option<TraceContext>,
-    /// It has a span that is not recorded.
+    /// Whether the call has a `traceparent` that is not sampled, or is invalid.
     pub(crate) is_unrecorded: bool,
     pub(crate) own: OwnMetadata,
-    /// How its message was compressed, if its batch is to keep that.
+    /// The compression of the request, if the batch must use the same.
     pub(crate) codec: Option<Codec>,
-    /// How its reply may be compressed.
+    /// A compression that the caller accepts for its reply.
     pub(crate) accepts: Option<Codec>,
 }
 
-/// Reads the metadata in one pass.
+/// Sorts the metadata in `head` by its role under `rules`. Fails with the first key that no batch
+/// can carry.
 pub(crate) fn caller(rules: &MetadataRules, head: &Parts) -> Result<Caller, AloneKey> {
     let authority = head.uri.authority().filter(|_| rules.by_authority());
     let (mut identity, mut own) = (None::<HeaderMap>, OwnMetadata::new());
@@ -131,7 +135,8 @@ pub(crate) fn caller(rules: &MetadataRules, head: &Parts) -> Result<Caller, Alon
             }
             Role::Dropped => {}
             Role::Ignored | Role::Own | Role::Id | Role::Trace | Role::Tags | Role::Baggage => {
-                // Most calls have one such field, and wait by the thousand.
+                // Allocate room for exactly one field at first: most calls have only one, and
+                // thousands of calls may be queued.
                 own.reserve_exact(usize::from(own.is_empty()));
                 own.push((name.clone(), value.clone(), role));
             }
@@ -173,7 +178,7 @@ pub(crate) fn caller(rules: &MetadataRules, head: &Parts) -> Result<Caller, Alon
     })
 }
 
-/// The values of the `headers` that name a call.
+/// Returns the values of the call id headers, such as `x-request-id`.
 pub(crate) fn ids<'a>(
     rules: &MetadataRules,
     headers: &'a HeaderMap,
@@ -183,7 +188,8 @@ pub(crate) fn ids<'a>(
     ids.map(|(_, value)| value.as_bytes())
 }
 
-/// The identity of a call that is in no batch, by the same rules as a batched call's.
+/// Returns the identity of a call outside a batch, from its identity headers and client
+/// certificate. Unlike [`caller`], this ignores baggage.
 pub(crate) fn identity(rules: &MetadataRules, head: &Parts) -> Option<Identity> {
     let is_own = |name: &HeaderName| rules.role(name.as_str()) == Role::Identity;
     let peer = head.extensions.get::<ClientCertificate>();
@@ -199,8 +205,8 @@ pub(crate) fn identity(rules: &MetadataRules, head: &Parts) -> Option<Identity> 
     ))
 }
 
-/// What a caller that asks is told of a call that was in no batch: that it was forwarded, or
-/// why it went `alone` and because of which metadata.
+/// Returns the explanation for a call that was in no batch: `forwarded`, or `alone` with the
+/// reason. If the reason is metadata, the explanation also names the key.
 pub(crate) fn explained(
     rules: &MetadataRules,
     headers: &HeaderMap,

@@ -1,44 +1,49 @@
-//! Decides what becomes of a call. ARCHITECTURE.md has this as a table. PURE.
+//! Decides whether a call is batched, sent outside a batch, or refused. PURE.
+//!
+//! The dispatcher calls [`decide`] for each call. ARCHITECTURE.md shows the rules as a table, under
+//! "The decision".
 
 use ferry_policy::{Fallback, Merge, RouteSpec};
 
-/// What a call turns out to be.
+/// The result of inspecting a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Finding {
-    /// Its method does not merge, so its message was not scanned.
+    /// The message was not scanned, as when the call's method does not merge.
     Unscanned,
-    /// It fails a check that refuses.
+    /// The call fails a check that refuses such calls.
     Invalid,
     NotGrpc,
     Unreadable,
     Oversized,
-    /// It can be read by the upstream, and cannot share a batch.
+    /// The call cannot share a batch, but the upstream may be able to serve it.
     Apart(Reason),
-    /// It could share a batch.
+    /// The call can share a batch.
     Mergeable,
 }
 
-/// Why a call of a method that merges is sent singly.
+/// Why a call is sent unbatched although its method merges.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reason {
-    /// Its message is not protobuf.
+    /// The message is not protobuf.
     Encoding,
-    /// ferry does not know its compression, or too many others wait to be decompressed.
+    /// ferry does not know the message's compression, or too many other messages wait to be
+    /// decompressed.
     Compressed,
     Unreadable,
     TooLarge,
-    /// The scanner's own reason, by its label.
+    /// The scanner or the route's check keeps the message out of batches, for the reason with this
+    /// label.
     Message(&'static str),
-    /// It has metadata that no batch can carry.
+    /// The call has metadata that no batch can carry.
     Metadata,
-    /// It would find no company in a window.
+    /// The call would find no other call to merge with.
     Unmerged,
     /// An operator has switched the bypass on.
     Bypass,
 }
 
 impl Reason {
-    /// Its name in metrics and explanations.
+    /// Returns the reason's label in metrics and explanations.
     pub(crate) const fn label(self) -> &'static str {
         match self {
             Self::Encoding => "encoding",
@@ -53,27 +58,29 @@ impl Reason {
     }
 }
 
-/// What the windows are like.
+/// The state of the method's windows when a call arrives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Windows {
-    /// Calls find company there.
+    /// Mergeable calls join the windows as usual.
     InUse,
-    /// The method's calls find no others to merge with, and the upstream can be reached.
+    /// The method's calls find no others to merge with, so they may skip the windows. Not used
+    /// while calls wait through an outage.
     Idle,
-    /// An operator has taken them out of the method's way.
+    /// An operator has switched the bypass on for the method.
     Bypassed,
 }
 
-/// What becomes of a call.
+/// How a call is handled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Decision {
     Batch,
-    /// With the reason, if its method merges.
+    /// Send the call outside a batch. The reason is set if its method merges.
     Single(Option<Reason>),
     Refuse,
 }
 
-/// In observe mode, this is what would have become of the call.
+/// Returns how to handle a call of `route`. In observe mode, the result is what ferry would do if
+/// the rule were enforced.
 pub(crate) fn decide(route: &RouteSpec, finding: Finding, windows: Windows) -> Decision {
     let unless = |fallback, reason| match fallback {
         Fallback::Forward => Decision::Single(Some(reason)),

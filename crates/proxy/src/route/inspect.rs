@@ -1,5 +1,5 @@
-//! Finds out what a call is: takes its message out of the frame, decodes it if it is compressed,
-//! checks it, and scans it by its method's plan.
+//! Inspects a call for the dispatcher: unframes and decompresses its message, validates it, and
+//! scans it with the method's plan. The resulting [`Finding`] is the input of `decide.rs`.
 
 use std::sync::Arc;
 
@@ -31,28 +31,28 @@ use crate::{
     learned::{Knowledge, MethodKnowledge},
 };
 
-/// The most compressed bytes that are decoded while the thread's other tasks wait: about ten
-/// milliseconds at worst.
+/// The largest compressed message, in bytes, that is decoded inline. That blocks the thread's other
+/// tasks for about ten milliseconds at worst.
 const SHORT: usize = 8 << 10;
 
-/// A finding, and what was learned on the way to it.
+/// The data that inspection yields in addition to the [`Finding`].
 #[derive(Default)]
 pub(crate) struct Inspected {
-    /// Its scanned message and its caller, if it is mergeable.
+    /// The scanned message and the caller, if the call is mergeable.
     pub(crate) call: Option<(Piece, Caller)>,
     pub(crate) knowledge: Option<Arc<Knowledge>>,
-    /// Its message, if that has the single form and it is not mergeable.
+    /// The message, if it has the single form and the call is not mergeable.
     pub(crate) single_form: Option<Bytes>,
-    /// How many entries it has; one if they were not read.
+    /// The call's number of entries, or 1 if they were not counted.
     pub(crate) entries: u32,
-    /// The metadata key that keeps it apart.
+    /// The metadata key that keeps the call out of batches.
     pub(crate) key: Option<HeaderName>,
-    /// What its caller is told if it is refused.
+    /// The status for the caller, if the call is refused.
     pub(crate) refusal: Option<Box<Status>>,
 }
 
 impl Inspected {
-    /// A call of which no more is known than this.
+    /// Returns the result for a call of which only `finding` and its `refusal` are known.
     pub(crate) fn only(finding: Finding, refusal: Option<Status>) -> (Finding, Self) {
         let refusal = refusal.map(Box::new);
         (
@@ -65,8 +65,9 @@ impl Inspected {
         )
     }
 
-    /// The body to send singly, if it is not the one that came: the batch form is the only one that
-    /// newer services know.
+    /// Returns the framed batch form of a call that arrived in the single form, or `None` for any
+    /// other call. An unbatched call is sent with this body, because newer services know only the
+    /// batch form.
     pub(crate) fn lifted(&self, plan: &Plan) -> Option<Bytes> {
         let piece = self.call.as_ref().map(|(piece, _)| piece);
         let single = piece.filter(|piece| piece.form() == Form::Single);
@@ -75,12 +76,13 @@ impl Inspected {
     }
 }
 
-/// What the `head` alone shows of a call that is to be merged, if anything.
+/// Returns a finding if the `head` alone rules out merging: the call is not gRPC, or its encoding
+/// is not protobuf.
 pub(crate) fn of_head(head: &Parts) -> Option<Finding> {
     match caller::encoding(head) {
         None => Some(Finding::NotGrpc),
         Some([] | [b';', ..]) => None,
-        // Any other encoding (`+json`) can be read only by the server that it is meant for.
+        // ferry cannot read other encodings, such as `+json`. Only the upstream can.
         Some(other) => match other.strip_prefix(b"+proto") {
             Some([] | [b';', ..]) => None,
             _ => Some(Finding::Apart(Reason::Encoding)),
@@ -88,7 +90,7 @@ pub(crate) fn of_head(head: &Parts) -> Option<Finding> {
     }
 }
 
-/// What it takes to scan the calls of one method.
+/// The state needed to scan the calls of one method.
 pub(crate) struct Scanning<'a> {
     pub(crate) route: &'a RouteSpec,
     pub(crate) plan: &'a Plan,
@@ -96,8 +98,8 @@ pub(crate) struct Scanning<'a> {
     pub(crate) knowledge: Option<&'a MethodKnowledge>,
 }
 
-/// Inspects the whole `body` of a gRPC call in protobuf of this `method`.
-/// What is decoded counts towards the `budget` of its client.
+/// Inspects the complete `body` of a protobuf gRPC call of `method`. Decompression is charged to
+/// the client's `budget`.
 #[inline]
 pub(crate) fn inspect(
     method: Scanning<'_>,
@@ -160,7 +162,8 @@ pub(crate) fn inspect(
     )
 }
 
-/// The check that every call of `route` must pass, whatever becomes of it, and whether it refuses.
+/// Returns the check that validates every call of `route`, batched or not, and whether a failure
+/// refuses the call. A check that only keeps calls out of batches is not returned.
 pub(crate) fn validation(route: &RouteSpec) -> Option<(Check, bool)> {
     let check = route
         .check
@@ -178,8 +181,11 @@ impl MethodRoute {
         }
     }
 
-    /// Checks the whole `body` of a call, whatever its content type says: the server does not look
-    /// at that. Returns the status to refuse it with. A body that cannot be read fails too.
+    /// Validates the complete `body` of a call, and counts a failure. Returns the status with which
+    /// to refuse the call, if it fails and the check refuses such calls.
+    ///
+    /// A body that cannot be read fails too. The content type is ignored, because the server
+    /// ignores it as well.
     pub(crate) fn validate(
         &self,
         headers: &HeaderMap,
@@ -205,13 +211,13 @@ impl MethodRoute {
 
 /// Why a body yields no message.
 enum Unread {
-    /// ferry does not know its encoding, or too many others wait to be decoded.
+    /// ferry does not know the compression, or too many other messages wait to be decompressed.
     Compressed,
     TooLarge(Status),
     Broken(Status),
 }
 
-/// The one message of `body`, decompressed.
+/// Returns the single message in `body`, decompressed to at most `bound` bytes.
 #[inline]
 fn message(
     body: &Bytes,
@@ -237,8 +243,8 @@ fn message(
         false => inflate(),
     };
     let inflated = inflated.ok_or(Unread::Compressed)?;
-    // A message that is refused may have been decoded up to its bound. One that decodes to
-    // little may have taken long all the same, so a nanosecond counts as a byte.
+    // Charge a failed message as `bound` bytes, since that much may have been decoded. A message
+    // can also be slow to decode but yield little, so charge at least one byte per nanosecond.
     let took = usize::try_from((now() - begun).as_nanos()).unwrap_or(bound);
     budget.spend_decoded(inflated.as_ref().map_or(bound, Bytes::len).max(took));
     inflated.map_err(|error| match error {
@@ -256,13 +262,13 @@ mod tests {
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
     async fn while_a_long_message_is_decoded_the_other_tasks_of_its_thread_go_on() {
         let mut body = frame::framed(&[0; 2 * SHORT]).to_vec();
-        body[0] = 1; // it is compressed
+        body[0] = 1; // the compressed flag
         let body = Bytes::from(body);
         let (other, heard) = mpsc::channel();
         let inspecting = tokio::spawn(async move {
             tokio::spawn(async move { other.send(()) });
             let mut went_on = false;
-            // Stands for a message that takes as long.
+            // Blocks the thread, as a slow decompression would.
             let encoding = || {
                 went_on = heard.recv_timeout(Duration::from_secs(10)).is_ok();
                 Encoding::Gzip

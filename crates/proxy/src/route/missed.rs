@@ -1,26 +1,29 @@
-//! Warns when a gateway forwards the batches of its sidecars, which another policy would merge.
+//! Warns when a gateway forwards batches from its sidecars that a different policy would let it
+//! merge. The dispatcher counts such batches here.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The warning comes with this call: a few may be an operator's own.
+/// The number of forwarded batches at which the warning is logged. A few may be an operator's
+/// manual calls.
 const MANY: u64 = 100;
 
 /// Why a batch is forwarded.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Missed {
-    /// The policy has its method only as another's `call`.
+    /// The policy names the batch method only under another rule's `call`, and has no rule for it.
     Unlisted,
-    /// Its sidecar may retry it under a write id.
+    /// The batch carries a write id, under which its sidecar may retry it.
     WriteId,
 }
 
-/// Counts such batches of one method, and warns once for each policy.
+/// Counts the forwarded batches of one method, and warns once for each loaded policy.
 #[derive(Debug, Default)]
 pub(crate) struct MissedBatches(AtomicU64);
 
 impl MissedBatches {
     pub(crate) fn count(&self, path: &str, why: Missed) {
-        // After the warning, calls no longer write to the counter that all threads share.
+        // Load first, so that after the warning no call writes to this counter, which all threads
+        // share.
         if self.0.load(Ordering::Relaxed) >= MANY
             || self.0.fetch_add(1, Ordering::Relaxed) + 1 != MANY
         {

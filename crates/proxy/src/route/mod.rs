@@ -1,5 +1,6 @@
-//! What becomes of a call. Its method resolves once to a route (`table`), its message is looked at
-//! (`inspect`), one function decides (`decide`), and a call outside a batch leaves by `single`.
+//! Routes the calls that the dispatcher receives. `table` looks up the method's route, `inspect`
+//! examines the message, and `decide` chooses whether to batch the call. `single` sends the calls
+//! that join no batch.
 
 mod admission;
 pub(crate) mod caller;

@@ -1,4 +1,5 @@
-//! The routes of a dispatcher, and the parts that they need beside the dispatcher's own.
+//! [`Router`] holds a dispatcher's routes and the shared state that they need, such as the limit
+//! and the counters. The dispatcher builds its lookup table (`table.rs`) from it.
 
 use std::sync::{Arc, OnceLock, atomic::AtomicBool};
 
@@ -12,7 +13,7 @@ use crate::{
     telemetry::{Requests, SeparatingKeys},
 };
 
-/// What is known of a method, and what audits it in observe mode.
+/// What ferry has learned about a method, and the sampler that audits the method in observe mode.
 pub type Guarded = (Arc<MethodKnowledge>, Option<Arc<Sampler>>);
 
 /// Where a call goes.
@@ -20,13 +21,13 @@ pub type Guarded = (Arc<MethodKnowledge>, Option<Arc<Sampler>>);
 pub enum Route {
     /// Into the windows of the policy's method with this index.
     Batch(usize),
-    /// To the upstream as it came, and observed as the method with this index.
+    /// Forwarded unchanged, and observed as the method with this index.
     Observe(usize),
-    /// To the upstream as it came.
+    /// Forwarded unchanged.
     Forward,
 }
 
-/// The paths that batch or are observed. Calls to any other path are forwarded.
+/// Maps paths to the methods that are batched or observed. Calls to any other path are forwarded.
 #[derive(Debug, Default)]
 pub struct Router {
     pub(super) routes: Routes,
@@ -37,30 +38,31 @@ pub struct Router {
     pub(crate) separating: Option<Arc<SeparatingKeys>>,
     pub(super) requests: Arc<Requests>,
     pub(super) bypass: BypassRules,
-    /// Made for the first call, when the dispatcher is complete.
+    /// Built on the first call, when the dispatcher's other parts are final.
     pub(crate) table: OnceLock<Table>,
 }
 
-/// What the operator's bypass does to the routes.
+/// How an operator's bypass affects the routes.
 #[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct BypassRules {
-    /// The switch; `None` if it has no effect.
+    /// The bypass switch, or `None` if the bypass has no effect.
     pub is_on: Option<Arc<AtomicBool>>,
-    /// The paths that it does not affect.
+    /// The paths that the bypass does not affect.
     pub stay_enforced: Vec<String>,
-    /// The paths whose calls keep their write ids, and with them their retries.
+    /// The paths whose calls keep their write ids during a bypass, and so can still be retried.
     pub with_write_ids: Vec<String>,
 }
 
-/// Counts the calls that fail a check which `refuses` them, or one which does not.
+/// The counter of calls that fail validation. There is one for checks that refuse such calls, and
+/// one for checks that only count them.
 #[derive(Clone, Debug)]
 pub struct Validator {
     pub(super) refuses: bool,
     pub(super) failures: IntCounter,
 }
 
-/// The clone may go into another dispatcher, so it makes its own table.
+/// The clone starts without a table, because it may be used in a different dispatcher.
 impl Clone for Router {
     fn clone(&self) -> Self {
         Self {
@@ -78,14 +80,15 @@ impl Clone for Router {
 }
 
 impl Router {
-    /// A router for these paths (`/package.Service/Method`), each with the
+    /// Creates a router that batches these paths (`/package.Service/Method`), each given with the
     /// index of its method.
     pub fn new<'a>(batched: impl IntoIterator<Item = (&'a str, usize)>) -> Self {
         let batched = batched.into_iter();
         Self::default().with(batched.map(|(path, method)| (path, Merge::Batch(method))))
     }
 
-    /// A router for the `routes` of a policy. Calls that fail a check count in `failures`.
+    /// Creates a router for the `routes` of a policy. Calls that fail a check are counted in
+    /// `failures`.
     #[doc(hidden)]
     pub fn of(routes: Routes, failures: &IntCounterVec) -> Self {
         let checks = routes
@@ -103,37 +106,39 @@ impl Router {
         .validating(validators)
     }
 
-    /// Observes calls to these paths as well, and forwards them.
+    /// Adds paths whose calls are observed and forwarded. A path's position in `observed` is the
+    /// index of its method.
     #[must_use]
     pub fn observing<'a>(self, observed: impl IntoIterator<Item = &'a str>) -> Self {
         let observed = observed.into_iter().enumerate();
         self.with(observed.map(|(method, path)| (path, Merge::Observe(method))))
     }
 
-    /// Counts the calls that fail a check.
+    /// Sets the counters for calls that fail a check.
     pub fn validating(self, validators: Vec<Validator>) -> Self {
         Self { validators, ..self }
     }
 
-    /// Has single calls take their permits from `admission`, if there is one.
+    /// Makes calls outside a batch take their permits from `admission`. `None` changes nothing.
     pub fn limiting(self, admission: Option<Admission>) -> Self {
         let admission = admission.or(self.admission);
         Self { admission, ..self }
     }
 
-    /// Has calls that skip the windows take their permits from `admission`, if there is one. It is
-    /// equivalent to `limiting`.
+    /// Makes calls that skip the windows take their permits from `admission`. This is equivalent to
+    /// `limiting`.
     pub fn passing(self, admission: Option<Admission>) -> Self {
         self.limiting(admission)
     }
 
-    /// Shows `separating` the metadata of the calls that are batched or observed.
+    /// Reports the metadata of batched and observed calls to `separating`.
     pub fn watching(self, separating: Arc<SeparatingKeys>) -> Self {
         let separating = Some(separating);
         Self { separating, ..self }
     }
 
-    /// Has methods merge only while this `knowledge` allows it.
+    /// Sets what ferry has learned about each method. A method merges only while its `knowledge`
+    /// allows that.
     #[doc(hidden)]
     pub fn guarded(self, knowledge: Vec<Guarded>) -> Self {
         Self { knowledge, ..self }
@@ -146,19 +151,19 @@ impl Router {
         Self { calls, ..self }
     }
 
-    /// Reports each single call that holds a permit to `requests`.
+    /// Reports to `requests` each call that holds a permit outside a batch.
     #[doc(hidden)]
     pub fn reporting_to(self, requests: Arc<Requests>) -> Self {
         Self { requests, ..self }
     }
 
-    /// Lets an operator take the windows and the limit out of the calls' way.
+    /// Sets the rules by which an operator can bypass the windows and the limit.
     #[doc(hidden)]
     pub fn bypassed_by(self, bypass: BypassRules) -> Self {
         Self { bypass, ..self }
     }
 
-    /// Whether HTTP/1 is passed on.
+    /// Returns whether HTTP/1 requests are forwarded.
     #[doc(hidden)]
     pub const fn speaks_http1(&self) -> bool {
         self.routes.http1
@@ -169,7 +174,7 @@ impl Router {
         self
     }
 
-    /// The route of a path.
+    /// Returns the route of `path`.
     #[must_use]
     pub fn route(&self, path: &str) -> Route {
         match self.routes.get(path).merge {

@@ -1,5 +1,7 @@
-//! The only way out for a gRPC call outside a batch: it waits for a connection, is admitted, and is
-//! sent. Its answer is then classified for the limit, and counted.
+//! Sends the gRPC calls that join no batch. The dispatcher uses this for all of them.
+//!
+//! A call waits for a connection and a permit if its route requires them, and is then forwarded.
+//! Its result is reported to the limit, and counted.
 
 use std::{
     error::Error,
@@ -28,33 +30,37 @@ use crate::{
     upstream::RemoteClient,
 };
 
-/// A call without a reply after this time is taken for an idle stream or a long poll, which delays no other.
+/// A forwarded call that has no response after this time stops counting as load. It is probably an
+/// idle stream or a long poll, which delays no other call.
 const IDLE_AFTER: Duration = Duration::from_secs(10);
 
-/// How a call gets past the limit.
+/// How a call was admitted past the limit.
 pub(crate) enum Admit {
+    /// The call needs no permit.
     Free,
-    /// Its method is limited.
+    /// The call's method is listed under `limited`, and this is its permit.
     Limited(Turn),
-    /// It has skipped its window, and stands for a batch of one.
+    /// The call has skipped its window, and holds the permit in place of a batch of one.
     Unmerged(Turn),
 }
 
-/// The wait of a call for its permit.
+/// The future of a call that queues for a permit.
 pub(crate) type Queued = BoxFuture<'static, Result<Admit, BatchError<Status>>>;
 
 impl MethodRoute {
-    /// Whether a call that comes now would wait for a connection.
+    /// Returns whether a call that arrives now would wait for a connection.
     pub(crate) fn is_in_outage(&self) -> bool {
         self.awaited().is_some_and(|client| !client.is_connected())
     }
 
-    /// The upstream, if calls wait for it through an outage.
+    /// Returns the upstream's client, if this route's calls wait for it through an outage.
     fn awaited(&self) -> Option<&RemoteClient> {
         self.spec.waits_for_ready.then(|| self.to.remote())?
     }
 
-    /// Lets a `call` of this batched `method` skip its window, if it gets a permit or can queue for one.
+    /// Lets a `call` of the batched `method` skip its window. Returns `None` if the call may have
+    /// another to merge with, or if it gets no permit at once. Only a distinct call of an equal
+    /// read may skip without a permit, and queue for one.
     pub(crate) fn skip(
         &self,
         method: usize,
@@ -65,11 +71,12 @@ impl MethodRoute {
         (self.distinct.is_some() || matches!(skipping, Skipping::Now(_))).then_some(skipping)
     }
 
-    /// How a call of this method is admitted. It `is_distinct` if it skips its window. `size` gives the flow and
-    /// the bytes of a whole unary call; any other call takes no permit.
+    /// Admits a call without waiting, if possible. `is_distinct` is set for a call of an equal read
+    /// that skips its window. `size` returns the call's flow and bytes. It is `None` unless the
+    /// call is unary and has fully arrived; other calls take no permit.
     ///
     /// # Errors
-    /// Its ticket, if it has to [`queue`](Self::queue).
+    /// Returns a ticket for [`queue`](Self::queue) if the call has to wait for a permit.
     pub(crate) fn admit(
         &self,
         deadline: Option<Instant>,
@@ -88,14 +95,15 @@ impl MethodRoute {
             admission.on_passed(method);
             return Ok(Admit::Free);
         };
-        // A distinct call has just been denied a permit.
+        // Do not try again for a distinct call: `skip` has just failed to get it a permit.
         let is_due = !is_distinct && deadline.is_none_or(|at| now() < at) && !self.is_in_outage();
         let ticket = Ticket::new(method, size(), deadline);
         let turn = is_due.then(|| admission.take_for(&ticket)).flatten();
         turn.map(Admit::Limited).ok_or(ticket)
     }
 
-    /// Waits for a permit. No call holds one through an outage, and none is shed for an outage.
+    /// Queues `ticket` for a permit. If the route waits for the upstream to be ready, the call
+    /// neither holds a permit through an outage nor is shed because of one.
     pub(crate) fn queue(self: Arc<Self>, ticket: Ticket, skip: Option<Skip>) -> Queued {
         Box::pin(async move {
             let admission = self.admission.as_ref().expect("it gave the ticket");
@@ -107,7 +115,7 @@ impl MethodRoute {
         })
     }
 
-    /// Sends one call that comes `from` this client.
+    /// Forwards one admitted call from the client connection `from`, and returns the response.
     pub(crate) async fn send<B>(
         self: Arc<Self>,
         request: Box<Request<B>>,
@@ -132,7 +140,8 @@ impl MethodRoute {
             waits_for_ready: self.spec.waits_for_ready,
             is_repeated: self.spec.is_repeated,
         };
-        // A stream may be silent for long, and must not keep the queue of an old policy alive.
+        // Keep only the forwarder, and drop `self` below. A long-lived stream must not keep an old
+        // policy's queue alive.
         let to = Arc::clone(&self.to);
         let turn = turn.map(|turn| turn.sent(&self.usual_time, &self.requests));
         let forwarded = match (&turn, &self.admission) {
@@ -149,7 +158,8 @@ impl MethodRoute {
     }
 }
 
-/// Counts a `forwarded` call as open until its `response` begins.
+/// Awaits `response`, and counts the `forwarded` call as in flight until the response begins, or
+/// for at most [`IDLE_AFTER`].
 async fn counted<R>(
     forwarded: Forwarded,
     deadline: Option<Instant>,
@@ -159,7 +169,8 @@ async fn counted<R>(
         drop(forwarded);
         return response.await;
     };
-    // At its deadline a call ends here, perhaps not upstream.
+    // After the deadline, the response may be ferry's own timeout, and the upstream may still be
+    // working. Record no latency then.
     if deadline.is_none_or(|at| now() < at) {
         forwarded.answered();
     }

@@ -1,4 +1,5 @@
-//! Remembers that a method without descriptors has answered with a stream, so that its calls are forwarded.
+//! Remembers that a method without descriptors has answered with a stream. The dispatcher then
+//! forwards the method's calls instead of merging them.
 
 use std::{
     sync::Mutex,
@@ -7,9 +8,11 @@ use std::{
 
 use ferry_layers::{clock::now, lock::lock};
 
-/// A unary reply that stalls looks the same, so the finding lapses.
+/// How long the method counts as streaming. The finding expires, because a stalled unary reply
+/// looks like a stream.
 const HOLDS: Duration = Duration::from_secs(60);
 
+/// The time until which one method counts as streaming, if it was ever seen to stream.
 #[derive(Debug, Default)]
 pub(crate) struct Streaming(Mutex<Option<Instant>>);
 

@@ -1,4 +1,5 @@
-//! Each method's route, with all that its calls need. A call looks its path up here, once.
+//! The dispatcher's routing table, which maps a path to its [`MethodRoute`]. Each call looks up its
+//! path once.
 
 use std::{
     sync::{
@@ -21,39 +22,44 @@ use crate::{
     telemetry::{CallCounters, MethodRequests},
 };
 
-/// One method's route.
+/// One method's route, with all the state that its calls need.
 #[derive(Debug)]
 pub(crate) struct MethodRoute {
     pub(crate) spec: RouteSpec,
-    /// Who takes its single calls.
+    /// Sends the calls that join no batch.
     pub(crate) to: Arc<Forwarder>,
-    /// Where they take permits, and its place among the limited methods.
+    /// Grants permits to the calls that join no batch.
     pub(crate) admission: Option<Admission>,
+    /// The method's index in `admission`, if it is a limited method.
     pub(super) limited: Option<usize>,
-    /// Its index in `admission` as an equal read, for the distinct calls of that read.
+    /// The method's index in `admission` as an equal read, for its distinct calls.
     pub(super) distinct: Option<usize>,
-    /// The recent latency of the single calls that take a permit.
+    /// The recent latency of the calls that take a permit outside a batch.
     pub(super) usual_time: Arc<UsualTime>,
-    /// Hears of those calls too, for the reports of an incident.
+    /// Tracks the calls that take a permit outside a batch, for incident reports.
     pub(super) requests: Arc<MethodRequests>,
-    /// Whether its calls may merge now, and what audits them if they are observed.
+    /// What ferry has learned about the method, which decides whether its calls may merge now.
     pub(crate) knowledge: Option<Arc<MethodKnowledge>>,
+    /// Audits the method in observe mode.
     pub(crate) sampler: Option<Arc<Sampler>>,
-    /// What its replies have shown.
+    /// What ferry has learned from the method's replies. The scan uses it.
     pub(crate) replies: Arc<Learned>,
     pub(crate) missed: MissedBatches,
     pub(crate) streaming: Streaming,
     pub(crate) calls: Option<Arc<CallCounters>>,
-    /// Counts the calls that fail its check.
+    /// Counts the calls that fail the route's check.
     pub(super) failures: Option<IntCounter>,
-    /// The operator's switch, unless the method's rule stays enforced.
+    /// The operator's bypass switch. `None` if there is none, or if the method's rule stays
+    /// enforced.
     bypass: Option<Arc<AtomicBool>>,
-    /// Whether ferry gives its writes ids.
+    /// Whether ferry adds write ids to the method's batches.
     pub(crate) has_write_ids: bool,
 }
 
 impl MethodRoute {
-    /// Whether its calls skip the windows, the limit and the observer now.
+    /// Returns whether the method's calls currently bypass the windows, the limit and the observer.
+    /// They do not if the upstream lacks the callers' own method, since only batches can serve them
+    /// then.
     #[inline]
     pub(crate) fn is_bypassed(&self) -> bool {
         let needs_batches = || {
@@ -67,7 +73,7 @@ impl MethodRoute {
             && !needs_batches()
     }
 
-    /// Whether its calls outside a batch wait for the limit now.
+    /// Returns whether the method's calls outside a batch currently wait for the limit.
     #[inline]
     pub(crate) fn is_limited(&self) -> bool {
         self.spec.admit.is_some() && !self.is_bypassed()
@@ -77,27 +83,28 @@ impl MethodRoute {
 /// The routes of one dispatcher.
 #[derive(Debug)]
 pub(crate) struct Table {
-    /// By length first. Few paths have the length of the one that is looked up, so it is compared
-    /// with few, which costs less than a hash of it.
+    /// The exact paths, sorted by length and then by text. Few paths have the same length, so a
+    /// binary search compares few strings, which is cheaper than hashing the path.
     methods: Vec<(Box<str>, Arc<MethodRoute>)>,
-    /// Whole services, and last the empty prefix.
+    /// The routes of whole services. The last has the empty prefix, which matches every path.
     prefixes: Vec<(Box<str>, Arc<MethodRoute>)>,
     pub(crate) http1: bool,
-    /// A batched call whose connection is lost gets UNAVAILABLE.
+    /// Whether a batched call whose connection is lost gets UNAVAILABLE.
     pub(crate) reports_lost: bool,
     pub(crate) max_connection_age: Option<Duration>,
     pub(crate) client_keep_alive: Option<Duration>,
-    /// How a shed call is answered, and with which message.
+    /// How to answer a shed call, and the message to use if the policy sets one.
     pub(crate) shed: (ShedAnswer, Option<Arc<str>>),
 }
 
-/// A dispatcher's public parts. Where a program has put one together, they hold its settings.
+/// The public parts of a dispatcher. If a program has assembled the dispatcher without a whole
+/// policy, the table takes its settings from these parts.
 pub(crate) struct Parts<'a> {
     pub(crate) forward: &'a Forwarder,
     pub(crate) health: Option<&'a Forwarder>,
     pub(crate) metadata: &'a MetadataRules,
     pub(crate) shed: ShedAnswer,
-    /// The plan and the largest message of a method.
+    /// Returns a method's plan and its maximum message size.
     pub(crate) plan_of: &'a dyn Fn(Merge) -> Option<(&'a Plan, usize)>,
 }
 
@@ -137,7 +144,8 @@ impl Table {
                 (None, Some((plan, _))) => Learned::new(plan),
                 (None, None) => Arc::default(),
             };
-            // Clients choose their paths, so only those of the table become labels.
+            // Clients can send any path, so use only the table's own paths as labels. That bounds
+            // the number of series.
             let label = if is_prefix(key) { "other" } else { key };
             let calls = router.calls.as_ref();
             let stays_enforced = router.bypass.stay_enforced.iter().any(|path| path == key);

@@ -1,4 +1,8 @@
-//! The permit of a call outside a batch, from its grant until the upstream is done with the call.
+//! [`Turn`] holds the permit of a call outside a batch, and reports the call's result to the limit.
+//! `admission.rs` creates it, and `single.rs` holds it while the call is in flight.
+//!
+//! If the caller leaves, the upstream may still be working on the call. The permit is then kept
+//! until the method's typical latency has passed.
 
 use std::{
     pin::Pin,
@@ -25,19 +29,20 @@ use crate::{
     telemetry::{MethodRequests, OpenRequest},
 };
 
-/// Why a permit goes back.
+/// Why a permit is returned.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum End {
     Status(Code),
-    /// An error that came too soon for the upstream to have done the work.
+    /// The call failed too quickly for the upstream to have done the work.
     Rejected(Code),
-    /// The call goes on without it.
+    /// The call has held the permit for too long, and continues without it.
     Hung,
 }
 
 impl End {
-    /// What the limit learns. An error after the work measures it as OK does, so that a method which only
-    /// fails has a limit too.
+    /// Returns the result to report to the limit. A non-transient error after the work counts as a
+    /// success, since its latency is a valid sample. A method that always fails thus gets a limit
+    /// too.
     pub(super) fn result(self) -> Result<(), Status> {
         match self {
             Self::Status(code) if !Topic::of(code).is_transient() => Ok(()),
@@ -47,16 +52,19 @@ impl End {
     }
 }
 
-/// What the batch of a ticket gives its call.
+/// The message that a queued call receives when its ticket gets a permit.
 #[derive(Debug)]
 pub(super) struct Grant {
+    /// Reports the end of the call, which returns the permit.
     pub(super) end: oneshot::Sender<End>,
+    /// A reply that is faster than this has skipped the upstream's work.
     pub(super) shortcut_below: Duration,
 }
 
+/// Where a call's permit is held.
 pub(super) enum Holder {
     Own(Permit),
-    /// The ticket's batch holds it until it is told of the call's end.
+    /// The ticket's batch holds the permit, until the [`Grant`] reports the end of the call.
     Ticket(Grant, Box<Answer<(), Status>>),
 }
 
@@ -77,10 +85,11 @@ impl Holder {
     }
 }
 
-/// A call's permit. Dropping it means that the caller has left.
+/// A call's permit. Dropping it before the response means that the caller has left.
 pub(crate) struct Turn {
     holder: Option<Holder>,
-    /// `None` if the call has a deadline.
+    /// Reports to the queue whether the caller waited for the answer or gave up. `None` if the call
+    /// has a deadline.
     waiter: Option<Waiter>,
     deadline: Option<Instant>,
     /// How long the call may hold the permit.
@@ -90,11 +99,11 @@ pub(crate) struct Turn {
     skip: Option<Skip>,
 }
 
-/// When a call was sent, and what its method takes.
+/// When a call was sent, and the usual latency of its method.
 struct Sent {
     at: Instant,
     usual: Arc<UsualTime>,
-    /// `None` once its answer has begun.
+    /// `None` once the response has begun.
     request: Option<OpenRequest>,
 }
 
@@ -120,7 +129,7 @@ impl Turn {
         self
     }
 
-    /// The call leaves now, to a method whose calls take this `usual` time.
+    /// Records that the call is sent now. `usual` is the usual latency of its method.
     pub(super) fn sent(mut self, usual: &Arc<UsualTime>, requests: &Arc<MethodRequests>) -> Self {
         self.sent = Some(Sent {
             at: now(),
@@ -130,8 +139,8 @@ impl Turn {
         self
     }
 
-    /// Holds the permit until the `response` begins, or for the timeout. The call then goes on
-    /// without one.
+    /// Awaits `response`, and holds the permit until the response begins. After `self.timeout`, the
+    /// permit is returned and the call continues without it.
     pub(super) async fn during<B>(
         mut self,
         mut response: Pin<&mut impl Future<Output = Response<B>>>,
@@ -166,13 +175,15 @@ impl Turn {
                 .map_or(Duration::ZERO, Holder::shortcut_below);
             match Topic::of(code) {
                 Topic::Success => sent.usual.on_answer(took, shortcut_below),
-                // To look for one record may be the call's whole work, so the limit judges it like OK.
+                // Looking up one record may be the call's whole work, so even a fast NOT_FOUND or
+                // ALREADY_EXISTS is reported like OK.
                 Topic::Record => {}
                 _ if took < shortcut_below => end = End::Rejected(code),
                 _ => {}
             }
         }
-        // At its deadline a call ends here, perhaps not upstream.
+        // An expired call may still be running at the upstream, so leave the permit for `drop` to
+        // return.
         let has_expired = Topic::of(code) == Topic::Time && self.is_past_deadline();
         if !has_expired && let Some(holder) = self.holder.take() {
             holder.release(end);
@@ -217,7 +228,7 @@ mod tests {
 
     use super::*;
 
-    /// Makes a call that gets `code` after `millis`. Returns the bound for shortcuts with which it left.
+    /// Makes a call that gets `code` after `millis` ms. Returns the `shortcut_below` of its permit.
     async fn call(limit: &LimitLayer, millis: u64, code: Code) -> Duration {
         let holder = Holder::Own(limit.try_unmerged(&Single(())).unwrap());
         let bound = holder.shortcut_below();

@@ -1,4 +1,5 @@
-//! The counters of suspended calls and of audits.
+//! The Prometheus counters for suspended merging and for audits. `Metrics::breakers` registers
+//! them.
 
 use prometheus::IntCounterVec;
 
@@ -10,7 +11,8 @@ pub struct BreakerMetrics {
 }
 
 impl BreakerMetrics {
-    /// Exports the series of the method with this `path` at zero, so that a first increase shows.
+    /// Exports the `doubt` and `different` series of the method with this `path` at zero, so that
+    /// their first increase is visible to `rate()`.
     pub fn start_at_zero(&self, path: &str) {
         self.suspended.with_label_values(&[path, "doubt"]);
         self.audits.with_label_values(&[path, "different"]);

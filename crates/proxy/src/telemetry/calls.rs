@@ -1,7 +1,8 @@
-//! Counts each call once, by its method and the status that its caller got.
+//! Counts each call once, by its method and the status that its caller got. The dispatcher uses
+//! this for all calls except health checks.
 //!
-//! The counters of entries cannot give the share of calls that succeed: a call may have many
-//! entries, and a batch may commit after its callers have left.
+//! The entry counters cannot give the calls' success rate: a call may have many entries, and a
+//! batch may commit after its callers have left.
 
 use std::sync::{Arc, OnceLock};
 
@@ -12,7 +13,7 @@ use tonic::Code;
 
 use super::metrics::Metrics;
 
-/// The code of a reply that has no status.
+/// The pseudo-code for a response without a gRPC status. Its label is `none`.
 pub(crate) const NO_STATUS: usize = STATUS_NAMES.len();
 
 impl Metrics {
@@ -26,7 +27,8 @@ impl Metrics {
     }
 }
 
-/// These have a series from the start, since `rate()` misses the value with which a series appears.
+/// The codes whose series are created at zero, because `rate()` misses the value with which a
+/// series first appears.
 const OUTAGE_CODES: [Code; 4] = [
     Code::Cancelled,
     Code::DeadlineExceeded,
@@ -34,7 +36,7 @@ const OUTAGE_CODES: [Code; 4] = [
     Code::Unavailable,
 ];
 
-/// The counters of one method. Any other code has a series from its first call on.
+/// The call counters of one method. A code outside [`OUTAGE_CODES`] gets its series on first use.
 #[derive(Debug)]
 pub(crate) struct CallCounters {
     family: IntCounterVec,
@@ -67,7 +69,8 @@ impl CallCounters {
     }
 }
 
-/// Counts one call. If it is dropped before the call has a status, the caller has left.
+/// Counts one call. If this is dropped before [`end`](Self::end), the caller has left, and the call
+/// counts as CANCELLED.
 #[derive(Debug, Default)]
 pub(crate) struct CallCount(Option<Arc<CallCounters>>);
 
@@ -76,7 +79,7 @@ impl CallCount {
         Self(counters)
     }
 
-    /// Only the first `code` counts.
+    /// Counts the call under `code`. Later calls of this function do nothing.
     #[inline]
     pub(crate) fn end(&mut self, code: usize) {
         if let Some(counters) = self.0.take() {

@@ -1,4 +1,6 @@
-//! Why a method's calls fail, and what to do. The log, `/plan` and the live page all use these words. PURE.
+//! The causes of a method's failing calls, and the advice for each. PURE.
+//!
+//! The log, `/plan` and the live page all print these texts.
 
 use std::{fmt, time::Duration};
 
@@ -7,11 +9,11 @@ use tonic::Code;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Cause {
-    /// Requests have been open for this long without any answer.
+    /// Requests have been in flight for this long without any answer.
     Silence(Duration),
-    /// Halves of batches that failed with `code` are this share of the requests.
+    /// Bisection of batches that failed with `code` makes up `percent` % of the requests.
     Bisection { percent: u32, code: Code },
-    /// The limit holds calls back.
+    /// The concurrency limit holds calls back.
     Limit {
         bottleneck: Bottleneck,
         /// Whether `upstream.limit.proxies: 1` could help.
@@ -19,12 +21,15 @@ pub(super) enum Cause {
     },
 }
 
-/// How far behind the limit a cause lies. A deeper one explains the others.
+/// How fundamental a cause is, from shallow to deep. A deeper cause explains the shallower ones, so
+/// it is reported in their place.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Depth {
-    /// A setting of the limit may help.
+    /// Tuning the limit may help.
     Limit,
+    /// No request has succeeded lately.
     Stall,
+    /// The upstream does not answer, or bisection takes up its requests.
     Requests,
 }
 
@@ -55,7 +60,7 @@ impl Cause {
         }
     }
 
-    /// The cause and its advice in one line, for the method with this `path`.
+    /// Returns the cause and its advice as one line, for the method with this `path`.
     pub(super) fn line(self, path: &str) -> String {
         format!(
             "{}: {self}. {}",

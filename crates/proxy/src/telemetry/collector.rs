@@ -1,7 +1,7 @@
-//! The connection to a collector: a tonic channel, with or without TLS.
+//! Creates the tonic channel over which `traces.rs` exports spans to an OpenTelemetry collector.
 //!
-//! TLS is set up from the same kind of files as for the upstream, so that renewed certificates
-//! are used from the next connection on. Tonic's own TLS reads them only once.
+//! TLS uses the same reloading configuration as for the upstream, so a renewed certificate applies
+//! from the next connection on. tonic's own TLS would read the files only once.
 
 use std::{io, sync::Arc, time::Duration};
 
@@ -17,17 +17,16 @@ use tonic::{
     transport::{Channel, Endpoint, Error},
 };
 
-/// How long making a connection may take.
+/// The timeout for connecting to the collector.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a collector may take to accept what it is sent. It is needed because the exporter's
-/// own timeout does not end a request that is under way.
+/// The timeout for one export request. The channel needs it because the exporter's own timeout does
+/// not cancel a request in flight.
 pub(super) const EXPORT_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a collector that was sent something may be silent before it is pinged, and how long
-/// it may take to answer the ping. If it does not, the connection is given up, and the next
-/// spans go over a new one.
+/// Both the HTTP/2 keepalive interval and its timeout, while a request is in flight. If a ping goes
+/// unanswered, the connection is closed, and the next export opens a new one.
 const KEEPALIVE: Duration = Duration::from_secs(2);
 
-/// Why a collector cannot be reached.
+/// Why the channel to a collector cannot be created.
 #[derive(Debug, thiserror::Error)]
 pub enum CollectorError {
     /// The endpoint is invalid.
@@ -38,10 +37,11 @@ pub enum CollectorError {
     Tls(#[from] TlsError),
 }
 
-/// The TLS of connections to a collector.
+/// The TLS configuration for connections to a collector.
 pub(super) type CollectorTls = Arc<ReloadingTls<ClientFiles, ClientConfig>>;
 
-/// A channel to the collector, which connects when it is first used; and its TLS, if it has any.
+/// Returns a channel to the collector, which connects on first use, and its TLS configuration, if
+/// any.
 pub(super) fn channel(
     to: &CollectorSettings,
 ) -> Result<(Channel, Option<CollectorTls>), CollectorError> {
@@ -49,7 +49,7 @@ pub(super) fn channel(
         .endpoint
         .authority()
         .expect("the policy's loader saw one");
-    // Given https, tonic would insist on its own TLS.
+    // Use `http` even for TLS: with `https`, tonic would require its own TLS configuration.
     let plain = Endpoint::from_shared(format!("http://{address}"))?;
     let endpoint = plain
         .connect_timeout(CONNECT_TIMEOUT)
@@ -81,8 +81,8 @@ async fn secured(
     Ok(TokioIo::new(connector.connect(name, socket).await?))
 }
 
-/// The metadata that is sent with every request, marked as sensitive so that its values are not
-/// shown.
+/// Returns `headers` as the metadata for every export request. The values are marked as sensitive,
+/// so that debug output hides them.
 pub(super) fn metadata(headers: &[SecretHeader]) -> MetadataMap {
     let mut metadata = MetadataMap::new();
     for header in headers {

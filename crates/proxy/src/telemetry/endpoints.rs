@@ -1,4 +1,5 @@
-//! Which endpoints of the upstream can be reached. This is read when somebody asks.
+//! The gauge that shows which of the upstream's endpoints are reachable. It is updated on demand,
+//! by [`EndpointMetrics::refresh`].
 
 use std::{collections::BTreeMap, fmt};
 
@@ -14,9 +15,9 @@ pub struct EndpointMetrics {
 }
 
 impl EndpointMetrics {
-    /// Sets the gauges to the present values.
+    /// Sets the gauges to the endpoints' current state.
     pub fn refresh(&self) {
-        self.up.reset(); // a reload may have taken endpoints away
+        self.up.reset(); // a reload may have removed endpoints
         for (endpoint, is_up) in (self.look)() {
             self.up.with_label_values(&[&endpoint]).set(is_up.into());
         }
@@ -30,7 +31,8 @@ impl fmt::Debug for EndpointMetrics {
 }
 
 impl Metrics {
-    /// Registers the gauge that shows which endpoints can be reached, as `look` has it.
+    /// Registers the gauge that shows which endpoints are reachable. `look` returns each endpoint's
+    /// name and whether it is up.
     ///
     /// # Errors
     /// If this registry already has it.

@@ -1,8 +1,8 @@
-//! Logs when spans are lost.
+//! Wraps the span exporter of `traces.rs`, to log lost spans at a limited rate.
 //!
-//! The SDK sends what it can and drops the rest. Its own log has two lines for each set of
-//! spans that a collector did not take, which is many lines a second under load. An operator
-//! needs one line now and then, with a number.
+//! The OpenTelemetry SDK drops the spans that it cannot export. Its own log has two lines for each
+//! failed export, which is many lines a second under load. An operator needs only an occasional
+//! line, with the number of lost spans.
 
 use std::{sync::Mutex, time::Duration};
 
@@ -15,10 +15,10 @@ use opentelemetry_sdk::{
 };
 use tokio::time::Instant;
 
-/// The time between two such log lines.
+/// The minimum time between two warnings about lost spans.
 const LOG_EVERY: Duration = Duration::from_secs(60);
 
-/// An exporter that logs what it has lost.
+/// A span exporter that logs how many spans it failed to export.
 #[derive(Debug)]
 pub(super) struct LossLoggingExporter<E> {
     exporter: E,

@@ -1,14 +1,18 @@
-//! What failing calls cost a batch method that refuses a whole batch for one of them. PURE.
+//! Estimates the cost of bisection, where one bad call fails its whole batch. PURE.
+//!
+//! Observe mode (`observed.rs`) uses this to predict the number of upstream requests.
 
-/// The mean number of upstream requests for a batch of `size` calls, if this `share` of calls fails and each
-/// batch with such a call is sent again in halves.
+/// Returns the mean number of upstream requests for a batch of `size` calls, if the fraction
+/// `share` of all calls is bad and each batch with a bad call is bisected. A batch of 8 takes 1
+/// request if no call is bad, and 1 + 2 + 4 + 8 = 15 if all are.
 pub(super) fn requests_for(size: f64, share: f64) -> f64 {
     let mut requests = 1.0;
     let mut parts = 1.0;
     while size / parts > 1.0 {
         let calls = size / parts;
         let fails = 1.0 - (1.0 - share).powf(calls);
-        // Of parts with fewer than two calls on average, only some have two halves.
+        // If the parts have fewer than two calls on average, only the fraction `calls - 1` of them
+        // can be split.
         requests += 2.0 * parts * fails * (calls - 1.0).min(1.0);
         parts *= 2.0;
     }

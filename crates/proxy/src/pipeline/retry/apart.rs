@@ -1,4 +1,5 @@
-//! Sends the calls of a failed batch apart: in halves, or each by itself.
+//! Splits a failed batch, and resends its calls in halves or unbatched. `Recovering::settle` and
+//! `isolate.rs` use this.
 
 use std::{collections::HashSet, sync::atomic::Ordering::Relaxed};
 
@@ -18,13 +19,16 @@ use crate::{
     },
 };
 
-/// Bisection leaves one part in so many of the callers' time. If a half hangs, those who come after it
-/// can then still be told that nothing was done for them.
+/// Bisection stops with `1 / SPARED` of the callers' time left. If one half hangs, the callers of
+/// the unsent halves can then still learn that their calls had no effect.
 pub(super) const SPARED: u32 = 16;
 
 impl<S: Below> Recovering<S> {
-    /// Finds each caller's own answer by halving: k entries at fault among n cost about
-    /// 2·k·log2(n) batches. `status` has rejected the calls of `share`.
+    /// Resends the calls of `share`, which failed with `status`, in two halves, and returns each
+    /// caller's answer. A half that is rejected is bisected again.
+    ///
+    /// Finding k bad entries among n takes about 2·k·log2(n) batches: 12 for one bad entry
+    /// among 64.
     pub(super) async fn bisect(&self, mut share: Share, status: &Status) -> Parts {
         let places = share.places.clone();
         if places.len() == self.batch.requests.len() {
@@ -34,7 +38,8 @@ impl<S: Below> Recovering<S> {
         share.bisected_on = Some(status.code());
         self.report_split(&share);
         if Failure::of(status).gateway_error() == Some(GatewayError::TooLarge) {
-            // Batches become smaller until they fit, so this one is no cost of merging.
+            // Later batches shrink until they fit, so do not count this request as a cost of
+            // merging.
             self.upstream_calls.fetch_sub(1, Relaxed);
         }
         obey(status, &share).await;
@@ -52,7 +57,8 @@ impl<S: Below> Recovering<S> {
         first
     }
 
-    /// The answers to the calls at these places, each of which is sent as its caller's own.
+    /// Resends each of `calls` unbatched, and returns the answers in the same order. Each item is a
+    /// call's index in the batch, and the reason to unbatch it.
     pub(super) async fn singly(&self, share: &Share, calls: &[(usize, Unbatched)]) -> Parts {
         let each = calls.iter().map(|&(place, why)| {
             self.send_part(Share {
@@ -71,11 +77,13 @@ impl<S: Below> Recovering<S> {
         parts
     }
 
-    /// Sends `share`, and answers its callers, who do not wait for the rest of their batch.
+    /// Sends `share`, recovers from any failure, and answers its callers without waiting for the
+    /// rest of the batch.
     async fn send_part(&self, share: Share) -> Parts {
         let (first, count) = (share.places.start, share.places.len());
         let is_half = share.unbatched.is_none();
-        // A single call is what the upstream would have got without ferry, so it needs no budget.
+        // An unbatched call needs no retry budget: the upstream would have received it without
+        // ferry too.
         let made = if is_half {
             self.send_when_allowed("bisect", &share).await
         } else {
@@ -83,16 +91,17 @@ impl<S: Below> Recovering<S> {
         };
         let Some(made) = made else {
             self.requests().on_lost(ferry_layers::clock::now());
-            // These calls have no answer, so merging has not saved them.
+            // These calls got no answer, so do not count them as requests that merging saved.
             self.upstream_calls.fetch_add(count as u64, Relaxed);
-            // What was said of the whole batch may be true of other callers alone.
+            // Do not return the batch's rejection, which may concern only other callers.
             let status = share.unknown.unwrap_or_else(not_sent_again);
             return vec![Err(BatchError::Upstream(status)); count];
         };
         self.upstream_calls.fetch_add(1, Relaxed);
         let parts: Vec<Result<Bytes, _>> = match self.settle(share.clone(), made).await {
             Ok(reply) => split_reply(reply, count),
-            // ferry has given these reads up, and their clients may retry them as they could after the 504.
+            // ferry stopped waiting for these reads. Return UNAVAILABLE, so that their clients may
+            // retry them, as they could have after the HTTP 504.
             Err(status) if share.lone_read == LoneRead::Served && is_given_up(&status) => {
                 vec![Err(BatchError::Upstream(not_sent_again())); count]
             }
@@ -110,10 +119,11 @@ impl<S: Below> Recovering<S> {
         parts
     }
 
-    /// Whether each of these `groups` must be answered before the next is sent, so that of two writes
-    /// on one key the later stays the later.
+    /// Returns whether `groups` must be sent one after another, each after the previous one is
+    /// answered. That keeps two writes to the same key in order.
     fn is_ordered<'a>(&self, groups: impl IntoIterator<Item = &'a [Call]>) -> bool {
-        // A write id covers all calls before its own.
+        // A write id also covers all earlier calls of its session, so the store must see the ids in
+        // order. Without a plan, the keys are unknown.
         let (None, Some(plan)) = (&self.session, &self.errors().plan) else {
             return true;
         };
@@ -132,7 +142,8 @@ impl<S: Below> Recovering<S> {
         })
     }
 
-    /// Reports that `share` was refused as a whole, and is resent in parts.
+    /// Reports to the batch layer that `share` failed as a whole, and that the batch is being
+    /// split.
     pub(super) fn report_split(&self, share: &Share) {
         self.report_refused(share);
         self.batch.report_bisected(now() - self.sent);
@@ -143,8 +154,8 @@ impl<S: Below> Recovering<S> {
     }
 }
 
-/// Waits as long as the `status` of a batch asks for, before its parts are sent. One that forbids a
-/// retry is about the same request, which no part is.
+/// Waits for the delay that `status` asks for, before the parts of its batch are sent. Ignores a
+/// negative pushback: it forbids repeating the request, but each part is a new request.
 pub(super) async fn obey(status: &Status, share: &Share) {
     if let Throttle::After(delay) = Throttle::of(status)
         && !delay.is_zero()
@@ -153,7 +164,7 @@ pub(super) async fn obey(status: &Status, share: &Share) {
     }
 }
 
-/// The status of calls that their batch did not answer, and that were not sent again.
+/// Returns the status for calls whose batch was rejected, and that could not be resent in time.
 fn not_sent_again() -> Status {
     Status::unavailable(
         "the batch was rejected, perhaps because of other calls, and this one could not be sent \

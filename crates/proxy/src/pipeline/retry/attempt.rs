@@ -1,4 +1,8 @@
-//! One attempt: it waits for its permit, leaves out callers who have left, and awaits its answer.
+//! Makes one resend for the retry layer: waits for a permit, drops the calls whose callers have
+//! left, sends the rest, and awaits the answer.
+//!
+//! A *share* is a contiguous range of a batch's calls that is resent together: the whole batch, a
+//! half, or one call.
 
 use std::{ops::Range, pin::pin, sync::Arc, time::Duration};
 
@@ -20,29 +24,32 @@ use crate::{
     },
 };
 
-/// How long other batches wait for the result of one that is sent again in turn.
+/// The longest that a resend holds its `RetryPermission`. Once the retry budget is spent, other
+/// batches wait for that permission.
 const TURN: Duration = Duration::from_millis(500);
 
-/// An attempt that was made.
+/// The result of one attempt.
 pub(super) struct Attempt {
     pub(super) answer: Result<BatchReply, Status>,
-    /// How many calls it was made with. One whose caller has left since may be the one at fault.
+    /// The number of calls that were sent. This includes calls whose callers have left since,
+    /// because one of those may have caused the failure.
     pub(super) calls: usize,
 }
 
-/// Some calls of a batch, and what has happened to them.
+/// A range of a batch's calls, and their history.
 #[derive(Clone)]
 pub(super) struct Share {
+    /// The indices of the calls in the batch.
     pub(super) places: Range<usize>,
-    /// Nothing is sent after this.
+    /// The deadline for resends. Nothing is sent after it.
     pub(super) end: Instant,
-    /// The status of an earlier attempt that may have taken effect. If a later one is refused, that
-    /// does not mean that nothing was done.
+    /// The status of an earlier attempt that may have been applied. If this is set, a later
+    /// rejection does not prove that the calls had no effect.
     pub(super) unknown: Option<Status>,
-    /// Why its one call leaves as its caller's own, if it does.
+    /// The reason to send the share's single call unbatched, or `None` to send a batch.
     pub(super) unbatched: Option<Unbatched>,
     pub(super) lone_read: LoneRead,
-    /// The status for which its batch was split, if it is a half.
+    /// The code that caused the bisection, if the share results from one.
     pub(super) bisected_on: Option<Code>,
 }
 
@@ -60,8 +67,9 @@ impl Share {
 }
 
 impl<S: Below> Recovering<S> {
-    /// Waits for a permit, then sends those calls of `share` again whose callers still wait. `None` if
-    /// nothing was sent, because nobody waited any more or it was too late.
+    /// Waits for a permit, resends the calls of `share` whose callers still wait, and awaits the
+    /// answer. Returns `None` if nothing was sent, because all callers had left or `share.end` had
+    /// passed.
     pub(super) async fn send(&self, share: &Share) -> Option<Attempt> {
         let (batch, places) = (&self.batch, &share.places);
         let mut below = self.below.clone();
@@ -84,7 +92,7 @@ impl<S: Below> Recovering<S> {
             session.mark(&mut attempt, places);
             receipt::ask(&mut Arc::make_mut(&mut attempt.requests)[0]);
         }
-        // In a task of its own it keeps its permit, even if nobody awaits its answer any more.
+        // Spawn the request, so that it keeps its permit even if this future stops waiting for it.
         let sent = tokio::spawn(below.call(attempt));
         drop(place);
         let sent = async move { sent.await.unwrap_or_else(|_| Err(unanswered())) };
@@ -102,7 +110,8 @@ impl<S: Below> Recovering<S> {
         Some(Attempt { answer, calls })
     }
 
-    /// Like `send`, but first waits for the retry budget, which counts the attempt under `reason`.
+    /// Waits until the retry budget allows a resend, and then calls [`send`](Self::send). The
+    /// resend is counted in the metrics under `reason`.
     pub(super) async fn send_when_allowed(&self, reason: &str, share: &Share) -> Option<Attempt> {
         if share.remains().is_zero() {
             return None;
@@ -113,14 +122,14 @@ impl<S: Below> Recovering<S> {
         let permission = permission.await?;
         let mut sending = pin!(self.send(share));
         let Ok(made) = tokio::time::timeout(TURN, &mut sending).await else {
-            // Perhaps only this one hangs, and the others wait for its result.
+            // This request may be the only one that hangs, so stop blocking the other batches.
             drop(permission);
             return sending.await;
         };
         let made = made?;
         permission.ended(match &made.answer {
             Ok(_) => true,
-            // An upstream that rejects the batch is at work.
+            // A rejection shows that the upstream is up, so it counts as an answer.
             Err(status) => {
                 is_too_large(status)
                     || self.errors().effect(Failure::of(status)) == Effect::Rejected
@@ -130,7 +139,8 @@ impl<S: Below> Recovering<S> {
     }
 }
 
-/// The code with which a request ended, as far as the upstream is concerned.
+/// Returns the status code to report for an upstream request. A request that ferry stopped waiting
+/// for counts as DEADLINE_EXCEEDED, although its callers get UNKNOWN.
 pub(super) fn code_of(answer: &Result<BatchReply, Status>) -> Code {
     match answer {
         Ok(_) => Code::Ok,
@@ -139,7 +149,7 @@ pub(super) fn code_of(answer: &Result<BatchReply, Status>) -> Code {
     }
 }
 
-/// Has the one call of `attempt` leave as its caller's own, with its own deadline and trace.
+/// Marks the single call of `attempt` to be sent unbatched, under its own deadline and trace.
 fn unbatch(attempt: &mut Batch<Call>, why: Unbatched) {
     let call = &mut Arc::make_mut(&mut attempt.requests)[0];
     let unasked = || Arc::new(CallRecord::unasked(Vec::new(), None, false));
@@ -148,12 +158,12 @@ fn unbatch(attempt: &mut Batch<Call>, why: Unbatched) {
     attempt.trace = None;
 }
 
-/// Waits for an attempt's answer as long as one attempt may take. After that the answer is awaited in
-/// the background, where the attempt keeps its permit.
+/// Awaits `answer` for at most the policy's `attempt_timeout`. After a timeout, the request
+/// continues in a background task, where it keeps its permit.
 ///
-/// The time starts when the batch is handed over to the upstream. A batch that still waits
-/// for a connection has not been attempted; sending it again would only queue another copy
-/// beside it, to be sent at the same moment.
+/// The timeout starts when the batch is handed over to the upstream. A batch that still waits for a
+/// connection has not been attempted: a retry would only queue a second copy, and both would be
+/// sent at the same moment.
 pub(super) async fn in_time<F>(
     answer: F,
     handed_over: &HandedOver,
@@ -172,7 +182,7 @@ where
         if let Some(answer) = answered_by(end, &mut answer).await {
             return answer;
         }
-        // An earlier attempt was handed over before this one began.
+        // Ignore a handover from before `began`, which belongs to an earlier attempt.
         let sent = handed_over.last().map(Instant::from_std);
         let sent = sent.filter(|sent| *sent >= began);
         let later = sent.unwrap_or_else(Instant::now) + timeout;

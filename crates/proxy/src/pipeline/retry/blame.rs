@@ -1,4 +1,6 @@
-//! Which errors of single calls would fail a batch, as one bisection shows. PURE.
+//! Infers from one bisection which error codes of single calls make a whole batch fail. PURE.
+//!
+//! `verdict.rs` passes these codes to the breaker, as the cause of the bisection's cost.
 
 use ferry_layers::wire::rules::Rules;
 use tonic::Code;
@@ -9,7 +11,7 @@ use crate::breaker::Codes;
 pub(super) struct Blame {
     /// The codes with which the batch and its halves were rejected.
     rejected: Codes,
-    /// The codes that OK replies gave to single entries.
+    /// The codes that OK replies reported for single entries. Such errors do not fail a batch.
     tolerated: Codes,
 }
 
@@ -26,13 +28,15 @@ impl Blame {
         self.rejected != Codes::default()
     }
 
-    /// The codes that fail a batch under these `rules`, if its calls ended with the codes `own`.
+    /// Returns the codes that make a batch fail under `rules`. `own` holds the codes with which the
+    /// individual calls ended.
     pub(super) const fn fatal(&self, rules: &Rules, own: Codes) -> Codes {
         let mut tolerated = self.tolerated;
         if rules.missing.is_some() {
             tolerated.insert(Code::NotFound);
         }
-        // A write's batch method may have one code, such as ABORTED, for the errors of all entries.
+        // A write's batch method may report every entry's error under one code, such as ABORTED. If
+        // no call ended with the batch's code, blame the calls' own codes.
         let has_own_code = !rules.read && !self.rejected.overlaps(own);
         let blamed = if has_own_code { own } else { self.rejected };
         blamed.without(tolerated)

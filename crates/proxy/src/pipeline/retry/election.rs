@@ -1,7 +1,9 @@
-//! Retries a batch sooner while ferry's own store elects a leader.
+//! Waits between the retries of a batch, and retries sooner while ferry's own store elects a
+//! leader.
 //!
-//! An election ends at any moment, so a long backoff is mostly wasted. Further tries fill each pause.
-//! They do not count as attempts, so the policy's attempts last as long as ever. The retry budget bounds them.
+//! An election can end at any moment, so most of a long backoff would be wasted. Extra tries are
+//! therefore made during the backoff. They do not count as attempts, so the policy's attempts span
+//! the same time as usual. The retry budget limits the extra tries.
 
 use std::time::Duration;
 
@@ -10,23 +12,25 @@ use tonic::{Code, Status};
 
 use crate::call::{is_from_upstream, rpc_status::Throttle};
 
-/// What the nodes of every release say when they have appended nothing for lack of a leader.
+/// The messages with which the store's nodes, in every release, report that they appended nothing
+/// because they have no leader.
 const LEADERLESS: [&str; 2] = [
     "the Raft group has no leader",
     "the Raft group's leader cannot be reached",
 ];
-/// The mean time between two tries.
+/// The mean time between two tries during an election.
 const PAUSE: Duration = Duration::from_millis(60);
 
-/// The pauses between the tries of one batch.
+/// The backoff state of one batch.
 #[derive(Default)]
 pub(super) struct Backoff {
-    /// When the next attempt that counts is due.
+    /// When the policy's backoff ends. Set only while extra tries are being made.
     due: Option<Instant>,
 }
 
 impl Backoff {
-    /// Waits for the next try after `status`, for which the policy has this `pause`. Returns whether it counts.
+    /// Sleeps until the next try after a failure with `status`. `pause` is the policy's backoff.
+    /// Returns whether the next try counts as an attempt; an extra try does not.
     pub(super) async fn wait(&mut self, pause: Duration, status: &Status) -> bool {
         let now = Instant::now();
         let earlier = self.due.take();

@@ -1,21 +1,29 @@
-//! Tells a read batch that outlasted a gateway for its size from one that met a stall. PURE.
+//! Judges whether a read batch hit a gateway's timeout because of its size. PURE.
 //!
-//! Splitting the second kind only adds requests for a server that is already behind.
+//! A timeout that the size does not explain is *stray*, and is taken for a stall of the server.
+//! `isolate.rs` does not split such a batch, since that would only add requests for a server that
+//! is already behind.
+//!
+//! For example, a batch of 5 entries was answered in 250 ms, which is 50 ms per entry. A timeout
+//! after 1 s is then expected for 30 entries (1.5 s of work), but stray for 12 (0.6 s).
 
 use std::time::{Duration, Instant};
 
-/// A stall without any answer explains further timeouts for this many times the gateway's timeout.
+/// After a stray timeout, further timeouts are stray too for this multiple of the gateway's
+/// timeout, or until a batch is answered.
 const STALL_TIMEOUTS: u32 = 5;
 
-/// Answers this many times quicker than the timeout say nothing: they may be cache hits, and such a server has room for halves.
+/// An answer is discarded as evidence if the timeout is more than this multiple of its latency. It
+/// may have been a cache hit, and a server that really is so fast has capacity for the halves.
 const QUICK: u32 = 10;
 
-/// What the answered batches of a method say about its timeouts.
+/// The time per entry of one method's answered batches, by which its timeouts are judged.
 #[derive(Debug, Default)]
 pub(super) struct EntryTime {
-    /// The one that took the least time for each entry.
+    /// The answered batch with the lowest time per entry.
     best: Option<Answered>,
-    /// When a stray timeout came, unless an answer has followed. Batches grow in a stall, so their size misleads.
+    /// When the current stall began, or `None` if a batch has been answered since. Batches grow
+    /// during a stall, so their size would wrongly explain their timeouts.
     stalled: Option<Instant>,
 }
 
@@ -34,8 +42,11 @@ impl EntryTime {
         self.stalled = None;
     }
 
-    /// Whether something else than its size made a batch of `entries` time out, which `took` this long.
-    /// Each new stall doubles the time of an entry, so that a server which has become slower is soon believed.
+    /// Returns whether the timeout of a batch of `entries`, after `took`, had a cause other than
+    /// the batch's size.
+    ///
+    /// Each new stall doubles the estimated time per entry, so that the estimate soon catches up
+    /// with a server that has become slower.
     pub(super) fn is_stray(&mut self, entries: u32, took: Duration, now: Instant) -> bool {
         if self
             .stalled

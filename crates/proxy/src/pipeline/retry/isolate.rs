@@ -1,9 +1,13 @@
-//! Finds out whether a shared read is unavailable or throttled because of some of its keys, or has
-//! outlasted a gateway because of its size.
+//! Resends single reads of a failed shared batch, to find out whether the batch itself caused the
+//! failure. The retry layer uses this in two cases:
 //!
-//! A few of its calls are sent apart, and the rest only if one of those succeeds. Batching is the
-//! remedy for overload, so all of that is paid from an allowance. It is paid back if the failures
-//! turn out to stick to their keys.
+//! - After UNAVAILABLE or RESOURCE_EXHAUSTED, only some keys may be affected. A few calls are
+//!   resent separately, and the rest only if one of them succeeds.
+//! - After HTTP 504, the batch may have been too large. One call is resent, and the batch is
+//!   bisected if that call is answered.
+//!
+//! These resends add load to an upstream that may be overloaded, so an [`Allowance`] limits them.
+//! Their cost is refunded if the failure turns out to be specific to a key, or to the batch's size.
 
 use std::{
     pin::pin,
@@ -32,16 +36,18 @@ use crate::{
     },
 };
 
-/// One entry may be resent for so many that callers have sent.
+/// The allowance permits one resent entry for every `COST` entries that callers send.
 const COST: i64 = 7;
-/// The most calls that are tried before one has succeeded, and that the allowance saves up for.
+/// The most calls to try while none has succeeded. It is also the burst size of the allowance, in
+/// entries.
 const TRIES: usize = 4;
-/// A failure sticks to its key if it repeats so often.
+/// A failure is attributed to its key if it recurs on this many further resends.
 const REPEATS: usize = 3;
-/// Callers get the error at once, rather than wait for a longer pushback.
+/// If the upstream asks for a delay this long or longer, the callers get the error at once.
 const MAX_PUSHBACK: Duration = Duration::from_secs(5);
 
-/// What the reads of one method have spent, in entries times [`COST`].
+/// The debt of one method's resends. Each resent entry adds [`COST`], and each entry of a new batch
+/// repays 1. No new isolation starts while the debt is `COST * TRIES` or more.
 #[derive(Debug, Default)]
 pub(super) struct Allowance(AtomicI64);
 
@@ -57,11 +63,14 @@ impl Allowance {
     }
 }
 
-/// Whether one key may have caused `status`, although its code is about the upstream.
+/// Returns whether `status` is an UNAVAILABLE or RESOURCE_EXHAUSTED from the upstream. These codes
+/// describe the whole server, but a single key may have caused them.
 fn may_be_of_one_key(status: &Status) -> bool {
     is_from_upstream(status) && matches!(Topic::of(status.code()), Topic::Outage | Topic::Overload)
 }
 
+/// Returns whether a resent call failed to get a real answer. An error about the call itself, such
+/// as NOT_FOUND, is a real answer.
 fn is_down(part: &Result<Bytes, BatchError<Status>>) -> bool {
     match part {
         Err(BatchError::Own(status)) => may_be_of_one_key(status),
@@ -70,7 +79,8 @@ fn is_down(part: &Result<Bytes, BatchError<Status>>) -> bool {
 }
 
 impl<S: Below> Recovering<S> {
-    /// The answers for the reads of `share`, which have failed with `status`.
+    /// Resends the reads of `share` separately after their batch failed with `status`, and returns
+    /// each caller's answer. Calls that are not resent get `status`.
     pub(super) async fn isolate(&self, share: Share, status: Status) -> Parts {
         let (batch, range) = (&self.batch, share.places.clone());
         let allowance = &self.rules.methods[batch.requests[0].method].allowance;
@@ -125,15 +135,18 @@ impl<S: Below> Recovering<S> {
         parts
     }
 
-    /// Sends one read of `share`, whose batch got HTTP 504 as this `status`, and bisects the others if
-    /// that one is served. `None` if it is not, or if the size cannot be the cause: in an outage or a stall,
-    /// bisection would double the calls.
+    /// Resends one read of `share` after its batch got HTTP 504 (`status`), and bisects the batch
+    /// if that read is answered.
+    ///
+    /// Returns `None` if the read fails or may not be resent, or if the batch's size does not
+    /// explain the timeout. In an outage or a stall, bisection would only double the requests.
     pub(super) async fn bisect_if_served(&self, share: &Share, status: &Status) -> Option<Parts> {
         let batch = &self.batch;
         let allowance = &self.rules.methods[batch.requests[0].method].allowance;
         let waiting = Vec::from_iter(still_waiting(batch, &share.places));
         let place = fastrand::choice(waiting)?;
-        // The other half of the time lets the callers retry before their deadlines.
+        // Wait for at most half of the remaining time, so that the callers can still retry before
+        // their deadlines.
         let patience = share.remains() / 2;
         let may_resend = matches!(Throttle::of(status), Throttle::After(pause) if pause < patience);
         let is_stray = self
@@ -168,8 +181,9 @@ impl<S: Below> Recovering<S> {
         Some(parts)
     }
 
-    /// No time is left for halves, so the others of `share` get `status`. If the `lone` read at `place` is
-    /// served after all, later batches are smaller.
+    /// Handles a `lone` read, at index `place`, that is too slow to leave time for bisection. The
+    /// other calls of `share` get `status` at once. If the read is answered after all, this reports
+    /// the batch as too large, so that later batches are smaller.
     async fn await_late_read(
         &self,
         share: &Share,
@@ -191,7 +205,8 @@ impl<S: Below> Recovering<S> {
         parts
     }
 
-    /// The answer to the one call of `share` by itself, or the `shared` status if it cannot be sent.
+    /// Resends the single call of `share`, and returns its answer. Returns the batch's `shared`
+    /// status if the call cannot be sent.
     async fn send_apart(&self, share: Share, shared: &Status) -> Result<Bytes, BatchError<Status>> {
         let Some(made) = self.send(&share).await else {
             return Err(BatchError::Upstream(shared.clone()));
@@ -217,14 +232,16 @@ fn asks_to_wait(part: &Result<Bytes, BatchError<Status>>) -> bool {
     matches!(part, Err(BatchError::Own(status)) if Throttle::of(status) != Throttle::After(Duration::ZERO))
 }
 
-/// The first failure among answers in the order of their sending, unless they look like overload:
-/// most have failed, or all after some point, as when a quota runs out.
+/// Returns the index of the first failure in `found`, whose answers are in the order of sending.
+/// Returns `None` if nothing failed, or if several failures look like overload: more than half of
+/// the calls failed, or all calls after some point did, as when a quota runs out.
 fn suspect(found: &Parts) -> Option<usize> {
     let (first, failed) = (
         found.iter().position(is_down)?,
         found.iter().filter(|it| is_down(it)).count(),
     );
-    // A failure that must not be repeated cannot be confirmed, so it has to be rarer.
+    // A failure with pushback is not resent, so it cannot be confirmed. Accept at most one such
+    // failure in five calls.
     let one_in = if asks_to_wait(&found[first]) { 5 } else { 2 };
     (failed == 1 || one_in * failed <= found.len() && first + failed < found.len()).then_some(first)
 }

@@ -1,4 +1,5 @@
-//! Tells the breaker what the recovery of a batch has shown.
+//! Reports the results of a batch's recovery to the breaker, and to the rest of what ferry learns
+//! about the method. `retry.rs` calls these functions.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -20,10 +21,12 @@ impl<S: Below> Recovering<S> {
         }
     }
 
-    /// Books the upstream calls that the batch has saved or cost, now that it has this `reply`.
+    /// Reports to the breaker how many upstream requests the batch saved or wasted, compared with
+    /// forwarding its `calls` calls. `reply` is the batch's final answer.
     pub(super) fn book_cost(&self, reply: &BatchReply, calls: usize) {
         let (calls, made) = (calls as u64, self.upstream_calls.load(Relaxed));
-        // After a timeout, batches become smaller or the stall ends. Single calls would only add load.
+        // Do not count a gateway's timeout against merging: batches shrink afterwards, or the stall
+        // ends. Suspending merging would only add load.
         if made > calls && !self.was_cut_off.load(Relaxed) {
             let what = "resending calls of its batches takes more calls than forwarding them";
             let blame = lock(&self.blame);
@@ -42,7 +45,9 @@ impl<S: Below> Recovering<S> {
         }
     }
 
-    /// Records that this number of `calls` get the `failure` of their batch.
+    /// Reports to the breaker that `calls` calls get their batch's `failure`. Ignores transient
+    /// failures, statuses that are not the upstream's, and the failure of a single call once the
+    /// method has worked.
     pub(super) fn book_failure(&self, failure: Failure<'_>, calls: usize) {
         let Some(knowledge) = self.batch.requests[0].knowledge() else {
             return;
@@ -61,7 +66,8 @@ impl<S: Below> Recovering<S> {
         self.book(&Event::failed(calls, self.sent, evidence));
     }
 
-    /// The upstream has refused a batch with `status`, and its calls are sent singly.
+    /// Records that the upstream rejected the batch with `status`, and that its calls are resent
+    /// unbatched.
     pub(super) fn book_unbatching(&self, status: &Status) {
         let Some(knowledge) = self.batch.requests[0].knowledge() else {
             return;
@@ -70,7 +76,8 @@ impl<S: Below> Recovering<S> {
         let mut unbatch_on = rules.unbatch_on.iter();
         let rule = unbatch_on.find(|rule| status.message().contains(&rule.message));
         if rule.is_some_and(|rule| rule.lower.is_some()) && self.batch.requests.len() > 1 {
-            // Batches become smaller until they fit, so this one is no cost of merging.
+            // Later batches shrink until they fit, so do not count this request as a cost of
+            // merging.
             self.upstream_calls.fetch_sub(1, Relaxed);
         }
         if matches!(cause(status), Some(Cause::NoBatchMethod)) {
@@ -78,7 +85,9 @@ impl<S: Below> Recovering<S> {
         }
     }
 
-    /// Returns what the callers of `share` get, whose batch failed with `status` over one of its records.
+    /// Handles a shared write that failed with `status` because of one of its records. Remembers
+    /// the calls of `share`, so that their retries go unbatched, and reports the failure to the
+    /// breaker. Returns the status for the callers.
     pub(super) fn book_conflict(&self, share: &Share, status: Status) -> Status {
         let calls = &self.batch.requests[share.places.clone()];
         let Some(knowledge) = calls[0].knowledge() else {
@@ -92,14 +101,17 @@ impl<S: Below> Recovering<S> {
         let evidence = Evidence::new(Trigger::Conflict, "a shared batch failed");
         let evidence = evidence.with_status(&status).see("on_error.bisect");
         self.book(&Event::failed(calls.len(), self.sent, evidence));
-        // Clients take the status for an answer about their own record, and often for success.
+        // Do not pass `status` on: each client would take it as an answer about its own record, and
+        // often as success.
         Status::unknown(
             "the upstream refused this call's batch because of one of its records, which may be \
              another call's; whether this call took effect is unknown. Call again for an answer of its own",
         )
     }
 
-    /// A shared reply reported an error with `code` for the call at `place`, which by itself got `own`.
+    /// Records whether an unbatched resend confirmed an error in a shared reply. The reply had
+    /// `code` for the call at index `place`, and the resend returned `own`. `had_company` says
+    /// whether the reply had other unconfirmed errors.
     pub(super) fn book_confirmation(&self, place: usize, code: i32, own: &Part, had_company: bool) {
         let call = &self.batch.requests[place];
         let Some(knowledge) = call.knowledge() else {
@@ -125,14 +137,15 @@ impl<S: Below> Recovering<S> {
             },
         };
         let agrees = own_code == Some(code);
-        // Only an error among others could have been a neighbour's.
+        // Agreement is evidence only if the reply had several errors, since only then could this
+        // error have been another entry's.
         if had_company || !agrees {
             knowledge.absences.on_confirmation(code, agrees);
         }
     }
 }
 
-/// The codes of the errors that the upstream gave to the callers of `reply`.
+/// Returns the codes of the upstream's own errors among the parts of `reply`.
 fn codes_in(reply: &BatchReply) -> Codes {
     let mut codes = Codes::default();
     if let BatchReply::Each(parts) = reply {
@@ -146,7 +159,7 @@ fn codes_in(reply: &BatchReply) -> Codes {
     codes
 }
 
-/// Whether some caller got a message, or an error of its own.
+/// Returns whether at least one caller got a message, or an error about its own call.
 fn is_answered(reply: &BatchReply) -> bool {
     match reply {
         BatchReply::Same(_) => true,
