@@ -1,22 +1,24 @@
-//! The clock of everything that is not pure; the pure cores take `now` as an argument.
+//! The clock and a timeout helper for the async drivers. The pure modules take `now` as an argument
+//! instead.
 
 use std::time::{Duration, Instant};
 
 use tokio::time::{timeout, timeout_at};
 
-/// A timer that fires so late shows that this process stood still.
+/// If a timer fires this late, the whole process is assumed to have been paused.
 pub const STANDSTILL: Duration = Duration::from_secs(1);
 
-/// The present time by tokio's clock, which a test can pause.
+/// Returns the current time by tokio's clock, which a test can pause.
 #[inline]
 pub fn now() -> Instant {
     tokio::time::Instant::now().into_std()
 }
 
-/// The `answer`, if it comes by `deadline`.
+/// Waits for `answer` until `deadline`, and returns `None` if it times out.
 ///
-/// After a standstill of this process all timers fire at once, before anybody has read what came
-/// meanwhile. The answer then has a moment more.
+/// After a pause of this process, all timers fire at once, before the replies that arrived
+/// meanwhile have been read. So if the timer fires at least [`STANDSTILL`] late, `answer` gets
+/// another `STANDSTILL` to complete.
 pub async fn answered_by<F: Future + Unpin>(
     deadline: tokio::time::Instant,
     mut answer: F,

@@ -1,4 +1,5 @@
-//! The bounds of a window, and of the queue of entries that wait. PURE.
+//! The settings of batching: the bounds of a window and of the queue, and how each kind of request
+//! is scheduled. The user supplies them through `Coalesce` and `BatchLayer`. PURE.
 
 use std::{
     num::NonZeroU32,
@@ -7,14 +8,15 @@ use std::{
 
 use crate::limit::Profile;
 
-/// When a partial window may close.
+/// When a window that is not full may close, that is, become ready to be sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Close {
-    /// At once when the upstream is idle, otherwise at the upstream's pace, and after the
+    /// Close at once if the upstream is idle, otherwise at the upstream's pace, and after the
     /// linger at the latest. The algorithm `little` ignores the linger.
     Adaptive,
-    /// Only when it is full, when the linger has elapsed, when an entry's deadline is near, or
-    /// when intake has ended. The algorithm `little` may hold it longer while the upstream queues.
+    /// Close only when the window is full, the linger has elapsed, an entry's deadline is near, or
+    /// the service is draining. The algorithm `little` may hold the window longer while requests
+    /// queue at the upstream.
     Fixed,
 }
 
@@ -25,15 +27,15 @@ pub struct WindowSettings {
     pub max_entries: NonZeroU32,
     /// The most payload bytes that a batch may hold.
     pub max_bytes: usize,
-    /// The longest a window's first entry waits for company. It must be shorter than
+    /// How long a window's first entry waits for further entries, at most. It must be shorter than
     /// [`QueueSettings::max_wait`], or entries are shed before their window closes.
     pub linger: Duration,
-    /// When a partial window may close.
+    /// When the window may close although it is not full.
     pub close: Close,
 }
 
 impl Default for WindowSettings {
-    /// Generous bounds, within which the load decides how large batches get.
+    /// Returns generous bounds, so that the load decides how large batches get.
     fn default() -> Self {
         Self {
             max_entries: NonZeroU32::new(500).expect("500 is not zero"),
@@ -44,14 +46,15 @@ impl Default for WindowSettings {
     }
 }
 
-/// The bounds of what waits in front of one upstream.
+/// The bounds of the queue of entries that wait for one upstream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct QueueSettings {
-    /// The longest that an entry may wait, unless its deadline is earlier. Where batches
-    /// are slow it may wait longer: for as long as two and a half batches take.
+    /// The longest that an entry may wait, unless its deadline is earlier. If batches are slow, the
+    /// bound rises to 2.5 times a batch's latency.
     pub max_wait: Duration,
-    /// The most bytes that may wait, [`Weight::overhead`](super::Weight::overhead) included.
-    /// An entry that finds nothing of its kind waiting is let in whatever its size.
+    /// The most bytes that the waiting entries of one kind may hold,
+    /// [`Weight::overhead`](super::Weight::overhead) included. If no entry of its kind is waiting,
+    /// an entry is admitted whatever its size.
     pub max_bytes: usize,
 }
 
@@ -67,28 +70,31 @@ impl Default for QueueSettings {
 /// How long the requests of a kind may wait.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Wait {
-    /// For [`QueueSettings::max_wait`], which is a default for a queue that moves.
+    /// Up to [`QueueSettings::max_wait`], where that is only a default. It does not cut short a
+    /// wait for the pace.
     #[default]
     Default,
-    /// For `max_wait`, which the operator has chosen.
+    /// Up to `max_wait`, which the operator has set explicitly. It also bounds a wait for the pace.
     Written,
-    /// As long as their callers do. `max_wait` is only the interval at which those who left are removed.
+    /// As long as their callers wait. `max_wait` is only the interval at which cancelled and
+    /// expired requests are removed.
     WhileCallerWaits,
 }
 
-/// When a batch is given up.
+/// When a batch that has been sent times out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Timeout {
-    /// After this time, whatever its callers' deadlines.
+    /// After this time, even if its callers' deadlines are later.
     Always(Duration),
-    /// After this time, or at its callers' last deadline if that is later.
+    /// After this time if none of its callers has a deadline. A caller's later deadline extends the
+    /// time.
     WithoutDeadline(Duration),
-    /// At its callers' deadlines only.
+    /// Only at its callers' deadlines.
     Never,
 }
 
 impl Timeout {
-    /// How long a batch may take if its callers have no deadline.
+    /// Returns how long a batch may take if its callers have no deadline, or `None` for no limit.
     #[must_use]
     pub const fn without_deadline(self) -> Option<Duration> {
         match self {
@@ -104,22 +110,23 @@ impl Timeout {
 pub struct KindSettings {
     /// How long its requests may wait.
     pub wait: Wait,
-    /// With `None`, [`Coalesce::timeout`](super::Coalesce::timeout) decides.
+    /// The timeout of its batches. With `None`, [`Coalesce::timeout`](super::Coalesce::timeout)
+    /// decides.
     pub timeout: Option<Timeout>,
-    /// The highest goes first.
+    /// Batches of a higher priority are sent first.
     pub priority: u8,
-    /// Whether a batch costs about what one request does.
+    /// Whether a batch costs the upstream about as much as a single request.
     pub cheap_entries: bool,
-    /// The estimates with which the default rule starts.
+    /// The estimates from which the default limit algorithm starts.
     #[doc(hidden)]
     pub profile: Option<Profile>,
-    /// Whether a batch is one request that all of its callers have made.
+    /// Whether only equal requests are merged, so that a batch is sent as one request.
     #[doc(hidden)]
     pub merges_equal: bool,
 }
 
 impl KindSettings {
-    /// Settings with the lowest priority and no timeout of their own.
+    /// Returns settings with the lowest priority and no timeout of their own.
     #[must_use]
     pub const fn new(wait: Wait, cheap_entries: bool) -> Self {
         Self {
@@ -133,13 +140,13 @@ impl KindSettings {
     }
 }
 
-/// `span` after `moment`, or a century after it if that cannot be represented.
+/// Returns `moment + span`, or a century after `moment` if the sum overflows.
 pub(super) fn after(moment: Instant, span: Duration) -> Instant {
     const FAR: Duration = Duration::from_secs(100 * 365 * 24 * 3_600);
     moment.checked_add(span).unwrap_or_else(|| moment + FAR)
 }
 
-/// The earlier of two moments; `None` is later than any.
+/// Returns the earlier of two instants. `None` stands for never.
 pub(super) fn earlier(a: Option<Instant>, b: Option<Instant>) -> Option<Instant> {
     match (a, b) {
         (Some(a), Some(b)) => Some(a.min(b)),

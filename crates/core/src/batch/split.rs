@@ -1,22 +1,24 @@
-//! How one answer to a batch becomes one part for each entry.
+//! Splits the reply to a batch into one part for each request. The response type of the service
+//! below a `BatchLayer` must implement [`Split`].
 
 use super::BatchError;
 
-/// An upstream's answer to a batch.
+/// An upstream's reply to a batch.
 ///
-/// If it does not divide into exactly one part for each request, every caller gets an
-/// error: nobody ever gets the whole answer, or a neighbour's part. A single entry may get
-/// an error of its own in place of its part, which does not affect its neighbours.
+/// If the reply does not split into exactly one part for each request, every caller gets an error:
+/// no caller ever gets the whole reply, or another caller's part. A single request may get an error
+/// in place of its part, which does not affect the other requests.
 pub trait Split<E> {
-    /// What one caller gets.
+    /// The part of the reply that one caller gets.
     type Part;
 
-    /// Whether the time until this answer shows how long batches take. A refusal may come at once.
+    /// Returns whether this reply's latency shows how long batches take. The latency of a rejection
+    /// does not, since a rejection may arrive at once.
     fn measures_work(&self) -> bool {
         true
     }
 
-    /// Divides the answer into its parts, in the order of the batch's requests.
+    /// Splits the reply into its parts, in the order of the batch's requests.
     ///
     /// # Errors
     /// [`BatchError::Unsplittable`] if there are not exactly `requests` parts.
@@ -45,10 +47,10 @@ impl<T: Send, E> Split<E> for Vec<T> {
     }
 }
 
-/// An answer of which every caller gets a copy.
+/// A reply of which every caller gets a copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Replicate<T>(
-    /// What each caller gets.
+    /// The value that each caller gets.
     pub T,
 );
 

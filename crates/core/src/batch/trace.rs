@@ -1,14 +1,14 @@
-//! The trace context of a batch or a caller: the W3C's Trace Context, level 1, as in a
-//! `traceparent` header. PURE.
+//! Parses and formats the `traceparent` header (W3C Trace Context, level 1), which identifies the
+//! span of a batch or of a caller. PURE.
 
 use std::fmt;
 
 /// The length of a `traceparent` of version 00, in bytes.
 const LENGTH: usize = 55;
-/// The flag that says that the span is recorded.
+/// The `sampled` trace flag, which says that the span is recorded.
 const SAMPLED: u8 = 1;
 
-/// A span that is recorded, here or by the caller.
+/// The IDs of a sampled span, whether this process or the caller records it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct TraceContext {
     /// The ID of the trace; not 0.
@@ -18,13 +18,13 @@ pub struct TraceContext {
 }
 
 impl TraceContext {
-    /// Reads a `traceparent`. Returns `None` if it is malformed or its span is not
-    /// recorded: a link to such a span would lead nowhere.
+    /// Parses a `traceparent`. Returns `None` if it is malformed, or if its span is not sampled: a
+    /// link to such a span would lead nowhere.
     #[must_use]
     pub fn sampled(traceparent: &[u8]) -> Option<Self> {
         let (version, rest) = traceparent.split_at_checked(2)?;
         let is_first = version == b"00";
-        // A later version may be longer, with a dash before the rest.
+        // A later version may append fields, after a dash.
         let longer = traceparent.get(LENGTH);
         if version == b"ff" || is_first && longer.is_some() || longer.is_some_and(|c| *c != b'-') {
             return None;
@@ -51,7 +51,7 @@ impl fmt::Display for TraceContext {
     }
 }
 
-/// Lower-case digits only, as the W3C requires.
+/// Parses a hexadecimal number. Accepts only lower-case digits, as the specification requires.
 fn hex(digits: &[u8]) -> Option<u128> {
     digits.iter().try_fold(0_u128, |all, digit| {
         let value = match digit {

@@ -1,29 +1,32 @@
-//! What entries weigh: in a batch, in memory, and as a part of a batch. PURE.
+//! Measures waiting requests in entries, in bytes of memory, and in fractions of a batch. The
+//! windows and the queue's admission control add these measures up. PURE.
 //!
-//! Methods whose windows differ in size wait in front of one upstream, so the number of
-//! waiting entries does not tell how long they take to leave. Instead, each entry counts as
-//! the part of a batch that it fills in its own window.
+//! Methods with different window sizes share one upstream, so the number of waiting entries does
+//! not say how long they take to send. Instead, each entry counts as the fraction of a batch that
+//! it fills in its own window. For example, with bounds of 500 entries and 1 MiB, a small entry is
+//! 1/500 of a batch, and an entry of 256 KiB is a quarter.
 
 use std::ops::{AddAssign, Sub, SubAssign};
 
 use super::WindowSettings;
 
-/// What a request adds to a batch. A request that is itself a batch counts as the entries in it.
+/// The size that a request adds to a batch. A request that is itself a batch counts as the entries
+/// in it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Weight {
-    /// Entries, at least 1.
+    /// The number of entries, at least 1.
     pub entries: u32,
-    /// Bytes that it keeps in memory while it waits, beside the payload.
+    /// The bytes of memory that the request holds while it waits, beyond its payload.
     pub overhead: u32,
     /// Payload bytes.
     pub bytes: usize,
 }
 
-/// A full batch, in the unit in which parts of batches are added up. Parts are rounded up,
-/// so that the entries of a full window add up to a whole batch.
+/// One full batch, in the fixed-point unit of fractions of a batch. Fractions are rounded up, so
+/// that the entries of a full window add up to at least `FULL`.
 pub(super) const FULL: u64 = 1 << 32;
 
-/// The parts of a batch that one entry and one byte fill.
+/// The fractions of a batch that one entry and one byte fill, in units of `1 / FULL`.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Scale {
     entry: u64,
@@ -39,8 +42,8 @@ impl Scale {
         }
     }
 
-    /// Whether entries like this one fill a window by bytes before they fill
-    /// it by count.
+    /// Returns whether requests of this `weight` fill a window by bytes before they fill it by
+    /// count.
     pub(super) const fn is_large(self, weight: Weight) -> bool {
         self.by_bytes(weight) > self.by_count(weight)
     }
@@ -50,13 +53,14 @@ impl Scale {
         Amount {
             entries: u64::from(weight.entries),
             bytes: weight.bytes as u64 + u64::from(weight.overhead),
-            // An entry that is larger than a batch leaves as one batch.
+            // A request that exceeds the window's bounds is still sent as one batch.
             batches: part.min(FULL),
             flow: 0,
         }
     }
 
-    // Both factors fit 32 bits, so this cannot overflow: no message is larger than 4 GiB.
+    // These products cannot overflow: the scale is at most 2^32, and the other factor fits 32 bits,
+    // since no message is larger than 4 GiB.
     const fn by_count(self, weight: Weight) -> u64 {
         self.entry.wrapping_mul(weight.entries as u64)
     }
@@ -66,21 +70,21 @@ impl Scale {
     }
 }
 
-/// `FULL / parts`, rounded up. Every call computes it, and a division of 32 bits costs a
-/// third of one of 64 bits, which dividing `FULL` itself would need.
+/// Returns `FULL / parts`, rounded up. This runs for every request, so it uses a 32-bit division,
+/// which costs a third of the 64-bit one that dividing `FULL` itself would need.
 const fn part(parts: u32) -> u64 {
     (u32::MAX / parts) as u64 + 1
 }
 
-/// How much waits: one entry, or a whole window.
+/// The size of one waiting request, or of all requests in a window.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Amount {
     pub(super) entries: u64,
     /// Bytes in memory.
     pub(super) bytes: u64,
-    /// In units of which [`FULL`] are one batch.
+    /// The fraction of a batch, where [`FULL`] is one batch.
     pub(super) batches: u64,
-    /// Whose it is. Sums and differences keep that of their left side.
+    /// The flow that the requests belong to. Sums and differences keep the left operand's flow.
     pub(super) flow: u8,
 }
 

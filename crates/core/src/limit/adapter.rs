@@ -1,14 +1,15 @@
-//! Serves the methods of [`Rule`] that only users' own rules need: `align`, `gap`, `is_open`, `spread`
-//! and `entries`. No other file calls them. PURE.
+//! Implements the limiter's side of the [`Rule`] methods that only user-defined rules need:
+//! `align`, `gap`, `is_open`, `spread` and `entries`. The limiter calls them only through this
+//! file. PURE.
 
 use std::time::{Duration, Instant};
 
 use super::{BatchSize, BoundBy, Rule};
 
-/// The state that those methods need, for one class.
+/// The state that `Rule::gap` and `Rule::spread` need, for one class.
 #[derive(Debug, Default)]
 pub(super) struct Adapter {
-    /// No batch leaves before this moment, because of [`Rule::gap`].
+    /// No batch is sent before this time, because of [`Rule::gap`].
     pub(super) gap_until: Option<Instant>,
     entries_in_flight: u64,
 }
@@ -44,8 +45,12 @@ impl Adapter {
         self.entries_in_flight -= u64::from(entries);
     }
 
-    /// Spreads the `waiting` entries and those in flight over the rule's width. The batch itself is
-    /// among the `batches` in flight.
+    /// Returns the size of the next batch, or `None` if the rule does not spread entries. The
+    /// `waiting` entries and those in flight are divided evenly over the rule's width, which is a
+    /// number of batches. `batches` is the number in flight, including this one.
+    ///
+    /// For example, with a width of 4, 100 entries waiting and one other batch of 20 in flight, the
+    /// share is 120 / 4 = 30 entries.
     pub(super) fn batch_size(
         &self,
         rule: &dyn Rule,

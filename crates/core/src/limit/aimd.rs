@@ -1,20 +1,23 @@
-//! Additive increase, multiplicative decrease. PURE.
+//! The limit algorithm `aimd`: additive increase, multiplicative decrease. PURE.
 //!
-//! This follows Netflix's concurrency-limits: +1 for each answer while at least half of the
-//! limit is used, ×0.9 for a drop or an answer slower than five seconds. It needs drops to
-//! find a limit. If the upstream queues instead of refusing, the limit climbs until answers
-//! take those five seconds.
+//! This follows Netflix's concurrency-limits. Each reply adds 1 to the limit, if at least half of
+//! the limit is in use. A *drop* (a timeout, or an exhausted or unavailable upstream) or a reply
+//! slower than five seconds multiplies it by 0.9. For example, a success raises 20 to 21, and a
+//! drop then lowers that to 18.
+//!
+//! The algorithm needs drops to find a limit. If the upstream queues requests instead of rejecting
+//! them, the limit climbs until replies take five seconds.
 
 use std::time::Duration;
 
 use super::rule::{Bounds, PUBLISHED_FIRST, Rule, Sample};
 
-/// The part of the limit that is left after a drop.
+/// The factor by which a drop multiplies the limit.
 const BACK_OFF: f64 = 0.9;
-/// An answer that takes longer counts as a drop.
+/// A reply that takes longer than this counts as a drop.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// One step up, a tenth down.
+/// Raises the limit by one for a reply, and cuts it by a tenth for a drop.
 #[derive(Debug)]
 pub(super) struct Aimd {
     bounds: Bounds,

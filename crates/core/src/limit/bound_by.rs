@@ -1,10 +1,11 @@
-//! The reasons why a batch is no larger. PURE.
+//! The reasons why a batch is no larger. The window and the limit's algorithm name one for each
+//! batch, for diagnostics. PURE.
 
-/// What limited the size of a batch.
+/// The bound that limited the size of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum BoundBy {
-    /// It took all calls that waited.
+    /// No bound applied: the batch took all waiting calls.
     Nothing,
     /// The window's `max_entries`.
     MaxEntries,
@@ -12,18 +13,19 @@ pub enum BoundBy {
     MaxBytes,
     /// The upstream has refused a larger batch.
     Refusal,
-    /// The layer's user, through [`Coalesce::max_entries`](crate::batch::Coalesce::max_entries) or its like.
+    /// A bound from the layer's user, such as
+    /// [`Coalesce::max_entries`](crate::batch::Coalesce::max_entries).
     User,
-    /// The remaining calls have keys that are in the batch.
+    /// The remaining calls have keys that are already in the batch.
     Key,
-    /// Only a single call shows the least latency.
+    /// The unloaded latency is not known yet, and only a single call can measure it.
     FirstCall,
     /// Further entries would add more latency than merging saves.
     EntryCost,
-    /// It took its share of the calls, which are spread over several batches.
+    /// The waiting calls are spread over several batches, and this one took its share.
     Share,
-    /// A larger batch may be answered too late.
+    /// A larger batch might be answered too late.
     Growth,
-    /// It is a scout, or leaves a call behind as one.
+    /// The batch is a scout, or leaves a call behind to be its scout.
     Scout,
 }

@@ -1,60 +1,63 @@
-//! Why the limit of a method is no higher. It serves reports, and no rule reads it. PURE.
+//! Explains why a method's limit is no higher, for the proxy's reports of unsent calls. No limit
+//! algorithm reads this. PURE.
 
 use std::time::{Duration, Instant};
 
 use super::{Outcome, class::Class, limiter::Limiter, state::PacingRule, tiers::method_of};
 
-/// The upstream counts as stalled after this multiple of its slow replies' latency without a
-/// success, but not before `MIN_STALL`.
+/// The upstream counts as stalled if it has had no success for this multiple of `Replies::slow`,
+/// and for at least `MIN_STALL`.
 const STALL_LATENCIES: u32 = 3;
 /// Minimum time without a success before the upstream counts as stalled.
 const MIN_STALL: Duration = Duration::from_millis(500);
 /// Approximate number of quicker replies over which a slow reply's latency fades.
 const FADE_REPLIES: u32 = 64;
-/// How long a refusal, or a reply at `limit.max`, explains the limit. A report may follow a burst's end.
+/// How long a refusal, or a reply at `limit.max`, still explains the limit. A report may be made
+/// after the burst has ended.
 const RECENT: Duration = Duration::from_secs(2);
 
-/// The latency without a queue, and that of the latest request.
+/// The upstream's unloaded and current latency.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Latencies {
-    /// Without a queue.
+    /// The latency without a queue.
     pub least: Duration,
-    /// Of the latest request.
+    /// The latency of the latest request.
     pub present: Duration,
 }
 
-/// What keeps more requests from being sent. The first that fits applies.
+/// The reason why no more requests are sent. The first variant that fits applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bottleneck {
-    /// The upstream says that it is out of resources.
+    /// The upstream has recently reported that it is out of resources.
     Refusals,
     /// Requests were sent, and none has succeeded lately.
     Stall,
-    /// The settings leave the limit no room to move.
+    /// The limit cannot move, because `min` is at least `max`.
     Fixed,
-    /// The requests in flight have reached the upper bound.
+    /// The requests in flight are at or near `max`, or recently were.
     Max,
-    /// The rule's estimate, which may be wrong.
+    /// The limit is the algorithm's estimate, which may be wrong.
     Estimate,
 }
 
-/// The limit of one method at one moment.
+/// A snapshot of one method's limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Diagnosis {
-    /// In requests.
+    /// The limit, in requests.
     pub limit: u32,
-    /// Requests that count against it. The pace may keep them below the limit.
+    /// The requests that count against the limit. The pace may keep them below it.
     pub in_flight: u32,
-    /// `None` before the first reply.
+    /// The upstream's latencies, or `None` if they are not known yet.
     pub latencies: Option<Latencies>,
-    /// Why no more are sent.
+    /// The reason why no more requests are sent.
     pub bottleneck: Bottleneck,
 }
 
-/// The replies to one class, whatever its rule makes of them.
+/// Statistics on the replies to one class, kept independently of its rule.
 #[derive(Debug, Default)]
 pub(super) struct Replies {
     latencies: Option<Latencies>,
+    /// The peak latency of recent successes, which decays by `FADE_REPLIES`.
     slow: Duration,
     succeeded: Option<Instant>,
     refused: Option<Instant>,
@@ -83,7 +86,8 @@ impl Replies {
 }
 
 impl Diagnosis {
-    /// For this `class` of `method`, or else for the one that the method used last.
+    /// Diagnoses this `class` of `method` or, if the method has no such class, the one that it used
+    /// last. `is_unmerged` selects the limit for calls that cannot merge.
     pub(super) fn of(
         limiter: &Limiter,
         now: Instant,
@@ -98,7 +102,8 @@ impl Diagnosis {
         let classes = limiter.classes().iter().filter(is_own);
         let class = classes.max_by_key(|own| (own.number == class, own.last_sent));
         let Some(class) = class else {
-            // Calls of a higher priority have kept it from ever asking for a permit.
+            // The method has no class: calls of a higher priority have kept it from ever asking for
+            // a permit. Report the bottleneck of the busiest class instead.
             let classes = limiter.classes().iter();
             let busiest = classes
                 .max_by_key(|other| other.in_flight)

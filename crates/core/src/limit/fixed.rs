@@ -1,9 +1,9 @@
-//! A limit that stays where it is set: for users who know the right one, and to measure the
-//! other rules against. PURE.
+//! The limit algorithm `fixed`: a constant limit. It is for users who know the right value, and a
+//! baseline for the other algorithms. PURE.
 
 use super::rule::{Rule, Sample};
 
-/// Stays at its upper bound.
+/// Keeps the limit at `max`.
 #[derive(Debug)]
 pub(super) struct Fixed(u32);
 

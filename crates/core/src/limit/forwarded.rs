@@ -1,4 +1,5 @@
-//! A request that takes no permit, but shares the upstream's queue with those that do.
+//! Counts requests that the proxy sends without a permit. They share the upstream's queue with the
+//! batches, so the limiter needs them to interpret latencies (`overlap.rs`).
 
 use std::{
     sync::Arc,
@@ -8,7 +9,8 @@ use std::{
 use super::SharedLimiter;
 use crate::clock::now;
 
-/// Counts as an open request. Dropping it means that its caller has given up.
+/// A guard that counts as one open request at the upstream. Dropping it without a call to
+/// [`answered`](Self::answered) records that the caller has given up.
 #[derive(Debug)]
 pub struct Forwarded {
     limiter: Arc<SharedLimiter>,
@@ -26,7 +28,7 @@ impl Forwarded {
         }
     }
 
-    /// The upstream has answered it.
+    /// Records that the upstream has answered the request.
     pub fn answered(mut self) {
         self.took = Some(now() - self.sent);
     }
@@ -48,7 +50,8 @@ mod tests {
     use super::*;
     use crate::limit::{LimitLayer, LimitSettings, Outcome, Single};
 
-    /// Ten calls in a row that take `millis`, each behind a forwarded one if `is_shared`. Returns the least latency.
+    /// Makes ten calls in a row that take `millis`, each alongside a forwarded request if
+    /// `is_shared`. Returns the estimated least latency, in milliseconds.
     async fn least_after(limit: &LimitLayer, millis: u64, is_shared: bool) -> u128 {
         for _ in 0..10 {
             let other = is_shared.then(|| limit.forwarded());

@@ -1,16 +1,20 @@
-//! Compares a long average of the latency with the latest latency. PURE.
+//! The limit algorithm `gradient2`, which compares a long-term average of the latency with the
+//! latest latency. PURE.
 //!
-//! This follows Netflix's Gradient2, in which each answered batch moves the limit:
+//! This follows Netflix's Gradient2. Each successful batch moves the limit L, if at least half of
+//! the limit was in use:
 //!
 //! ```text
 //! g = clamp(1.5 · long / short, 0.5, 1)       dimensionless; 1 while short ≤ 1.5 · long
 //! L ← L + 0.2 · (g · L + 4 − L)               batches; 4 of them may queue
 //! ```
 //!
-//! `long` (seconds) is a mean of about 600 latencies, and `short` is the latest one. A `long`
-//! of more than twice `short` decays faster. The rule does not hear of errors. It also takes
-//! a load that stays for the upstream's own latency in time, so under steady overload the
-//! limit drifts up.
+//! `long` (seconds) is a moving average of about 600 latencies, and `short` is the latest one. For
+//! example, with `long` = 10 ms and `short` = 30 ms, g is 0.5, and a limit of 20 falls to 18.8.
+//! While `long` is more than twice `short`, it decays faster.
+//!
+//! The algorithm ignores errors. In time, `long` also absorbs the queueing delay of a sustained
+//! load, so under steady overload the limit drifts up.
 
 use super::rule::{Bounds, Outcome, PUBLISHED_FIRST, Rule, Sample};
 
@@ -18,23 +22,23 @@ use super::rule::{Bounds, Outcome, PUBLISHED_FIRST, Rule, Sample};
 const WINDOW: f64 = 600.0;
 /// Number of initial samples for which `long` is a plain mean.
 const WARM_UP: f64 = 10.0;
-/// How much `short` may exceed `long` before the limit falls.
+/// The factor by which `short` may exceed `long` without lowering the gradient.
 const TOLERANCE: f64 = 1.5;
-/// Batches that may queue.
+/// The number of batches that may queue at the upstream.
 const QUEUE: f64 = 4.0;
-/// How much of the way to its target the limit goes in one step.
+/// The fraction of the distance to its target that the limit moves in one step.
 const SMOOTHING: f64 = 0.2;
 /// `long` is stale once it exceeds this multiple of `short`.
 const STALE: f64 = 2.0;
 /// Factor applied to a stale `long` with each sample.
 const DECAY: f64 = 0.95;
 
-/// Scales the limit by the long-term latency over the present one.
+/// Scales the limit by the ratio of the long-term latency to the latest one.
 #[derive(Debug)]
 pub(super) struct Gradient2 {
     bounds: Bounds,
     limit: f64,
-    /// Seconds.
+    /// The long-term average of the latency, in seconds.
     long: f64,
     samples: f64,
 }
@@ -54,7 +58,8 @@ impl Gradient2 {
 impl Rule for Gradient2 {
     fn learn(&mut self, sample: &Sample) {
         let short = sample.rtt().as_secs_f64();
-        // The latency of an error measures no work, and one of zero would divide by zero.
+        // An error's latency does not measure the work, and a latency of zero would cause a
+        // division by zero.
         if sample.outcome != Outcome::Success || short == 0.0 {
             return;
         }

@@ -1,26 +1,31 @@
-//! Whether the limit is why a window's calls wait. It serves reports, and decides nothing. PURE.
+//! Tracks whether the limit *holds* a window's calls, by denying a permit or through the pace. The
+//! scheduler uses this only to report calls that were lost behind the limit, and decides nothing by
+//! it. PURE.
 
 use std::time::Duration;
 
 use crate::batch::{Close, Due, Unsent, Window};
 
-/// Callers who cancel after a shorter hold have probably hedged their calls, and not timed out.
+/// A cancellation is blamed on the limit only after a hold of this length. Callers that cancel
+/// sooner have probably hedged their calls, and not timed out.
 pub(crate) const MIN_HOLD_TO_GIVE_UP: Duration = Duration::from_millis(100);
 
-/// What a window waits for.
+/// The reason why a window waits.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) enum Hold {
-    /// It is empty, or lingers.
+    /// The window is empty, or waits for its linger.
     #[default]
     Nothing,
-    /// It became due when the scheduler had been denied a permit this often.
+    /// The window is due. `denials` is the scheduler's count of denied permits when it became due,
+    /// so a higher count means that the window was held.
     Permit { denials: u64 },
-    /// The rule's pace has delayed it.
+    /// The pace has delayed the window.
     Pace,
 }
 
 impl<T> Window<T> {
-    /// A poll has found when it is `due`, after this number of `denials`.
+    /// Updates the hold after a poll has found when the window is `due`. `denials` is the
+    /// scheduler's count of denied permits.
     pub(crate) const fn note_hold(&mut self, due: Due, denials: u64) {
         self.hold = match (due, self.hold) {
             (Due::Now(_), Hold::Nothing) => Hold::Permit { denials },
@@ -30,7 +35,8 @@ impl<T> Window<T> {
         };
     }
 
-    /// If the limit has held its calls: the part of their wait that was the linger.
+    /// Returns the part of the calls' wait that was due to the linger, or `None` if the limit has
+    /// not held them.
     pub(crate) fn held_after(&self, denials: u64) -> Option<Duration> {
         let was_held = match self.hold {
             Hold::Nothing => false,
@@ -43,8 +49,9 @@ impl<T> Window<T> {
         })
     }
 
-    /// Calls have been taken out, and the oldest call had `waited`. Returns those of the `dropped`
-    /// ones that the limit had held back.
+    /// Updates the hold after calls were removed from the window, and returns the counts of those
+    /// `dropped` calls that are blamed on the limit. `waited` is how long the oldest call had
+    /// waited.
     pub(crate) fn settle_hold(
         &mut self,
         mut dropped: Unsent,

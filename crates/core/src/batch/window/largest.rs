@@ -1,44 +1,56 @@
-//! The largest batch that the upstream takes for one partition, learned from its refusals. PURE.
+//! Learns from the upstream's refusals how large one partition's batches may be, in entries and in
+//! bytes. The scheduler reports each finished batch, and applies the bounds to the next. PURE.
 //!
-//! A refusal is proven to be about size if all parts of the batch then succeed. A batch that may not
-//! be resent proves nothing, so the next ones shrink on suspicion. Either bound is probed upwards.
-//! Such a probe may fail callers, so it is rare unless calls wait for want of larger batches. If they do,
-//! and a refused probe is bisected, probes come every few seconds.
+//! A refusal is proven to be about size if the batch is bisected and all its pieces succeed. A
+//! batch that must not be resent gives no proof, so later batches shrink on suspicion. In both
+//! cases the bound *holds* for a while, and is then *probed* with larger batches. A probe may fail
+//! its callers, so probes are rare unless calls are backlogged. If they are, and a refused probe is
+//! bisected, a probe is sent every few seconds.
+//!
+//! For example, if the upstream accepts 8 entries, a refused batch of 100 sets the bound to 50, and
+//! further refusals to 25, 12 and 6. After the hold, the bound grows to 8 and then 10. That probe
+//! is refused, and the bound returns to 8.
 
 use std::time::{Duration, Instant};
 
-/// How long a bound holds before it is probed. Each probe that fails lengthens that by the factor.
+/// How long a new bound holds until it is probed. Each failed probe multiplies the hold by
+/// `BACKOFF`, up to `MAX_HOLD`.
 const FIRST_HOLD: Duration = Duration::from_secs(2);
 const MAX_HOLD: Duration = Duration::from_secs(64);
 const BACKOFF: u32 = 4;
-/// The longest hold while calls wait, if a refused probe is bisected and so only delays its callers.
+/// Cap on the hold while calls are backlogged, if a refused probe is bisected and so only delays
+/// its callers.
 const BISECTED_HOLD: Duration = Duration::from_secs(8);
-/// That hold may also last this multiple of the time that the refusal took, which a probe may waste again.
+/// Raises the cap of `BISECTED_HOLD` to this multiple of the refusal's latency, since a probe may
+/// waste that time again.
 const HOLD_OF_REFUSAL: u32 = 8;
-/// A probe is larger than the batch before by its size divided by this, and by at least one call.
+/// A probe exceeds the last accepted batch by `1 / GROWTH` of its size, and by at least one call.
 const GROWTH: u64 = 4;
-/// A size that the upstream has taken before is suspected after this number of refusals in a row.
+/// The number of refusals in a row after which a size that the upstream has accepted before is
+/// suspected.
 const STRIKES: u32 = 3;
 
-/// Entries and bytes.
+/// A batch's entries and bytes, in that order.
 type Size = [u64; 2];
 
-/// What the upstream said to a batch and to its parts.
+/// The upstream's responses to one batch, and to the pieces in which it was resent.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Verdicts {
-    /// The largest that it took.
+    /// The largest size that was accepted.
     taken: Option<Size>,
-    /// The calls of that batch.
+    /// The number of calls in the batch or piece of that size.
     taken_calls: u64,
-    /// The smallest of several calls that it refused.
+    /// The smallest size that was refused, among those with several calls.
     refused: Option<Size>,
-    /// It refused a single call.
+    /// Whether a single call was refused. An invalid call then explains the other refusals.
     has_invalid: bool,
-    /// Which of the two sizes its error blames, if the policy knows that.
+    /// The index into `Size` of the measure that the error blames, if the error is known to blame
+    /// one.
     pub(crate) blamed: Option<usize>,
-    /// The refusal can only be a configured limit, so an early probe would be refused too.
+    /// Whether the refusal can only be due to a configured limit, so that an early probe would be
+    /// refused too.
     pub(crate) is_certain: bool,
-    /// The refusal was a timeout, which a stall can cause at any size.
+    /// Whether the refusal was a timeout, which a stall can cause at any size.
     pub(crate) may_be_stray: bool,
     /// How long the refusal took, if the batch was then resent in halves.
     pub(crate) bisected_after: Option<Duration>,
@@ -58,15 +70,18 @@ impl Verdicts {
     }
 }
 
+/// A learned bound on either entries or bytes.
 #[derive(Clone, Copy, Debug)]
 struct Bound {
     most: u64,
+    /// The smallest size that was refused.
     refused: u64,
     since: Instant,
     hold: Duration,
-    /// The longest that it holds while calls wait.
+    /// Cap on `hold` while calls are backlogged.
     backlog_hold: Duration,
-    /// The refused batch was not resent, so its callers got the error.
+    /// Whether the bound rests on suspicion: no piece of the refused batch was accepted, and the
+    /// error did not blame its size.
     is_suspected: bool,
 }
 
@@ -83,12 +98,14 @@ impl Bound {
     }
 }
 
+/// The learned bounds of one partition, and the largest size that the upstream has accepted.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LargestBatch {
     taken: Size,
     bounds: [Option<Bound>; 2],
-    /// Refusals since a batch was taken that was as large as the last of them, and its entries.
+    /// The number of refusals in a row. An accepted batch of at least `struck` entries resets it.
     strikes: u32,
+    /// The entries of the last refused batch.
     struck: u64,
 }
 
@@ -102,7 +119,8 @@ impl LargestBatch {
         self.bounds.iter().any(Option::is_some)
     }
 
-    /// A batch has ended with these `verdicts`. `calls_wait` if others stand in line for a permit.
+    /// Learns from the `verdicts` on a finished batch. `calls_wait` says whether larger batches are
+    /// needed: calls wait for a permit, or the linger is fixed.
     pub(crate) fn learn(&mut self, now: Instant, verdicts: Verdicts, calls_wait: bool) {
         if let Some(size) = verdicts.taken {
             self.on_taken(now, size, verdicts.taken_calls, calls_wait);
@@ -119,7 +137,7 @@ impl LargestBatch {
             if !is_proven && self.strikes < STRIKES {
                 return;
             }
-            // The upstream's limit has fallen.
+            // A size that was accepted before is refused, so the upstream's limit has fallen.
             self.taken = verdicts.taken.unwrap_or_default();
         }
         let at = beyond.or(verdicts.blamed).unwrap_or(0);
@@ -156,7 +174,8 @@ impl LargestBatch {
                 && bound.may_grow(now, calls_wait)
                 && size * 2 > bound.most
             {
-                // Batches that were in flight together take one step, not one each.
+                // Step up from the accepted size and not from the bound, so that batches that were
+                // in flight together raise the bound only once.
                 let step = size.div_ceil(calls.clamp(1, GROWTH));
                 bound.most = bound.most.max(size + step);
             }
@@ -168,8 +187,8 @@ impl LargestBatch {
 mod tests {
     use super::*;
 
-    /// Sends ten batches a second, of up to 100 entries with `bytes` each, none of which is resent.
-    /// Returns how many were refused, and the entries of the last.
+    /// Sends ten batches a second, of up to 100 entries with `bytes` each, and resends none.
+    /// Returns the number of refused batches, and the entries of the last batch.
     fn send(
         (largest, now): &mut (LargestBatch, Instant),
         seconds: u32,
@@ -299,7 +318,8 @@ mod tests {
         assert_eq!(largest.most()[1], 20);
     }
 
-    /// The seconds that a bound holds after many refusals, each of which was bisected after `took`.
+    /// Returns how many seconds a bound holds after many refusals, each of which was bisected after
+    /// `took`.
     fn longest_hold(took: Duration, calls_wait: bool) -> u64 {
         let (mut largest, mut now) = (LargestBatch::default(), Instant::now());
         let refusal = Verdicts {

@@ -1,32 +1,35 @@
-//! How long the next batch will take, and how certain that is. PURE.
+//! Estimates the range of the next batch's latency. The scheduler uses it to find the entries that
+//! cannot be answered in time. PURE.
 //!
-//! This keeps a smoothed mean R of the latency from sending to answer and a smoothed mean
-//! distance D from it, both in seconds, as TCP does for its retransmission timer (Jacobson,
-//! 1988). An answer later than `R + 4·D` is rare, and so is one sooner than `R − 2·D`. Both
-//! are measured, so they include the batch size and the queue upstream that the present
-//! limit leads to: they are asked for under load, and batches are full then.
+//! The estimate is a smoothed mean R of the latency from sending to reply, and a smoothed mean
+//! deviation D, both in seconds, as in TCP's retransmission timer (Jacobson, 1988). A reply later
+//! than `R + 4·D` is rare, and so is one sooner than `R − 2·D`. For example, with R = 10 ms and D =
+//! 2 ms, replies are expected after 6 to 18 ms.
+//!
+//! R and D are measured, so they reflect the batch size and the upstream's queue under the current
+//! limit. That suits their use: the estimate is needed under load, when batches are full.
 
 use std::time::{Duration, Instant};
 
 use crate::batch::settings::after;
 
-/// The weights of the newest latency in the mean and in the distance.
+/// The weight of the newest sample in the mean.
 const MEAN_GAIN: f64 = 0.125;
+/// The weight of the newest sample in the deviation.
 const DISTANCE_GAIN: f64 = 0.25;
-/// How many distances above and below the mean hardly any answer lies. A latency cannot be
-/// as far below its mean as above it.
+/// Nearly all replies arrive between `SOON` deviations below the mean and `LATE` deviations above
+/// it. The two differ because a latency cannot be as far below its mean as above it.
 const LATE: f64 = 4.0;
 const SOON: f64 = 2.0;
-/// A latency counts as at most this many times the longest usual one, plus this many
-/// seconds. One batch that was lost says nothing about the next, and if all are slower from
-/// now on, a few latencies are enough to show it.
+/// A sample is capped at the first number times `R + 4·D`, plus the second number in seconds. One
+/// lost batch says nothing about the next, and a lasting slowdown still shows after a few samples.
 const OUTLIER: (f64, f64) = (8.0, 0.002);
-/// Of this many first latencies, the least counts as the usual one: a cold upstream or a
-/// new connection slows down every batch that is under way at the time.
+/// The number of initial samples, whose minimum becomes the mean. A cold upstream or a new
+/// connection slows down every batch that is in flight at the time.
 pub(crate) const WARM_UP: u32 = 4;
 
-/// The smoothed latency of batches that are alike. Until a few latencies are known,
-/// [`soonest`](Self::soonest) and [`latest`](Self::latest) are zero.
+/// The smoothed latency of similar batches. Until `WARM_UP` samples are known,
+/// [`soonest`](Self::soonest) and [`latest`](Self::latest) return zero.
 #[derive(Debug, Default)]
 pub(crate) struct SmoothedLatency {
     known: u32,
@@ -35,7 +38,7 @@ pub(crate) struct SmoothedLatency {
 }
 
 impl SmoothedLatency {
-    /// Learns that a batch was answered `rtt` after it was sent.
+    /// Records that a batch was answered `rtt` after it was sent.
     pub(crate) fn learn(&mut self, rtt: Duration) {
         let rtt = rtt.as_secs_f64();
         if self.known < WARM_UP {
@@ -53,17 +56,17 @@ impl SmoothedLatency {
         self.mean += MEAN_GAIN * (rtt - self.mean);
     }
 
-    /// The smoothed latency, known from the first answer on.
+    /// Returns the smoothed latency, which is known from the first reply on.
     pub(crate) fn mean(&self) -> Duration {
         Duration::from_secs_f64(self.mean)
     }
 
-    /// The latency within which nearly every answer comes.
+    /// Returns the latency that hardly any reply exceeds.
     pub(crate) fn latest(&self) -> Duration {
         self.once_known(self.mean + LATE * self.distance)
     }
 
-    /// The latency before which hardly any answer comes.
+    /// Returns the latency that nearly every reply exceeds.
     fn soonest(&self) -> Duration {
         self.once_known(self.mean - SOON * self.distance)
     }
@@ -76,39 +79,43 @@ impl SmoothedLatency {
     }
 }
 
-/// What a sealing has to know about the upstream, to tell which entries cannot be served in time.
+/// The expected latency of the next batch. A sealing uses it to drop the entries that cannot be
+/// answered in time.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct LatencyEstimate {
-    /// An answer sooner than this is rare.
+    /// A reply sooner than this is rare.
     pub soonest: Duration,
-    /// An answer later than this is rare.
+    /// A reply later than this is rare.
     pub latest: Duration,
-    /// Nothing is in flight that would show whether these latencies still hold.
+    /// Whether no reply is expected that would correct these latencies: no batch is in flight, or
+    /// the last one is overdue.
     pub idle: bool,
 }
 
-/// The batches of one window that are in flight, and the latency of those before them.
-/// Batches of other windows do not count: one caller's may be heavy and the next one's
-/// light, although they call the same method.
+/// The number of one window's batches in flight, and the latency of its earlier batches. Each
+/// window has its own estimate, because one caller's batches may be slow and another's quick,
+/// although both call the same method.
 #[derive(Debug, Default)]
 pub struct InFlightBatches {
     latency: SmoothedLatency,
     last: Duration,
     in_flight: u32,
-    /// When the last of them was sent.
+    /// When the last batch was sent.
     sent: Option<Instant>,
 }
 
 impl InFlightBatches {
-    /// A batch leaves now.
+    /// Records that a batch is sent at `now`.
     pub const fn send(&mut self, now: Instant) {
         self.in_flight += 1;
         self.sent = Some(now);
     }
 
-    /// A batch has ended; `rtt` is its latency, if that shows how long batches take. It may
-    /// have left an earlier window of this partition, collected since. Returns how long the
-    /// next batch takes, on average and at most.
+    /// Records the end of a batch. `rtt` is its latency, or `None` if that does not show how long
+    /// batches take. The batch may be from an earlier window of this partition that has since been
+    /// removed.
+    ///
+    /// Returns the mean latency, and the latency that hardly any reply exceeds.
     pub fn end(&mut self, rtt: Option<Duration>) -> (Duration, Duration) {
         self.in_flight = self.in_flight.saturating_sub(1);
         if let Some(rtt) = rtt {
@@ -118,16 +125,17 @@ impl InFlightBatches {
         (self.latency.mean(), self.latency.latest())
     }
 
-    /// The latency that the next batch is as likely to exceed as not. The mean lags while batches grow.
+    /// Returns an estimate of the next batch's median latency. It is at least the last sample,
+    /// because the mean lags while batches grow.
     pub(crate) fn likely(&self) -> Duration {
         self.latency.mean().max(self.last)
     }
 
-    /// What a batch that leaves now can expect.
+    /// Returns the expected latency of a batch that is sent at `now`.
     #[must_use]
     pub fn estimate(&self, now: Instant) -> LatencyEstimate {
         let latest = self.latency.latest();
-        // A batch that hangs shows nothing.
+        // A batch that hangs yields no sample, so it does not count as in flight.
         let hangs = self.sent.is_none_or(|sent| after(sent, latest) <= now);
         LatencyEstimate {
             soonest: self.latency.soonest(),

@@ -1,7 +1,7 @@
-//! A double-ended queue whose memory follows its length.
+//! The double-ended queue in which a window keeps its entries. Its memory follows its length.
 //!
-//! A `VecDeque` doubles, and in time touches its whole ring, so a long backlog would take up to
-//! three times its size. This one grows and shrinks in chunks.
+//! A `VecDeque` doubles its capacity, and in time touches its whole ring, so a long backlog would
+//! use up to three times the memory that it needs. A `Line` grows and shrinks in chunks instead.
 
 use std::collections::VecDeque;
 
@@ -9,9 +9,9 @@ const CHUNK_ITEMS: usize = 512;
 
 #[derive(Debug)]
 pub(crate) struct Line<T> {
-    /// Empty only if the whole line is. Most lines have no other chunk.
+    /// The front chunk, which is empty only if the whole line is. Most lines have no other chunk.
     first: VecDeque<T>,
-    /// None of these is empty.
+    /// The further chunks, none of which is empty.
     rest: VecDeque<VecDeque<T>>,
     len: usize,
 }
@@ -86,7 +86,7 @@ impl<T> Line<T> {
         is_taken(self.front()?).then(|| self.pop_front())?
     }
 
-    /// Takes all but the first `len` items.
+    /// Removes and returns all but the first `len` items.
     pub(crate) fn split_off(&mut self, len: usize) -> Self {
         let mut last = Self::default();
         while self.len > len

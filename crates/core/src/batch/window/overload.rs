@@ -1,42 +1,49 @@
-//! Whether a window serves its newest calls first. PURE.
+//! Decides whether a window serves its newest calls first, judging by how many calls it sheds.
+//! PURE.
 //!
-//! Under lasting overload, a FIFO queue makes every call wait for as long as it may, and sheds just
-//! as many. So the order turns (adaptive LIFO). But that would starve callers in a closed loop, all
-//! of whom could be served in order. They look the same from here, so FIFO is tried again.
+//! Under sustained overload, a FIFO queue makes every call wait as long as it may, and sheds no
+//! fewer calls than LIFO does. So the window switches to LIFO (adaptive LIFO). But LIFO would
+//! starve callers in a closed loop, who could all be served in order. The window cannot distinguish
+//! the two loads, so it returns to FIFO after a while.
+//!
+//! For example, with a `max_wait` of 1 s, a window sheds a third of its calls in two periods of 1 s
+//! in a row. If FIFO has run for 2.5 s by then, LIFO runs for the next 10 s.
 
 use std::time::{Duration, Instant};
 
-/// Overload lasts if, for this number of waits in a row, a call is shed for every `SERVED_PER_SHED` that are served.
-/// A closed loop sheds that many only while it recovers from a stall.
+/// The number of overloaded periods in a row after which LIFO begins.
 const PERIODS: u32 = 2;
+/// A period is overloaded if at least one call is shed for every this many that are served. A
+/// closed loop sheds that many only while it recovers from a stall.
 const SERVED_PER_SHED: usize = 2;
-/// LIFO lasts a multiple of the time that FIFO did before it, up to a multiple of the wait
-/// after which calls are shed.
+/// LIFO lasts this multiple of the preceding time in FIFO, up to `MAX_WAITS`.
 const TIMES_FIFO: u32 = 4;
+/// Cap on the time in LIFO, as a multiple of the wait after which calls are shed.
 const MAX_WAITS: u32 = 12;
 
-/// The time from a call that is shed until the calls that waited with it have left.
+/// A period in which shed and served calls are counted. It begins when a call is shed, and lasts
+/// until the calls that were queued at that time are gone.
 #[derive(Clone, Copy, Debug)]
 struct Period {
     since: Instant,
-    /// How long that call had waited.
+    /// The wait after which calls are shed, which is also the period's length.
     wait: Duration,
     shed: usize,
     served: usize,
 }
 
-/// The history of a queue since it was last empty.
+/// The overload state of a window since it was last empty.
 #[derive(Debug, Default)]
 pub(crate) struct Overload {
-    /// When FIFO began, or will begin again.
+    /// When FIFO began. A time in the future means that LIFO applies until then.
     fifo_from: Option<Instant>,
     period: Option<Period>,
-    /// Overloaded periods in a row.
+    /// The number of overloaded periods in a row.
     periods: u32,
 }
 
 impl Overload {
-    /// This number of `calls` is shed after this `wait`.
+    /// Records that `calls` were shed after waiting for `wait`. Does nothing during LIFO.
     pub(crate) fn shed(&mut self, now: Instant, wait: Duration, calls: usize) {
         if self.fifo_from.is_some_and(|from| now < from) {
             return;
@@ -50,7 +57,7 @@ impl Overload {
         period.shed += calls;
     }
 
-    /// Whether the last period was overloaded.
+    /// Returns whether the last period was overloaded, or LIFO applies.
     pub(crate) fn is_lasting(&self, now: Instant) -> bool {
         self.periods > 0 || self.fifo_from.is_some_and(|from| now < from)
     }
@@ -61,14 +68,15 @@ impl Overload {
         }
     }
 
-    /// A batch leaves. Returns whether it takes the newest calls.
+    /// Returns whether the batch that is being cut takes the newest calls. First ends the current
+    /// period, if its time is over.
     pub(crate) fn serves_newest(&mut self, now: Instant) -> bool {
         let fifo_from = self.fifo_from.get_or_insert(now);
         if let Some(period) = self
             .period
             .take_if(|period| now - period.since > period.wait)
         {
-            // An upstream that stands still is not overloaded.
+            // If no call was served at all, the upstream has stalled, and is not overloaded.
             let is_overloaded = (1..=period.shed * SERVED_PER_SHED).contains(&period.served);
             self.periods = if is_overloaded { self.periods + 1 } else { 0 };
             if self.periods == PERIODS {

@@ -1,15 +1,18 @@
-//! Windows that are due and only wait for their turn. PURE.
+//! Keeps *parked* windows in order of age. These are due and only wait for a permit, so the
+//! scheduler's poll need not visit them all. PURE.
 //!
-//! Calls that all differ have a window each, and a poll precedes every batch. If each poll visited all
-//! of them, the cost of a call would grow with the backlog. So they stand in lanes, and a poll visits
-//! only the oldest and the newest of a lane, just as it does with the calls of one window.
+//! If all calls are in different partitions, each has a window of its own. A poll precedes every
+//! batch, so visiting all windows would make the cost of a call grow with the backlog. Instead,
+//! parked windows are grouped into *lanes*, by kind, class and flow. A poll visits only the oldest
+//! and the newest window of each lane, as it does with the calls in one window.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Instant,
 };
 
-/// Windows of one lane compete for the same permits, and only their age decides among them.
+/// Identifies a lane. The windows of a lane compete for the same permits, and only their age
+/// decides among them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct LaneId {
     pub(crate) kind: usize,
@@ -17,13 +20,14 @@ pub(crate) struct LaneId {
     pub(crate) flow: u8,
 }
 
-/// What some windows hold.
+/// The counts of one window, or their sums over several.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Contents {
     pub(crate) windows: u64,
     pub(crate) entries: u64,
-    /// Calls that may share a batch, and those of them that have no company.
+    /// The number of calls whose settings let them share a batch.
     pub(crate) mergeable: u64,
+    /// The number of mergeable calls that have no other call to merge with.
     pub(crate) lone: u64,
 }
 
@@ -43,13 +47,14 @@ impl Contents {
     }
 }
 
-/// A parked window, which does not change until it is unparked.
+/// The record of a parked window. It stays valid because the window does not change until it is
+/// unparked.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Ticket {
-    /// Its index among all windows.
+    /// The window's index in `Partitions`.
     pub(crate) place: usize,
     pub(crate) lane: LaneId,
-    /// When its first and its last call arrived.
+    /// When the window's oldest and newest calls arrived.
     pub(crate) oldest: Instant,
     pub(crate) newest: Instant,
     pub(crate) contents: Contents,
@@ -62,7 +67,7 @@ struct Lane {
     contents: Contents,
 }
 
-/// The lanes that have a window.
+/// The lanes that have at least one parked window.
 #[derive(Debug, Default)]
 pub(crate) struct Parked(BTreeMap<LaneId, Lane>);
 
@@ -84,7 +89,8 @@ impl Parked {
         }
     }
 
-    /// The places of this number of each lane's `oldest` windows, and of its newest. One may occur twice.
+    /// Returns the indices of each lane's oldest windows, `oldest` in number, and of its newest
+    /// one. An index may occur twice.
     pub(super) fn ends(&self, oldest: usize) -> impl Iterator<Item = usize> {
         self.0.values().flat_map(move |lane| {
             let front = lane.by_oldest.iter().take(oldest);

@@ -1,10 +1,9 @@
-//! The windows of all partitions, bounded in number. PURE.
+//! The scheduler's map from partitions to their windows, with a bound on their number. PURE.
 //!
-//! What a caller sends, its credentials for example, decides its partition. So callers can
-//! create any number of partitions, and each costs memory.
-//! Beyond the bound, an entry of a new partition joins a line from which every entry
-//! leaves alone. It is served in its turn, in a batch of its own, and nobody who already has
-//! a window loses it.
+//! A request's contents, such as its credentials, decide its partition. So callers can create any
+//! number of partitions, and each costs memory. Beyond the bound, the entries of new partitions
+//! join a shared *overflow* window, which sends each request in turn as a batch of one. No
+//! partition with waiting entries loses its window.
 
 use std::{collections::HashMap, hash::Hash};
 
@@ -13,23 +12,23 @@ use slab::Slab;
 use super::parked::{Parked, Ticket};
 use crate::batch::Window;
 
-/// How many windows may be kept while some are empty: their partitions may come back. From
-/// this number on empty ones are collected, since partitions come and go with their callers.
+/// Empty windows are kept while there are fewer windows than this, since their partitions may
+/// return. From this number on, opening a window removes the empty ones.
 const IDLE_WINDOWS: usize = 256;
 
-/// What bounds the number of partitions that wait at the same time.
+/// The bound on the number of partitions that have waiting entries at the same time.
 #[derive(Clone, Debug)]
 pub struct PartitionLimit<K> {
     /// The kind of the partition; partitions of one kind are counted together.
     pub kind: usize,
     /// The most partitions of this kind.
     pub max: usize,
-    /// The partition in which entries beyond the bound wait, instead of in their own. Its
-    /// window must take one entry in a batch.
+    /// The partition in which entries beyond the bound wait, instead of in their own. Its window
+    /// must allow only one entry in a batch.
     pub overflow: K,
 }
 
-/// A window, and the partition whose it is.
+/// A window, and the partition that owns it.
 #[derive(Debug)]
 struct Owned<K, T> {
     owner: K,
@@ -43,17 +42,17 @@ struct Owned<K, T> {
 #[derive(Debug)]
 pub(crate) struct Partitions<K, T> {
     windows: Slab<Owned<K, T>>,
-    /// The indices of those that a poll visits. The others are parked.
+    /// The indices of the windows that a poll visits. The other windows are parked.
     active: Vec<usize>,
     parked: Parked,
     /// The index of each window.
     places: HashMap<K, usize>,
-    /// The index of the window that was last asked for.
+    /// The index of the window that was last looked up.
     recent: usize,
     /// How many windows each kind has, empty ones included.
     kinds: HashMap<usize, usize>,
-    /// Whether anything was taken from a window since the empty ones were last collected; if
-    /// not, there are none.
+    /// Whether entries were removed from any window since the last `remove_empty`. If not, no
+    /// window is empty.
     emptied: bool,
 }
 
@@ -72,10 +71,10 @@ impl<K, T> Default for Partitions<K, T> {
 }
 
 impl<K: Clone + Eq + Hash, T> Partitions<K, T> {
-    /// The window of `partition`, if it has one. That unparks it.
+    /// Returns the window of `partition`, if it has one, and unparks that window.
     pub(crate) fn window_mut(&mut self, partition: &K) -> Option<&mut Window<T>> {
-        // Mostly it is the window of the entry before, and comparing is cheaper than hashing
-        // with a hash that no caller can predict.
+        // Consecutive entries usually have the same partition, and a comparison is cheaper than the
+        // map's DoS-resistant hash.
         let recent = self.windows.get(self.recent);
         if recent.is_none_or(|recent| recent.owner != *partition) {
             self.recent = *self.places.get(partition)?;
@@ -84,7 +83,8 @@ impl<K: Clone + Eq + Hash, T> Partitions<K, T> {
         Some(&mut self.windows[self.recent].window)
     }
 
-    /// Calls `each` with the index, the partition and the window of all that are not parked.
+    /// Calls `each` with the index, the partition and the window, for every window that is not
+    /// parked.
     pub(crate) fn visit(&mut self, mut each: impl FnMut(usize, &K, &mut Window<T>)) {
         for &place in &self.active {
             let owned = &mut self.windows[place];
@@ -108,7 +108,7 @@ impl<K: Clone + Eq + Hash, T> Partitions<K, T> {
             .retain(|place| self.windows[*place].ticket.is_none());
     }
 
-    /// Unparks this number of each lane's `oldest` windows, and its newest.
+    /// Unparks each lane's oldest windows, `oldest` in number, and its newest one.
     pub(crate) fn unpark_ends(&mut self, oldest: usize) {
         for place in Vec::from_iter(self.parked.ends(oldest)) {
             self.unpark(place);
@@ -122,13 +122,13 @@ impl<K: Clone + Eq + Hash, T> Partitions<K, T> {
         }
     }
 
-    /// Notes that something was taken from a window.
+    /// Records that entries were removed from a window, which may therefore be empty.
     pub(crate) fn taken(&mut self) {
         self.emptied = true;
     }
 
-    /// Opens a window for a new `partition`, or finds the shared one if the bound is reached.
-    /// Returns whose window it is, and whether it is the shared one.
+    /// Opens a window for a new `partition`, or uses the overflow window if the bound is reached.
+    /// Returns the partition that owns the window, and whether it is the overflow window.
     pub(crate) fn open(
         &mut self,
         partition: K,
@@ -140,8 +140,8 @@ impl<K: Clone + Eq + Hash, T> Partitions<K, T> {
             let bound = bound.as_ref();
             bound.is_some_and(|bound| kinds.get(&bound.kind).is_some_and(|n| *n >= bound.max))
         };
-        // Once after each batch at most. Otherwise, while many partitions wait, each new one
-        // would pay for a look at all windows.
+        // Scan only if entries were removed since the last scan. Otherwise, while many partitions
+        // wait, each new one would cost a scan of all windows.
         if self.emptied && (self.windows.len() >= IDLE_WINDOWS || is_full(&self.kinds)) {
             self.remove_empty();
         }
@@ -167,8 +167,7 @@ impl<K: Clone + Eq + Hash, T> Partitions<K, T> {
         (owner, is_overflow)
     }
 
-    /// Drops the empty windows. The last window in the list takes the place of each, so a
-    /// window that stays costs one look and no more.
+    /// Removes the empty windows, in one pass over those that are not parked.
     fn remove_empty(&mut self) {
         self.emptied = false;
         let mut index = 0;

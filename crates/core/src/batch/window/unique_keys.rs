@@ -1,26 +1,26 @@
-//! Keys that may occur only once in a batch: an entry whose key is taken waits for the next
-//! one. PURE.
+//! Keeps a key from occurring twice in a batch. While a window cuts a batch, an entry whose key is
+//! already taken waits for a later batch. PURE.
 //!
-//! An upstream that refuses a batch in which a key occurs twice would refuse all of it,
-//! because of two callers who know nothing of each other. Only hashes are kept: if two keys
-//! have the same hash, one of their entries waits for the next batch, which costs a moment
-//! and breaks no promise.
+//! Some upstreams reject a whole batch if a key occurs twice in it, even if the two entries are
+//! from unrelated callers. Only the keys' hashes are kept. A collision delays an entry by one
+//! batch, and does no other harm.
 
 use std::collections::HashSet;
 
-/// The number of keys whose memory is kept.
+/// The capacity, in keys, that is retained between batches.
 const KEPT: usize = 4_096;
 
 /// The keys of the batch that is being sealed.
 #[derive(Debug, Default)]
 pub(crate) struct UniqueKeys {
-    /// Hashed once more, with a seed: callers could find many keys whose hashes fall together.
+    /// The set hashes these hashes again with a random seed, because callers could craft many keys
+    /// that fall into one bucket.
     taken: HashSet<u64>,
 }
 
 impl UniqueKeys {
-    /// Whether none of `keys` is taken. From now on all of them are, even if one of them
-    /// already was: their entry then waits, and no later entry with one of its keys may pass it.
+    /// Returns whether none of `keys` was taken, and marks all of them as taken. That includes the
+    /// keys of an entry that has to wait, so that no later entry with one of its keys overtakes it.
     #[inline]
     pub(crate) fn admits(&mut self, keys: &[u64]) -> bool {
         let mut free = true;
@@ -30,8 +30,8 @@ impl UniqueKeys {
         free
     }
 
-    /// Forgets every key, but keeps their memory for the next batch. One call may have had very
-    /// many, and the window may stay for long, so what is more than usual is freed.
+    /// Forgets every key, but retains capacity up to `KEPT` for the next batch. The rest is freed,
+    /// because one call may have had very many keys, and the window may live long.
     pub(crate) fn clear(&mut self) {
         self.taken.clear();
         self.taken.shrink_to(KEPT);
