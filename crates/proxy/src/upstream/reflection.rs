@@ -1,5 +1,6 @@
-//! Reads an upstream's descriptors by server reflection, v1 or v1alpha. The two have the same
-//! messages. See <https://github.com/grpc/grpc/blob/master/doc/server-reflection.md>.
+//! Reads an upstream's descriptors by server reflection, for the running proxy and for commands
+//! such as `ferry init`. It tries v1 and then v1alpha, which have the same messages. See
+//! <https://github.com/grpc/grpc/blob/master/doc/server-reflection.md>.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,8 +20,8 @@ use tonic_reflection::pb::v1::{
 
 use super::{RemoteClient, origin::Origin, survey::Candidate};
 
-/// The fields of a `FileDescriptorProto` that lead to further files. Decoded, the others can take a
-/// hundred times their size.
+/// The few fields of a `FileDescriptorProto` that are needed to identify a file and follow its
+/// imports. The others are skipped, since they can take a hundred times their size when decoded.
 #[derive(prost::Message)]
 struct FileHead {
     #[prost(string, tag = "1")]
@@ -36,11 +37,11 @@ struct FileHead {
 const V1: &str = "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo";
 const V1_ALPHA: &str = "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo";
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// Each round asks for the imports that the last one lacked.
+/// The maximum number of rounds of requests. Each round fetches the imports that are still missing.
 const MAX_ROUNDS: usize = 64;
-/// The most bytes that all files may have.
+/// The maximum total size of all files.
 const MAX_BYTES: usize = 32 << 20;
-/// The number of `FileDescriptorSet.file`.
+/// The field number of `FileDescriptorSet.file`.
 const FILE: u32 = 1;
 
 /// Why an upstream's descriptors could not be read.
@@ -60,7 +61,8 @@ impl From<tonic::Status> for ReflectionError {
 }
 
 impl RemoteClient {
-    /// The descriptor set of all services that the upstream lists. Equal files give equal bytes.
+    /// Returns the encoded descriptor set of all services that the upstream lists. The same files
+    /// always give the same bytes.
     ///
     /// # Errors
     /// If the upstream cannot be reached, has no reflection, or describes no service.
@@ -69,8 +71,8 @@ impl RemoteClient {
         Ok(self.reflect_services(headers).await?.0)
     }
 
-    /// The descriptor set of all services that the upstream lists, and the names of those services.
-    /// Their files may describe others too.
+    /// Returns the encoded descriptor set of all services that the upstream lists, and the names of
+    /// those services. The set's files may also describe unlisted services.
     ///
     /// # Errors
     /// If the upstream cannot be reached, has no reflection, or describes no service.
@@ -83,7 +85,8 @@ impl RemoteClient {
         self.reflect_at(origin, headers).await
     }
 
-    /// All questions go to the connection of `origin`, so that one replica answers them.
+    /// Reads the descriptor set and the service names. Sends all requests on the connection of
+    /// `origin` while it is usable, so that one replica answers them.
     pub(super) async fn reflect_at(
         &self,
         origin: Option<Origin>,
@@ -96,7 +99,8 @@ impl RemoteClient {
         replica.reflect(headers).await
     }
 
-    /// Whether the upstream's reflection, in v1, has a file with this `symbol`, listed or not.
+    /// Returns whether the upstream's v1 reflection answers a request for `symbol` with a file of
+    /// that symbol's package. The upstream need not list the symbol as a service.
     #[doc(hidden)]
     pub async fn describes(&self, symbol: &str, headers: &HeaderMap) -> bool {
         let replica = Replica {
@@ -105,14 +109,14 @@ impl RemoteClient {
         };
         let question = Question::FileContainingSymbol(symbol.to_owned());
         let files = replica.files(V1, headers, vec![question]).await;
-        // Some servers answer every question with all of their files.
+        // Check the package, since some servers answer every request with all of their files.
         let heads = files.iter().flatten();
         let mut heads = heads.filter_map(|file| FileHead::decode(&file[..]).ok());
         let package = symbol.rsplit_once('.').map_or("", |(package, _)| package);
         heads.any(|head| head.package == package)
     }
 
-    /// For each open connection, whether it has been asked for descriptors.
+    /// Returns, for each open connection, whether descriptors have been requested on it.
     #[doc(hidden)]
     pub fn reflected_connections(&self) -> Vec<bool> {
         let connections = self.latest().connections().into_iter();
@@ -122,10 +126,10 @@ impl RemoteClient {
     }
 }
 
-/// The server that is asked.
+/// The replica that the reflection requests are sent to.
 struct Replica<'a> {
     client: &'a RemoteClient,
-    /// `None` while there is no connection yet.
+    /// The connection to use. With `None`, the client picks one for each request.
     origin: Option<Origin>,
 }
 
@@ -189,7 +193,8 @@ impl Replica<'_> {
         Ok((set.into(), services))
     }
 
-    /// The files that answer `questions`. A service or an import that the server lacks is left out.
+    /// Returns the encoded files that the server sends for `questions`. Skips any service or import
+    /// that the server does not have.
     async fn files(
         &self,
         path: &str,
@@ -197,7 +202,8 @@ impl Replica<'_> {
         questions: Vec<Question>,
     ) -> Result<Vec<Vec<u8>>, tonic::Status> {
         let mut files = Vec::new();
-        // One call each, since tonic's server ends the call at the first unknown name.
+        // Make one call for each request, since tonic's server ends the call at the first unknown
+        // name.
         for question in questions {
             let answers = match self.ask(path, headers, question).await {
                 Err(status) if status.code() == Code::NotFound => continue,

@@ -1,4 +1,5 @@
-//! When a forwarded call that is safe to repeat is sent again: `upstream.retry_idempotent`.
+//! Decides whether and when `RemoteClient` retries a forwarded call that is safe to repeat, under
+//! `upstream.retry_idempotent`. A call is retried after UNAVAILABLE or a lost connection.
 
 use std::time::Duration;
 
@@ -12,25 +13,28 @@ use super::{
 };
 use crate::call::rpc_status::Throttle;
 
-/// A call is repeated for at most this long: several elections, or a silent node's keep-alive.
+/// How long a call is retried after its first failure. It covers several elections, or the
+/// keep-alive timeout of a silent node.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// The first repetition goes to another endpoint, which may well serve it.
+/// The minimum pause, before jitter. It is short because the first retry usually goes to another
+/// endpoint, which may well serve the call.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(10);
-/// A pause is this part of the outage so far. So the attempts grow with its logarithm, and a
-/// caller waits little longer than it lasts.
+/// The pause as a fraction of the time since the call first failed: after 2 s, it is about 0.5 s.
+/// The number of attempts thus grows with the logarithm of the outage, and a caller waits little
+/// longer than the outage lasts.
 const PAUSE_PART: f64 = 0.25;
 
-/// An extension of a request: it may be repeated.
+/// A request extension that marks the call as safe to retry.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Repeatable;
 
-/// Since when one call has been failing.
+/// The retry state of one call: when it first failed.
 #[derive(Debug, Default)]
 pub(super) struct Repeats(Option<Instant>);
 
 impl Repeats {
-    /// If the call is to be repeated after this `answer`: the pause, and the status to give
-    /// if its body turns out to be gone.
+    /// Decides whether to retry the call after `answer`. If so, returns the pause before the retry,
+    /// and the status to return if the request body can no longer be replayed.
     #[inline]
     pub(super) fn after(
         &mut self,
@@ -46,6 +50,9 @@ impl Repeats {
         Some((self.pause(&status, Instant::now(), deadline)?, status))
     }
 
+    /// Returns the pause before the next attempt, with jitter and at least the server's pushback.
+    /// Returns `None` if `status` allows no retry, or if the pause would outlast `deadline` or
+    /// `PATIENCE`.
     fn pause(
         &mut self,
         status: &Status,
@@ -71,7 +78,7 @@ mod tests {
     use super::*;
     use crate::call::status::PUSHBACK;
 
-    /// How often a call that always gets `status` is repeated.
+    /// Returns the number of retries of a call that always fails with `status`.
     fn repetitions(status: &Status, timeout: Option<Duration>) -> usize {
         let (mut repeats, mut now) = (Repeats::default(), Instant::now());
         let deadline = timeout.map(|timeout| now + timeout);

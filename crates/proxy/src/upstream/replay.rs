@@ -1,5 +1,6 @@
-//! Keeps what has been sent of a request's body until the upstream answers, so that a call which
-//! the upstream never took can be sent again (gRFC A6, "Transparent Retries").
+//! Records a streamed request body as it is sent, so that a call which the upstream never processed
+//! can be sent again (gRFC A6, "Transparent Retries"). `RequestBody` keeps the recording until the
+//! upstream responds.
 
 use std::{
     collections::VecDeque,
@@ -14,18 +15,21 @@ use http_body::{Body, Frame};
 
 use crate::memory::{Account, Charge};
 
-/// The most bytes that are kept of one call: a message of gRPC's default limit, with room to spare.
+/// The maximum number of bytes recorded for one call: a message at gRPC's default limit of 4 MiB,
+/// plus a margin.
 const CALL_BYTES: usize = 5 << 20;
-/// The most bytes that are kept of all calls of this process together.
+/// The maximum number of bytes recorded for all calls of this process.
 const ALL_BYTES: usize = 64 << 20;
-/// A smaller frame is copied, since it is a slice that keeps a whole read buffer in memory.
+/// Frames below this size are copied, since a frame is a slice that keeps a whole read buffer in
+/// memory.
 const SLICE_BYTES: usize = 4 << 10;
-/// What a frame takes beside its bytes.
+/// The memory overhead that is charged for each frame.
 const FRAME_BYTES: usize = 64;
 
 static KEPT: LazyLock<Arc<Account>> = LazyLock::new(Arc::default);
 
-/// The frames that were read of a body. Dropping it ends the recording.
+/// The frames that have been read from a body. It holds `None` once a limit was exceeded, the body
+/// failed, or `rewind` took the frames. Dropping it stops the recording.
 #[derive(Debug)]
 pub(super) struct Recording(Mutex<Option<Frames>>);
 
@@ -60,12 +64,12 @@ impl Recording {
     }
 }
 
-/// A body that can start again from the beginning while its [`Recording`] is complete.
+/// A body that can be rewound, as long as its [`Recording`] is complete.
 #[derive(Debug)]
 pub(super) struct Replayable<B> {
-    /// `None` once it has ended.
+    /// The wrapped body; `None` once it has ended.
     body: Option<B>,
-    /// What is read before the body goes on.
+    /// The frames to replay before reading on from `body`.
     again: VecDeque<Bytes>,
     recording: Weak<Recording>,
 }
@@ -79,14 +83,15 @@ impl<B> Replayable<B> {
         }
     }
 
-    /// Records what is read from now on.
+    /// Starts a new recording of the frames that are read from this point on.
     pub(super) fn record(&mut self) -> Arc<Recording> {
         let recording = Arc::new(Recording(Mutex::new(Some(Frames::default()))));
         self.recording = Arc::downgrade(&recording);
         recording
     }
 
-    /// Goes back to where the `recording` began; `false` if it is not complete.
+    /// Rewinds the body to the start of `recording`. Returns `false` if the recording is
+    /// incomplete.
     pub(super) fn rewind(&mut self, recording: &Recording) -> bool {
         let Some(mut kept) = lock(&recording.0).take() else {
             return false;
@@ -118,7 +123,8 @@ impl<B: Body<Data = Bytes> + Unpin> Body for Replayable<B> {
                 (Some(_), None) => {}
                 (None, _) => this.body = None,
             },
-            // Half a request must not be sent again as a whole one.
+            // The body failed. Discard the recording, so that a partial request is never resent as
+            // a complete one.
             (Some(Err(_)), Some(recording)) => *lock(&recording.0) = None,
             (Some(Err(_)), None) => {}
             (None, _) => this.body = None,

@@ -1,4 +1,5 @@
-//! An upstream for tests: it runs in the test's process, over real connections.
+//! A stub upstream for this crate's tests. It runs in the test's process, and serves real TCP
+//! connections.
 
 use std::{
     net::SocketAddr,
@@ -20,7 +21,7 @@ use tonic::Status;
 
 use crate::health;
 
-/// A call that has come, and the means to answer it.
+/// A received call, and the handle on which to respond.
 pub(crate) type Came = (Request<RecvStream>, SendResponse<Bytes>);
 
 /// Answers a batch with success.
@@ -33,7 +34,7 @@ pub(crate) fn succeed(mut respond: SendResponse<Bytes>) {
     body.send_trailers(trailers).expect("ferry is there");
 }
 
-/// Answers a call with `status` alone.
+/// Answers a call with a Trailers-Only response that carries `status`.
 pub(crate) fn fail(mut respond: SendResponse<Bytes>, status: &Status) {
     let mut head = Response::new(());
     let told = status.add_header(head.headers_mut());
@@ -42,11 +43,11 @@ pub(crate) fn fail(mut respond: SendResponse<Bytes>, status: &Status) {
     sent.expect("ferry is there");
 }
 
-/// What the upstream does with a call.
+/// The stub's handler for each call.
 pub(crate) trait Serve: Fn(Came) + Clone + Send + 'static {}
 impl<F: Fn(Came) + Clone + Send + 'static> Serve for F {}
 
-/// A running upstream.
+/// A running stub upstream.
 pub(crate) struct Stub {
     pub(crate) address: SocketAddr,
     made: Arc<AtomicUsize>,
@@ -56,8 +57,9 @@ pub(crate) struct Stub {
 }
 
 impl Stub {
-    /// Starts an upstream that takes `streams` calls at once on a connection. It speaks
-    /// HTTP/2 on the first `connections` and stays silent on the others.
+    /// Starts an upstream that allows `streams` concurrent calls on each connection. It speaks
+    /// HTTP/2 on the first `connections` connections, and stays silent on later ones. Health checks
+    /// get UNIMPLEMENTED, and all other calls go to `serve`.
     pub(crate) async fn start(streams: u32, connections: usize, serve: impl Serve) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await;
         let listener = listener.expect("loopback has free ports");
@@ -110,22 +112,23 @@ impl Stub {
         }
     }
 
-    /// Sets whether new connections are answered, or only accepted.
+    /// Sets whether new connections get their HTTP/2 handshake. While `speaks` is `false`, they are
+    /// accepted but kept waiting.
     pub(crate) fn speak(&self, speaks: bool) {
         self.speaks.send_replace(speaks);
     }
 
-    /// Announces on every open connection that it goes away.
+    /// Sends GOAWAY on every open connection.
     pub(super) fn leave(&self) {
         self.leaves.send_replace(());
     }
 
-    /// How many connections have been made to it so far.
+    /// Returns how many connections the stub has accepted.
     pub(crate) fn connections(&self) -> usize {
         self.made.load(Ordering::SeqCst)
     }
 
-    /// How many of the connections to which it spoke have ended.
+    /// Returns how many HTTP/2 connections have ended. Silent connections are not counted.
     pub(super) fn closed(&self) -> usize {
         self.closed.load(Ordering::SeqCst)
     }

@@ -1,4 +1,9 @@
-//! Chooses the connections that are asked for descriptors. Each may lead to another release.
+//! Chooses the connections on which the running proxy requests descriptors, and reads them. One
+//! such pass is a *survey*. During a rollout, each connection may lead to a different release of
+//! the upstream.
+//!
+//! A connection is *new* if descriptors have not been requested on it. An address is new if all of
+//! its open connections are new.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -13,22 +18,25 @@ use tokio::time::Instant;
 
 use super::{ReflectionError, RemoteClient, origin::Origin, pool::PickedEndpoint};
 
-/// The most new addresses that one survey asks.
+/// The maximum number of new addresses that one survey reads.
 const MAX_NEW_ADDRESSES: usize = 16;
-/// The most new connections that it asks. Behind a balancer, each may lead to another release.
+/// A survey adds further new connections only while it has chosen fewer than this many. Behind a
+/// load balancer, each may lead to a different release.
 const MAX_NEW_CONNECTIONS: usize = 8;
 
-/// An open connection.
+/// An open connection that a survey may read.
 pub(super) struct Candidate {
     origin: Origin,
     vantage: Vantage,
+    /// When descriptors were last requested on this connection.
     asked: Option<Instant>,
-    /// The latest of that among the open connections to its address.
+    /// The latest `asked` among the open connections to the same address.
     address_asked: Option<Instant>,
 }
 
 impl Candidate {
-    /// Sends it to the end of the line.
+    /// Marks the connection as asked, which moves it to the end of the order, and returns its
+    /// origin.
     pub(super) fn take_turn(&self) -> Origin {
         if let Some(connection) = self.origin.connection.upgrade() {
             *lock(&connection.reflected) = Some(Instant::now());
@@ -38,7 +46,8 @@ impl Candidate {
 }
 
 impl RemoteClient {
-    /// In the order of their turns: new connections come first, and the addresses alternate among those.
+    /// Returns the open connections, least recently asked first. New connections thus come first,
+    /// and among them those whose address was least recently asked.
     pub(super) fn candidates(&self) -> Vec<Candidate> {
         let mut by_address = HashMap::new();
         let mut all = Vec::new();
@@ -67,14 +76,14 @@ impl RemoteClient {
         all
     }
 
-    /// The open connections.
+    /// Returns the address and id of each open connection.
     #[doc(hidden)]
     pub fn vantages(&self) -> Vec<Vantage> {
         let all = self.candidates().into_iter();
         all.map(|candidate| candidate.vantage).collect()
     }
 
-    /// Whether an address has only connections that have not been asked, as after a replica's restart.
+    /// Returns whether some address has only new connections, as after a replica's restart.
     #[doc(hidden)]
     pub fn has_new_address(&self) -> bool {
         self.candidates()
@@ -82,7 +91,7 @@ impl RemoteClient {
             .any(|candidate| candidate.address_asked.is_none())
     }
 
-    /// Makes all connections count as new.
+    /// Marks all connections as new, so that surveys read them again.
     #[doc(hidden)]
     pub fn forget_surveys(&self) {
         for (_, connection) in self.latest().connections() {
@@ -90,8 +99,11 @@ impl RemoteClient {
         }
     }
 
-    /// Reads the descriptors at each new address and on several new connections, or else on the one whose
-    /// turn it is. If it `is_search`, it also opens one: a balancer may have led all others past a release.
+    /// Reads the descriptors at each new address and on several new connections. If there are none,
+    /// reads them on the least recently asked connection.
+    ///
+    /// With `is_search`, also reads them on a temporary connection, since a load balancer may have
+    /// routed none of the pooled connections to some release.
     #[doc(hidden)]
     pub async fn survey(
         &self,
@@ -123,7 +135,7 @@ impl RemoteClient {
         reads
     }
 
-    /// Reads on a connection of its own, which then closes.
+    /// Reads the descriptors on a temporary connection to the address of `picked`.
     async fn read_apart(
         &self,
         picked: PickedEndpoint,
@@ -152,7 +164,8 @@ impl RemoteClient {
             .reflect_at(Some(candidate.take_turn()), headers)
             .await?;
         if !was_ready || candidate.origin.ready().is_none() {
-            // Another connection may have taken the questions.
+            // The requests may have gone over another connection, so the result cannot be
+            // attributed to this one.
             candidate.vantage.connection = None;
         }
         Ok((set, candidate.vantage))

@@ -1,10 +1,11 @@
-//! Turns a failed call into the status that its caller is told, by gRPC's rules for each way in
-//! which an HTTP/2 stream can end.
+//! Converts a failed upstream call into the gRPC status that its caller gets. It follows gRPC's
+//! rules for each way in which an HTTP/2 stream can end. `RemoteClient` and the code that reads
+//! replies use it.
 //!
-//! Clients retry UNAVAILABLE, so it is used only where the upstream certainly did no work:
-//! there was no connection, or the upstream itself says that it did not take the call. A
-//! connection that is lost under a call proves nothing, so that call ends as UNKNOWN, unless
-//! the policy says that it may be made twice.
+//! Clients retry UNAVAILABLE, so that code is used only where the upstream certainly did no work:
+//! there was no connection, or the upstream says that it did not accept the call. If the connection
+//! is lost during a call, the call may have taken effect, so it ends as UNKNOWN. The pipeline
+//! changes that to UNAVAILABLE if the policy says that the call is safe to repeat.
 
 use ferry_layers::wire::frame::status_of_http;
 use h2::Reason;
@@ -18,21 +19,21 @@ use crate::{
     http2::{MALFORMED, field},
 };
 
-/// Why a call has no answer, or only part of one.
+/// Why a call got no response, or an incomplete one.
 #[derive(Clone, Debug)]
 pub struct CallError {
     pub status: Status,
-    /// The upstream did not start to work on the call, so sending it again is safe.
+    /// Whether the upstream certainly did not process the call, so that ferry may retry it.
     pub(crate) unprocessed: bool,
 }
 
-/// Whether `status` belongs to a call whose connection was lost under it.
+/// Returns whether `status` reports that the connection was lost after the call was sent.
 pub(crate) fn is_connection_lost(status: &Status) -> bool {
     matches!(cause(status), Some(Cause::Lost(_)))
 }
 
 impl CallError {
-    /// There was no connection to be had.
+    /// Returns the error for a call that could not get a connection.
     pub(crate) fn unreachable(upstream: &str, cause: &str) -> Self {
         let status = Status::unavailable(format!("upstream {upstream} cannot be reached: {cause}"));
         Self {
@@ -41,7 +42,8 @@ impl CallError {
         }
     }
 
-    /// The call's time was up before it was sent.
+    /// Returns the error for a call whose deadline passed before it was sent. `when` completes the
+    /// message.
     pub(crate) fn late(when: &str) -> Self {
         Self {
             status: Status::deadline_exceeded(format!(
@@ -51,7 +53,7 @@ impl CallError {
         }
     }
 
-    /// By the time there was a connection, nobody waited for the answer any more.
+    /// Returns the error for a batch whose callers all left while it waited for a connection.
     pub(crate) fn left() -> Self {
         Self {
             status: Status::unavailable(
@@ -61,7 +63,8 @@ impl CallError {
         }
     }
 
-    /// The `headers` or trailers of its reply had an illegal field, if they say so.
+    /// Returns an error if a reply's `headers` or trailers carry the `MALFORMED` marker, which
+    /// replaces illegal fields.
     pub(crate) fn malformed(upstream: &str, headers: &HeaderMap) -> Option<Self> {
         let why = String::from_utf8_lossy(field(headers, &MALFORMED)?.as_bytes());
         let what = format!("upstream {upstream} sent illegal metadata: {why}");
@@ -71,12 +74,12 @@ impl CallError {
         })
     }
 
-    /// The call was sent on `connection`, and failed with `error`.
+    /// Returns the error for a call that was sent on `connection` and failed with `error`.
     pub(crate) fn of(upstream: &str, error: &h2::Error, connection: &ConnectionState) -> Self {
         let cause = connection.end_cause().filter(|_| !error.is_reset());
         let cause = cause.unwrap_or_else(|| error.to_string());
         if error.is_remote() && error.is_go_away() {
-            // Only calls that the upstream did not touch see this error.
+            // Only the streams that the GOAWAY declares unprocessed get this error.
             return Self {
                 status: Status::unavailable(format!(
                     "upstream {upstream} is going away and did not take the call: {cause}"
@@ -105,7 +108,7 @@ impl CallError {
     }
 }
 
-/// gRPC's table for a stream that the other side reset.
+/// Returns the code that gRPC assigns to a stream that the peer reset with `reason`.
 fn of_reset(reason: Reason) -> Code {
     match reason {
         Reason::REFUSED_STREAM => Code::Unavailable,
@@ -117,14 +120,14 @@ fn of_reset(reason: Reason) -> Code {
     }
 }
 
-/// The status in an upstream's `headers` or trailers, if they have one.
+/// Returns the status in an upstream's `headers` or trailers, if there is one.
 ///
-/// tonic's own reader makes UNKNOWN of any code if the text is not UTF-8, and panics if the details
-/// are not base64. Here such a status keeps its code.
+/// tonic's parser turns any code into UNKNOWN if the message is not UTF-8, and panics if the
+/// details are not base64. This function keeps the code in both cases.
 pub(crate) fn status_in(headers: &HeaderMap) -> Option<Status> {
     let code = Code::from_bytes(headers.get(Status::GRPC_STATUS)?.as_bytes());
     let text = headers.get(Status::GRPC_MESSAGE);
-    // gRPC allows no text to be thrown away: what is not UTF-8 is replaced.
+    // gRPC forbids discarding an invalid message, so replace the bytes that are not UTF-8.
     let text = text.map_or_else(Default::default, |text| {
         percent_decode(text.as_bytes()).decode_utf8_lossy()
     });
@@ -137,14 +140,15 @@ pub(crate) fn status_in(headers: &HeaderMap) -> Option<Status> {
     ))
 }
 
-/// The code that gRPC clients assign to an HTTP status.
+/// Returns the code that gRPC clients assign to an HTTP status.
 pub(super) fn of_http(status: StatusCode) -> Code {
     Code::from(status_of_http(status.as_u16()) as i32)
 }
 
-/// What the callers of a batch are told if the answer is plain HTTP. A proxy says 503 if it had
-/// no server to pass the batch to, but 502 or 504 if it lost the batch on the way or waited in
-/// vain.
+/// Returns the status for a batch's callers when the response is plain HTTP.
+///
+/// A proxy sends 503 if it had no server for the batch, so a retry is safe. It sends 502 or 504 if
+/// it lost the batch or timed out, so the batch may have taken effect.
 pub(crate) fn not_grpc(status: StatusCode) -> Status {
     let text = |what: &str| format!("the upstream answered with HTTP {status}: {what}");
     match status.as_u16() {
@@ -155,8 +159,8 @@ pub(crate) fn not_grpc(status: StatusCode) -> Status {
     }
 }
 
-/// Envoy's words for a call that it had passed on and then lost, or gave up waiting for. A call
-/// that it could not pass on has others ("connection failure", "overflow").
+/// Phrases in Envoy's status message for a call that it forwarded and then lost or timed out. For a
+/// call that it could not forward, Envoy uses other phrases ("connection failure", "overflow").
 const LOST_BY_ENVOY: [&str; 7] = [
     "reset reason: connection termination",
     "reset reason: local reset",
@@ -167,10 +171,16 @@ const LOST_BY_ENVOY: [&str; 7] = [
     "upstream request timeout",
 ];
 
-/// The `status` of an answer that has nothing else, unless a proxy may have lost the call. Envoy
-/// says UNAVAILABLE whatever became of a call, and only its words tell whether the service had it.
-/// So does nginx as it is mostly set up, in an answer with HTTP's 204, where nothing tells. Kong
-/// keeps HTTP's own status beside gRPC's, and it tells as much as in [`not_grpc`].
+/// Returns the `status` of a Trailers-Only response. If it is UNAVAILABLE but a proxy may have
+/// forwarded the call before losing it, returns UNKNOWN as an error instead.
+///
+/// Proxies send UNAVAILABLE whether or not the service received the call:
+///
+/// - Envoy sends HTTP 200, and only its message distinguishes the two cases.
+/// - nginx, as usually configured, sends HTTP 204. Nothing distinguishes the cases, so the call
+///   counts as lost.
+/// - Kong keeps the HTTP status beside the gRPC status. It is interpreted as in [`not_grpc`].
+/// - Another ferry marks a lost call with `OUTCOME_UNKNOWN`.
 pub(crate) fn unless_lost(http: StatusCode, status: Status) -> Result<Status, Status> {
     let said = status.message();
     let is_lost = match http.as_u16() {
@@ -185,7 +195,9 @@ pub(crate) fn unless_lost(http: StatusCode, status: Status) -> Result<Status, St
     Ok(status)
 }
 
-/// The `status` in the trailers of an answer with these `headers`, unless another ferry lost the call.
+/// Returns `status`, which was read from the trailers of a response with these `headers`. If it is
+/// UNAVAILABLE and another ferry has marked it with `OUTCOME_UNKNOWN`, returns UNKNOWN as an error
+/// instead.
 pub(crate) fn unless_marked(headers: &HeaderMap, status: Status) -> Result<Status, Status> {
     if status.code() == Code::Unavailable
         && (status.metadata().contains_key(OUTCOME_UNKNOWN)
@@ -196,6 +208,7 @@ pub(crate) fn unless_marked(headers: &HeaderMap, status: Status) -> Result<Statu
     Ok(status)
 }
 
+/// Returns UNKNOWN for a call that a proxy between ferry and the service may have lost.
 fn lost_beyond(status: &Status) -> Status {
     let text = format!("{}: the batch may have taken effect", status.message());
     Cause::LostBeyond(None).of(Status::unknown(text))

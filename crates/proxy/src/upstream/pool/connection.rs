@@ -1,9 +1,9 @@
-//! One HTTP/2 connection to an upstream.
+//! One HTTP/2 connection to an upstream, and the count of its calls. A `ConnectionPool` owns it.
 //!
-//! The tasks of the callers write their calls into the connection's state machine and read
-//! their answers out of it themselves; the connection's own task only moves bytes. So
-//! everything that calls write in one turn of the scheduler leaves with one write
-//! (`transport/write_buffer.rs`), and no call costs a task of its own.
+//! Each caller's task writes its call into h2's state machine, and reads the response from it. The
+//! connection's own task (`driver.rs`) does the socket IO. So no call needs a task of its own, and
+//! all calls that are queued in one turn of the scheduler are sent in one write
+//! (`transport/write_buffer.rs`).
 
 use std::{
     future::poll_fn,
@@ -34,72 +34,82 @@ use crate::{
     upstream::omitted,
 };
 
-/// The most unread bytes of one reply, unless the path needs more (`http2/windows.rs`). A burst of
+/// The initial flow-control window of a stream, which bounds the unread bytes of one reply.
+/// `http2/windows.rs` grows it if the network path needs more. It is large enough that a burst of
 /// small messages never waits for a WINDOW_UPDATE.
 const STREAM_WINDOW: u32 = 256 << 10;
-/// The most unread bytes of all replies together. Each slow reader takes up a stream's window
-/// of it, so it has to be many times that, or a few slow readers would hold up everybody.
+/// The initial flow-control window of the connection, which bounds the unread bytes of all replies.
+/// Each slow reader occupies one stream window of it. It must be many times larger than that, or a
+/// few slow readers would block all calls.
 const CONNECTION_WINDOW: u32 = 64 << 20;
-/// With this many calls, another connection is made: even if nobody reads their replies, part
-/// of this connection's window is left to other calls.
+/// The number of calls (192) at which a connection counts as full, and the pool prefers another.
+/// Even if none of their replies is read, a quarter of the connection's window remains for other
+/// calls.
 const ROOM: usize = (CONNECTION_WINDOW / STREAM_WINDOW) as usize * 3 / 4;
-/// The most bytes of one reply's headers or trailers.
+/// The maximum size of one reply's headers or trailers.
 const HEADER_BYTES: u32 = 256 << 10;
-/// How many abandoned calls are remembered, for five seconds, to ignore what still arrives for
-/// them. For any older ones, each such frame is answered with a reset, and HTTP/2 implementations
-/// count those.
+/// How many reset streams h2 remembers, each for five seconds, in order to ignore their late
+/// frames. h2 answers a frame for a forgotten stream with another reset, and servers count resets
+/// as a sign of abuse.
 const LEFT_REMEMBERED: usize = 10_000;
-/// How many calls may be open at once until the upstream has stated its own limit.
+/// The limit on concurrent streams until the upstream's SETTINGS state its own.
 const FIRST_STREAMS: usize = 100;
-/// ferry's own calls take at most one in so many of the streams that the upstream allows.
+/// ferry's health checks may use at most 1/10 of the streams that the upstream allows, rounded
+/// down.
 const OWN_SHARE: usize = 10;
 
 static NEXT_ID: AtomicU64 = AtomicU64::new(0);
 
-/// A connection that takes calls until it is closed.
+/// An HTTP/2 connection to an upstream. It accepts calls until it is closed.
 #[derive(Debug)]
 pub(crate) struct Connection {
-    /// No other connection of this process has the same.
+    /// Unique among the connections of this process.
     pub(crate) id: u64,
     calls: SendRequest<Bytes>,
     pub(crate) state: Arc<ConnectionState>,
-    /// The paths of the batch methods that have succeeded on it.
+    /// The paths of the batch methods that have succeeded on this connection.
     pub(crate) served: Mutex<Vec<String>>,
-    /// When the replica behind it was last asked for its descriptors.
+    /// When ferry last requested descriptors on this connection.
     pub(crate) reflected: Mutex<Option<Instant>>,
+    /// What is known about the fields that replies on this connection omit.
     pub(crate) omitted: omitted::Answers,
-    /// Whether it has carried a call since this was last checked.
+    /// Whether the connection has carried a call since the last `was_used`.
     used: AtomicBool,
-    /// How many of ferry's own calls are open on it.
+    /// The number of open health checks.
     own_calls: AtomicUsize,
-    /// When it was made, and the factor of its maximum age, so that a fleet does not reconnect at once.
+    /// When the connection was opened.
     made: Instant,
+    /// A random factor from 0.9 to 1.1 on the maximum age, so that the sidecars of a fleet do not
+    /// all reconnect at once.
     age_jitter: f64,
 }
 
-/// What a connection shares with its task and its calls.
+/// The state that a connection shares with its driver task and its calls.
 #[derive(Debug)]
 pub(crate) struct ConnectionState {
     pub(crate) resets: Resets,
     pub(crate) unread: Unread,
     pub(crate) backpressure: Backpressure,
     pub(super) received: Arc<Mutex<Received>>,
+    /// The number of open calls, without health checks.
     pub(super) carried: AtomicUsize,
-    /// Whether a call has begun since its task last looked.
+    /// Whether a call has started since the driver's last liveness tick.
     pub(super) has_new_call: AtomicBool,
-    /// Whether its clients have had more than [`ROOM`] calls on it, which doubles its window.
+    /// Whether a pinned client has ever found [`ROOM`] or more calls on the connection. The driver
+    /// then doubles the connection's flow-control window.
     pub(super) is_busy: AtomicBool,
+    /// The clients that are pinned to this connection.
     pub(super) clients: Pinned,
-    /// Whether unread replies could take its whole window.
+    /// Whether unread replies threaten to use up the connection's flow-control window.
     pub(super) is_crowded: AtomicBool,
-    /// Why ferry has closed it, if it has.
+    /// The reason, if ferry closed the connection because the upstream was dead.
     pub(super) closed_for: OnceLock<&'static str>,
     is_closed: AtomicBool,
     closing: Notify,
 }
 
 impl ConnectionState {
-    /// Takes no more calls. Returns whether that is news.
+    /// Marks the connection as closed to new calls. Returns `true` if it was open until this call.
     pub(super) fn close(&self) -> bool {
         let is_news = !self.is_closed.swap(true, Ordering::AcqRel);
         self.closing.notify_waiters();
@@ -110,7 +120,7 @@ impl ConnectionState {
         self.is_closed.load(Ordering::Acquire)
     }
 
-    /// Waits until it takes no more calls.
+    /// Waits until the connection is closed to new calls.
     pub(crate) async fn closed(&self) {
         let closing = pin!(self.closing.notified());
         if !self.is_closed.load(Ordering::Acquire) {
@@ -118,12 +128,12 @@ impl ConnectionState {
         }
     }
 
-    /// Whether the upstream has sent GOAWAY.
+    /// Returns whether the upstream has sent GOAWAY.
     pub(crate) fn is_going_away(&self) -> bool {
         lock(&self.received).go_away.is_some()
     }
 
-    /// Why the connection ends, if either side has said so.
+    /// Returns why the connection is ending: ferry's own reason, or else the upstream's GOAWAY.
     pub(super) fn end_cause(&self) -> Option<String> {
         let own = self.closed_for.get().map(ToString::to_string);
         own.or_else(|| {
@@ -135,35 +145,36 @@ impl ConnectionState {
     }
 }
 
-/// The calls under way on all connections of a pool.
+/// Tracks the open calls on all connections of a pool.
 #[derive(Debug, Default)]
 pub(crate) struct CallCount {
-    /// The calls that have no answer yet.
+    /// The calls that still await their response headers.
     pub(super) unanswered: RecentCalls,
-    /// Notified when a call has ended, for a call that waits for room.
+    /// Notified when a call ends, to wake a call that waits for a free stream.
     pub(super) freed: Notify,
 }
 
-/// Represents one call under way, in the counts of its connection and its pool.
+/// Counts one open call in its connection and its pool, until the guard is dropped.
 #[derive(Debug)]
 pub(crate) struct CallGuard {
     pub(crate) connection: Arc<ConnectionState>,
     pool: Arc<CallCount>,
-    /// `None` once its answer has begun, or its caller has waited in vain.
+    /// When the call started. `None` once its response has begun, or after `on_left`.
     unanswered: Option<Began>,
 }
 
 impl CallGuard {
-    /// The call's answer has begun. It may go on for weeks and say nothing, so it no longer
-    /// keeps other calls away from the pool.
+    /// Records that the response has begun, and removes the call from the pool's load. A stream may
+    /// stay open and silent for weeks, and must not steer other calls away from the pool.
     pub(super) fn on_answer(&mut self) {
         if let Some(began) = self.unanswered.take() {
             self.pool.unanswered.answer(began);
         }
     }
 
-    /// Its caller has waited in vain. It goes on counting for some seconds, or an upstream that
-    /// answers nobody would have the fewest calls again as soon as their callers leave.
+    /// Records that the caller gave up waiting. The call stays in the pool's load until it ages out
+    /// after some seconds. Otherwise an upstream that never responds would look the least loaded as
+    /// soon as its callers leave.
     pub(super) fn on_left(&mut self) {
         self.unanswered = None;
     }
@@ -179,7 +190,8 @@ impl Drop for CallGuard {
     }
 }
 
-/// One of ferry's own calls. It takes a stream, but does not count as use of the connection.
+/// Counts one open health check. It occupies a stream, but does not keep the connection from being
+/// closed as idle.
 pub(super) struct OwnCall(Arc<Connection>);
 
 impl Drop for OwnCall {
@@ -189,12 +201,14 @@ impl Drop for OwnCall {
 }
 
 impl Connection {
-    /// Speaks HTTP/2 over `socket`. The connection counts as made once the upstream's SETTINGS
-    /// have come: a port multiplexer answers nothing else before the first request. `ended` is
-    /// called when it takes no more calls.
+    /// Performs the HTTP/2 handshake over `socket`, and spawns the connection's driver.
+    ///
+    /// Returns as soon as the upstream's SETTINGS have arrived, since a port multiplexer sends
+    /// nothing else before the first request. The driver calls `ended` when it closes the
+    /// connection to new calls.
     ///
     /// # Errors
-    /// Why there is no connection, in words for an operator.
+    /// Returns the reason for the failure, as a message for the operator.
     pub(super) async fn open(
         socket: Box<dyn Stream>,
         upstream: Arc<str>,
@@ -209,8 +223,8 @@ impl Connection {
             .initial_connection_window_size(CONNECTION_WINDOW)
             .max_header_list_size(HEADER_BYTES)
             .max_concurrent_reset_streams(LEFT_REMEMBERED)
-            // These two count frames that came too late over the connection's whole life, and
-            // would end it. `inbox.rs` bounds what small frames take.
+            // Disable these two limits. They count late frames over the connection's whole life,
+            // and would eventually close it. `inbox.rs` bounds the memory of small frames instead.
             .data_frame_budget(usize::MAX)
             .max_local_error_reset_streams(None)
             .initial_max_send_streams(FIRST_STREAMS)
@@ -269,29 +283,34 @@ impl Connection {
         self.state.is_closed()
     }
 
+    /// Returns the number of open calls, without health checks.
     pub(super) fn carried(&self) -> usize {
         self.state.carried.load(Ordering::Relaxed)
     }
 
-    /// When it is to be replaced.
+    /// Returns when the connection is due for replacement: after `max_age`, with jitter.
     pub(super) fn expiry(&self, max_age: std::time::Duration) -> Instant {
         self.made + max_age.mul_f64(self.age_jitter)
     }
 
-    /// Whether it has carried a call since this was last asked, or was made since then.
+    /// Returns whether the connection was opened or has carried a call since the last call of this
+    /// method.
     pub(super) fn was_used(&self) -> bool {
         let carries = self.carried() > 0;
         self.used.swap(carries, Ordering::Relaxed) || carries
     }
 
-    /// Whether another call could start without waiting for one to end, or for a reply to be
-    /// read.
+    /// Returns whether another call could start without waiting for a free stream, or for other
+    /// replies to be read.
     pub(crate) fn has_room(&self) -> bool {
         self.carried() < ROOM && self.has_stream()
     }
 
-    /// Makes room for another call of a client that is pinned to it. Fails at the upstream's limit of
-    /// streams, or if unread replies have nearly used up even the doubled window.
+    /// Returns whether a pinned client may add a call. From `ROOM` calls on, also asks the driver
+    /// to double the connection's flow-control window.
+    ///
+    /// Returns `false` at the upstream's stream limit, or if unread replies fill three quarters of
+    /// the doubled window.
     pub(super) fn make_room(&self) -> bool {
         if self.carried() >= ROOM {
             self.state.is_busy.store(true, Ordering::Relaxed);
@@ -299,23 +318,26 @@ impl Connection {
         self.has_stream() && self.state.unread.bytes() < 2 * ROOM * STREAM_WINDOW as usize
     }
 
-    /// Whether an upload or unread replies use up its flow control, so that another request might wait.
+    /// Returns whether a new call might wait for flow control, because of an upload or unread
+    /// replies.
     pub(super) fn is_blocked(&self) -> bool {
         self.state.backpressure.is_blocked() || self.state.is_crowded.load(Ordering::Relaxed)
     }
 
-    /// Whether the upstream takes another call before one ends.
+    /// Returns whether the upstream's stream limit allows another call.
     pub(super) fn has_stream(&self) -> bool {
         self.carried() < self.streams()
     }
 
+    /// Returns the upstream's stream limit minus the open health checks, but at least 1.
     fn streams(&self) -> usize {
         let own = self.own_calls.load(Ordering::Relaxed);
         let all = self.calls.current_max_send_streams();
         all.saturating_sub(own).max(1)
     }
 
-    /// The handle for one of ferry's own calls; `None` if the upstream has no stream to spare.
+    /// Reserves a stream for a health check, and returns the handle on which to send it. Returns
+    /// `None` if health checks have used up their share of the streams (`OWN_SHARE`).
     pub(super) fn take_own(self: &Arc<Self>) -> Option<(SendRequest<Bytes>, OwnCall)> {
         let before = self.own_calls.fetch_add(1, Ordering::Relaxed);
         let call = OwnCall(Arc::clone(self));
@@ -323,21 +345,23 @@ impl Connection {
         (before < most).then(|| (self.calls.clone(), call))
     }
 
-    /// The handle that writes a call into the connection, and the call's place in the count.
+    /// Reserves a stream for a call. Returns the handle on which to send it, and the guard that
+    /// counts it.
     ///
-    /// `None` if other calls have taken the last place: the call would wait inside the
-    /// connection, where no other connection could take it over.
+    /// Returns `None` if other calls have taken the last stream. The call would then queue inside
+    /// h2, from where it could not move to another connection.
     pub(crate) fn take(&self, pool: &Arc<CallCount>) -> Option<(SendRequest<Bytes>, CallGuard)> {
         let (before, carried) = self.carry(pool);
         (before < self.streams()).then(|| (self.calls.clone(), carried))
     }
 
-    /// Like `take`, for a call that must use this connection. If it is full, the call waits inside it.
+    /// Reserves a stream as `take` does, for a call that must use this connection. If no stream is
+    /// free, the call queues inside h2.
     pub(crate) fn take_or_queue(&self, pool: &Arc<CallCount>) -> (SendRequest<Bytes>, CallGuard) {
         (self.calls.clone(), self.carry(pool).1)
     }
 
-    /// Counts one more call, and returns how many there were before it.
+    /// Counts one more call. Returns the previous number of calls, and the new call's guard.
     fn carry(&self, pool: &Arc<CallCount>) -> (usize, CallGuard) {
         self.used.store(true, Ordering::Relaxed);
         self.state.has_new_call.store(true, Ordering::Relaxed);
@@ -352,10 +376,12 @@ impl Connection {
     }
 }
 
-/// Load balancers do this while they have nobody to pass a connection to.
+/// The error message for a peer that closes the connection during the handshake. Load balancers do
+/// that while they have no backend.
 const CLOSED_AT_ONCE: &str = "the peer closed the connection immediately; check the service behind that address, and whether it expects TLS";
 
-/// The error may be HTTP/2's own, the socket's, or an alert of TLS.
+/// Describes a failed handshake, with a hint about TLS. `error` may come from HTTP/2, the socket or
+/// a TLS alert.
 fn no_http2(error: &h2::Error, has_tls: bool) -> String {
     let hint = if has_tls {
         "the server may want a client certificate"

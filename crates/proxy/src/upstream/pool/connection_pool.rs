@@ -1,15 +1,15 @@
-//! The connections to one address of an upstream, made when needed and made again when
-//! lost.
+//! The pool of HTTP/2 connections to one address of an upstream. An `AddressSet` has one pool for
+//! each address.
 //!
-//! A task maintains the connections; calls only look them up. What a call does that finds
-//! none with room:
+//! The task [`maintain`] opens connections on demand and replaces lost ones; calls only look them
+//! up. If a call finds no connection with room, there are three cases:
 //!
-//! - While the first one is being made, it waits for that.
-//! - If there is none because the last attempt has just failed, it fails at once. Holding
-//!   calls in front of an upstream that is gone would only pile them up.
-//! - If all connections are full, it waits for another one or for a call to end, whichever
-//!   comes first. If the last attempt to make another one failed, calls go on using the
-//!   existing connections, and wait only if the upstream takes no further call on them.
+//! - The first connection is being opened. The call waits for it.
+//! - There is no connection, and the last attempt has just failed. The call fails at once, since
+//!   calls that waited for an unreachable upstream would only pile up.
+//! - All connections are full. The call waits until another connection opens or a call ends. If the
+//!   last attempt to add a connection failed, calls keep using the existing ones, and wait only at
+//!   the upstream's stream limit.
 
 mod affinity;
 mod spread;
@@ -43,29 +43,34 @@ use super::{
     passive_health::{ErrorShare, Failures, HealthSignal},
 };
 
-/// The first and the longest pause between two attempts to connect while calls ask. It grows, or a
-/// fleet whose certificate has expired would keep its upstream busy with handshakes.
+/// The initial backoff between attempts to connect. It doubles with each failure, or a fleet whose
+/// certificate has expired would keep its upstream busy with handshakes.
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
+/// The maximum backoff while calls are asking for a connection.
 const BACKOFF_ASKED: Duration = Duration::from_millis(500);
-/// The longest pause between two attempts while no call asks, after many that failed.
+/// The maximum additional backoff while no call asks for a connection. It is also the time for
+/// which a pool stops growing after it has failed to add a connection.
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
-/// Beyond this many connections, another one is made only if the upstream takes no further
-/// call on the existing ones. Each connection may hold a window of unread replies, so
-/// callers that read nothing could otherwise exhaust memory by asking for more of them.
+/// Once a pool has this many connections, calls may exceed `ROOM` on each. Load then adds a
+/// connection only if the existing ones are at their stream limit or blocked by flow control.
+///
+/// Each connection may hold a full flow-control window of unread replies. Without this bound,
+/// callers that never read could exhaust memory by causing ever more connections.
 const SPREAD: usize = 2;
-/// How often the log has the reason why an address cannot be reached.
+/// The minimum interval between warnings that an address cannot be reached.
 const LOG_EVERY: Duration = Duration::from_secs(60);
-/// How long a connection is kept without a call, unless it is the only one.
+/// The interval between checks for idle connections. `close_idle` drops those that were unused for
+/// a whole interval.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How a pool makes and keeps its connections.
+/// How a pool opens and keeps its connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct PoolSettings {
-    /// How long making a connection may take.
+    /// The time limit for opening a connection, including the handshakes.
     pub connect_timeout: Duration,
-    /// The most connections to one address.
+    /// The maximum number of connections to one address.
     pub connections: usize,
-    /// How often a connection in use is pinged, if the policy says so.
+    /// The interval between PINGs on a connection with open calls, if the policy sets `keep_alive`.
     pub keep_alive: Option<Duration>,
     pub pooling: Pooling,
     pub polls_health: bool,
@@ -89,32 +94,33 @@ impl Default for PoolSettings {
     }
 }
 
+/// Whether a pool can connect to its address.
 #[derive(Clone, Debug)]
 enum Health {
-    /// The first attempt is being made, or the first since the last connection was lost.
+    /// The first attempt is in progress, or the first since the pool lost its last connection.
     Connecting,
     Up {
-        /// When an attempt to make another connection last failed.
+        /// When the last attempt to add a connection failed; `None` if it succeeded.
         growth_failed: Option<Instant>,
     },
     Down {
         cause: Arc<str>,
-        /// Until then, nobody tries again.
+        /// The earliest time of the next attempt. Until then, calls fail at once.
         until: Instant,
     },
-    /// Final: nobody connects any more.
+    /// The address was removed, and the pool never connects again.
     Retired(Arc<str>),
 }
 
-/// Events that the pools of an upstream report to whoever manages all of them.
+/// The channels that the pools of an upstream share with their `AddressSet`.
 #[derive(Clone, Debug, Default)]
 pub(super) struct PoolEvents {
-    /// A pool has no connection any more, or has failed again to make one.
+    /// Signals that a pool has lost its last connection, or has none and failed to connect.
     pub(super) lost: watch::Sender<()>,
-    /// A pool has got a connection, or has lost its last: a call that waits may now find a
-    /// better pool to wait at.
+    /// Signals that a pool has added a connection or lost its last one. A waiting call may then
+    /// find a better pool.
     pub(super) availability: watch::Sender<()>,
-    /// What the pools are to poll the health of.
+    /// The services whose health each pool polls.
     pub(super) polled: PolledServices,
 }
 
@@ -127,12 +133,14 @@ pub(crate) struct ConnectionPool {
     uploads: uploads::Uploads,
     pinning: affinity::Pinning,
     health: watch::Sender<Health>,
-    /// Notified when a connection is lost or another one is wanted.
+    /// Wakes [`maintain`] when a connection is lost or another one is needed.
     wakeup: Notify,
+    /// Whether a call has asked for another connection.
     wants_more: AtomicBool,
-    /// The place of the connection that took the last call, if they take turns.
+    /// The index of the connection that `next_in_turn` chose last.
     turn: AtomicUsize,
-    /// Set while the pool's last answers were that it takes no calls, or fails them.
+    /// Set when the address has returned UNAVAILABLE or failed several calls in a row, and cleared
+    /// when it serves a call.
     ejection: ArcSwapOption<Ejection>,
     failures: Failures,
     pub(crate) errors: ErrorShare,
@@ -168,12 +176,12 @@ impl ConnectionPool {
         })
     }
 
-    /// The HTTP/1.1 connections to the same address.
+    /// Returns the HTTP/1.1 client for the same address.
     pub(crate) fn http1(&self) -> &Http1Client {
         self.http1.get_or_init(|| Http1Client::new(&self.target))
     }
 
-    /// What it is chosen by for a call of `method`.
+    /// Returns the state by which the load balancer ranks this pool for a call of `method`.
     pub(crate) fn load(&self, method: &str) -> Load {
         let ejection = |ejection: &Arc<Ejection>| ejection.is_on(now());
         Load {
@@ -189,7 +197,7 @@ impl ConnectionPool {
         }
     }
 
-    /// The connections that take calls.
+    /// Returns the connections that accept calls.
     pub(super) fn open_connections(&self) -> Vec<Arc<Connection>> {
         let all = self.connections.load();
         all.iter()
@@ -198,8 +206,8 @@ impl ConnectionPool {
             .collect()
     }
 
-    /// Whether it has a connection that takes calls. `health` may lag behind: the task that
-    /// maintains it may be busy with another connection that does not come about.
+    /// Returns whether some connection accepts calls. `health` is not used, because it may lag: the
+    /// [`maintain`] task may be waiting for an attempt to connect that hangs.
     pub(super) fn is_open(&self) -> bool {
         self.connections
             .load()
@@ -207,7 +215,8 @@ impl ConnectionPool {
             .any(|connection| !connection.is_closed())
     }
 
-    /// Waits until it has a connection that takes calls, without asking for one.
+    /// Waits until some connection accepts calls, and returns it. Does not trigger an attempt to
+    /// connect.
     pub(super) async fn first_connection(&self) -> Arc<Connection> {
         let mut availability = self.events.availability.subscribe();
         loop {
@@ -216,13 +225,13 @@ impl ConnectionPool {
                 return Arc::clone(open);
             }
             drop(connections);
-            // The sender is part of this pool.
+            // This cannot fail, since the pool owns the sender.
             let _ = availability.changed().await;
         }
     }
 
-    /// Records that a call is about to use the pool. If the pool was ejected before, it
-    /// is so again until that call is answered.
+    /// Records that the load balancer has chosen this pool for a call. If the pool's ejection has
+    /// expired, that call is a test: the ejection is renewed, and a successful response ends it.
     pub(super) fn chosen(&self) {
         if let Some(ejection) = &*self.ejection.load()
             && !ejection.is_on(now())
@@ -231,7 +240,7 @@ impl ConnectionPool {
         }
     }
 
-    /// Records what an answer says of the upstream. Most answers change nothing.
+    /// Ejects the address or ends its ejection, if a response's `signal` calls for that.
     pub(crate) fn report(&self, signal: HealthSignal) {
         if let Some(ejects) = self.failures.ejects(signal)
             && ejects != self.ejection.load().is_some()
@@ -241,7 +250,7 @@ impl ConnectionPool {
         }
     }
 
-    /// Why there is no connection; `None` if there is one, or may be soon.
+    /// Returns why the pool has no connection; `None` if it has one or is making its first attempt.
     pub(super) fn down(&self) -> Option<Arc<str>> {
         match &*self.health.borrow() {
             Health::Down { cause, .. } | Health::Retired(cause) => Some(Arc::clone(cause)),
@@ -249,9 +258,14 @@ impl ConnectionPool {
         }
     }
 
-    /// A connection for one call: the first with room, or else the one that carries least,
-    /// if the upstream takes another call on it. `None` if there is no connection, or if
-    /// another one is to be made first.
+    /// Returns a connection for one call.
+    ///
+    /// If calls are spread, `next_in_turn` chooses. Otherwise this is the first connection with
+    /// room, or else the least loaded one that has a free stream. The last resort is an upload
+    /// connection.
+    ///
+    /// Returns `None` if no connection can take the call, or if the call should wait for a new one,
+    /// which this method then requests.
     pub(super) fn connection(&self) -> Option<Arc<Connection>> {
         let connections = self.connections.load();
         if let Some(connection) = self.next_in_turn(&connections) {
@@ -268,7 +282,8 @@ impl ConnectionPool {
         if connections.len() + self.uploads.len() < self.settings.connections && self.may_grow() {
             self.wants_more.store(true, Ordering::Relaxed);
             self.wakeup.notify_one();
-            // Another attempt may take as long to fail as the last one did, each time.
+            // Wait for the new connection, unless the last attempt failed and a stream is free.
+            // Each further attempt may take just as long to fail.
             if !(self.has_growth_failed() && connection.has_stream()) {
                 return None;
             }
@@ -279,12 +294,13 @@ impl ConnectionPool {
         }
     }
 
-    /// A new connection that the pool does not keep, and no caller uses.
+    /// Opens a connection outside the pool, which no client's calls will use.
     pub(crate) async fn connect_apart(self: &Arc<Self>) -> Option<Arc<Connection>> {
         connect_in_time(self).await.ok().map(Arc::new)
     }
 
-    /// Whether another connection may come about.
+    /// Returns whether the pool may try to add a connection: it is not retired, and not backing off
+    /// after a failure to add one.
     fn may_grow(&self) -> bool {
         match &*self.health.borrow() {
             Health::Up { growth_failed } => {
@@ -295,7 +311,7 @@ impl ConnectionPool {
         }
     }
 
-    /// Whether the last attempt to make another connection failed.
+    /// Returns whether the pool is up, but its last attempt to add a connection failed.
     fn has_growth_failed(&self) -> bool {
         let health = self.health.borrow();
         matches!(
@@ -306,7 +322,8 @@ impl ConnectionPool {
         )
     }
 
-    /// Waits for a connection. Fails if one could not be made just now.
+    /// Waits for a connection that can take a call. Fails if the pool is retired, or is down and
+    /// backing off.
     pub(super) async fn connected(&self) -> Result<Arc<Connection>, Arc<str>> {
         let mut health = self.health.subscribe();
         let mut freed = false;
@@ -314,14 +331,14 @@ impl ConnectionPool {
             let now = health.borrow_and_update().clone();
             if let Some(connection) = self.connection() {
                 if freed {
-                    // Two calls that end together notify only once, so the next caller may
-                    // have room too.
+                    // Pass the notification on. Two calls that end together may wake only one
+                    // waiter, although there is room for two.
                     self.call_count.freed.notify_one();
                 }
                 return Ok(connection);
             }
-            // After a failed attempt, the next one is made later, if a call still asks
-            // then.
+            // After a failure to add a connection, wake up when the backoff ends. The pool makes
+            // another attempt only if a call asks for one.
             let again = match &now {
                 Health::Up { growth_failed } => growth_failed.map(|since| since + BACKOFF_MAX),
                 _ => None,
@@ -330,13 +347,13 @@ impl ConnectionPool {
             match now {
                 Health::Down { cause, until } if Instant::now() < until => return Err(cause),
                 Health::Retired(cause) => return Err(cause),
-                // It may be up only by name: all connections have just closed, and the
-                // task that maintains it does not know yet.
+                // `Up` may be outdated: all connections may have just closed, before `maintain` has
+                // noticed.
                 Health::Down { .. } | Health::Up { .. } => self.wakeup.notify_one(),
                 Health::Connecting => {}
             }
             tokio::select! {
-                // The sender is part of this pool.
+                // This cannot fail, since the pool owns the sender.
                 _ = health.changed() => {}
                 () = self.call_count.freed.notified() => freed = true,
                 () = sleep_until(again.unwrap_or_else(Instant::now)), if again.is_some() => {}
@@ -344,16 +361,16 @@ impl ConnectionPool {
         }
     }
 
-    /// Makes a pool that is down try again soon, because a call would use it.
+    /// Shortens the backoff of a pool that is down, because a call is waiting for a connection.
     pub(super) fn reconnect_soon(&self) {
         if matches!(*self.health.borrow(), Health::Down { .. }) {
             self.wakeup.notify_one();
         }
     }
 
-    /// Closes the pool because its address is no longer the upstream's, and tells the calls
-    /// that wait for it. A reply that goes on may hold the pool for days, but keeps only
-    /// its own connection.
+    /// Closes the pool because its address no longer belongs to the upstream, and wakes the waiting
+    /// calls with an error. A streaming reply may hold the pool for days, but then keeps only its
+    /// own connection open.
     pub(super) fn retire(&self) {
         let cause = "the upstream's name no longer resolves to this address";
         self.set_health(Health::Retired(cause.into()));
@@ -380,15 +397,15 @@ impl ConnectionPool {
         });
     }
 
-    /// Stops using a connection that takes no more calls. The calls that it already carries
-    /// are served to their end.
+    /// Closes `connection` to new calls. Its open calls run to completion.
     pub(crate) fn lose(&self, connection: &Connection) {
         if connection.state.close() {
             self.lost_one();
         }
     }
 
-    /// Reports that a connection takes no more calls.
+    /// Wakes [`maintain`] after a connection has closed. If it was the last, also notifies the
+    /// `AddressSet`.
     fn lost_one(&self) {
         if !self.is_open() {
             self.events.lost.send_replace(());
@@ -397,7 +414,7 @@ impl ConnectionPool {
         self.wakeup.notify_one();
     }
 
-    /// Removes closed connections, and returns whether another one is to be made.
+    /// Removes closed and expired connections, and returns whether to open another.
     fn wants(&self) -> bool {
         let mut connections = Vec::clone(&self.connections.load());
         let before = connections.len();
@@ -418,8 +435,9 @@ impl ConnectionPool {
         none || is_short || wants_more && room
     }
 
-    /// Drops connections that have had no call since the last time, down to the policy's `min`. One
-    /// that a client is pinned to stays, as the client's own would.
+    /// Drops the connections that have had no call since the last check, except for the first
+    /// `min`. A connection with a pinned client stays open, as that client's direct connection
+    /// would.
     fn close_idle(&self) {
         self.uploads.close_idle();
         let connections = self.connections.load();
@@ -435,7 +453,7 @@ impl ConnectionPool {
         let mut connections = Vec::clone(&self.connections.load());
         connections.push(Arc::new(connection));
         self.set_connections(connections);
-        // Waiting calls look again, and ask again if this is not enough.
+        // Waiting calls wake up, and ask again if this connection is not enough.
         self.wants_more.store(false, Ordering::Relaxed);
         self.set_health(Health::Up {
             growth_failed: None,
@@ -443,7 +461,8 @@ impl ConnectionPool {
         self.events.availability.send_replace(());
     }
 
-    /// Records that no connection could be made. Those that exist stay in use.
+    /// Records a failed attempt to connect. Existing connections stay in use. If there are none,
+    /// the pool is down and calls fail at once until `until`.
     fn failed(&self, cause: String, until: Instant) {
         let health = match self.is_open() {
             true => Health::Up {
@@ -462,7 +481,7 @@ impl ConnectionPool {
     }
 }
 
-/// Maintains a pool's connections until the pool is gone.
+/// Opens, replaces and drops the connections of `pool`. Runs until its task is aborted.
 pub(super) async fn maintain(pool: Arc<ConnectionPool>) {
     let mut backoff = BACKOFF_MIN;
     let mut born: Option<Instant> = None;
@@ -486,8 +505,7 @@ pub(super) async fn maintain(pool: Arc<ConnectionPool>) {
         }
         let lasted = born.map(|at| at.elapsed());
         if pool.connections.load().is_empty() && lasted.is_some_and(|lasted| lasted < BACKOFF_MIN) {
-            // An upstream that closes connections as soon as they are made would cause a
-            // tight loop.
+            // Avoid a tight loop if the upstream closes each connection as soon as it opens.
             sleep(BACKOFF_MIN).await;
         }
         match connect_in_time(&pool).await {
@@ -500,12 +518,12 @@ pub(super) async fn maintain(pool: Arc<ConnectionPool>) {
                 if log_limit.count(1, Instant::now(), LOG_EVERY).is_some() {
                     tracing::warn!(upstream = %pool.target, %cause, "no connection to an upstream");
                 }
-                // With jitter, or a whole fleet would come back at once.
+                // Add jitter, so that the sidecars of a fleet do not all reconnect at once.
                 let pause = backoff.min(BACKOFF_ASKED) * fastrand::u32(50..=100) / 100;
                 let until = Instant::now() + pause;
                 pool.failed(cause, until);
                 sleep_until(until).await;
-                // Ended early by a call that asks for a connection.
+                // A call that needs a connection cuts this second wait short.
                 let _ = timeout(backoff, pool.wakeup.notified()).await;
                 backoff = (backoff * 2).min(BACKOFF_MAX);
             }

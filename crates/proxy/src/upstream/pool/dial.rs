@@ -1,4 +1,5 @@
-//! The address of an upstream, and how a socket to it is opened.
+//! [`Target`], which describes one address of an upstream and opens sockets to it, with TLS where
+//! the endpoint needs it. The HTTP/2 pool and the HTTP/1.1 client both use it.
 
 use std::{
     fmt,
@@ -18,43 +19,42 @@ use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::TlsConnector;
 
-/// TCP keep-alive: the silence after which the kernel probes a peer, the time between
-/// probes, and how many may go unanswered. Unlike HTTP/2 pings, these probes cost the
-/// upstream's server nothing; some servers treat frequent pings as abuse.
+/// TCP keep-alive: the idle time before the kernel probes the peer, the interval between probes,
+/// and how many may go unanswered. These probes cost the upstream's process nothing, whereas some
+/// servers treat frequent HTTP/2 PINGs as abuse.
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(2);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
 const KEEPALIVE_PROBES: u32 = 3;
-/// How long sent data may stay unacknowledged by the peer's machine before the connection is given
-/// up. Linux also takes it for the time that a peer has to answer keep-alive probes, and for the
-/// time that a paused server may leave its buffers full.
-///
-/// The short one is for policies with a `keep_alive`, which ask for a quick failover: their batches
-/// must fail while they still have time to be sent elsewhere.
+/// `TCP_USER_TIMEOUT`: how long sent data may stay unacknowledged before the kernel closes the
+/// connection. Linux also applies it to unanswered keep-alive probes, and to a paused server whose
+/// receive buffer stays full.
 const USER_TIMEOUT: Duration = Duration::from_secs(30);
+/// The `TCP_USER_TIMEOUT` for a policy that sets `keep_alive`, and so asks for quick failover. Its
+/// batches must fail while there is still time to send them elsewhere.
 const SHORT_USER_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// One address of an upstream.
 #[derive(Clone, Debug)]
 pub(crate) struct Target {
     pub(super) address: Address,
-    /// The name that the policy gives it, for messages.
+    /// The endpoint as the policy names it, for messages.
     pub(crate) name: Arc<str>,
     pub(crate) scheme: Scheme,
-    /// The `:authority` of its calls if the caller names none.
+    /// The endpoint's own `:authority`. Calls use it if the caller sent none, and always with TLS.
     pub(crate) authority: Authority,
-    /// The TLS configuration, and the name that the server's certificate must prove.
+    /// The TLS configuration, and the name that the server's certificate must match.
     pub(super) tls: Option<(
         Arc<ReloadingTls<ClientFiles, ClientConfig>>,
         ServerName<'static>,
     )>,
 }
 
-/// An address that can be dialled, once a name is looked up.
+/// Where to connect. A `Name` must be resolved before it can be dialled.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Address {
     Tcp(SocketAddr),
     Unix(Arc<Path>),
-    /// Host and port, still to be looked up.
+    /// A host and port that are not resolved yet.
     Name(Arc<str>, u16),
     Tunnel(Arc<Tunnel>),
 }
@@ -63,7 +63,7 @@ impl fmt::Display for Target {
     fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
         to.write_str(&self.name)?;
         match &self.address {
-            // Not if the name already contains the address.
+            // Append the socket address, unless the name already ends with it.
             Address::Tcp(address) if !self.name.ends_with(&address.to_string()) => {
                 write!(to, " ({address})")
             }
@@ -80,11 +80,11 @@ impl Target {
         }
     }
 
-    /// Where `endpoint` is. `secured` is the TLS configuration for endpoints of
-    /// `https`.
+    /// Returns the target for `endpoint`. `secured` is the TLS configuration for `https` endpoints.
     ///
     /// # Panics
-    /// If the endpoint names no host; the policy's loader rules that out.
+    /// If the endpoint has no host, or its TLS server name is invalid. The policy's loader rules
+    /// both out.
     pub(crate) fn of(
         endpoint: &Endpoint,
         files: &ClientFiles,
@@ -135,8 +135,8 @@ impl Target {
         }
     }
 
-    /// `cause`, which is why there is no connection, with a hint if other programs would use a
-    /// proxy for it.
+    /// Returns `cause`, the reason for a failure to connect. Appends a hint if the environment
+    /// names a proxy for this address and ferry is not using one.
     pub(super) fn with_hint(&self, cause: String) -> String {
         let host = self.authority.host().trim_matches(['[', ']']);
         let port = self.authority.port_u16().unwrap_or(80);
@@ -151,17 +151,17 @@ impl Target {
         }
     }
 
-    /// Whether the server has to prove its name.
+    /// Returns whether connections use TLS.
     pub(crate) fn is_secure(&self) -> bool {
         self.tls.is_some()
     }
 
-    /// A socket for HTTP/2, which `is_hasty` to give up a silent peer or not.
+    /// Opens a socket for HTTP/2. `is_hasty` selects the short timeout for an unresponsive peer.
     pub(super) async fn dial(&self, is_hasty: bool) -> Result<Box<dyn Stream>, String> {
         self.dial_for(Version::HTTP_2, is_hasty).await
     }
 
-    /// A socket over which this `version` of HTTP is to be spoken.
+    /// Opens a socket for this `version` of HTTP, which determines the ALPN protocol under TLS.
     pub(super) async fn dial_for(
         &self,
         version: Version,
@@ -204,7 +204,7 @@ impl Target {
 }
 
 fn tune(socket: &TcpStream, is_hasty: bool) -> std::io::Result<()> {
-    // Writes are already gathered, so what is written should leave at once.
+    // Disable Nagle's algorithm, since ferry already coalesces its writes.
     socket.set_nodelay(true)?;
     let keep_alive = TcpKeepalive::new()
         .with_time(KEEPALIVE_IDLE)

@@ -1,5 +1,6 @@
-//! The task of a connection to an upstream. It moves the bytes, sizes the windows, lets resets
-//! go, and notices when the upstream leaves or dies.
+//! The task that drives one connection to an upstream, spawned by `Connection::open`. It does the
+//! socket IO, sizes the flow-control windows, releases delayed resets, and detects when the
+//! upstream sends GOAWAY or dies.
 
 use std::{
     future::Future,
@@ -29,7 +30,8 @@ use crate::http2::{GoAway, Windows};
 const LOG_EVERY: Duration = Duration::from_secs(10);
 const SILENT: &str = "it no longer answers PINGs";
 
-/// The connection's state, the upstream's name, and what to call when it takes no more calls.
+/// The connection's state, the upstream's name, and the callback for when the connection closes to
+/// new calls.
 pub(super) type Owner = (Arc<ConnectionState>, Arc<str>, Box<dyn Fn() + Send>);
 
 pub(super) struct Driver<IO> {
@@ -37,13 +39,16 @@ pub(super) struct Driver<IO> {
     windows: Windows,
     barrier: Barrier,
     liveness: Liveness,
-    /// Time is counted in looks. If this process stands still, only one of them is missed.
+    /// The timer for liveness ticks. `Liveness` measures time in ticks, so a stall of this process
+    /// counts as only one period.
     looks: Interval,
     keep_alive: Option<Arc<KeepAlive>>,
     state: Arc<ConnectionState>,
     upstream: Arc<str>,
     ended: Box<dyn Fn() + Send>,
+    /// Whether the handshake has completed.
     is_open: bool,
+    /// The last GOAWAY that was handled.
     go_away: Option<GoAway>,
 }
 
@@ -73,7 +78,8 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> Driver<IO> {
         }
     }
 
-    /// The connection goes into use, so its end is reported from now on.
+    /// Records that the handshake has completed. From then on the driver checks liveness, and calls
+    /// `ended` when it closes the connection.
     pub(super) fn on_open(&mut self) {
         self.is_open = true;
         self.looks.reset();
@@ -95,7 +101,8 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> Driver<IO> {
         self.close();
     }
 
-    /// Returns whether the upstream may still be alive.
+    /// Runs one liveness tick, and sends any probe that is due. Returns `false` if the upstream is
+    /// dead.
     fn look(&mut self, cx: &Context<'_>, (bytes, messages): (u64, u64)) -> bool {
         let look = Look {
             bytes,
@@ -216,7 +223,7 @@ mod tests {
 
     const REPLY: usize = 3 << 20;
 
-    /// A connection to a server that answers each call with [`REPLY`] bytes.
+    /// Returns a connection to a server that answers each call with [`REPLY`] bytes.
     async fn connection(
         (near, far): (tokio::io::DuplexStream, tokio::io::DuplexStream),
     ) -> Connection {
@@ -238,7 +245,7 @@ mod tests {
         Inbox::new(answer.await.unwrap().into_body())
     }
 
-    /// How long a call and its whole reply take.
+    /// Makes a call, and returns how long the whole reply takes to arrive.
     async fn download(connection: &Connection) -> Duration {
         let (began, mut bytes) = (Instant::now(), 0);
         let mut inbox = call(connection).await;
@@ -253,7 +260,8 @@ mod tests {
         began.elapsed()
     }
 
-    /// A call whose reply nobody reads, and how much of that has come after a second.
+    /// Makes a call whose reply is never read. Returns its inbox, and how many bytes have arrived
+    /// after two seconds.
     async fn stalled(connection: &Connection) -> (Inbox, usize) {
         let (mut inbox, unread) = (call(connection).await, &connection.state.unread);
         let before = unread.bytes();

@@ -1,19 +1,17 @@
-//! Chooses the endpoint that a call goes to: either whichever address has fewer unanswered
-//! calls, or a single endpoint for as long as it can be reached.
+//! [`EndpointPicker`], which chooses the endpoint for each call of a `RemoteClient`. It either
+//! balances calls over all addresses, or sends them to one endpoint until that endpoint fails.
 //!
-//! The single endpoint is for upstreams that have a leader. What an endpoint does is
-//! only a hint at whether it still leads:
+//! The second mode is for upstreams that have a leader. An endpoint's behaviour is only a hint at
+//! whether it is still the leader:
 //!
-//! - If it has lost its connections, it may only have closed old ones, so calls wait
-//!   for it; but not for long while another endpoint can be reached, which may lead by
-//!   now.
-//! - If it refuses all calls, it leads nobody. But a single method may be UNAVAILABLE
-//!   for reasons of its own, so refusals prove nothing while the endpoint serves other
-//!   calls.
-//! - If it serves calls, it need not lead: a node that is cut off from its peers still
-//!   answers whatever it need not ask them for.
+//! - An endpoint without connections may only have closed old ones, so calls wait for it. They wait
+//!   only briefly if another endpoint is reachable, since that one may have become the leader.
+//! - An endpoint that refuses all calls is not a leader. But a single method may be UNAVAILABLE for
+//!   its own reasons, so refusals prove nothing while the endpoint serves other calls.
+//! - An endpoint that serves calls need not be the leader. A node that is cut off from its peers
+//!   still answers the calls that do not need them.
 //!
-//! The leader may differ from method to method (`method_endpoints.rs`).
+//! Different methods may have different leaders (`method_endpoints.rs`).
 
 use std::{
     collections::BTreeSet,
@@ -39,51 +37,51 @@ use super::{
     passive_health::{HealthSignal, PickedEndpoint},
 };
 
-/// How long an endpoint that lost its connections may take to get one again before
-/// another replaces it: a few round trips over a long distance.
+/// How long calls wait for an endpoint to reconnect before they fail over to another. It allows for
+/// a few round trips over a long distance.
 const FAILOVER_AFTER: Duration = Duration::from_millis(250);
 
-/// An endpoint that served a call this recently is at work, even if another call is
-/// refused by it or still waits for it.
+/// An endpoint that served a call within this time counts as working, even if it refuses another
+/// call or leaves one unanswered.
 pub(crate) const RECENT: Duration = Duration::from_millis(100);
 
-/// The endpoints of one client, and which of them its calls go to.
+/// The endpoints of one `RemoteClient`, and the choice among them. In its methods, `at` is an index
+/// into `address_sets`.
 #[derive(Debug)]
 pub(crate) struct EndpointPicker {
-    /// A single address set of all endpoints, or one address set for each endpoint.
+    /// One set with all endpoints when calls are balanced, or one set per endpoint when they follow
+    /// a leader.
     address_sets: Vec<Arc<AddressSet>>,
-    /// Which address set the calls of each method use now.
+    /// The address set that each method currently uses.
     methods: Mutex<MethodEndpoints>,
     began: Instant,
-    /// What is known of each address set, by the same index.
+    /// The health of each address set, in the same order.
     health: Vec<EndpointHealth>,
-    /// Whether an endpoint was ever seen to have a connection, by this client or by the one
-    /// before it.
+    /// Whether this client, or the one that it replaced, was ever seen to have a connection.
     reached: AtomicBool,
 }
 
-/// What the answers of one endpoint have shown. Times are in milliseconds since the
-/// client was made; 0 means never.
+/// What the responses of one endpoint have shown. Times are in milliseconds since the picker was
+/// created; 0 means never.
 #[derive(Debug)]
 struct EndpointHealth {
-    /// When it last served a call.
+    /// When a response from the endpoint last had the signal `Serving` or `Failed`.
     served: AtomicU64,
-    /// When it last took a batch.
+    /// When the endpoint last accepted a batch.
     took_batch: AtomicU64,
-    /// Whether it has refused a call as UNAVAILABLE and served none since; also true of
-    /// an endpoint that has never served one.
+    /// Whether the endpoint has returned UNAVAILABLE and served no call since. It starts as `true`.
     unavailable: AtomicBool,
-    /// Whether calls have left it because it says NOT_SERVING. They do so once: an answer that
-    /// names it as the leader brings them back.
+    /// Whether calls have failed over from this endpoint because it reports NOT_SERVING. They do so
+    /// only once while it reports that, so that a leader hint can bring them back.
     is_left: AtomicBool,
 }
 
-/// What counts as proof that an endpoint is at work.
+/// The kind of work that proves that an endpoint is working.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Activity {
-    /// Any call that it serves.
+    /// Any call that the endpoint serves.
     Calls,
-    /// Only batches, which a leader cannot take without its peers.
+    /// Only batches, which a leader cannot commit without its peers.
     Batches,
 }
 
@@ -99,12 +97,12 @@ impl EndpointHealth {
 }
 
 impl EndpointPicker {
-    /// Calls may go to any of `targets`.
+    /// Creates a picker that balances calls over all `targets`.
     pub(crate) fn any(targets: Vec<Target>, settings: PoolSettings) -> Self {
         Self::of(vec![AddressSet::start(targets, settings)])
     }
 
-    /// Calls go to one of `targets` at a time, at first to the first.
+    /// Creates a picker that sends calls to one of `targets` at a time, starting with the first.
     pub(crate) fn one(targets: Vec<Target>, settings: PoolSettings) -> Self {
         let each = targets.into_iter();
         Self::of(
@@ -133,7 +131,8 @@ impl EndpointPicker {
         lock(&self.methods)
     }
 
-    /// The endpoint that calls of `method` go to.
+    /// Returns the endpoint for calls of `method`. Fails over first if that endpoint reports
+    /// NOT_SERVING and another is serving.
     pub(crate) fn at(&self, method: &str) -> usize {
         if self.address_sets.len() == 1 {
             return 0;
@@ -151,30 +150,33 @@ impl EndpointPicker {
         at
     }
 
+    /// Keeps the health polls frequent, because a call or a client's Watch depends on them.
     fn on_use(&self) {
         self.address_sets.iter().for_each(|set| set.on_use());
     }
 
-    /// Whether a call should await [`Self::refresh_health`] before it is given an endpoint.
+    /// Returns whether a call should await [`Self::refresh_health`] before it picks an endpoint.
     pub(crate) fn has_stale_health(&self) -> bool {
         self.address_sets.iter().any(|set| set.has_stale_health())
     }
 
-    /// Has stale verdicts polled, and waits for that as long as a call with this `deadline` can afford.
+    /// Triggers a poll of each address whose health is stale. Waits for the results as long as a
+    /// call with this `deadline` can afford.
     pub(crate) async fn refresh_health(&self, deadline: Option<Instant>) {
         self.on_use();
         let pools = self.pools();
-        // With one address, no verdict changes where the call goes.
+        // With only one address, the result cannot change where the call goes.
         if pools.len() > 1 {
             until_fresh(&pools, deadline).await;
         }
     }
 
+    /// Returns the first endpoint after `at` that is connected and does not report NOT_SERVING.
     fn next_serving(&self, at: usize) -> Option<usize> {
         self.next(at, |set| set.is_open() && !set.refuses(""))
     }
 
-    /// Why a call goes where it does, for the log.
+    /// Returns how this picker chooses, for the debug log.
     pub(crate) fn reason(&self) -> &'static str {
         match &*self.address_sets {
             [only] if only.all_pools().len() == 1 => "only address",
@@ -183,7 +185,7 @@ impl EndpointPicker {
         }
     }
 
-    /// The connection pools of all addresses.
+    /// Returns the connection pools of all addresses.
     pub(crate) fn pools(&self) -> Vec<Arc<ConnectionPool>> {
         self.address_sets
             .iter()
@@ -191,7 +193,8 @@ impl EndpointPicker {
             .collect()
     }
 
-    /// Whether an endpoint may serve `service`, whose health is polled from now on.
+    /// Returns whether some address is not down and has not reported `service` as NOT_SERVING. Also
+    /// starts to poll the health of `service`.
     pub(crate) fn serves(&self, service: &str) -> bool {
         let sets = || self.address_sets.iter();
         sets().for_each(|set| set.poll_health(service));
@@ -199,31 +202,31 @@ impl EndpointPicker {
         sets().any(|set| set.serves(service))
     }
 
-    /// Notes that a client calls the health service's Watch.
+    /// Records that a client calls the health service's Watch, so the polls may use Watch too.
     pub(crate) fn on_watch(&self) {
         self.address_sets.iter().for_each(|set| set.on_watch());
     }
 
-    /// Sends all calls to `at` at first, and not to the first endpoint.
+    /// Makes `at` the initial endpoint of all calls, instead of the first endpoint.
     pub(crate) fn begin_at(&self, at: usize) {
         self.methods().fail_over(0, at);
     }
 
-    /// Sends `method` to `at` from now on, because an answer named it as the leader.
+    /// Sends calls of `method` to `at`, because a response named that endpoint as the leader.
     pub(crate) fn set_leader(&self, method: &str, at: usize) {
         self.methods().set_leader(method, at, self.now());
     }
 
-    /// Moves all methods from `at` to the next endpoint that can be reached. They stay
-    /// if `at` is the only one that can be.
+    /// Moves all methods from `at` to the next reachable endpoint. They stay if only `at` is
+    /// reachable.
     pub(crate) fn fail_over(&self, at: usize) {
         if let Some(next) = self.after(at) {
             self.methods().fail_over(at, next);
         }
     }
 
-    /// Moves `method` from `at`, which knows no leader for it, to the next endpoint that can be
-    /// reached. Nothing changes if the method has moved elsewhere already.
+    /// Moves `method` to the next reachable endpoint, because `at` named no usable leader for it.
+    /// Does nothing if the method has already moved away from `at`.
     pub(crate) fn fail_over_method(&self, method: &str, at: usize) {
         let next = self.after(at);
         let mut methods = self.methods();
@@ -232,8 +235,9 @@ impl EndpointPicker {
         }
     }
 
-    /// The next endpoint after `at` that can be reached, or `None` if only `at` can be.
-    /// If none can be reached at all, it is the one that follows `at`.
+    /// Returns the next connected endpoint after `at`, preferring one that does not report
+    /// NOT_SERVING. Returns `None` if only `at` is connected. If no endpoint is connected, returns
+    /// the one that follows `at`.
     fn after(&self, at: usize) -> Option<usize> {
         let next = self.next_serving(at);
         let next = next.or_else(|| self.next(at, AddressSet::is_open));
@@ -242,14 +246,15 @@ impl EndpointPicker {
         next.or_else(any)
     }
 
-    /// The first endpoint after `at` whose address set satisfies `is`.
+    /// Returns the first endpoint after `at`, in circular order, whose address set satisfies `is`.
     fn next(&self, at: usize, is: impl Fn(&AddressSet) -> bool) -> Option<usize> {
         let count = self.address_sets.len();
         let mut others = (1..count).map(|step| (at + step) % count);
         others.find(|&other| is(&self.address_sets[other]))
     }
 
-    /// Records what an answer from the endpoint `at` says of it.
+    /// Records the `signal` of a response from the endpoint `at`. Fails over if that endpoint is
+    /// repeatedly UNAVAILABLE and has served no call within [`RECENT`].
     pub(crate) fn record(&self, at: usize, signal: HealthSignal) {
         if self.address_sets.len() == 1 {
             return;
@@ -270,14 +275,15 @@ impl EndpointPicker {
         }
     }
 
-    /// Records that the endpoint `at` has taken a batch of `method`.
+    /// Records that the endpoint `at` has accepted a batch of `method`.
     pub(crate) fn record_batch(&self, method: &str, at: usize) {
         let now = self.now();
         self.health[at].took_batch.fetch_max(now, Ordering::Relaxed);
         self.methods().record_batch(method, at, now);
     }
 
-    /// How long ago the endpoint `at` last did this kind of work.
+    /// Returns the time since the endpoint `at` last showed this `activity`, or `Duration::MAX` if
+    /// it never has.
     pub(crate) fn idle_for(&self, at: usize, activity: Activity) -> Duration {
         let last = match activity {
             Activity::Calls => &self.health[at].served,
@@ -289,13 +295,14 @@ impl EndpointPicker {
         }
     }
 
-    /// Milliseconds since the client was made, never 0.
+    /// Returns the milliseconds since the picker was created, but at least 1, since 0 means never.
     fn now(&self) -> u64 {
         let since = Instant::now().saturating_duration_since(self.began);
         u64::try_from(since.as_millis()).unwrap_or(u64::MAX).max(1)
     }
 
-    /// A pool with a connection for one call of `method`, if there is one right now.
+    /// Returns an endpoint and a connection for one call of `method`, if one is available without
+    /// waiting.
     pub(crate) fn ready(
         self: &Arc<Self>,
         method: &str,
@@ -306,7 +313,7 @@ impl EndpointPicker {
         Some(self.chosen(at, ready))
     }
 
-    /// The open connections to all addresses.
+    /// Returns the open connections to all addresses.
     pub(crate) fn connections(self: &Arc<Self>) -> Vec<(PickedEndpoint, Arc<Connection>)> {
         let mut all = Vec::new();
         for (at, set) in self.address_sets.iter().enumerate() {
@@ -328,10 +335,11 @@ impl EndpointPicker {
         (PickedEndpoint { pool, picker, at }, connection)
     }
 
-    /// An endpoint and a connection for one call of `method`. Waits for a connection if need be.
+    /// Returns an endpoint and a connection for one call of `method`. Waits for a connection if
+    /// necessary.
     ///
     /// # Errors
-    /// Why there is none, once no endpoint is left that might get one.
+    /// If no endpoint is left that might get a connection.
     pub(crate) async fn connected(
         self: &Arc<Self>,
         method: &str,
@@ -354,9 +362,8 @@ impl EndpointPicker {
         }
     }
 
-    /// Waits for a connection to the endpoint `at`. `None` means that calls of `method`
-    /// go to another endpoint by now, for instance because this one cannot be reached
-    /// and another can.
+    /// Waits for a connection to the endpoint `at`. Returns `None` if `method` has moved to another
+    /// endpoint meanwhile, for example because `at` is unreachable and another is connected.
     async fn connected_at(
         &self,
         method: &str,
@@ -373,7 +380,8 @@ impl EndpointPicker {
             match timeout(FAILOVER_AFTER, &mut connected).await {
                 Ok(connected) => return connected.map(Some),
                 Err(_) if self.at(method) != at => return Ok(None),
-                // It is full, and takes the next call as soon as one ends.
+                // The endpoint is connected but full. Keep waiting, since a stream is freed as soon
+                // as a call ends.
                 Err(_) if addresses.is_open() => {}
                 Err(_) if self.next(at, AddressSet::is_open).is_none() => {}
                 Err(_) => {
@@ -388,19 +396,19 @@ impl EndpointPicker {
         self.address_sets.iter().any(|set| set.is_open())
     }
 
-    /// Counts as reachable until its attempts to connect have failed.
+    /// Makes the upstream count as reachable until the attempts to connect have failed.
     pub(crate) fn expect_connection(&self) {
         self.reached.store(true, Ordering::Relaxed);
     }
 
-    /// The names of the endpoints that can be reached, as far as is known.
+    /// Returns the names of the endpoints that are not known to be down.
     pub(crate) fn reachable(&self) -> BTreeSet<Arc<str>> {
         let sets = self.address_sets.iter();
         sets.flat_map(|set| set.reachable()).collect()
     }
 
-    /// Why no call can be sent now; `None` if one can, or if a lost connection is being
-    /// made again.
+    /// Returns why no call can be sent. Returns `None` if a call can be sent, or if the client is
+    /// still reconnecting after a lost connection.
     pub(crate) fn unreachable(&self) -> Option<String> {
         let mut address_sets = self.address_sets.iter();
         if address_sets.any(|addresses| addresses.is_open()) {
@@ -410,8 +418,8 @@ impl EndpointPicker {
         let mut why = None;
         for addresses in &self.address_sets {
             why = match addresses.unreachable() {
-                // A lost connection is mostly back at once. Whether the first one can be
-                // made, nobody knows yet.
+                // An attempt to connect is in progress. A lost connection usually returns at once,
+                // but the very first attempt may well fail.
                 None if self.reached.load(Ordering::Relaxed) => return None,
                 None => Some("the upstream has not answered yet".to_owned()),
                 why => why,

@@ -1,8 +1,13 @@
-//! Polls what each of several addresses says of its own health, and asks them for a client's Check.
+//! Active health checks through `grpc.health.v1`. [`poll_health`] polls one address for the load
+//! balancer, and [`check_health`] asks all addresses on behalf of a client's Check.
 //!
-//! ferry keeps no Watch open, since a synchronous server spends a thread on each stream. Only an explicit
-//! NOT_SERVING counts, and no call waits for a first reply: the policy does not say that the upstream has a
-//! health service.
+//! A *verdict* is the serving status that an address reports for a service. A *round* is one poll
+//! of each service at one address. A *use* is a call, or a client's Watch, that depends on the
+//! verdicts. Without uses, an address is polled only about once a minute.
+//!
+//! ferry keeps no Watch stream open, since a synchronous server spends a thread on each stream. The
+//! policy does not say whether the upstream has a health service. So only an explicit NOT_SERVING
+//! diverts calls, and no call waits for the first verdict.
 
 mod ask;
 mod pauses;
@@ -36,29 +41,36 @@ use self::{
 };
 use super::{connection::Connection, connection_pool::ConnectionPool, dial::Target};
 
-/// How long an address has to answer a client's Check. A kubelet waits for a second.
+/// How long an address has to answer a client's Check. It is below a kubelet's timeout of one
+/// second.
 const CHECK_TIMEOUT: Duration = Duration::from_millis(800);
-/// The most services that are polled, and the longest name. Clients choose them.
+/// The maximum number of polled services, and the maximum length of a name. Clients choose the
+/// names, so both need a bound.
 const MAX_SERVICES: usize = 8;
 const MAX_NAME_BYTES: usize = 256;
-/// Pauses vary by this fraction either way, so that a fleet does not poll in step.
+/// Pauses vary by this fraction in either direction, so that the sidecars of a fleet do not poll at
+/// the same moments.
 const JITTER: f64 = 0.2;
 
-/// The services whose health is polled at all addresses of an upstream, and whether anybody needs to know it.
+/// The state that the pollers of an `AddressSet` share: the services to poll, and whether any call
+/// depends on the results.
 #[derive(Clone, Debug, Default)]
 pub(super) struct PolledServices {
-    /// `""` is the whole server.
+    /// The services to poll. `""` stands for the whole server.
     names: watch::Sender<Vec<Arc<str>>>,
+    /// Wakes the pollers that wait for a use.
     used: watch::Sender<()>,
     /// Whether a client has called Watch.
     is_watched: Arc<AtomicBool>,
-    /// Whether a poller has yet to hear of a use. Most calls only read this.
+    /// Whether a poller is waiting for the next use. Most calls only read this flag, and skip
+    /// `used`.
     awaits_use: Arc<AtomicBool>,
-    /// How many addresses have a stale verdict. Most calls only read this, too.
+    /// The number of addresses whose verdict is stale. Most calls only need to read this counter.
     stale: Arc<AtomicUsize>,
 }
 
 impl PolledServices {
+    /// Starts to poll `service`, unless that would exceed `MAX_SERVICES` or `MAX_NAME_BYTES`.
     pub(super) fn add(&self, service: &str) {
         self.names.send_if_modified(|all| {
             let has_room = all.len() < MAX_SERVICES && service.len() <= MAX_NAME_BYTES;
@@ -68,15 +80,17 @@ impl PolledServices {
         });
     }
 
-    /// A client calls Watch, as it would at each address without ferry.
+    /// Records that a client calls Watch. The pollers may then call it too, since without ferry
+    /// that client would call it at each address.
     pub(super) fn on_watch(&self) {
         if !self.is_watched.swap(true, Ordering::AcqRel) {
-            // A poller whose Check was refused would otherwise rest for a minute.
+            // Wake the pollers. A poller whose Check was refused would otherwise sleep for a
+            // minute.
             self.names.send_modify(|_| {});
         }
     }
 
-    /// A call or a client's Watch depends on the addresses' health.
+    /// Records a use, and wakes the pollers that wait for one.
     pub(super) fn on_use(&self) {
         if self.awaits_use.load(Ordering::Relaxed) && self.awaits_use.swap(false, Ordering::AcqRel)
         {
@@ -84,12 +98,12 @@ impl PolledServices {
         }
     }
 
-    /// Whether a call may have to wait for a fresh verdict.
+    /// Returns whether a call may have to wait for a fresh verdict.
     pub(super) fn has_stale(&self) -> bool {
         self.stale.load(Ordering::Relaxed) > 0
     }
 
-    /// A receiver that changes with the next use.
+    /// Returns a receiver that is notified of the next use.
     fn next_use(&self) -> watch::Receiver<()> {
         let used = self.used.subscribe();
         self.awaits_use.store(true, Ordering::Release);
@@ -97,12 +111,13 @@ impl PolledServices {
     }
 }
 
-/// The services of which one address says NOT_SERVING.
+/// The services that one address reports as NOT_SERVING.
 #[derive(Debug, Default)]
 pub(super) struct NotServing(ArcSwap<BTreeSet<Arc<str>>>);
 
 impl NotServing {
-    /// Whether that covers `service`, or the service of a method with this path.
+    /// Returns whether `service` or the whole server is NOT_SERVING. `service` may also be a
+    /// method's path.
     pub(super) fn covers(&self, service: &str) -> bool {
         let all = self.0.load();
         let of_path = || Some(service.strip_prefix('/')?.split_once('/')?.0);
@@ -126,9 +141,9 @@ impl NotServing {
     }
 }
 
-/// Polls the `services` at the address of `pool`, one at a time, until this is dropped.
+/// Polls the `services` at the address of `pool`, one at a time, until the future is dropped.
 pub(super) async fn poll_health(pool: &ConnectionPool, services: PolledServices) {
-    // `services` has the senders, so no receiver here fails.
+    // `services` owns the senders, so no receiver in this function can fail.
     let mut names = services.names.subscribe();
     _ = names.wait_for(|all| !all.is_empty()).await;
     let mut pauses = Pauses::default();
@@ -136,6 +151,7 @@ pub(super) async fn poll_health(pool: &ConnectionPool, services: PolledServices)
     let (mut has_lost_connection, mut was_closed) = (false, false);
     let mut stale = None;
     loop {
+        // Calls may be waiting for the round that refreshes a stale verdict, so it must be quick.
         let may_be_slow = stale.is_none();
         let next_round = async {
             let connection = pool.first_connection().await;
@@ -157,10 +173,11 @@ pub(super) async fn poll_health(pool: &ConnectionPool, services: PolledServices)
         let state = Arc::clone(&connection.state);
         let is_lost = round.outcome == Outcome::Unanswered && connection.is_closed();
         drop(connection);
-        // If that recurs, the poll itself ends the connections.
+        // If the connection is lost in two rounds in a row, the poll itself is probably the cause.
         let is_lost_again = std::mem::replace(&mut has_lost_connection, is_lost) && is_lost;
         let pause = pauses.after(round);
-        // A server that keeps replacing its connections must not get a slow Check on each.
+        // If Check is slow and the server keeps replacing its connections, keep the full pause.
+        // Otherwise each new connection would cost the server a slow Check.
         let is_slow = round.outcome == Outcome::Answered && pause > POLL_EVERY;
         let pause = jittered(pause);
         let min_pause = if is_slow && was_closed {
@@ -168,6 +185,8 @@ pub(super) async fn poll_health(pool: &ConnectionPool, services: PolledServices)
         } else {
             POLL_EVERY / 2
         };
+        // Completes once the pause is over and there has been a use. If the verdict reaches
+        // `STALE_AFTER` first, and a round is quick enough to wait for, it is marked as stale.
         let is_needed = async {
             sleep(pause).await;
             if timeout(STALE_AFTER.saturating_sub(pause), used.changed())
@@ -185,7 +204,9 @@ pub(super) async fn poll_health(pool: &ConnectionPool, services: PolledServices)
             () = is_needed, if round.outcome != Outcome::Refused => {}
             () = sleep(jittered(POLL_RARELY)) => {}
             _ = names.changed() => {}
-            // The next connection may reach another replica. But a server may also close each one after its first call.
+            // Poll early if the connection closes, since the next one may reach another replica.
+            // Wait at least `min_pause`, since a server may close each connection after its first
+            // call.
             _ = async { tokio::join!(state.closed(), sleep(min_pause)) }, if !is_lost_again => {}
         }
         was_closed = state.is_closed();
@@ -196,6 +217,8 @@ fn jittered(pause: Duration) -> Duration {
     pause.mul_f64(1.0 + JITTER * (2.0 * fastrand::f64() - 1.0))
 }
 
+/// Polls each of the `services` once, and updates the pool's `not_serving`. Stops early if the
+/// connection closes.
 async fn poll_round(
     pool: &ConnectionPool,
     connection: &Arc<Connection>,
@@ -243,8 +266,11 @@ async fn poll_round(
     }
 }
 
-/// What the best of the addresses with these `pools` says of `service` now. `None` if one that is up has
-/// no health service, or none answers in time.
+/// Sends a Check for `service` to each of the `pools` that is not down, and returns the best
+/// status.
+///
+/// Any SERVING wins. Otherwise returns `None` if some address responds without a status, for
+/// example because it has no health service, or if no address responds in time.
 pub(crate) async fn check_health(
     pools: Vec<Arc<ConnectionPool>>,
     service: &str,
@@ -266,7 +292,7 @@ pub(crate) async fn check_health(
     if has_silent { None } else { best }
 }
 
-/// `None` if the address does not say.
+/// Sends one Check to the address of `pool`. Returns `None` if the call yields no status.
 async fn check(pool: &ConnectionPool, service: &str) -> Option<ServingStatus> {
     let connection = pool.first_connection().await;
     match ask(&connection, &pool.target, Method::Check, service).await? {

@@ -1,4 +1,5 @@
-//! Sends HTTP/1.1 requests to an address of the upstream, on connections of their own.
+//! Sends HTTP/1.1 requests to one address of the upstream, on connections separate from the HTTP/2
+//! pool. `RemoteClient` uses it to forward clients' HTTP/1 requests.
 
 use std::{
     io,
@@ -22,13 +23,14 @@ use tonic::body::Body;
 use super::dial::Target;
 use crate::memory;
 
-/// The most connections that are kept for further requests.
+/// The maximum number of idle connections that are kept for reuse.
 const IDLE_CONNECTIONS: usize = 64;
-/// How long one is kept. A request that meets the upstream's own idle timeout is lost, and five
-/// seconds is the shortest usual one.
+/// How long an idle connection is kept. A request is lost if it races with the upstream's own idle
+/// timeout, and five seconds is the shortest common value of that timeout.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(4);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Headers that are about one connection (RFC 9110, 7.6.1), or that the receiving end has acted on.
+/// The headers that are not forwarded: those that concern one connection (RFC 9110, 7.6.1), or that
+/// the receiver has already acted on.
 const HOP_BY_HOP: [&str; 6] = [
     "connection",
     "expect",
@@ -56,7 +58,7 @@ impl Http1Client {
         Self { client, target }
     }
 
-    /// Sends `request` with its `Host`, and returns once the head of the response has come.
+    /// Sends `request` with its original `Host`, and returns once the response's head has arrived.
     pub(crate) async fn send(
         &self,
         mut request: Request<Body>,
@@ -70,7 +72,7 @@ impl Http1Client {
         *request.version_mut() = Version::HTTP_11;
         let is_chunked = request.headers().contains_key(header::TRANSFER_ENCODING);
         remove_hop_by_hop(request.headers_mut());
-        // Otherwise hyper would send a GET without its body.
+        // Restore the header, or hyper would send a GET without its body.
         if is_chunked {
             let chunked = http::HeaderValue::from_static("chunked");
             request
@@ -88,9 +90,9 @@ fn remove_hop_by_hop(headers: &mut HeaderMap) {
     let listed = headers.get_all(header::CONNECTION).iter();
     let listed = listed.flat_map(|names| names.as_bytes().split(|byte| *byte == b','));
     let listed = listed.filter_map(|name| HeaderName::from_bytes(name.trim_ascii()).ok());
-    // `TE: trailers` stays, since trailers are passed on.
+    // Keep `TE: trailers`, since ferry forwards trailers.
     let mut names: Vec<_> = listed.filter(|name| name != header::TE).collect();
-    // The length of a chunked body is not to be trusted (RFC 9112, 6.3).
+    // Transfer-Encoding overrides Content-Length, which must then not be forwarded (RFC 9112, 6.3).
     if headers.contains_key(header::TRANSFER_ENCODING) {
         names.push(header::CONTENT_LENGTH);
     }
@@ -129,8 +131,9 @@ impl tower::Service<Uri> for Dialer {
     }
 }
 
-/// Keeps hyper's read buffer small: it doubles whenever a read fills it. hyper's own bound on that
-/// buffer would also refuse responses with large heads.
+/// Limits the size of each read, to keep hyper's read buffer small: hyper doubles the buffer
+/// whenever a read fills it. hyper's own limit on that buffer is unsuitable, because it also
+/// rejects responses with large heads.
 struct ShortReads<R>(R);
 
 impl<R: AsyncRead + Unpin> AsyncRead for ShortReads<R> {

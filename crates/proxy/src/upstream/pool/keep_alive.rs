@@ -1,5 +1,6 @@
-//! How long an upstream may be silent before it is pinged. The time doubles whenever the upstream
-//! closes a connection because pings came too often (gRFC A8).
+//! The interval between keep-alive PINGs to one address, which each connection's driver reads. It
+//! starts at the policy's `keep_alive`, and doubles whenever the upstream closes a connection with
+//! `too_many_pings` (gRFC A8).
 
 use std::{sync::Mutex, time::Duration};
 
@@ -8,10 +9,10 @@ use h2::Reason;
 
 use crate::http2::GoAway;
 
-/// The doubling ends here: servers permit a ping in two hours even without calls.
+/// The doubling stops at this interval: servers allow one PING in two hours even without calls.
 const LONGEST: Duration = Duration::from_secs(2 * 3_600);
 
-/// Shared by all connections to one address.
+/// The current PING interval, shared by all connections to one address.
 #[derive(Debug)]
 pub(super) struct KeepAlive(Mutex<Duration>);
 
@@ -24,8 +25,9 @@ impl KeepAlive {
         *lock(&self.0)
     }
 
-    /// A connection that was pinged every `used` got this GOAWAY. Several that are closed for the
-    /// same time double it once.
+    /// Doubles the interval if `go_away` complains of too many PINGs. `used` is the interval that
+    /// the closed connection used, so several connections that are closed for the same interval
+    /// double it only once.
     pub(super) fn on_go_away(&self, used: Duration, go_away: &GoAway) {
         if go_away.reason != Reason::ENHANCE_YOUR_CALM || !go_away.debug.contains("too_many_pings")
         {

@@ -1,23 +1,31 @@
-//! Decides when a silent upstream is probed, and when its connection counts as dead. PURE.
+//! Decides when to probe a silent upstream, and when its connection counts as dead. It uses no
+//! clock or IO: the connection's driver calls [`Liveness::look`] at a fixed period, and each such
+//! call is a *tick*.
 //!
 //! gRPC servers close a connection after three PINGs between which they sent nothing (gRFC A8).
-//! But they must acknowledge SETTINGS too, and do not count those. So by default a connection in
-//! use is probed with SETTINGS, and with a PING only if that gets no answer. A server may hold the
-//! acknowledgement back until it next writes, so only an unanswered PING closes the connection.
+//! They must also acknowledge SETTINGS, but do not count those. So by default, a connection in use
+//! is probed with SETTINGS after 8 s of silence, and with a PING after 10 s. It is dead if the PING
+//! is still unanswered 20 s later. Unanswered SETTINGS never close it, since a server may delay the
+//! acknowledgement until its next write.
+//!
+//! If the policy sets `keep_alive`, a connection with open calls is instead pinged at that
+//! interval, even if it is not silent. The same time is the timeout for the answer.
 
 use std::time::Duration;
 
-/// The silence after which SETTINGS are sent, and that after which a PING is.
+/// The silence after which SETTINGS are sent.
 const SETTINGS_AFTER: Duration = Duration::from_secs(8);
+/// The silence after which a PING is sent.
 const PING_AFTER: Duration = Duration::from_secs(10);
-/// How long that PING's answer is awaited.
+/// The timeout for a PING's answer, unless the policy sets `keep_alive`.
 const PATIENCE: Duration = Duration::from_secs(20);
-/// How many PINGs servers take before they send headers or data, and how often they take one
-/// after that: every five minutes, while there are calls.
+/// How many PINGs servers tolerate without having sent HEADERS or DATA in between.
 const FREE_PINGS: u32 = 2;
+/// The interval between further PINGs. Servers tolerate one every five minutes while calls are
+/// open.
 const FURTHER_PINGS: Duration = Duration::from_secs(310);
 
-/// What is due.
+/// The action that is due: send SETTINGS, send a PING, or close the dead connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Probe {
     Settings,
@@ -25,40 +33,44 @@ pub(super) enum Probe {
     Dead,
 }
 
-/// A connection at one moment.
+/// The state of a connection at one tick.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Look {
-    /// How many bytes, and how many HEADERS and DATA frames, have arrived in all.
+    /// The total number of bytes received.
     pub(super) bytes: u64,
+    /// The total number of HEADERS and DATA frames received.
     pub(super) messages: u64,
+    /// Whether the connection has open calls.
     pub(super) carries: bool,
-    /// A call has begun since the last look.
+    /// Whether a call has started since the last tick.
     pub(super) has_new_call: bool,
-    /// A PING has no answer yet.
+    /// Whether a PING is still unanswered.
     pub(super) is_pinging: bool,
-    /// The policy's `keep_alive`, as far as it has been doubled.
+    /// The policy's `keep_alive`, including any doubling.
     pub(super) written: Option<Duration>,
 }
 
-/// Follows one connection.
+/// Tracks the liveness of one connection.
 #[derive(Debug, Default)]
 pub(super) struct Liveness {
     period: Duration,
     last: Look,
-    /// Whether there has been a call since the upstream was last heard.
+    /// Whether a call has been open since the upstream last sent anything.
     is_in_use: bool,
+    /// How long the upstream has been silent while in use. With `keep_alive`, the time since it
+    /// last answered a probing PING.
     silence: Duration,
-    /// For how long the answer to a PING has been awaited.
+    /// How long the outstanding PING has been unanswered.
     waited: Option<Duration>,
-    /// PINGs since the last headers or data, and the time since the last of them.
+    /// The number of PINGs since the last HEADERS or DATA frame.
     pings: u32,
     since_ping: Duration,
-    /// The `keep_alive` by which the last PING was sent.
+    /// The `keep_alive` that applied when the last PING was sent.
     written: Option<Duration>,
 }
 
 impl Liveness {
-    /// For a policy with this `keep_alive`.
+    /// Creates the tracker for a policy whose `keep_alive` is `written`.
     pub(super) fn new(written: Option<Duration>) -> Self {
         Self {
             period: written.map_or(Duration::from_secs(1), |time| time / 16),
@@ -66,16 +78,18 @@ impl Liveness {
         }
     }
 
-    /// How often [`Self::look`] must be called.
+    /// Returns the interval at which [`Self::look`] must be called.
     pub(super) const fn period(&self) -> Duration {
         self.period
     }
 
-    /// The `keep_alive` by which the last PING was sent, if one was.
+    /// Returns the `keep_alive` that applied to the last PING; `None` before the first PING, or if
+    /// the policy sets none.
     pub(super) const fn written(&self) -> Option<Duration> {
         self.written
     }
 
+    /// Advances the time by one period, and returns the action that is due in the state `now`.
     pub(super) fn look(&mut self, now: Look) -> Option<Probe> {
         let last = std::mem::replace(&mut self.last, now);
         self.since_ping += self.period;
@@ -117,8 +131,9 @@ impl Liveness {
 mod tests {
     use super::*;
 
-    /// The probes of so many `seconds`, and when each was due. `server` may change the connection
-    /// each second, and is told the last probe.
+    /// Simulates a connection for `seconds`, and returns each probe with the second in which it was
+    /// due. Each second, `server` gets the previous second's probe and may change the connection's
+    /// state.
     fn probes(
         seconds: u32,
         mut server: impl FnMut(u32, Option<Probe>, &mut Look),

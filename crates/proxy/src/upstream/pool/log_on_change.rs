@@ -1,22 +1,21 @@
-//! Keeps a lasting condition from flooding the log: it is logged at each change, and
-//! once in a while as long as it stays the same.
+//! Keeps a persistent condition, such as a DNS failure or an unknown leader, from flooding the log.
+//! The condition is logged when it changes, at most once a second, and otherwise once a minute.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// How often a condition that has not changed is logged again.
+/// The interval at which an unchanged condition is logged again.
 const SAY_EVERY: Duration = Duration::from_secs(60);
-/// How often one is logged that changes all the time, such as two leaders that take turns.
+/// The minimum interval for a condition that keeps changing, such as two leaders that alternate.
 const SAY_CHANGES_EVERY: Duration = Duration::from_secs(1);
 
-/// What the log was last told of one lasting condition.
+/// The last logged text of one condition, and when it was logged.
 #[derive(Debug, Default)]
 pub(crate) struct LogOnChange(Option<(String, Instant)>);
 
 impl LogOnChange {
-    /// Whether `why` should be logged now: it is new, or was last logged long enough
-    /// ago.
+    /// Returns whether to log `why`, and if so records it as logged at `now`.
     pub(crate) fn should_log(&mut self, why: &str, now: Instant) -> bool {
         let was_logged = self.0.as_ref().is_some_and(|(last, at)| {
             let every = match last == why {

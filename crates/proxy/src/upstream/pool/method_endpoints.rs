@@ -1,28 +1,30 @@
-//! Remembers which endpoint the calls of each method go to, for upstreams that have
+//! Tracks which endpoint each method's calls go to, for an `EndpointPicker` whose upstream has
 //! leaders.
 //!
-//! An upstream with several Raft groups has a leader for each, and nothing says which
-//! method belongs to which group. So when one method learns of a new leader, all methods
-//! that used the same endpoint move with it: an election then costs one failed call, not
-//! one for each method.
+//! An upstream with several Raft groups has a leader for each, and ferry does not know which method
+//! belongs to which group. So when one method gets a new leader, all methods that used the same
+//! endpoint move with it. An election then costs one failed call, not one for each method.
 //!
-//! A method moves alone in two cases, which both show that the groups differ: another
-//! method was served by a leader at that endpoint just now, or this method is moving back
-//! after another method's leader hint or failover moved it. If the groups do not
-//! differ after all, the other methods learn of their leader with their next calls.
+//! A method moves alone in two cases, each of which suggests that it belongs to a different group:
+//!
+//! - The old endpoint was confirmed as another method's leader within [`RECENT`].
+//! - The method is moving back, after a failover or another method's leader hint moved it away.
+//!
+//! If the group is the same after all, each other method learns the new leader from its next call.
 
 use std::time::Duration;
 
 use super::endpoint_picker::RECENT;
 
-/// The most methods to remember. Few methods write.
+/// The maximum number of methods that are tracked. Only methods that write need an entry, and those
+/// are few.
 const MOST: usize = 100;
 
-/// Endpoints by their index. Times are in milliseconds.
+/// The endpoint of each method. Endpoints are indices, and times are in milliseconds.
 #[derive(Debug, Default)]
 pub(super) struct MethodEndpoints {
-    /// Where all methods go of which nothing is known. Reads are such methods: any
-    /// endpoint answers them.
+    /// The endpoint for all methods that are not in `known`. These include reads, which any
+    /// endpoint answers.
     others: usize,
     known: Vec<Known>,
 }
@@ -31,10 +33,9 @@ pub(super) struct MethodEndpoints {
 struct Known {
     method: Box<str>,
     at: usize,
-    /// When a batch was last taken there, or an answer last named that endpoint as
-    /// leader.
+    /// When `at` was last confirmed as the leader: it accepted a batch, or a response named it.
     led: Option<u64>,
-    /// Where the method went before another method's news moved it along.
+    /// The method's previous endpoint, if `fail_over` moved it together with the others.
     from: Option<usize>,
 }
 
@@ -45,7 +46,7 @@ impl MethodEndpoints {
         known.map_or(self.others, |known| known.at)
     }
 
-    /// Moves all methods that go to `from` to `to`.
+    /// Moves all methods that use the endpoint `from` to `to`.
     pub(super) fn fail_over(&mut self, from: usize, to: usize) {
         if self.others == from {
             self.others = to;
@@ -55,8 +56,8 @@ impl MethodEndpoints {
         }
     }
 
-    /// Moves `method` to `to`, together with the methods that went to the same
-    /// endpoint, unless their groups differ.
+    /// Moves `method` to `to`. The other methods at its endpoint move too, unless they seem to
+    /// belong to another group.
     pub(super) fn move_method(&mut self, method: &str, to: usize, now: u64) {
         let from = self.at(method);
         let shortly = |led| Duration::from_millis(now.saturating_sub(led)) < RECENT;
@@ -71,8 +72,8 @@ impl MethodEndpoints {
         }
     }
 
-    /// Records that an answer named `to` as the leader of `method`, and moves the method there with
-    /// `move_method`.
+    /// Records that a response named `to` as the leader of `method`, and moves the method there
+    /// with `move_method`.
     pub(super) fn set_leader(&mut self, method: &str, to: usize, now: u64) {
         if self.at(method) != to {
             self.move_method(method, to, now);
@@ -80,9 +81,11 @@ impl MethodEndpoints {
         self.remember(method, to, Some(now));
     }
 
-    /// Records that a batch of `method` was taken at `at`. Methods of which nothing is
-    /// known follow it there, unless the answer came so late that the method has moved
-    /// on, or other methods have a leader at the endpoint where those go now.
+    /// Records that `at` accepted a batch of `method`. Does nothing if the response is so late that
+    /// the method has moved elsewhere.
+    ///
+    /// Untracked methods move to `at` too, unless their current endpoint was recently confirmed as
+    /// some method's leader.
     pub(super) fn record_batch(&mut self, method: &str, at: usize, now: u64) {
         if self.at(method) == at {
             let shortly = |led| Duration::from_millis(now.saturating_sub(led)) < RECENT;
@@ -147,12 +150,12 @@ mod tests {
         let at =
             |methods: &MethodEndpoints| ["Set", "Read", "Meta"].map(|method| methods.at(method));
         assert_eq!(at(&methods), [1, 1, 0]);
-        // Each group elects by itself.
+        // Each group holds its own elections.
         methods.set_leader("Set", 2, 3 * LATER);
         assert_eq!(at(&methods), [2, 2, 0]);
         methods.set_leader("Meta", 1, 4 * LATER);
         assert_eq!(at(&methods), [2, 2, 1]);
-        // An endpoint that is gone leads nobody.
+        // A failover moves the methods of all groups.
         methods.fail_over(2, 1);
         assert_eq!(at(&methods), [1, 1, 1]);
     }

@@ -1,4 +1,8 @@
-//! An upstream's endpoints, their addresses, and the connections to them.
+//! An upstream's endpoints, their addresses, and the connections to them. `RemoteClient` gets the
+//! connection for each call from here.
+//!
+//! An `EndpointPicker` has one or more `AddressSet`s. Each set has a `ConnectionPool` for every
+//! resolved address, and each pool has its HTTP/2 `Connection`s.
 
 mod address_set;
 mod backpressure;

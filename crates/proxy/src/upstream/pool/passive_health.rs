@@ -1,10 +1,9 @@
-//! Passive health checks: the endpoint that a call went to, and what its answer reveals
-//! about it.
+//! Passive health checks: judges an endpoint by its responses to ordinary calls. The results drive
+//! ejection, load balancing and failover.
 //!
-//! Every answer passes here, to batches and to forwarded calls alike, whether its
-//! status is in the head, in the trailers or in a refused stream. So an endpoint that
-//! takes no calls is recognized however it says so. Callers still receive the answer
-//! unchanged.
+//! Responses to batches and to forwarded calls are all reported here, whether the outcome is in the
+//! headers, in the trailers or in a refused stream. So an unavailable endpoint is recognized in
+//! each of these forms. The response that the caller receives is not changed.
 
 use std::{
     collections::VecDeque,
@@ -27,31 +26,33 @@ use super::{
 };
 use crate::call::codes::Topic;
 
-/// After so many failed calls in a row, the address is at fault and not the calls.
+/// The number of consecutive failed calls at which the address is ejected, because the calls are
+/// then unlikely to be the cause.
 const FAILED_IN_A_ROW: usize = 5;
 
-/// The endpoint that a call went to.
+/// The endpoint that a call was sent to.
 #[derive(Clone, Debug)]
 pub(crate) struct PickedEndpoint {
     pub(crate) pool: Arc<ConnectionPool>,
-    /// What chose the endpoint, and its index there. The reference is weak because a
-    /// reply may last for days, and must not keep connections to an upstream that the
-    /// policy no longer names.
+    /// The picker that chose the endpoint. The reference is weak because a reply may stream for
+    /// days, and must not keep alive the connections to an upstream that the policy no longer
+    /// names.
     pub(crate) picker: Weak<EndpointPicker>,
+    /// The endpoint's index in that picker.
     pub(super) at: usize,
 }
 
-/// What an answer says of the endpoint that gave it.
+/// What a response shows about the health of its endpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum HealthSignal {
-    /// It takes no calls.
+    /// The endpoint does not accept calls.
     Unavailable,
-    /// The call's time was up. That says nothing about the endpoint: many servers end
-    /// calls at their deadline by themselves, whatever hangs behind them.
+    /// The call timed out or was cancelled. That is no evidence either way: many servers end a call
+    /// at its deadline, even if the handler hangs.
     TimedOut,
-    /// It failed the call, by its own fault or the call's.
+    /// The call failed, and either the endpoint or the call may be the cause.
     Failed,
-    /// It is at work.
+    /// The endpoint works: the call succeeded, or its error is about the request.
     Serving,
 }
 
@@ -66,12 +67,13 @@ impl HealthSignal {
     }
 }
 
-/// How many calls an address has failed since it last served one.
+/// The number of calls that an address has failed since it last served one.
 #[derive(Debug, Default)]
 pub(super) struct Failures(AtomicUsize);
 
 impl Failures {
-    /// Whether the address is to be ejected after this answer; `None` if nothing changes.
+    /// Counts a response. Returns `Some(true)` to eject the address, `Some(false)` to end any
+    /// ejection, and `None` for no change.
     pub(super) fn ejects(&self, signal: HealthSignal) -> Option<bool> {
         match signal {
             HealthSignal::Unavailable => Some(true),
@@ -81,7 +83,8 @@ impl Failures {
                 (before + 1 >= FAILED_IN_A_ROW).then_some(true)
             }
             HealthSignal::Serving => {
-                // Most calls succeed, and all threads would write to the same place.
+                // Skip the store if possible. Most calls succeed, and all threads would contend for
+                // this cache line.
                 if self.0.load(Ordering::Relaxed) > 0 {
                     self.0.store(0, Ordering::Relaxed);
                 }
@@ -91,18 +94,21 @@ impl Failures {
     }
 }
 
-/// The share of errors among an address's latest answers, whatever their status. Threads may overwrite each
-/// other's updates, which only drops samples.
+/// The error rate of an address's latest responses, where every status but OK is an error. Threads
+/// may overwrite each other's updates, which only loses samples.
 #[derive(Debug, Default)]
 pub(crate) struct ErrorShare {
+    /// The moving average of the error rate, in parts per million.
     per_million: AtomicU32,
+    /// The number of responses so far, up to `ANSWERS`.
     answers: AtomicU32,
-    /// The statuses of the latest answers, from the oldest on.
+    /// The statuses of the latest responses, oldest first.
     statuses: Mutex<VecDeque<Answer>>,
 }
 
 impl ErrorShare {
-    /// It is a mean over about this number of answers.
+    /// The approximate number of responses that the average covers, and the maximum length of
+    /// `statuses`.
     const ANSWERS: u32 = 64;
 
     pub(crate) fn count(&self, code: Code) {
@@ -117,7 +123,8 @@ impl ErrorShare {
         if share != before {
             self.per_million.store(share, Ordering::Relaxed);
         } else if share == 0 && answers == Self::ANSWERS {
-            // The list holds only successes, and most calls need not take its lock.
+            // `statuses` holds only successes, so another one changes little. Most calls skip the
+            // lock this way.
             return;
         }
         let mut statuses = lock(&self.statuses);
@@ -130,13 +137,14 @@ impl ErrorShare {
         });
     }
 
-    /// Whether the address of `rival` returns the same errors about as often.
+    /// Returns whether the address of `rival` returns the same errors about as often as this one.
     pub(super) fn is_shared_by(&self, rival: &Self) -> bool {
-        // A copy, so that no thread holds two of these locks.
+        // Copy the list, so that no thread holds two of these locks at once.
         let own = Vec::from_iter(lock(&self.statuses).iter().copied());
         are_shared(&own, lock(&rival.statuses).make_contiguous())
     }
 
+    /// Returns the error rate in percent, or `None` before the first response.
     pub(super) fn percent(&self) -> Option<u32> {
         let has_answered = self.answers.load(Ordering::Relaxed) > 0;
         has_answered.then(|| self.per_million.load(Ordering::Relaxed) / 10_000)
@@ -144,7 +152,7 @@ impl ErrorShare {
 }
 
 impl PickedEndpoint {
-    /// Takes note of an answer, given its HTTP status and its headers or trailers.
+    /// Updates the endpoint's health from a response's HTTP `status` and its `headers` or trailers.
     pub(crate) fn learn_from(&self, status: StatusCode, headers: &HeaderMap) {
         let code = crate::http2::field(headers, &Status::GRPC_STATUS);
         let code = code.map(|code| Code::from_bytes(code.as_bytes()));
@@ -166,10 +174,12 @@ impl PickedEndpoint {
     }
 }
 
-/// `None` if the head is not gRPC's, or if its status is still to come in the trailers.
+/// Returns the signal for a response with this HTTP `status` and gRPC `code`. Without a `code`,
+/// only an HTTP status that maps to UNAVAILABLE gives a signal. Otherwise the response is not gRPC,
+/// or its status will follow in the trailers.
 fn signal_of(status: StatusCode, code: Option<Code>) -> Option<HealthSignal> {
     let Some(code) = code else {
-        // This is how a proxy says that the service behind it is gone or full.
+        // A proxy sends such an HTTP status if the service behind it is down or overloaded.
         return (of_http(status) == Code::Unavailable).then_some(HealthSignal::Unavailable);
     };
     Some(HealthSignal::of(code))

@@ -1,6 +1,9 @@
-//! How many calls have no answer yet, without those that have waited for long: so that a silent
-//! one does not keep others away for ever. No call needs a timer for it. The answers also show
-//! whether the upstream has stalled.
+//! Counts a pool's unanswered calls for the load balancer, and detects when the upstream has
+//! stalled.
+//!
+//! Old calls drop out of the count, so that a silent stream does not steer calls away from the pool
+//! for ever. No timers are needed for this: time is divided into *spans* of 5 s, and only calls
+//! from the current and the previous span count. A call that starts at 7 s counts until 15 s.
 
 use std::{
     sync::atomic::{AtomicU64, Ordering::Relaxed},
@@ -9,34 +12,37 @@ use std::{
 
 use ferry_layers::clock::now;
 
-/// A call counts for this time at least, and for twice as long at most. Few calls take longer, and
-/// an upstream that has stalled still has the most of them.
+/// The length of a span. An unanswered call counts for between one and two spans. Few calls take
+/// longer, and a stalled upstream still has the highest count.
 pub(super) const SPAN: Duration = Duration::from_secs(5);
 
-/// An upstream has stalled if it has so many calls, since one may be a long poll, and has been silent
-/// for twice its recent latency. The shortest such silence is below usual election timeouts.
+/// The minimum number of unanswered calls for an upstream to count as stalled. A single call may be
+/// a long poll.
 const STALLED_CALLS: u64 = 2;
+/// The minimum silence for an upstream to count as stalled, which is below usual election timeouts.
+/// The silence must also be at least twice the recent latency.
 const STALLED_AFTER_MS: u64 = 500;
-/// Each answer takes one part in so many off the recent latency, unless it took longer.
+/// Each response lowers the recent latency by 1/8, but not below that response's own latency.
 const LATENCY_DECAY: u64 = 8;
 
-/// The half of a number that holds the calls.
+/// The mask for the lower half of a slot in `spans`, which holds the number of calls.
 const CALLS: u64 = u32::MAX as u64;
 
-/// Counts the calls by the span in which they began.
+/// Counts unanswered calls by the span in which they started.
 #[derive(Debug)]
 pub(super) struct RecentCalls {
     origin: Instant,
-    /// The present span and the one before, in turns: a span's number in the upper half, and its
-    /// calls in the lower one.
+    /// One slot for the even spans and one for the odd. Each has the span's number in its upper 32
+    /// bits, and the number of calls in its lower 32 bits.
     spans: [AtomicU64; 2],
-    /// When the last answer came, or the first call after a time without any.
+    /// When the last response arrived, or when the count last rose from zero, whichever is later.
     silent_since_ms: AtomicU64,
-    /// The decaying maximum of the time to an answer; 0 before the first.
+    /// The recent latency: a decaying maximum of the time to a response. It is 0 before the first
+    /// response.
     latency_ms: AtomicU64,
 }
 
-/// When a call began, in milliseconds since the origin.
+/// When a call started, in milliseconds since `RecentCalls::origin`.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Began(u64);
 
@@ -60,8 +66,9 @@ impl RecentCalls {
         now().saturating_duration_since(self.origin).as_millis() as u64
     }
 
-    /// Changes the number of calls that began in `span`. Nothing changes if there is none to take
-    /// away: they were forgotten meanwhile.
+    /// Applies `change` to the number of calls that started in `span`. That number is 0 if the slot
+    /// holds another span. Does nothing if `change` returns `None`, as when the call to subtract
+    /// has already aged out.
     fn change(&self, span: u64, change: impl Fn(u64) -> Option<u64>) {
         let [even, odd] = &self.spans;
         let place = if span.is_multiple_of(2) { even } else { odd };
@@ -81,7 +88,7 @@ impl RecentCalls {
         Began(now)
     }
 
-    /// Ends a call that has got its answer, or an error.
+    /// Ends a call that has received its response headers or an error, and records its latency.
     pub(super) fn answer(&self, began: Began) {
         let (now, before) = (self.now_ms(), self.latency_ms.load(Relaxed));
         let latency = now
@@ -92,11 +99,13 @@ impl RecentCalls {
         self.end(began);
     }
 
+    /// Removes a call from the count, without recording a response.
     pub(super) fn end(&self, Began(ms): Began) {
         self.change(span_of(ms), |calls| calls.checked_sub(1));
     }
 
-    /// An upstream that has never answered may just be slow, and does not count as stalled.
+    /// Returns whether several calls are unanswered and the upstream has been silent for unusually
+    /// long. An upstream that has never responded may just be slow, and does not count as stalled.
     pub(super) fn is_stalled(&self) -> bool {
         let (now, latency) = (self.now_ms(), self.latency_ms.load(Relaxed));
         let silence = now.saturating_sub(self.silent_since_ms.load(Relaxed));

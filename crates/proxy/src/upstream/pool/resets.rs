@@ -1,11 +1,13 @@
-//! Resets the calls whose callers have left, without looking like an attack.
+//! Resets the streams of abandoned calls, at a rate that the upstream does not mistake for an
+//! attack.
 //!
-//! A server that finds many streams reset before it has taken them up closes the connection
-//! (HTTP/2 Rapid Reset); tonic does after 20. That takes only a short pause of the server while
-//! callers give up, and ferry's connection carries everybody's calls.
+//! A server closes the connection if many streams are reset before it has accepted them (HTTP/2
+//! Rapid Reset); tonic does so after 20. A short pause of the server, during which callers give up,
+//! is enough to cause that. It would fail the calls of all clients that share ferry's connection.
 //!
-//! So only a few calls are reset at once. The others stay open until the upstream has acknowledged
-//! a SETTINGS frame that was sent after them, which shows that it has read them.
+//! So only a few streams are reset immediately. The others stay open until the upstream has
+//! acknowledged a SETTINGS frame that was sent after them, which proves that it has read them.
+//! Calls hand their streams to [`Resets`], and the connection's driver polls the [`Barrier`].
 
 use std::{
     future::Future,
@@ -24,33 +26,38 @@ use tokio::{
 
 use super::connection::CallGuard;
 
-/// How many calls are reset at once between two acknowledgements.
+/// How many streams may be reset immediately. The allowance is refilled each time the `Barrier`
+/// releases its streams.
 const AT_ONCE: u32 = 8;
-/// How long the upstream is given to take up the calls that it has read. A caller that leaves
-/// sooner after its call has not waited in vain either.
+/// How long the upstream gets to accept the streams that it has read. Also, if a caller leaves
+/// within this time after sending, its call does not count against the upstream as unanswered.
 const TAKE_UP: Duration = Duration::from_millis(50);
 
-/// Whatever resets a stream when it is dropped.
+/// The handles of a stream. Dropping them resets the stream.
 type Abandoned = Box<dyn Send>;
 
-/// Where the calls of one connection are given up.
+/// Takes the streams of one connection's abandoned calls, and resets or delays each.
 #[derive(Debug)]
 pub(crate) struct Resets {
+    /// How many more streams may be reset immediately.
     at_once: AtomicU32,
     held: mpsc::UnboundedSender<Abandoned>,
 }
 
-/// Holds abandoned calls until they may be reset.
+/// Holds abandoned streams until they may be reset.
 pub(super) struct Barrier {
     next: mpsc::UnboundedReceiver<Abandoned>,
     held: Vec<Abandoned>,
     awaits: Awaited,
 }
 
+/// The event that a `Barrier` is waiting for.
 enum Awaited {
+    /// An abandoned call, or the chance to send SETTINGS for it.
     Call,
     /// The acknowledgement of the SETTINGS frame with this number.
     Acknowledgement(u64),
+    /// The end of the `TAKE_UP` delay after the acknowledgement.
     TakeUp(Pin<Box<Sleep>>),
 }
 
@@ -66,21 +73,25 @@ impl Resets {
         (Self { at_once, held }, barrier)
     }
 
-    /// Drops `stream` as soon as the upstream can bear its reset.
+    /// Resets `stream` by dropping it: immediately if the allowance permits, or else when the
+    /// `Barrier` releases it.
     pub(crate) fn reset(&self, stream: impl Send + 'static) {
         let taken = self
             .at_once
             .fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1));
         if taken.is_err() {
-            // Without a connection, there is nothing to wait for.
+            // Sending fails only if the connection is gone. The stream can then be dropped at once.
             let _ = self.held.send(Box::new(stream));
         }
     }
 }
 
 impl Barrier {
-    /// Goes on, now that `acks` SETTINGS frames are acknowledged. `ask` queues another and returns
-    /// its number, unless the last one is still to be acknowledged.
+    /// Advances the barrier, and resets the held streams when their wait is over.
+    ///
+    /// `acks` is the number of SETTINGS frames that the upstream has acknowledged. `ask` queues
+    /// another frame and returns its number, or returns `None` if the last one is still
+    /// unacknowledged.
     pub(super) fn poll(
         &mut self,
         cx: &mut Context<'_>,
@@ -109,8 +120,8 @@ impl Barrier {
     }
 }
 
-/// Waits for an upstream's answer. If it is dropped before that, the call counts as under way
-/// until it is reset, because it occupies one of the streams that the upstream allows.
+/// A future for an upstream's response headers. If it is dropped early, the call still counts as
+/// open until its stream is reset, because that stream counts towards the upstream's limit.
 pub(crate) struct PendingAnswer {
     waiting: Option<(ResponseFuture, CallGuard)>,
     sent: Instant,
@@ -163,8 +174,8 @@ mod tests {
         *,
     };
 
-    /// A connection to a default `h2` server that answers nothing. It does nothing at all while the
-    /// flag is set, and its task ends if it closes the connection.
+    /// Returns a connection to a default `h2` server that never responds, a flag that pauses the
+    /// server, and the server's task. The task ends if the server closes the connection.
     async fn connection() -> (Connection, watch::Sender<bool>, JoinHandle<()>) {
         let (near, far) = duplex(1 << 20);
         let (pause, mut is_paused) = watch::channel(false);

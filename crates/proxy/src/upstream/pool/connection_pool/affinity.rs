@@ -1,5 +1,8 @@
-//! Pins each client to one connection of a pool. A balancer picks a replica for each connection, and
-//! a replica may hold a client's session or its latest writes.
+//! Pins each client to one connection of a pool, so that its calls reach the same replica. A load
+//! balancer picks a replica for each connection, and that replica may hold the client's session or
+//! its latest writes. `RemoteClient` looks up the pin when it starts a client's call.
+//!
+//! A connection is *vacant* if no client is pinned to it.
 
 use std::{
     sync::{
@@ -16,27 +19,33 @@ use tokio::time::{Instant, timeout_at};
 use super::{Connection, ConnectionPool, connect_in_time};
 use crate::connected::Connected;
 
-/// How long a new client waits for a connection of its own: enough for TLS across an ocean.
+/// The maximum time for which a new client waits for its own connection. It is enough for a TLS
+/// handshake across an ocean.
 const MAX_WAIT: Duration = Duration::from_secs(1);
-/// The wait also ends after this fraction of the call's remaining time, since sharing beats failing.
+/// The wait is also limited to this fraction of the call's remaining time, since sharing a
+/// connection is better than missing the deadline.
 const MAX_WAIT_SHARE: f64 = 0.25;
 
-/// Which connection a client's call takes.
+/// The connection that a client's call should use.
 #[derive(Debug)]
 pub(crate) enum Affinity {
     Pinned(Arc<Connection>),
-    /// Clients are not pinned, or this one's connection is full. It keeps that for later calls.
+    /// Any connection. Either the client is not pinned, or its connection is full or blocked by
+    /// another client. An existing pin remains for later calls.
     Any,
-    /// A connection is being made for the client.
+    /// The call should wait, because a connection is being opened for the client.
     Pending,
 }
 
+/// A pool's state for pinning clients.
 #[derive(Debug, Default)]
 pub(super) struct Pinning {
-    /// Held while a client is pinned, so that two never take the same vacant connection.
+    /// Held while a client's connection is chosen, so that two clients never take the same vacant
+    /// one.
     choice: Mutex<()>,
+    /// Whether a client has asked for a vacant connection since the last `grow_for_clients`.
     has_pending: AtomicBool,
-    /// How long the latest connection took to make.
+    /// How long the latest connection took to open.
     handshake: Mutex<Duration>,
 }
 
@@ -47,7 +56,8 @@ impl Pinning {
 }
 
 impl ConnectionPool {
-    /// The connection of `client`, which is pinned by its first call.
+    /// Returns the connection for a call of `client`. Pins the client if it has no open connection
+    /// in this pool yet.
     pub(crate) fn affinity(&self, client: &Connected) -> Affinity {
         if !self.settings.pooling.pins_clients() {
             return Affinity::Any;
@@ -56,7 +66,9 @@ impl ConnectionPool {
             .unwrap_or_else(|| self.pin(client, true))
     }
 
-    /// Waits while the connection of `client` is pending. If that takes too long, it shares one.
+    /// Waits for a vacant connection, and pins `client` to it. Pins the client to a shared
+    /// connection instead if the wait times out, or if the last handshake took longer than the call
+    /// can wait.
     pub(crate) async fn until_pinned(
         &self,
         client: &Connected,
@@ -78,11 +90,13 @@ impl ConnectionPool {
         }
     }
 
+    /// Returns the affinity of `client`, or `None` if it is not pinned to an open connection.
     fn pinned(&self, client: &Connected) -> Option<Affinity> {
         let all = self.connections.load();
         let open = all.iter().filter(|one| !one.is_closed());
         let own = client.find(open, |one| &one.state.clients)?;
-        // Directly, a stalled upload or unread replies would hold up only their own client.
+        // Avoid a shared connection that has a stalled upload or many unread replies. Without
+        // ferry, those would block only the client that caused them.
         let is_held_up = own.state.clients.count() > 1
             && (own.state.backpressure.is_stalled() || own.state.is_crowded.load(Relaxed));
         if is_held_up || !own.make_room() {
@@ -91,7 +105,9 @@ impl ConnectionPool {
         Some(Affinity::Pinned(Arc::clone(own)))
     }
 
-    /// Pins `client` to the connection with the fewest clients, unless it `may_wait` for a vacant one.
+    /// Pins `client` to the connection with the fewest clients, preferring unblocked ones. If that
+    /// connection is not vacant, `may_wait` is set and the pool can grow, requests a new connection
+    /// and returns `Pending` instead.
     fn pin(&self, client: &Connected, may_wait: bool) -> Affinity {
         let _choice = lock(&self.pinning.choice);
         if let Some(affinity) = self.pinned(client) {
@@ -107,7 +123,8 @@ impl ConnectionPool {
         if may_wait && !is_vacant && self.shortfall(&all) > 0 {
             self.pinning.has_pending.store(true, Relaxed);
             self.wakeup.notify_one();
-            // After a failure, the attempt is only for later clients.
+            // If the last attempt failed, do not wait. The new connection is then for later
+            // clients.
             if !self.has_growth_failed() {
                 return Affinity::Pending;
             }
@@ -119,8 +136,8 @@ impl ConnectionPool {
         Affinity::Pinned(Arc::clone(best))
     }
 
-    /// How many connections may be added to `all` so that each client has its own. A pool without
-    /// any reconnects with back-off instead.
+    /// Returns how many connections to add to `all` so that each client has its own, within the
+    /// policy's bounds. Returns 0 if none is open, since the pool then reconnects with backoff.
     fn shortfall(&self, all: &[Arc<Connection>]) -> usize {
         let open = all.iter().filter(|one| !one.is_closed()).count();
         if open == 0 || !self.may_grow() {
@@ -131,15 +148,16 @@ impl ConnectionPool {
         wanted.min(allowed).saturating_sub(open)
     }
 
-    /// If a client is pending, makes all missing connections at once, so that clients do not wait for
-    /// each other's handshakes. Returns whether it attempted any.
+    /// Opens all missing connections concurrently if a client is waiting, so that clients do not
+    /// wait for each other's handshakes. Returns whether it made any attempt.
     pub(super) async fn grow_for_clients(self: &Arc<Self>) -> bool {
         if !self.pinning.has_pending.swap(false, Relaxed) {
             return false;
         }
         let missing = self.shortfall(&self.connections.load());
         if missing == 0 {
-            // A client has left meanwhile, so those that wait must choose again.
+            // No connection is needed any more, for example because a client has left. Wake the
+            // waiting clients, so that they choose again.
             self.health.send_modify(|_| {});
             return false;
         }
@@ -175,7 +193,7 @@ mod tests {
 
     const STREAMS: u32 = 3;
 
-    /// A pool with one connection, which may make `spread` for its clients.
+    /// Returns a pool with one connection, which may grow to `spread` connections for its clients.
     async fn pool_of(spread: usize) -> (Stub, Arc<ConnectionPool>) {
         let stub = Stub::start(STREAMS, usize::MAX, |_| {}).await;
         let pooling = Pooling {

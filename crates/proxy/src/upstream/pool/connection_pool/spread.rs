@@ -1,5 +1,6 @@
-//! Spreads calls over several connections to one address, and replaces old ones. A balancer such as a
-//! Kubernetes Service picks a replica for each connection, not for each call.
+//! Spreads a pool's calls over several connections, and replaces connections that reach their
+//! maximum age. This matters behind a load balancer such as a Kubernetes Service, which picks a
+//! replica for each connection, not for each call.
 
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 
@@ -8,14 +9,21 @@ use tokio::time::Instant;
 use super::{BACKOFF_MAX, Connection, ConnectionPool};
 use crate::connected::Connected;
 
-/// Calls that begin together share a connection, and so a write, until it carries so many more than
-/// another. While fewer are in flight in all, each takes the least busy one: the limit finds out that
-/// replicas work in parallel only if two batches in a row reach different ones.
+/// Consecutive calls stay on one connection, where they can share a write, until it carries this
+/// many more calls than the least loaded one.
+///
+/// While fewer calls than this are in flight in total, each takes the least loaded connection. The
+/// concurrency limit can discover that replicas work in parallel only if consecutive batches reach
+/// different replicas.
 const BURST: usize = 8;
 
 impl ConnectionPool {
-    /// The connection that carries least, of equals the next in turn; `None` if calls are not spread.
-    /// If no other is idle, one more is made for later calls.
+    /// Returns the least loaded usable connection, with round-robin among equals, or the previous
+    /// one during a burst (see [`BURST`]). Returns `None` if calls are not spread, or if no
+    /// connection is usable.
+    ///
+    /// If fewer than two connections are idle and the pool may grow, also requests another for
+    /// later calls.
     pub(super) fn next_in_turn(&self, all: &[Arc<Connection>]) -> Option<Arc<Connection>> {
         let pooling = self.settings.pooling;
         if pooling.spread == 1 {
@@ -50,17 +58,19 @@ impl ConnectionPool {
         Some(Arc::clone(&sharing[place]))
     }
 
+    /// Returns whether `connection` is open and has not reached its maximum age.
     fn is_fresh(&self, connection: &Connection) -> bool {
         let max_age = self.settings.pooling.max_age;
         !connection.is_closed() && max_age.is_none_or(|age| Instant::now() < connection.expiry(age))
     }
 
-    /// Whether fewer than the policy's `min` will stay.
+    /// Returns whether fewer than the policy's `min` connections are open and unexpired.
     pub(super) fn lacks_fresh(&self, all: &[Arc<Connection>]) -> bool {
         all.iter().filter(|it| self.is_fresh(it)).count() < self.settings.pooling.min
     }
 
-    /// Has old connections take no more calls, once others can.
+    /// Closes expired connections to new calls, provided that an unexpired one can take those
+    /// calls.
     pub(super) fn close_old(&self, all: &[Arc<Connection>]) {
         if all.iter().any(|it| self.is_fresh(it)) {
             for old in all.iter().filter(|it| !self.is_fresh(it)) {
@@ -69,7 +79,8 @@ impl ConnectionPool {
         }
     }
 
-    /// When a connection becomes old, or one that could not be made is to be tried again.
+    /// Returns when `maintain` must next wake up: when a connection expires, or when a missing one
+    /// is due for another attempt.
     pub(super) fn next_review(&self) -> Option<Instant> {
         let (all, now) = (self.connections.load(), Instant::now());
         let again = self.lacks_fresh(&all).then(|| now + BACKOFF_MAX);

@@ -1,14 +1,14 @@
-//! The connections of uploads: calls whose request is still coming when they are sent.
+//! A pool's separate connections for *uploads*: calls whose request body is still arriving when
+//! ferry starts to send them.
 //!
-//! An upstream opens a connection's window only as its handlers read, and all calls of the
-//! connection share that window. In tonic it is no larger than the window of one stream. So a
-//! single upload that its handler does not read keeps the requests of all other calls from
-//! arriving, while PINGs are still answered. On connections of their own, uploads hold up only
-//! each other.
+//! All calls of a connection share its flow-control window, and an upstream reopens that window
+//! only as its handlers read. In tonic, the connection's window is no larger than one stream's. So
+//! a single upload that its handler does not read blocks the requests of all other calls, while
+//! PINGs are still answered. On separate connections, uploads can block only each other.
 //!
-//! Such a connection is made when an upload needs it, and counts towards the policy's bound. If
-//! there can be none, uploads share a connection with the other calls. The uploads of a pinned client
-//! use its connection instead (`affinity.rs`).
+//! An upload connection is opened on demand, and counts towards the policy's maximum of
+//! connections. If none can be opened, uploads share a connection with other calls. A pinned
+//! client's uploads always use that client's connection (`affinity.rs`).
 
 use std::{
     sync::{Arc, Mutex},
@@ -20,18 +20,18 @@ use tokio::time::{Instant, timeout};
 
 use super::{super::connection::Connection, ConnectionPool, Health, SPREAD, connect};
 
-/// How long an upload waits for a connection of its own at most.
+/// The maximum time for which an upload waits for a new upload connection.
 const PATIENCE: Duration = Duration::from_millis(250);
-/// For so long after a failed attempt, uploads do without another connection.
+/// How long after a failed attempt no further upload connection is opened.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 
 /// The connections of a pool that carry only uploads.
 #[derive(Debug, Default)]
 pub(super) struct Uploads {
     connections: Mutex<Vec<Arc<Connection>>>,
-    /// When the last attempt to make a connection failed.
+    /// When the last attempt to connect failed; `None` if it succeeded.
     failed: Mutex<Option<Instant>>,
-    /// Held while a connection is being made.
+    /// Held while a connection is being opened.
     attempt: tokio::sync::Mutex<()>,
 }
 
@@ -41,8 +41,8 @@ impl Uploads {
         connections.iter().filter(|one| !one.is_closed()).count()
     }
 
-    /// The first connection with room. If there are `enough` of them, it may also be the one
-    /// that carries least.
+    /// Returns the first connection with room. If there is none and at least `enough` connections
+    /// are open, returns the least loaded one, provided that it has a free stream.
     pub(super) fn connection(&self, enough: usize) -> Option<Arc<Connection>> {
         let connections = lock(&self.connections);
         let open = || connections.iter().filter(|one| !one.is_closed());
@@ -53,12 +53,12 @@ impl Uploads {
         open().find(|one| one.has_room()).or_else(least).cloned()
     }
 
-    /// Drops the connections that have had no call since the last time.
+    /// Drops the connections that are closed, or have had no call since the last check.
     pub(super) fn close_idle(&self) {
         lock(&self.connections).retain(|one| !one.is_closed() && one.was_used());
     }
 
-    /// Gives all connections up. Each stays until its last call has ended.
+    /// Drops all connections. Each stays open until its last call has ended.
     pub(super) fn retire(&self) {
         lock(&self.connections).clear();
     }
@@ -69,8 +69,8 @@ impl Uploads {
 }
 
 impl ConnectionPool {
-    /// The connection for an upload, which is `shared` with other calls only if there can be no
-    /// other.
+    /// Returns an upload connection, and opens one if needed. Falls back on `shared`, which also
+    /// carries other calls, if none is available in time.
     pub(crate) async fn upload_connection(
         self: &Arc<Self>,
         shared: Arc<Connection>,
@@ -80,7 +80,8 @@ impl ConnectionPool {
         }
         if self.may_add_for_uploads() {
             let pool = Arc::clone(self);
-            // A task, so that the next upload finds the connection if this one cannot wait.
+            // Connect in a task, so that later uploads get the connection even if this one stops
+            // waiting.
             let added = tokio::spawn(async move { pool.add_for_uploads().await });
             let _ = timeout(PATIENCE, added).await;
         }
@@ -92,14 +93,16 @@ impl ConnectionPool {
         connections < self.settings.connections && !self.uploads.has_just_failed()
     }
 
-    /// Makes another connection for uploads, unless there is room by now.
+    /// Opens another upload connection, unless a concurrent attempt has made that unnecessary or
+    /// has just failed.
     async fn add_for_uploads(self: &Arc<Self>) {
         let uploads = &self.uploads;
         let _attempt = uploads.attempt.lock().await;
         if uploads.connection(SPREAD).is_some() || !self.may_add_for_uploads() {
             return;
         }
-        // This attempt may take as long to fail as the last one did. Only one call waits for it.
+        // If the last attempt failed, renew its timestamp so that no other upload waits for this
+        // attempt, which may take just as long to fail.
         if let Some(failed) = &mut *lock(&uploads.failed) {
             *failed = Instant::now();
         }
@@ -134,7 +137,7 @@ mod tests {
     };
     use crate::upstream::stub::Stub;
 
-    /// A pool with one connection, which carries all kinds of calls.
+    /// Returns a pool of at most `most` connections, and its one ordinary connection.
     async fn pool_to(stub: &Stub, most: usize) -> (Arc<ConnectionPool>, Arc<Connection>) {
         let settings = PoolSettings {
             connect_timeout: Duration::from_millis(100),
@@ -152,7 +155,8 @@ mod tests {
     async fn uploads_have_one_connection_together_until_it_is_idle() {
         let stub = Stub::start(9, 9, |_| {}).await;
         let pool = pool_with(stub.address, PoolSettings::default());
-        // Not by uploads, which wait only a moment: a busy machine may stand still for longer.
+        // Connect directly. `upload_connection` waits only briefly, and a busy machine may stall
+        // for longer.
         tokio::join!(pool.add_for_uploads(), pool.add_for_uploads());
         assert_eq!(pool.uploads.len(), 1);
         let one = pool.uploads.connection(SPREAD).expect("it has room");

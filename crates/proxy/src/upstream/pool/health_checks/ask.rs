@@ -1,4 +1,4 @@
-//! Makes one call of `grpc.health.v1` at one address.
+//! Makes one `grpc.health.v1` call on one connection, for the pollers and for `check_health`.
 
 use std::{sync::Arc, time::Duration};
 
@@ -13,16 +13,18 @@ use tonic_health::pb::{
 
 use crate::upstream::pool::{Connection, Target, status_in};
 
-/// How long an address has to answer a poll. A server may go on working on one that ferry has given up.
+/// How long an address has to answer a poll. It is generous, since a server may keep working on a
+/// poll that ferry has cancelled.
 pub(super) const POLL_TIMEOUT: Duration = Duration::from_secs(5);
-/// The longest reply that is read.
+/// The maximum size of a reply.
 const MAX_REPLY_BYTES: usize = 1 << 10;
 
 /// A method of the health service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Method {
     Check,
-    /// It is cancelled after its first message, since a synchronous server spends a thread on each stream.
+    /// ferry cancels a Watch after its first message, since a synchronous server spends a thread on
+    /// each stream.
     Watch,
 }
 
@@ -35,7 +37,8 @@ impl Method {
     }
 }
 
-/// Asks for the status of `service`. `None` if the call breaks off, or its reply cannot be read.
+/// Asks for the status of `service`, and returns that status or the call's error code. Returns
+/// `None` if no stream is available, the call breaks off, or the reply cannot be decoded.
 pub(super) async fn ask(
     connection: &Arc<Connection>,
     target: &Target,
@@ -57,7 +60,9 @@ pub(super) async fn ask(
     let message = HealthCheckRequest { service }.encode_to_vec();
     to.send_data(framed(&message), true).ok()?;
     let (head, mut replies) = answer.await.ok()?.into_parts();
-    // A proxy in front of a replica that restarts answers so. Its connection stays open, so only polls see the return.
+    // A proxy sends a plain HTTP 5xx while the replica behind it restarts. Treat that as a
+    // transient error, so that polling stays frequent: the connection stays open, and only a poll
+    // can show that the replica is back.
     if head.status.is_server_error() && status_in(&head.headers).is_none() {
         return Some(Err(Code::Unknown));
     }
@@ -83,7 +88,8 @@ pub(super) async fn ask(
     })
 }
 
-/// The status in the first message of a reply, once all of that message has come.
+/// Returns the status in the first message of `reply`, or `None` if that message is incomplete or
+/// invalid.
 fn first_status(reply: &[u8]) -> Option<ServingStatus> {
     let ([_, length @ ..], rest) = reply.split_first_chunk::<HEADER>()?;
     let message = rest.get(..u32::from_be_bytes(*length) as usize)?;

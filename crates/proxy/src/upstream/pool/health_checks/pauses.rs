@@ -1,19 +1,25 @@
-//! How long the poller of one address pauses after a round of health checks. PURE.
+//! Computes how long `poll_health` pauses after a round of health checks at one address. It uses no
+//! clock or IO.
 //!
-//! A Check may do real work, and each sidecar of a fleet makes its own. So the pause is a multiple
-//! of the round's time. That includes the time in the server's queue, which grows with the fleet.
+//! A Check may do real work, and each sidecar of a fleet sends its own. So the pause is 30 times
+//! the round's duration, between 1 s and 60 s: a round of 250 ms is followed by a pause of 7.5 s.
+//! The duration includes the time in the server's queue, so a larger fleet polls less often.
 
 use std::time::Duration;
 
 /// The shortest pause.
 pub(super) const POLL_EVERY: Duration = Duration::from_secs(1);
-/// The longest pause. It also applies while there are no calls, or while polls are futile.
+/// The longest pause. It also applies while there are no calls, or while polls are refused or keep
+/// going unanswered.
 pub(super) const POLL_RARELY: Duration = Duration::from_secs(60);
-/// The longest pause after the first round, which may have met a server that was warming up.
+/// The longest pause after the first round, which may have been slow only because the server was
+/// warming up.
 const MAX_FIRST_PAUSE: Duration = Duration::from_secs(16);
-/// The pause is this many times as long as the round, so one sidecar takes about 3 % of one worker.
+/// The ratio of the pause to the round's duration. One sidecar thus uses about 3 % of one server
+/// worker.
 const PAUSE_PER_ROUND: u32 = 30;
-/// A pause is at most this many times the last, so that a short stall does not suspend the polls.
+/// The maximum ratio of a pause to the previous one, so that a short stall of the server does not
+/// suspend the polls.
 const MAX_GROWTH: u32 = 4;
 
 /// How an address responded to a round of polls.
@@ -22,37 +28,38 @@ pub(super) enum Outcome {
     Answered,
     /// The server has no health service, or none that ferry may call.
     Refused,
-    /// A poll hung or broke off. Each may cost the server a thread or a connection.
+    /// A poll hung or broke off. Each such poll may cost the server a thread or a connection.
     Unanswered,
 }
 
-/// One poll of each service at one address.
+/// The result of polling each service once at one address.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Round {
     pub(super) outcome: Outcome,
     pub(super) took: Duration,
-    /// Whether the address gave the status of any service.
+    /// Whether the address reported a status for any service.
     pub(super) has_verdict: bool,
-    /// Whether the address said NOT_SERVING of any service.
+    /// Whether the address reported any service as NOT_SERVING.
     pub(super) is_not_serving: bool,
 }
 
-/// Follows the rounds at one address.
+/// The history from which the pauses at one address are computed.
 #[derive(Debug, Default)]
 pub(super) struct Pauses {
-    /// The bound on the next pause; `None` before the first round.
+    /// The upper bound on the next pause; `None` before the first round.
     ceiling: Option<Duration>,
-    /// The time of the last round without NOT_SERVING.
+    /// The duration of the last round without NOT_SERVING.
     took_while_serving: Duration,
 }
 
 impl Pauses {
-    /// The pause after `round` while there are calls.
+    /// Returns the pause after `round`, assuming that there are calls.
     pub(super) fn after(&mut self, round: Round) -> Duration {
         if !round.is_not_serving {
             self.took_while_serving = round.took;
         }
-        // A Check may be slow only while it fails, and such a replica gets no calls until a later round.
+        // A Check may be slow only while it reports NOT_SERVING. Do not lengthen the pause for
+        // that, since the replica gets no calls until a later round shows that it has recovered.
         let took = round.took.min(self.took_while_serving);
         let for_cost = (PAUSE_PER_ROUND * took).clamp(POLL_EVERY, POLL_RARELY);
         let wanted = match round.outcome {
@@ -71,7 +78,7 @@ impl Pauses {
 mod tests {
     use super::*;
 
-    /// The pauses after rounds of these lengths, all in milliseconds.
+    /// Returns the pauses after rounds of these durations, all in milliseconds.
     fn pauses<const N: usize>(
         outcome: Outcome,
         is_not_serving: bool,

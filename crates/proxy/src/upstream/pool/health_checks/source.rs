@@ -1,8 +1,10 @@
-//! Gets an address's verdict on one service: from Check, or else from the first message of Watch.
+//! Gets an address's verdict on one service for `poll_health`: from Check, or else from the first
+//! message of Watch.
 //!
-//! Clients with health checking call only Watch (gRFC A17), so a server may guard Check with credentials
-//! or let it run long. But a handwritten Watch may not notice that it is cancelled, and then each poll costs the
-//! server a thread for good. So Watch is called only if Check is of no use, and clients show that Watch is in use.
+//! gRPC clients with health checking call only Watch (gRFC A17), so a server may require
+//! credentials for Check, or let Check run long. But a handwritten Watch may ignore cancellation,
+//! and each poll then leaks one of the server's threads. So ferry calls Watch only if Check gives
+//! no verdict, and one of ferry's clients has called Watch itself.
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
@@ -17,20 +19,21 @@ use tonic_health::pb::health_check_response::ServingStatus;
 use super::ask::{Method, POLL_TIMEOUT, ask};
 use crate::upstream::pool::{Connection, Target};
 
-/// After this time without an answer to a Check that has never worked, Watch is called too. A kubelet waits as long.
+/// If Check has never worked and has not answered within this time, Watch is called too. This is
+/// also a kubelet's timeout.
 const SLOW_CHECK: Duration = Duration::from_secs(1);
-/// How long a method that is of no use is left alone, while the other is polled.
+/// How long a method that gave no verdict is skipped while the other one is polled.
 const SKIP_FOR: Duration = Duration::from_secs(60);
 
-/// What a call of the health service yielded.
+/// The outcome of one call of the health service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Answer {
     Verdict(ServingStatus),
-    /// The server lacks the method.
+    /// The server does not implement the method.
     Absent,
     /// The method needs credentials.
     Refused,
-    /// Any other error, which may soon pass.
+    /// Any other error, which may be transient.
     Failed,
     /// The call hung or broke off.
     Silent,
@@ -52,7 +55,7 @@ impl Answer {
         matches!(self, Self::Verdict(_))
     }
 
-    /// Whether Watch may do better than a Check with this answer.
+    /// Returns whether Watch is worth trying after a Check with this outcome.
     const fn needs_watch(self) -> bool {
         matches!(self, Self::Refused | Self::Failed | Self::Silent)
     }
@@ -62,28 +65,31 @@ impl Answer {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Polled {
     pub(super) answer: Answer,
-    /// The time of those of its calls that the next poll will make again.
+    /// The duration of those calls that the next poll will repeat. It determines the pause.
     pub(super) took: Duration,
 }
 
-/// Which methods are polled for one service at one address.
+/// The state that decides whether Check or Watch is polled, for one service at one address.
 #[derive(Debug, Default)]
 pub(super) struct Source {
-    /// Check has given a quick verdict, or NOT_SERVING. If it is slow later, the server is in trouble:
-    /// a Watch may then cost it a thread, or be a stub that always says SERVING.
+    /// Whether Check has ever returned a quick verdict, or a late NOT_SERVING. If such a Check is
+    /// slow later, the server is in trouble, and the poll waits for Check. A Watch might cost that
+    /// server a thread, or be a stub that always reports SERVING.
     has_working_check: bool,
-    /// The slow Check that Watch has overtaken. It ends within [`POLL_TIMEOUT`].
+    /// A slow Check that was still running when Watch answered. It ends within [`POLL_TIMEOUT`]. If
+    /// it returns NOT_SERVING, polling switches back to Check.
     overtaken: Option<JoinHandle<Polled>>,
-    /// Set while Watch stands in for Check: when Check is due for another try.
+    /// When to try Check again. Set while Watch is polled instead of Check.
     retry_check_at: Option<Instant>,
-    /// What Watch said when a Check that has worked began to fail, and when. It is not asked again while that lasts.
+    /// The verdict of Watch from when a working Check began to fail, and its time. While Check
+    /// keeps failing, polls reuse this verdict instead of calling Watch again.
     stand_in: Option<(Answer, Instant)>,
-    /// Until then, a failed Check is not followed by Watch.
+    /// Until this time, a Check that ends as `Failed` is not followed by a Watch.
     skip_watch_until: Option<Instant>,
 }
 
 impl Source {
-    /// Polls `service` with Check alone.
+    /// Polls `service` with Check only.
     pub(super) async fn check(
         &mut self,
         connection: &Arc<Connection>,
@@ -101,7 +107,8 @@ impl Source {
         checked
     }
 
-    /// Polls `service`. While Watch stands in, Check is tried again only in a poll that `may_be_slow`.
+    /// Polls `service` with Check, and falls back on Watch. While Watch replaces Check, a due retry
+    /// of Check is postponed unless `may_be_slow` is set.
     pub(super) async fn poll(
         &mut self,
         connection: &Arc<Connection>,
@@ -171,10 +178,11 @@ impl Source {
         self.after_both(checked, watch.await, target)
     }
 
-    /// The result of a poll in which Check gave no verdict, and Watch was called.
+    /// Returns the result of a poll in which Check gave no verdict and Watch was called. Also
+    /// decides which method the next poll uses.
     fn after_both(&mut self, checked: Polled, watched: Polled, target: &Target) -> Polled {
         match (checked.answer, watched.answer) {
-            // The failure may pass, so the next poll begins with Check again.
+            // Check's failure may be transient, so the next poll starts with Check again.
             (failure, Answer::Verdict(_))
                 if failure == Answer::Failed
                     || failure == Answer::Silent && self.has_working_check =>
@@ -188,7 +196,7 @@ impl Source {
                 }
             }
             (_, Answer::Verdict(_)) => self.switch_to_watch(watched, target),
-            // Watch is the only hope, so it is retried with back-off.
+            // Only Watch can give a verdict here. `Silent` makes the poller retry it with backoff.
             (Answer::Refused, Answer::Failed | Answer::Silent) => Polled {
                 answer: Answer::Silent,
                 ..watched
@@ -208,6 +216,7 @@ impl Source {
     }
 }
 
+/// Calls `method` with a timeout, and measures how long the call takes.
 async fn timed(
     connection: Arc<Connection>,
     target: Target,

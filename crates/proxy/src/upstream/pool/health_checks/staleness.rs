@@ -1,7 +1,9 @@
-//! Lets calls wait briefly for a fresh verdict after a pause in the traffic.
+//! Makes calls wait briefly for a fresh health verdict after a gap in the traffic. `poll_health`
+//! marks a verdict as stale, and the `EndpointPicker` waits in [`until_fresh`].
 //!
 //! An idle ferry seldom polls, so a replica may have become a standby since its last verdict. The
-//! first call starts a round, and a whole burst could leave before that round ends.
+//! first call triggers a round of polls. Without the wait, a whole burst could be sent to the
+//! standby before that round ends.
 
 use std::{
     pin::pin,
@@ -20,9 +22,10 @@ use tokio::{
 
 use crate::upstream::pool::ConnectionPool;
 
-/// The age at which a verdict can be stale. It exceeds the usual pause, so steady traffic never waits.
+/// The age at which an unused verdict becomes stale. It exceeds the usual pause between rounds, so
+/// steady traffic never waits.
 pub(super) const STALE_AFTER: Duration = Duration::from_millis(1_500);
-/// The longest that calls wait for a round.
+/// The maximum time for which a call waits for a round.
 pub(super) const MAX_WAIT: Duration = Duration::from_millis(100);
 /// A call waits for at most this fraction of its remaining time.
 const MAX_WAIT_SHARE: f64 = 0.1;
@@ -30,19 +33,20 @@ const MAX_WAIT_SHARE: f64 = 0.1;
 /// Whether the verdict of one address is stale.
 #[derive(Debug, Default)]
 pub(crate) struct Staleness {
-    /// While it is, the time that the last round took.
+    /// While the verdict is stale, the duration of the last round; otherwise `None`.
     round_time: Mutex<Option<Duration>>,
     ended: Notify,
 }
 
-/// Marks the verdict of one address as stale, until it is dropped.
+/// Marks the verdict of one address as stale, until the guard is dropped.
 pub(super) struct StaleGuard<'a> {
     staleness: &'a Staleness,
-    /// How many addresses of the upstream have such a guard.
+    /// The number of stale addresses in the address set.
     count: &'a AtomicUsize,
 }
 
 impl Staleness {
+    /// Marks the verdict as stale. `round_time` is the duration of the last round.
     pub(super) fn begin<'a>(
         &'a self,
         round_time: Duration,
@@ -65,8 +69,8 @@ impl Drop for StaleGuard<'_> {
     }
 }
 
-/// Runs `round`, and drops `guard` at its end or after [`MAX_WAIT`]: a Check that hangs must not delay
-/// every call until its timeout.
+/// Runs `round`. Drops `guard`, which releases the waiting calls, when the round ends or after
+/// [`MAX_WAIT`]. A Check that hangs must not delay calls for its whole timeout.
 pub(super) async fn refresh<T>(guard: Option<StaleGuard<'_>>, round: impl Future<Output = T>) -> T {
     let mut round = pin!(round);
     if guard.is_some()
@@ -78,8 +82,10 @@ pub(super) async fn refresh<T>(guard: Option<StaleGuard<'_>>, round: impl Future
     round.await
 }
 
-/// Waits for the rounds that refresh the stale verdicts of `pools`, as far as a call with this
-/// `deadline` has time for them. The caller has reported its use, which starts those rounds.
+/// Waits for the rounds that refresh the stale verdicts of `pools`. Skips an address whose last
+/// round took longer than a call with this `deadline` can wait.
+///
+/// The caller must have called `on_use`, which starts those rounds.
 pub(crate) async fn until_fresh(pools: &[Arc<ConnectionPool>], deadline: Option<Instant>) {
     let now = Instant::now();
     let share = |at: Instant| at.saturating_duration_since(now).mul_f64(MAX_WAIT_SHARE);
