@@ -1,4 +1,5 @@
-//! Stacks the batch layer and the limit layer on an async function.
+//! [`Builder`], the library's simplest entry point. It wraps an async function in the batch layer
+//! and the limit layer.
 
 use std::{
     fmt,
@@ -18,15 +19,15 @@ use super::{
 };
 use crate::limit::{Algorithm, LimitLayer, LimitSettings};
 
-/// A few batches overlap their IO. The limit is fixed, since the adaptive one merges little until
-/// latency rises, and a user of the builder has already decided that batches are cheaper.
+/// Lets a few batches overlap their IO. The limit is fixed because the adaptive one merges little
+/// until latency rises, whereas a user of the builder has already decided that batches are cheaper.
 const DEFAULT_LIMIT: LimitSettings = LimitSettings {
     algorithm: Algorithm::Fixed,
     min: 1,
     max: 4,
 };
 
-/// Builds a service for single items from an async function that takes many.
+/// Builds a service for single items from an async function that processes a batch of them.
 ///
 /// ```
 /// use ferry_layers::batch::{Builder, WithCause};
@@ -64,7 +65,7 @@ struct Settings {
 }
 
 impl<T> Builder<T> {
-    /// A builder with the default settings.
+    /// Creates a builder with the default settings.
     pub fn new() -> Self {
         Self {
             key: Box::new(|_| ()),
@@ -85,7 +86,7 @@ impl<T> Default for Builder<T> {
 }
 
 impl<T: Send + Sync + 'static, K: Clone + Eq + Hash + Send + Sync + 'static> Builder<T, K> {
-    /// The most items in a batch; 500 by default.
+    /// Sets the most items in a batch; 500 by default.
     ///
     /// # Panics
     /// If `items` is 0.
@@ -94,11 +95,12 @@ impl<T: Send + Sync + 'static, K: Clone + Eq + Hash + Send + Sync + 'static> Bui
         self
     }
 
-    /// The longest that an item waits for a batch to fill; 2 ms by default. While the function is
-    /// idle, items leave at once.
+    /// Sets the longest time that an item waits for its batch to fill; 2 ms by default. While the
+    /// function is idle, items are sent at once.
     ///
-    /// [`LimitSettings::default`] ignores it, and [`build`](Self::build) then logs a warning.
-    /// Use [`fixed_linger`](Self::fixed_linger) with that limit.
+    /// The adaptive limit of [`LimitSettings::default`] ignores this linger, and
+    /// [`build`](Self::build) then logs a warning. Use [`fixed_linger`](Self::fixed_linger) with
+    /// that limit.
     pub fn linger(mut self, linger: Duration) -> Self {
         self.settings.window.linger = linger;
         self.settings.window.close = Close::Adaptive;
@@ -107,16 +109,16 @@ impl<T: Send + Sync + 'static, K: Clone + Eq + Hash + Send + Sync + 'static> Bui
     }
 
     /// Makes a partial batch wait this long for more items, under any limit, and even while the
-    /// function is idle. The limit may hold it longer while the function is busy.
+    /// function is idle. The limit may hold the batch longer while the function is busy.
     ///
-    /// This and [`linger`](Self::linger) replace each other.
+    /// Whichever of this method and [`linger`](Self::linger) is called last takes effect.
     pub fn fixed_linger(mut self, linger: Duration) -> Self {
         self.settings.window.linger = linger;
         self.settings.window.close = Close::Fixed;
         self
     }
 
-    /// Only items with equal keys share a batch.
+    /// Groups items by `key`. Only items with equal keys share a batch.
     pub fn key<L>(self, key: impl Fn(&T) -> L + Send + Sync + 'static) -> Builder<T, L> {
         Builder {
             key: Box::new(key),
@@ -124,15 +126,17 @@ impl<T: Send + Sync + 'static, K: Clone + Eq + Hash + Send + Sync + 'static> Bui
         }
     }
 
-    /// Bounds how many batches run at once; 4 by default. [`LimitSettings::default`] adapts to the
-    /// function, and prefers concurrent calls to batches until its latency rises.
+    /// Sets how many batches may run at once; 4 by default. [`LimitSettings::default`] adapts to
+    /// the function's latency, and prefers concurrent calls to larger batches until that latency
+    /// rises.
     pub fn limit(mut self, limit: LimitSettings) -> Self {
         self.settings.limit = limit;
         self
     }
 
-    /// Makes callers wait while `capacity` items are queued, and sheds none. By default an item
-    /// that would wait a second beyond the linger gets [`BatchError::Shed`].
+    /// Makes callers wait while `capacity` items are queued, instead of shedding their items. By
+    /// default, an item that would wait for more than the linger plus one second fails with
+    /// [`BatchError::Shed`].
     ///
     /// # Panics
     /// If `capacity` is 0.
@@ -142,7 +146,7 @@ impl<T: Send + Sync + 'static, K: Clone + Eq + Hash + Send + Sync + 'static> Bui
         self
     }
 
-    /// Whether the user has set a linger that has no effect under the limit.
+    /// Returns whether the user has set a linger that the limit's algorithm ignores.
     pub(super) fn ignores_linger(&self) -> bool {
         self.settings.has_linger
             && self.settings.window.close == Close::Adaptive
@@ -193,7 +197,8 @@ impl<T, K> fmt::Debug for Builder<T, K> {
     }
 }
 
-/// The item holds its slot in the queue, so that cancelled items count until they are dropped.
+/// An item with its slot in the queue. A cancelled item keeps the slot until the item is dropped
+/// from its window.
 type Queued<T> = (T, Option<OwnedSemaphorePermit>);
 type Acquire = dyn Future<Output = Result<OwnedSemaphorePermit, AcquireError>> + Send + Sync;
 
@@ -229,11 +234,11 @@ impl<T: 'static, K: Clone + Eq + Hash + Send + Sync + 'static> Coalesce<Queued<T
     }
 }
 
-/// The service that a [`Builder`] makes: from items `T` with keys `K` to results `R` or errors `E`.
-/// Clones share the queue.
+/// The service that a [`Builder`] creates. It takes items `T`, grouped by keys `K`, and returns
+/// results `R` or errors `E`. Clones share the queue.
 pub struct Batched<T: 'static, R, E, K: Clone + Eq + Hash + Send + Sync + 'static = ()> {
     batcher: Batcher<Queued<T>, Rules<T, K>, R, Arc<E>>,
-    /// Free slots in the queue, under backpressure. It is never closed.
+    /// The free slots in the queue; `None` without backpressure. The semaphore is never closed.
     slots: Option<Arc<Semaphore>>,
     acquiring: Option<Pin<Box<Acquire>>>,
     /// The slot that `poll_ready` has reserved.
@@ -241,7 +246,8 @@ pub struct Batched<T: 'static, R, E, K: Clone + Eq + Hash + Send + Sync + 'stati
 }
 
 impl<T, R, E, K: Clone + Eq + Hash + Send + Sync> Batched<T, R, E, K> {
-    /// Queues `item` and returns its result. Dropping the future cancels an item that still waits.
+    /// Queues `item` and returns its result. Dropping the future cancels the item, unless its batch
+    /// has already been sent.
     ///
     /// # Errors
     /// If the item is shed, or the function fails, panics or returns the wrong number of results.

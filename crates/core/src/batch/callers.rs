@@ -1,9 +1,9 @@
-//! Which of a batch's callers are still waiting.
+//! Lets the services below the batch layer see which of a batch's callers still wait, and answer
+//! some of them early.
 //!
-//! A batch carries the requests of everybody who was waiting when it was sealed. A service
-//! below may hold it for long, because it retries after a pause. Before it sends the batch
-//! again it can look here, and leave out the requests of callers who have left meanwhile. If it
-//! sends them in parts, it can answer here whoever need not wait for the others.
+//! A service may hold a batch for a long time, for example to back off before a retry. It can then
+//! omit the requests of callers who have left meanwhile. A service that sends the batch in parts
+//! can answer the callers of each part without waiting for the other parts.
 
 use std::{
     any::Any,
@@ -14,20 +14,21 @@ use std::{
 use super::reply::{Outcome, Reply};
 use crate::lock::lock;
 
-/// The replies of one batch: its task answers them, and the services below ask about them. `None`
-/// stands for a caller who was answered before the others.
+/// The reply channels of one batch, shared between the batch's task and [`Callers`]. A slot is
+/// `None` if its caller was answered early.
 pub(super) type Replies<P, E> = Arc<Mutex<Vec<Option<Reply<P, E>>>>>;
 
 /// The callers of one batch, in the order of its requests. Clones share their state.
 #[derive(Clone, Default)]
 pub struct Callers {
     has_left: Option<Arc<dyn Fn(usize) -> bool + Send + Sync>>,
-    /// Their [`Replies`].
+    /// The batch's [`Replies`], with their type erased.
     replies: Option<Weak<dyn Any + Send + Sync>>,
 }
 
 impl Callers {
-    /// Callers of which `has_left` says, by their position in the batch, whether they have left.
+    /// Creates a set of callers from a function that returns whether the caller at an index has
+    /// left.
     #[must_use]
     pub fn new(has_left: impl Fn(usize) -> bool + Send + Sync + 'static) -> Self {
         Self {
@@ -37,8 +38,8 @@ impl Callers {
     }
 
     pub(super) fn of<P: Send + 'static, E: Send + 'static>(replies: &Replies<P, E>) -> Self {
-        // Weak, since whoever keeps a batch must not keep its callers waiting: if the
-        // batch's task is lost, the replies are dropped, and that answers the callers.
+        // A weak reference, so that a service that keeps the batch cannot keep its callers waiting.
+        // If the batch's task is lost, the replies are dropped, which fails the calls.
         let replies = Arc::downgrade(replies);
         let all: Weak<dyn Any + Send + Sync> = replies.clone();
         let asked = Self::new(move |place| {
@@ -56,10 +57,11 @@ impl Callers {
         }
     }
 
-    /// Answers the first callers with these `parts`, each with its own, before the batch itself is
-    /// answered. Whoever has been answered or has left is passed over.
+    /// Answers the first `parts.len()` callers early, each with its own part. Skips callers that
+    /// have already been answered or have left.
     ///
-    /// `P` and `E` must be those of the batch's own answer, or nobody is answered.
+    /// `P` and `E` must be the part and error types of the batch's answer. Otherwise this does
+    /// nothing.
     pub fn answer<P, E>(&self, parts: &[Outcome<P, E>])
     where
         P: Clone + Send + 'static,
@@ -68,7 +70,7 @@ impl Callers {
         self.answer_from(0, parts);
     }
 
-    /// Like `answer`, but `parts` go to the callers from index `first` on.
+    /// Answers callers like `answer`, but starts with the caller at index `first`.
     #[doc(hidden)]
     pub fn answer_from<P, E>(&self, first: usize, parts: &[Outcome<P, E>])
     where
@@ -85,8 +87,8 @@ impl Callers {
         }
     }
 
-    /// Whether the caller of the request at `place` has left or has been answered already;
-    /// `false` if that is unknown.
+    /// Returns whether the caller of the request at index `place` has left or has already been
+    /// answered; `false` if that is unknown.
     #[must_use]
     pub fn has_left(&self, place: usize) -> bool {
         let has_left = self.has_left.as_ref();

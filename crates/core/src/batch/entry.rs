@@ -1,4 +1,6 @@
-//! An entry, a batch, and the rules by which a user of the layer has them formed.
+//! The types that users of the batch layer work with: the [`Batch`] that the service below
+//! receives, the [`Coalesce`] trait that says how batches are formed, and the events reported to
+//! it.
 
 use std::{
     any::Any,
@@ -25,51 +27,49 @@ use crate::{
     lock::lock,
 };
 
-/// A request, and the way back to its caller.
+/// A request, with the channel for its answer.
 #[derive(Debug)]
 pub struct Entry<Req, P, E> {
     /// The caller's request.
     pub request: Req,
-    /// The way back to the caller.
+    /// The channel on which the caller is answered.
     pub reply: Reply<P, E>,
 }
 
-/// A sealed window: what the service below is called with.
+/// The requests cut from one window. The service below is called with a batch.
 ///
 /// Clones share the requests, so a batch can be sent again without copying any of them.
 #[derive(Debug)]
 pub struct Batch<Req> {
     /// The requests, oldest first unless a policy sorts them; never empty.
     pub requests: Arc<Vec<Req>>,
-    /// The entries in it, by weight: one request may hold several.
+    /// The number of entries. One request may hold several.
     pub entries: u32,
     /// Payload bytes.
     pub bytes: usize,
     /// Why its window was closed.
     pub closed_by: ClosedBy,
-    /// When the last of its callers stops waiting or the batch's timeout ends, whichever
-    /// comes first; `None` if neither will happen.
+    /// The latest deadline of its callers, or the end of the batch's timeout if that is earlier.
+    /// `None` if there is no timeout and some caller has no deadline.
     pub deadline: Option<Instant>,
-    /// Entries that were still waiting when this batch was sealed.
+    /// The entries that were still queued under the same limit when this batch was sealed.
     pub backlog: u64,
-    /// Whether callers were turned away, because too much waited, while the batches before
-    /// this one were in flight.
+    /// Whether calls were shed because of the backlog within about the last round trip.
     pub refused: bool,
-    /// For how long its callers wait; `None` if they have no deadline.
+    /// The arrival and the deadline of its middle call; `None` if that call has no deadline.
     pub patience: Option<Patience>,
-    /// For the service below to report when the batch's bytes were ready to go.
+    /// Lets the service below report when it handed the batch to the upstream.
     pub handed_over: HandedOver,
-    /// The batch's span, if it has one that is recorded.
+    /// The batch's span, if one is being recorded.
     pub trace: Option<TraceContext>,
-    /// Tells which of its callers are still waiting.
+    /// Shows which of the batch's callers are still waiting.
     pub callers: Callers,
 }
 
-/// When a batch's requests had been merged and handed to the upstream, as reported by the
-/// service that did so. Clones share the report.
+/// Records when a batch's merged request was handed to the upstream. The service that sends the
+/// request reports that time. Clones share the record.
 ///
-/// A policy's `attempt_timeout` counts from this moment: if nothing reports it, no attempt
-/// is given up.
+/// A policy's `attempt_timeout` starts at that time, so it never expires if no time is reported.
 #[derive(Clone, Debug, Default)]
 pub struct HandedOver(Arc<Handed>);
 
@@ -79,15 +79,15 @@ struct Handed {
     is_scout: bool,
     verdicts: Mutex<Verdicts>,
     first: OnceLock<Instant>,
-    /// The latest report, if there was more than one.
+    /// The time of the latest handover, if there was more than one.
     again: Mutex<Option<Instant>>,
-    /// Callers who had left before the batch was handed over.
+    /// The number of callers who had left before the batch was handed over.
     ghosts: AtomicUsize,
     hung: Hung,
     shortcut_below: OnceLock<Duration>,
     /// Set once all callers have left.
     abandoned: SetOnce<()>,
-    /// What is dropped only once the callers have been answered.
+    /// A value that must not be dropped until the callers have been answered; see `keep`.
     kept: Mutex<Option<Box<dyn Any + Send>>>,
 }
 
@@ -100,62 +100,68 @@ impl HandedOver {
         }))
     }
 
-    /// A fresh report for another batch, which waits under the same limit as this one.
+    /// Returns a fresh record for another batch, such as an audit, that waits under the same limit
+    /// as this one.
     #[doc(hidden)]
     #[must_use]
     pub fn alike(&self) -> Self {
         Self::of(self.0.id.unwrap_or_default(), false)
     }
 
-    /// A fresh report for a batch of no window, whose latency says nothing of theirs.
+    /// Returns a fresh record for a batch that comes from no window. Such batches have a limit of
+    /// their own, since their latency says nothing about that of other batches.
     #[doc(hidden)]
     #[must_use]
     pub fn apart() -> Self {
         Self::of(PartitionId::APART, false)
     }
 
-    /// Whether the batch is a scout that has not been sent yet. It tests whether the upstream works
-    /// in parallel, so it must be free to reach another replica than the batch before it.
+    /// Returns whether the batch is a scout that has not been sent yet. A scout tests whether the
+    /// upstream works in parallel, so it must be free to go to another replica than the previous
+    /// batch.
     #[doc(hidden)]
     #[must_use]
     pub fn is_unsent_scout(&self) -> bool {
         self.0.is_scout && self.at().is_none()
     }
 
-    /// Reports that the batch was handed over at `at`. If it is reported again, the first
-    /// report still counts for [`at`](Self::at), and the latest for [`last`](Self::last).
+    /// Reports that the batch was handed over at `at`. After several reports, [`at`](Self::at)
+    /// returns the first and [`last`](Self::last) the latest.
     pub fn on(&self, at: Instant) {
         if self.0.first.set(at).is_err() {
             *lock(&self.0.again) = Some(at);
         }
     }
 
-    /// Keeps `what` until the callers have been answered, if to drop it wakes another task: a
-    /// caller who is alone would wait until tokio has woken a second thread for one of the two.
+    /// Keeps `what` alive until the callers have been answered. Use this for a value whose drop
+    /// wakes another task. If that task and a lone caller were woken together, the caller might
+    /// have to wait for tokio to wake a second thread.
     pub fn keep(&self, what: impl Send + 'static) {
         *lock(&self.0.kept) = Some(Box::new(what));
     }
 
-    /// Reports, while the batch's call is being polled, that it has taken too long to keep its permit.
+    /// Reports that the batch has taken too long to keep its permit. Call this while the batch's
+    /// future is being polled.
     #[doc(hidden)]
     pub fn on_hung(&self) {
         self.0.hung.set();
     }
 
-    /// The latency below which the limit takes the reply for one that skipped the upstream's work.
+    /// Returns the latency below which the limiter assumes that a reply skipped the upstream's
+    /// work, as a cache hit does.
     #[doc(hidden)]
     #[must_use]
     pub fn shortcut_below(&self) -> Duration {
         self.0.shortcut_below.get().copied().unwrap_or_default()
     }
 
-    /// Whether the batch was handed over more than once: then the time to its answer covers
-    /// several sendings.
+    /// Returns whether the batch was handed over more than once. Its latency then spans several
+    /// attempts.
     pub(super) fn was_resent(&self) -> bool {
         self.resent_at().is_some()
     }
 
-    /// When the batch was last handed over.
+    /// Returns when the batch was last handed over.
     #[must_use]
     pub fn last(&self) -> Option<Instant> {
         self.resent_at().or_else(|| self.at())
@@ -171,18 +177,18 @@ impl HandedOver {
         self.0.ghosts.store(ghosts, Ordering::Relaxed);
     }
 
-    /// Whether the upstream would do work for callers who had already left.
+    /// Returns whether the batch has *ghosts*: requests whose callers left before the handover.
     #[must_use]
     pub fn has_ghosts(&self) -> bool {
         self.ghosts() > 0
     }
 
-    /// Reports that the requests of callers who had left were taken out.
+    /// Reports that the requests of callers who had left have been removed from the batch.
     pub fn clear_ghosts(&self) {
         self.set_ghosts(0);
     }
 
-    /// Resolves once no caller of the batch waits for its answer any more.
+    /// Resolves once no caller waits for the batch's answer any more.
     #[doc(hidden)]
     pub async fn abandoned(&self) {
         self.0.abandoned.wait().await;
@@ -200,7 +206,7 @@ impl HandedOver {
         self.0.ghosts.load(Ordering::Relaxed)
     }
 
-    /// When the batch was first handed over.
+    /// Returns when the batch was first handed over.
     #[must_use]
     pub fn at(&self) -> Option<Instant> {
         self.0.first.get().copied()
@@ -218,8 +224,8 @@ impl<Req> Clone for Batch<Req> {
     }
 }
 
-/// A batch that was never in a window, for testing a service by itself. Each request counts
-/// as one entry of its own size.
+/// Builds a batch without a window, for example to test a service in isolation. Each request counts
+/// as one entry of `size_of::<Req>()` bytes.
 ///
 /// ```
 /// let batch = ferry_layers::batch::Batch::from(vec!["one", "two"]);
@@ -274,41 +280,44 @@ impl<Req> Load for Batch<Req> {
 }
 
 impl<Req> Batch<Req> {
-    /// Reports that the upstream has taken it, or has refused it in a way that its size may explain.
+    /// Reports that the upstream accepted the batch or, if `is_taken` is false, rejected it with an
+    /// error that the batch's size may explain.
     #[doc(hidden)]
     pub fn report_taken(&self, is_taken: bool) {
         let size = [self.entries.into(), self.bytes as u64];
         lock(&self.handed_over.0.verdicts).add(size, self.requests.len(), is_taken);
     }
 
-    /// Reports that the upstream has refused it for its bytes, or else for its entries.
+    /// Reports that the upstream rejected the batch as too large: in bytes if `in_bytes` is true,
+    /// and otherwise in entries.
     #[doc(hidden)]
     pub fn report_too_large(&self, in_bytes: bool) {
         self.report_taken(false);
         lock(&self.handed_over.0.verdicts).blamed = Some(in_bytes.into());
     }
 
-    /// Reports that it exceeds a configured limit on a request's bytes.
+    /// Reports that the batch exceeds a configured limit on the bytes of a request.
     #[doc(hidden)]
     pub fn report_body_limit(&self) {
         self.report_too_large(true);
         lock(&self.handed_over.0.verdicts).is_certain = true;
     }
 
-    /// Reports that its refusal was a timeout, which need not be about its size.
+    /// Reports that the batch's failure was a timeout, which may be unrelated to its size.
     #[doc(hidden)]
     pub fn report_cut_off(&self) {
         lock(&self.handed_over.0.verdicts).may_be_stray = true;
     }
 
-    /// Reports that it is resent in halves, after a refusal that `took` this long.
+    /// Reports that the batch is being resent in halves, after a rejection that `took` this long.
     #[doc(hidden)]
     pub fn report_bisected(&self, took: Duration) {
         let mut verdicts = lock(&self.handed_over.0.verdicts);
         verdicts.bisected_after.get_or_insert(took);
     }
 
-    /// Waits until `below` is ready to send a part of this batch again, under the limit of its kind.
+    /// Waits until `below` is ready, asking for a permit under the limit of this batch's partition.
+    /// Use this to resend the batch or a part of it.
     #[doc(hidden)]
     pub async fn until_ready<S: Service<Self>>(&self, below: &mut S) -> Result<(), S::Error> {
         let ask = Ask::One(self.partition_id().unwrap_or_default());
@@ -316,52 +325,53 @@ impl<Req> Batch<Req> {
     }
 }
 
-/// Which requests may share a batch, what they weigh and how long they may wait: the rules
-/// that a user gives to [`BatchLayer`](super::BatchLayer).
+/// The rules that a user gives to [`BatchLayer`](super::BatchLayer): which requests may share a
+/// batch, how large they are, and how long they may wait.
 ///
-/// `partition`, `weight` and `deadline` are called in the caller's own `call`, and a panic
-/// in one of them reaches that caller alone. The other methods are also called by the one
-/// task that serves all callers. A panic in one that returns a value then ends the service,
-/// and every later call fails with [`BatchError::Closed`](super::BatchError::Closed). A
-/// panic in one that only reports something (`overflowed`, `shed`, `sealed`, `answered`) harms
-/// no other caller.
+/// `partition`, `weight` and `deadline` run only in the caller's own `call`, so a panic in them
+/// affects only that caller. The other methods that return a value may also run in the worker task,
+/// which serves all callers. A panic there ends the service, and every later call fails with
+/// [`BatchError::Closed`](super::BatchError::Closed). A panic in an event callback (`overflowed`,
+/// `shed`, `sealed`, `answered`) affects no other caller.
 pub trait Coalesce<Req>: Send + Sync + 'static {
-    /// What a request is grouped by: requests of one partition may share a batch, others never do.
+    /// The key by which requests are grouped. Only requests of the same partition may share a
+    /// batch.
     type Partition: Clone + Eq + Hash + Send + Sync + 'static;
 
-    /// The partition of a request.
+    /// Returns the partition of `request`.
     fn partition(&self, request: &Req) -> Self::Partition;
 
-    /// An equal partition, for a window to keep. The window may stay for long after the request
-    /// that opened it, so this one must not refer to that request's memory.
+    /// Returns an equal partition for a window to keep. The window may long outlive the request
+    /// that opened it, so the result must not refer to that request's memory.
     fn detached(&self, partition: &Self::Partition) -> Self::Partition {
         partition.clone()
     }
 
-    /// The names of all kinds of partitions. The bytes that wait are bounded for each kind,
-    /// not for each partition. Services that count their queues together
-    /// ([`BatchLayer::beside`](super::BatchLayer::beside)) share the bound of a kind by its name.
+    /// Returns the names of all *kinds*. A kind is a group of partitions, such as those of one gRPC
+    /// method, and the bound on queued bytes applies to each kind as a whole. Services that share a
+    /// queue ([`BatchLayer::beside`](super::BatchLayer::beside)) share that bound between kinds of
+    /// the same name.
     fn kinds(&self) -> Vec<String> {
         vec![String::new()]
     }
 
-    /// The kind of a partition, as its index in [`Coalesce::kinds`].
+    /// Returns the partition's kind, as an index into [`Coalesce::kinds`].
     fn kind(&self, _partition: &Self::Partition) -> usize {
         0
     }
 
-    /// A partition's flow, which must never change. Flows take turns at the permits, and each has
-    /// a share of the queue; within one, the oldest request leaves first. Hash callers into flows,
-    /// as stochastic fair queueing does. By default there is one.
+    /// Returns the partition's *flow*, which must never change. Flows take turns at the permits,
+    /// and each has a fair share of the queue. Within a flow, the oldest request is sent first.
+    /// Hash callers into flows, as stochastic fair queueing does. By default there is one flow.
     fn flow(&self, _partition: &Self::Partition) -> u8 {
         0
     }
 
-    /// What a request adds to a batch.
+    /// Returns the entries and bytes that a request adds to a batch.
     ///
-    /// By default the bytes are the size of `Req` itself, without the memory that it owns:
-    /// a `String` counts as 24 bytes, however long it is. If your requests own memory,
-    /// return how much; otherwise the bounds in bytes hold nothing back.
+    /// By default the bytes are the size of `Req` itself, without the memory that it owns: a
+    /// `String` counts as 24 bytes, however long it is. If your requests own memory, include it;
+    /// otherwise the bounds in bytes have no real effect.
     fn weight(&self, _request: &Req) -> Weight {
         Weight {
             entries: 1,
@@ -370,60 +380,62 @@ pub trait Coalesce<Req>: Send + Sync + 'static {
         }
     }
 
-    /// Hashes of the keys that may occur only once in a batch; empty if the request has
-    /// none. A request waits for the next batch if this one already has one of its keys.
+    /// Returns the hashes of the request's keys that may occur only once in a batch; none by
+    /// default. If a batch already has one of those keys, the request waits for a later batch.
     fn keys<'a>(&self, _request: &'a Req) -> &'a [u64] {
         &[]
     }
 
-    /// The most entries of a batch that begins with this request. Unlike the window's own bound,
-    /// which applies too, it may change while requests wait. By default there is none.
+    /// Returns the most entries of a batch that begins with this request; unbounded by default. The
+    /// window's own bound applies too. Unlike that bound, this one may change while requests wait.
     fn max_entries(&self, _request: &Req) -> u32 {
         u32::MAX
     }
 
-    /// Like `max_entries`, given how long the request has `waited` for its batch.
+    /// Returns the bound of `max_entries` for a request that has `waited` this long for its batch.
     #[doc(hidden)]
     fn max_entries_after(&self, request: &Req, _waited: Duration) -> u32 {
         self.max_entries(request)
     }
 
-    /// The most bytes of a batch that begins with this request. Unlike the window's own bound,
-    /// which applies too, it may change while requests wait. By default there is none.
+    /// Returns the most bytes of a batch that begins with this request; unbounded by default. The
+    /// window's own bound applies too. Unlike that bound, this one may change while requests wait.
     fn max_bytes(&self, _request: &Req) -> usize {
         usize::MAX
     }
 
-    /// When the request's caller stops waiting, by tokio's clock: in a test that pauses the
-    /// clock, count from `tokio::time::Instant::now().into_std()`. A request that has a
-    /// deadline must be submitted within a tokio runtime.
+    /// Returns when the request's caller stops waiting, by tokio's clock. In a test that pauses the
+    /// clock, count from `tokio::time::Instant::now().into_std()`. A request that has a deadline
+    /// must be submitted within a tokio runtime.
     fn deadline(&self, _request: &Req) -> Option<Instant> {
         None
     }
 
-    /// The bounds of a partition's window. They must never change, since what waits is counted in
-    /// parts of a full window. For other bounds, build another service
+    /// Returns the settings of a partition's window. They must never change, because queued entries
+    /// are counted as fractions of a full window. To use other settings, build another service
     /// [`beside`](super::BatchLayer::beside) this one's queue.
     fn window(&self, _partition: &Self::Partition) -> WindowSettings {
         WindowSettings::default()
     }
 
-    /// The bounds of the queue, for all partitions of this one's kind together.
+    /// Returns the bounds of the queue. They apply to all partitions of this partition's kind
+    /// together.
     fn queue(&self, _partition: &Self::Partition) -> QueueSettings {
         QueueSettings::default()
     }
 
-    /// How long a batch may take after it was sent. Callers that still wait then get
-    /// [`BatchError::TimedOut`](super::BatchError::TimedOut). `None` means no limit.
+    /// Returns how long a batch may take once it has been sent, or `None` for no limit. Callers
+    /// that still wait after that time get [`BatchError::TimedOut`](super::BatchError::TimedOut).
     ///
-    /// The call itself goes on and keeps its permit, since the upstream may still be at work on
-    /// it. So give the service below a timeout, too: a call that never ends holds its place for
-    /// ever.
+    /// The call to the service below continues and keeps its permit, since the upstream may still
+    /// be working on the batch. So give that service a timeout too, or a call that never ends holds
+    /// its permit for ever.
     fn timeout(&self, _partition: &Self::Partition) -> Option<Duration> {
         None
     }
 
-    /// What bounds the number of partitions like this one; `None` if there can only be few.
+    /// Returns the bound on the number of partitions like this one, or `None` if there can only be
+    /// a few.
     fn partition_limit(
         &self,
         _partition: &Self::Partition,
@@ -431,16 +443,17 @@ pub trait Coalesce<Req>: Send + Sync + 'static {
         None
     }
 
-    /// Called when an entry has to leave alone because there are too many partitions.
+    /// Called when a request has to be sent in a batch of its own, because there are too many
+    /// partitions.
     fn overflowed(&self, _partition: &Self::Partition, _entries: u32) {}
 
-    /// Called when entries are refused for load.
+    /// Called when entries are shed because of overload.
     fn shed(&self, _partition: &Self::Partition, _entries: u32, _reason: ShedReason) {}
 
     /// Called when a window is sealed, even if nothing was left in it to send.
     fn sealed(&self, _partition: &Self::Partition, _sealing: &Sealing<'_>) {}
 
-    /// Called when a batch leaves.
+    /// Called when a batch is sent.
     #[doc(hidden)]
     fn departs(&self, _partition: &Self::Partition, _requests: &[Req], _reasons: &Reasons) {}
 
@@ -448,18 +461,18 @@ pub trait Coalesce<Req>: Send + Sync + 'static {
     fn answered(&self, _partition: &Self::Partition, _answering: &Answering<'_>) {}
 }
 
-/// What happened when a window was sealed.
+/// Describes the sealing of a window, for [`Coalesce::sealed`].
 #[derive(Debug)]
 pub struct Sealing<'a> {
-    /// When it was sealed.
+    /// When the window was sealed.
     pub now: Instant,
-    /// Entries that leave as a batch.
+    /// The number of entries in the batch.
     pub entries: u32,
     /// Their payload bytes.
     pub bytes: usize,
     /// Why the window was closed.
     pub closed_by: ClosedBy,
-    /// When each request that leaves had arrived.
+    /// The arrival time of each request in the batch.
     pub arrivals: &'a [Instant],
     /// Requests that were dropped because their caller had left.
     pub cancelled: usize,
@@ -467,56 +480,56 @@ pub struct Sealing<'a> {
     pub expired: usize,
 }
 
-/// What became of a batch.
+/// Describes the outcome of a batch, for [`Coalesce::answered`].
 #[derive(Debug)]
 pub struct Answering<'a> {
-    /// When its callers had been answered.
+    /// When the last caller was given its answer.
     pub now: Instant,
-    /// When its window began to wait for the service below to become ready.
+    /// When the batch's window began to wait for the service below to become ready.
     pub asked: Instant,
-    /// When it was sent.
+    /// When the service below was called with the batch.
     pub sent: Instant,
-    /// When its bytes had been handed over, if the service below reported it.
+    /// When the service below handed the batch to the upstream, if it reported that.
     pub handed_over: Option<Instant>,
-    /// When the answer came, or the wait for it was given up.
+    /// When the answer arrived, or the batch timed out.
     pub answered: Instant,
-    /// When each of its requests had arrived.
+    /// The arrival time of each request in the batch.
     pub arrivals: &'a [Instant],
-    /// The entries in it.
+    /// The number of entries in the batch.
     pub entries: u32,
     /// Requests whose caller had left by the time the answer came.
     pub abandoned: usize,
     /// Requests whose caller had left before the batch was handed over.
     pub ghosts: usize,
-    /// Entries, by weight, that the upstream accepted.
+    /// Entries that the upstream accepted. One request may hold several.
     pub committed: u32,
-    /// Entries, by weight, that the upstream answered with an error of their own.
+    /// Entries that the upstream answered with an error of their own.
     pub own_errors: u32,
 }
 
 /// How long a batch spent in each stage. The stages follow each other without a gap.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stages {
-    /// From its first request's arrival until its window was due: waiting for company.
+    /// From the first request's arrival until the window was due: waiting for more requests.
     pub queue: Duration,
-    /// From then until it was sealed: waiting for a permit.
+    /// From when the window was due until it was sealed: waiting for a permit.
     pub permit: Duration,
-    /// From then until its bytes were handed over: merging them.
+    /// From sealing until the handover to the upstream: merging the requests.
     pub wire: Duration,
-    /// From then until the answer came.
+    /// From the handover until the answer arrived.
     pub upstream: Duration,
-    /// From then until every caller had its own answer.
+    /// From the answer's arrival until every caller had been given its part.
     pub reply: Duration,
 }
 
 impl Answering<'_> {
-    /// How long the batch spent in each stage. If the service below did not report when it
-    /// handed the batch over, all of its time counts as the upstream's.
+    /// Returns how long the batch spent in each stage. If the service below did not report the
+    /// handover, all of that service's time is attributed to `upstream`.
     #[must_use]
     pub fn stages(&self) -> Stages {
         let oldest = self.arrivals.iter().min().copied().unwrap_or(self.asked);
         let handed_over = self.handed_over.unwrap_or(self.sent);
-        // An answer may have been given up before the batch was handed over.
+        // The batch may have timed out before it was handed over.
         let handed_over = handed_over.min(self.answered);
         Stages {
             queue: self.asked.saturating_duration_since(oldest),
@@ -528,6 +541,6 @@ impl Answering<'_> {
     }
 }
 
-/// What one caller gets of the answer of the service `S`.
+/// The type of one caller's part of the answer of the service `S`.
 pub type PartOf<S, Req> =
     <<S as Service<Batch<Req>>>::Response as Split<<S as Service<Batch<Req>>>::Error>>::Part;

@@ -1,22 +1,22 @@
-//! What a caller may get instead of its part of the batch's answer.
+//! The errors that a caller of the batch layer can get instead of its part of the batch's answer.
 
 use std::{any::Any, error::Error, fmt, sync::Arc, time::Duration};
 
 use tower::BoxError;
 
-/// The longest that a shed caller is asked to stay away. After a stall, the backlog's estimated time
-/// reflects the stall, and not the upstream as it is now.
+/// The longest retry delay that a shed caller is given. After a stall, the estimated drain time
+/// reflects the stall, and not the upstream's present speed.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(2);
 
-/// Why an entry was refused for load, before it was proposed.
+/// Why an entry was shed, that is, rejected because of overload without being sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum ShedReason {
-    /// The queue in front of the upstream already holds as many bytes as it may.
+    /// The queue in front of the upstream has reached its `max_bytes`.
     QueueBytes,
-    /// It would have waited (or has waited) longer than the queue's `max_wait`.
+    /// The entry has waited, or would have waited, longer than the queue's `max_wait`.
     QueueWait,
-    /// It would not have been answered before its deadline.
+    /// The entry would not have been answered before its deadline.
     Deadline,
 }
 
@@ -24,7 +24,7 @@ impl ShedReason {
     /// All reasons.
     pub const ALL: [Self; 3] = [Self::QueueBytes, Self::QueueWait, Self::Deadline];
 
-    /// The reason as it stands in a metric's label.
+    /// Returns the reason's label in metrics.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -35,16 +35,17 @@ impl ShedReason {
     }
 }
 
-/// Why a request in a batch got no answer of its own.
+/// Why a request did not get a successful answer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum BatchError<E> {
-    /// Refused for load. It was never sent, so it is safe to try again.
+    /// The request was shed because of overload. It was never sent, so it is safe to retry.
     #[error("refused because of load ({}), never sent: try again in {} ms", .reason.name(), .retry_after.as_millis())]
     Shed {
-        /// Why it was refused.
+        /// Why the request was shed.
         reason: ShedReason,
-        /// The time in which the present backlog will have drained, but at most two seconds: try again after that.
+        /// How long to wait before a retry: the estimated time for the backlog to drain, but at
+        /// most two seconds.
         retry_after: Duration,
     },
     /// The caller's deadline passed. If the batch had been sent by then, its effect is unknown.
@@ -56,14 +57,14 @@ pub enum BatchError<E> {
     /// The service has shut down. The request was never sent.
     #[error("ferry is shutting down: the request was never sent")]
     Closed,
-    /// The batch failed as a whole. It may never have been sent: the service below may have failed
-    /// to get ready.
+    /// The whole batch failed. It may never have been sent, since this is also the error when
+    /// `poll_ready` of the service below fails.
     #[error("the batch failed")]
     Upstream(#[source] E),
     /// The upstream answered the batch, but answered this entry with an error of its own.
     #[error("the upstream answered this request with an error")]
     Own(#[source] E),
-    /// The upstream's answer does not divide into one part for each entry.
+    /// The upstream's answer could not be split into one part for each request.
     #[error("the upstream answered a batch of {entries} entries with {parts} parts")]
     Unsplittable {
         /// Requests in the batch.
@@ -71,13 +72,13 @@ pub enum BatchError<E> {
         /// Parts that came back.
         parts: usize,
     },
-    /// The batch was lost on its way, by a panic below for example: its effect is unknown.
+    /// The batch was lost, for example because the service below panicked. Its effect is unknown.
     #[error("the batch was lost: whether it took effect is unknown")]
     Unanswered,
 }
 
 impl<E> BatchError<E> {
-    /// The error of an entry that is shed while the backlog needs `drain_time` to leave.
+    /// Returns the error for an entry that is shed while the backlog needs `drain_time` to drain.
     pub(crate) fn shed(reason: ShedReason, drain_time: Duration) -> Self {
         Self::Shed {
             reason,
@@ -88,9 +89,10 @@ impl<E> BatchError<E> {
 
 /// Adapts a [`BatchError`] to `?` and to tower's layers, and prints its cause.
 ///
-/// `BatchError<E>` is an [`Error`] only if `E` is one, which [`tower::BoxError`] and `anyhow::Error` are
-/// not. This one is, for any `E` that can be printed. Of those two, it also prints the sources.
-/// Use it as `.map_err(WithCause)`, on a result or on a service:
+/// `BatchError<E>` implements [`Error`] only if `E` does, and [`tower::BoxError`] and
+/// `anyhow::Error` do not. `WithCause<E>` implements it for any printable `E`. For those two types,
+/// it also prints the chain of sources. Use it as `.map_err(WithCause)`, on a result or on a
+/// service:
 ///
 /// ```
 /// use ferry_layers::batch::{Builder, WithCause};
@@ -106,7 +108,7 @@ impl<E> BatchError<E> {
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WithCause<E>(
-    /// The error, to match on.
+    /// The wrapped error.
     pub BatchError<E>,
 );
 
@@ -116,7 +118,8 @@ impl<E: fmt::Display + 'static> fmt::Display for WithCause<E> {
         let (BatchError::Upstream(cause) | BatchError::Own(cause)) = &self.0 else {
             return Ok(());
         };
-        // No trait gives the sources of both kinds of error. An `anyhow::Error` prints them in its alternate form.
+        // No common trait gives the sources of both `BoxError` and `anyhow::Error`. So downcast to
+        // the former, and otherwise use `{:#}`, with which `anyhow::Error` prints its sources.
         let Some(boxed) = (cause as &dyn Any).downcast_ref::<Arc<BoxError>>() else {
             return write!(f, ": {cause:#}");
         };

@@ -1,12 +1,13 @@
-//! One batch in flight: from the call of the service below until every caller has its answer.
+//! Follows one batch from the call to the service below until every caller has its answer. The
+//! worker spawns a task for each batch, so that neither a cancellation nor a slow fan-out delays
+//! the next batch.
 //!
-//! Each batch has a task of its own, so neither a caller that leaves nor a slow fan-out
-//! delays the next batch. The callers are answered at the batch's deadline at the latest,
-//! but the call below is not dropped then. The upstream is still working on it, and as long
-//! as it does, the permit that travels with the call stays taken. (A batch that is late
-//! lets others past it, but ever more slowly: `limit/stragglers.rs`.) Dropping the call
-//! would let the next batch in although nothing has become free, and that is how an
-//! overloaded upstream stays overloaded. The service below is told when all callers have left.
+//! The callers are answered by the batch's deadline at the latest, but the call below is not
+//! dropped then. The upstream is still working on the batch, so the call keeps its permit. Dropping
+//! the call would admit the next batch although no capacity has become free, and would keep an
+//! overloaded upstream overloaded. (`limit/stragglers.rs` lets other batches pass a very late one,
+//! at a falling rate.) `HandedOver::abandoned` notifies the service below once all callers have
+//! left.
 
 use std::{
     future::poll_fn,
@@ -27,7 +28,8 @@ use crate::{
     lock::lock,
 };
 
-/// Reports the end of a batch when dropped, even by a panic, so that a lost batch frees its place.
+/// Reports the end of a batch to the worker when dropped. A batch that is lost in a panic is
+/// therefore reported too.
 pub(super) struct Report<K: Clone> {
     pub(super) to: mpsc::UnboundedSender<Finished<K>>,
     pub(super) queue: Arc<Queue>,
@@ -39,8 +41,8 @@ pub(super) struct Report<K: Clone> {
 }
 
 impl<K: Clone> Report<K> {
-    /// Whether nothing waits and nothing else is in flight, so that the batch's end lets
-    /// nothing leave.
+    /// Returns whether the report can be delayed. If nothing is queued and no other batch is in
+    /// flight, no batch waits for this one to end.
     fn can_wait(&self) -> bool {
         self.queue.backlog() == 0 && self.queue.in_flight() == 1
     }
@@ -48,7 +50,8 @@ impl<K: Clone> Report<K> {
 
 impl<K: Clone> Drop for Report<K> {
     fn drop(&mut self) {
-        // This arrives: the worker outlives its batches, and ends only when none is in flight.
+        // The send cannot fail in normal operation: the worker ends only when no batch is in
+        // flight.
         let _ = self.to.send(Finished {
             partition: self.partition.clone(),
             class: self.class,
@@ -59,10 +62,10 @@ impl<K: Clone> Drop for Report<K> {
     }
 }
 
-/// What is remembered about a batch until its answer comes.
+/// The state of a batch that is kept until its answer arrives.
 pub(super) struct InFlightBatch<K, P, E> {
     pub(super) partition: K,
-    /// When its window began to wait for readiness.
+    /// When the batch's window began to wait for a permit.
     pub(super) asked: Instant,
     pub(super) sent: Instant,
     pub(super) handed_over: HandedOver,
@@ -70,7 +73,7 @@ pub(super) struct InFlightBatch<K, P, E> {
     pub(super) deadline: Option<Instant>,
     /// When each request had arrived.
     pub(super) arrivals: Vec<Instant>,
-    /// The entries of each request; empty if each is one entry.
+    /// The number of entries in each request; empty if every request has one.
     pub(super) weights: Vec<u32>,
     pub(super) delayed: Vec<Delayed>,
     pub(super) replies: Replies<P, E>,
@@ -94,7 +97,8 @@ impl<K: Clone, P, E: Clone> InFlightBatch<K, P, E> {
             .count();
         self.handed_over.set_ghosts(left);
         let mut answer = pin!(answer);
-        // Only the first caller that still waits is watched.
+        // The number of leading callers that have left or been answered. Watching only the next
+        // caller is enough to notice when all have left.
         let mut gone = 0;
         let watched = poll_fn(|cx| {
             let polled = answer.as_mut().poll(cx);
@@ -125,6 +129,8 @@ impl<K: Clone, P, E: Clone> InFlightBatch<K, P, E> {
                 let measures = outcome.as_ref().is_ok_and(Split::measures_work);
                 report.rtt = self.rtt(measures, answered);
                 let is_alone = self.arrivals.len() == 1 && report.can_wait();
+                // Unless the caller is alone, this drops the report, so that the worker can send
+                // the next batch during the fan-out.
                 let report = is_alone.then_some(report);
                 (outcome.map_err(BatchError::Upstream), report)
             }
@@ -150,19 +156,20 @@ impl<K: Clone, P, E: Clone> InFlightBatch<K, P, E> {
         );
         let Some(mut report) = report else { return };
         if is_late {
-            // All callers have been answered. What still counts is that the batch ends, and
-            // how long it took if it succeeds.
+            // The callers already have `TimedOut`. Wait for the call below to end, and report its
+            // latency if it succeeds.
             let measures = answer.await.as_ref().is_ok_and(Split::measures_work);
             report.rtt = self.rtt(measures, now());
         } else {
-            // The caller's connection has its turn first. If the worker were woken at the same
-            // time, tokio would wake another thread for one of them, and a caller who is alone
-            // would wait for that.
+            // Let the caller's connection run before the report wakes the worker. If both were
+            // woken together, tokio would wake another thread for one of them, and a lone caller
+            // might have to wait for that thread.
             yield_now().await;
         }
     }
 
-    /// Counts the calls of this `kind` that the limit had held for too long to be `answered` in time.
+    /// Counts the batch's calls that failed only because the limit had delayed them (see
+    /// `admit/late.rs`). The batch ended at `answered`.
     fn count_late(&self, report: &Report<K>, kind: usize, answered: Instant, is_success: bool) {
         let counter = report.queue.unsent(kind);
         let took = answered - self.sent;
@@ -179,7 +186,7 @@ impl<K: Clone, P, E: Clone> InFlightBatch<K, P, E> {
         {
             let leavers = *report.queue.leavers(kind);
             let replies = lock(&self.replies);
-            // A caller without a reply was answered before the others.
+            // A slot is `None` if its caller was answered early, and so was not late.
             let late = self.delayed.iter().filter(|call| {
                 let reply = replies[call.place].as_ref();
                 reply.is_some_and(|reply| call.is_late(took, needs, reply.has_left(), &leavers))
@@ -188,9 +195,9 @@ impl<K: Clone, P, E: Clone> InFlightBatch<K, P, E> {
         }
     }
 
-    /// How long the upstream took, if that shows how long batches take. An error or a cache hit may
-    /// come at once, and so does not measure the work. Nor does the time of a batch that was sent
-    /// again, or the time in which there was no connection to send it on.
+    /// Returns the batch's latency, or `None` if it is not a valid sample. An error or a cache hit
+    /// may return at once, and a resent batch's time spans several attempts. The latency starts at
+    /// the handover, to exclude any wait for a connection.
     fn rtt(&self, measures_work: bool, answered: Instant) -> Option<Duration> {
         let is_shortcut = answered - self.sent < self.handed_over.shortcut_below();
         let measures = measures_work && !is_shortcut && !self.handed_over.was_resent();
@@ -198,8 +205,8 @@ impl<K: Clone, P, E: Clone> InFlightBatch<K, P, E> {
     }
 }
 
-/// Separates the requests, which go upstream, from the replies, which stay here. Leaves
-/// `sealed` empty, but with its memory.
+/// Separates the requests, which go upstream, from the reply channels, which stay with the batch's
+/// task. Empties `sealed.entries`, but keeps its allocation.
 pub(super) fn unzip<Req, P, E>(
     sealed: &mut Sealed<Entry<Req, P, E>>,
     closed_by: ClosedBy,
@@ -212,7 +219,7 @@ where
     let mut replies = Vec::with_capacity(sealed.entries.len());
     let mut deadline = sealed.entries.first().and_then(|held| held.deadline);
     for held in sealed.entries.drain(..) {
-        // `None` is later than any `Some`.
+        // The batch's deadline is the latest of its calls', or `None` if any call has none.
         deadline = deadline
             .zip(held.deadline)
             .map(|(latest, deadline)| latest.max(deadline));
@@ -231,8 +238,8 @@ where
     (batch, replies)
 }
 
-/// Gives each caller its part. Returns how many entries, by weight, the upstream accepted,
-/// how many it answered with an error of their own, and how many callers had left.
+/// Gives each caller its part. Returns the number of entries that the upstream accepted, the number
+/// that it answered with an error of their own, and the number of callers that had left.
 fn fan_out<R, E>(
     outcome: Result<R, BatchError<E>>,
     replies: Vec<Option<Reply<R::Part, E>>>,

@@ -1,12 +1,12 @@
-//! Single requests in, batches out.
+//! Merges single requests into batches.
 //!
 //! Start with [`Builder`], which needs only an async function from many items to many results.
 //!
-//! [`BatchLayer`] turns a `Service<Batch<Req>>` into a `Service<Req>`. That service is
-//! always ready; under overload it refuses a request in `call`, at once. It asks the
-//! service below for readiness only when a window is due, and seals the window only when
-//! readiness is granted. So a request that was cancelled or has expired while it waited is
-//! never sent.
+//! [`BatchLayer`] turns a `Service<Batch<Req>>` into a `Service<Req>`. That service is always
+//! ready; under overload, `call` sheds a request at once. Requests wait in a queue, the *window*,
+//! until their batch is due. The layer then polls the service below for readiness, and cuts the
+//! batch from the window only once that service is ready. A request that is cancelled or expires
+//! while it waits is therefore never sent.
 //!
 //! ```
 //! use std::{convert::Infallible, sync::Arc};

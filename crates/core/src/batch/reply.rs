@@ -1,8 +1,8 @@
-//! The way back: exactly one answer for each entry.
+//! The one-shot channel on which the batch layer answers a caller.
 //!
-//! A [`Reply`] is consumed when it answers. If it is dropped instead, its channel closes, which
-//! its caller hears as [`BatchError::Unanswered`]. So on no path (a panic, a lost batch, a worker
-//! that ends) does a caller wait for ever or get two answers.
+//! Sending consumes the [`Reply`]. Dropping it instead closes the channel, and the caller gets
+//! [`BatchError::Unanswered`]. Every caller therefore gets exactly one answer, even after a panic,
+//! a lost batch or the end of the worker.
 
 use std::{
     pin::Pin,
@@ -13,22 +13,22 @@ use tokio::sync::oneshot;
 
 use crate::batch::BatchError;
 
-/// What a caller gets: its part of the batch's answer, or an error.
+/// A caller's result: its part of the batch's answer, or an error.
 pub type Outcome<P, E> = Result<P, BatchError<E>>;
 
-/// An [`Outcome`] on its way. Every entry that waits keeps room for one, so the error, which is
-/// rare and mostly the larger of the two, is boxed.
+/// An [`Outcome`] as the channel stores it. Every queued entry allocates space for one, so the
+/// error, which is rare and usually the larger variant, is boxed.
 type Carried<P, E> = Result<P, Box<BatchError<E>>>;
 
 /// The sending end of one caller's answer.
 #[derive(Debug)]
 pub struct Reply<P, E>(oneshot::Sender<Carried<P, E>>);
 
-/// The receiving end: a future of the [`Outcome`]. To drop it is to leave.
+/// The receiving end: a future of the [`Outcome`]. Dropping it cancels the call.
 #[derive(Debug)]
 pub struct Receiver<P, E>(oneshot::Receiver<Carried<P, E>>);
 
-/// Makes a reply and the receiver on which its caller waits.
+/// Creates a reply and the receiver on which its caller waits.
 #[must_use]
 pub fn channel<P, E>() -> (Reply<P, E>, Receiver<P, E>) {
     let (sender, receiver) = oneshot::channel();
@@ -46,7 +46,7 @@ impl<P, E> Reply<P, E> {
         self.0.poll_closed(cx)
     }
 
-    /// Whether the caller has left.
+    /// Returns whether the caller has left, that is, dropped its receiver.
     #[must_use]
     pub fn has_left(&self) -> bool {
         self.0.is_closed()

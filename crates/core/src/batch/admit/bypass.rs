@@ -1,7 +1,10 @@
-//! Which calls of one method may skip the windows while its merging is futile.
+//! Decides which calls of a method may skip their windows while merging is futile (see
+//! `schedule/merging.rs`). The scheduler opens and closes the bypass, and the proxy consults it
+//! through `Queue::skip`.
 //!
-//! Only one call of a partition skips at a time. A second one could merge, so it goes to its window.
-//! The calls of other identities, and a herd among distinct reads, therefore keep their batches.
+//! Only one call of a partition skips at a time, unless the partition has a hot key. A second
+//! concurrent call could merge, so it goes to its window. A burst in one partition is therefore
+//! still batched, even if the method's other calls cannot be.
 
 use std::{
     collections::HashSet,
@@ -23,11 +26,11 @@ pub(crate) struct Bypass {
 struct Partitions {
     /// The partitions with a call that has skipped its window and is still in flight.
     skipping: HashSet<u64>,
-    /// The partitions whose calls all have one key, so that any number may skip.
+    /// The partitions whose calls all have the same key. Any number of their calls may skip.
     hot: Vec<PartitionId>,
 }
 
-/// Lets one call skip its window. The call holds it until it ends.
+/// A guard that lets one call skip its window. Hold it until the call ends.
 #[derive(Debug)]
 pub struct Skip {
     bypass: Arc<Bypass>,
@@ -39,7 +42,7 @@ impl Bypass {
         self.is_open.load(Relaxed)
     }
 
-    /// `hot` are the partitions whose waiting calls all have one key.
+    /// Lets calls skip their windows. `hot` lists the partitions whose calls all have the same key.
     pub(crate) fn open(&self, hot: Vec<PartitionId>) {
         lock(&self.partitions).hot = hot;
         self.is_open.store(true, Relaxed);
@@ -49,6 +52,8 @@ impl Bypass {
         self.is_open.store(false, Relaxed);
     }
 
+    /// Returns a guard if the call may skip: the partition has a hot key, or no other call of the
+    /// partition is skipping. Does not check that the bypass is open.
     pub(crate) fn skip(self: &Arc<Self>, id: PartitionId) -> Option<Skip> {
         let mut partitions = lock(&self.partitions);
         let partition = id.partition();

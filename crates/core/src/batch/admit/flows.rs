@@ -1,10 +1,14 @@
-//! What each flow holds of the queue, so that a flood of one is no reason to refuse another.
+//! Counts how much of the queue each flow occupies, so that admission (`queue.rs`) does not shed
+//! one flow's calls because another flow floods the queue.
+//!
+//! A *flow* is a group of partitions that share one turn at the permits, as in stochastic fair
+//! queueing. `Coalesce::flow` assigns partitions to flows.
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 
 use crate::batch::weight::Amount;
 
-/// Whose turn a partition's batches take, and how urgent they are.
+/// The flow and the priority of a partition's batches.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Share {
     pub(crate) flow: u8,
@@ -12,14 +16,15 @@ pub(crate) struct Share {
 }
 
 impl Share {
-    /// A flow of calls at one priority is not the same as at another.
+    /// Offsets `flow` by `priority`, so that one caller's calls at different priorities belong to
+    /// different flows.
     pub(crate) const fn new(flow: u8, priority: u8) -> Self {
         let flow = flow.wrapping_add(priority);
         Self { flow, priority }
     }
 }
 
-/// How many flows there are.
+/// The number of flows.
 pub(crate) const FLOWS: usize = 1 << u8::BITS;
 
 #[derive(Debug, Default)]
@@ -28,12 +33,14 @@ struct Held {
     bytes: AtomicU64,
 }
 
-/// Flow 0, the default, holds what the others do not, and so costs nothing to count.
+/// The queued batches and bytes of each flow. Flow 0, the default, needs no counting: its share is
+/// the queue's total minus all other flows.
 #[derive(Debug)]
 pub(crate) struct Flows {
-    /// By flow; the first is the sum of the others.
+    /// Indexed by flow, except that index 0 holds the sum of all other flows.
     held: [Held; FLOWS],
-    /// How many of the others hold anything. Threads may count a flow out before it is counted in.
+    /// The number of flows other than 0 that have bytes queued. Signed, because one thread's
+    /// decrement may overtake another thread's increment.
     active: AtomicI64,
 }
 
@@ -75,8 +82,11 @@ impl Flows {
         }
     }
 
-    /// What `flow` holds of these `batches` and `bytes`, times the number of flows that wait: the
-    /// queue as it would be if all held as much.
+    /// Returns the batches and bytes that would be queued if every active flow held as much as
+    /// `flow` does. `batches` and `bytes` are the actual totals.
+    ///
+    /// For example, if one flow holds 90 bytes and another holds 10, the first gets 180 and the
+    /// second 20.
     #[inline]
     pub(crate) fn as_if_all(&self, flow: u8, (batches, bytes): (u64, u64)) -> (u64, u64) {
         let others = u64::try_from(self.active.load(Relaxed)).unwrap_or(0);

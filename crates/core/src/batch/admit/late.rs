@@ -1,4 +1,9 @@
-//! Finds the calls that were sent, and failed only because the limit had held them. It serves reports.
+//! Detects *late* calls, which were sent but failed only because the limit had delayed them.
+//! `in_flight.rs` counts them for warnings and metrics; scheduling does not use the result.
+//!
+//! A call's *hold* is its wait in the window beyond the linger. Suppose that a call with a timeout
+//! of 100 ms is held for 80 ms, and a reply takes 50 ms. The call is late, because it would have
+//! succeeded without the hold. If a reply takes 150 ms, the call would have failed anyway.
 
 use std::{
     sync::atomic::{AtomicU64, Ordering::Relaxed},
@@ -8,26 +13,28 @@ use std::{
 use super::leavers::Leavers;
 use crate::batch::{Held, window::hold::MIN_HOLD_TO_GIVE_UP};
 
-/// A hold below the timeout divided by this is not recorded, so that most batches allocate nothing.
+/// A hold is ignored unless it exceeds the call's remaining time divided by this. Most batches
+/// therefore allocate no list of delayed calls.
 const NEGLIGIBLE_OF_TIMEOUT: u32 = 50;
 /// A server's timer may end a call this long before its deadline.
 const TIMER_SLACK: Duration = Duration::from_millis(2);
-/// A batch that is unanswered after this multiple of the latest reply's time shows that time to be outdated.
+/// If a batch fails after this multiple of the latest success's latency, that latency is outdated.
 const OUTDATED_OF_REPLY: f64 = 1.5;
 
 /// A call that the limit held before its batch left.
 #[derive(Debug)]
 pub(crate) struct Delayed {
-    /// Its index in the batch.
+    /// The call's index in the batch.
     pub(crate) place: usize,
     hold: Duration,
     linger: Duration,
-    /// The time that it had left when it was sent.
+    /// The time to the call's deadline when it was sent; `None` if it has no deadline.
     left: Option<Duration>,
 }
 
 impl Delayed {
-    /// The delayed calls among the `entries` that leave `now`, and would have waited for the `linger` anyway.
+    /// Returns the calls among `entries`, which are sent `now`, whose hold is not negligible. The
+    /// `linger` is not part of the hold, because the calls would have waited for it anyway.
     pub(crate) fn among<T>(entries: &[Held<T>], now: Instant, linger: Duration) -> Vec<Self> {
         let delayed = entries.iter().enumerate().map(|(place, held)| Self {
             place,
@@ -47,8 +54,11 @@ impl Delayed {
                 .map_or(MIN_HOLD_TO_GIVE_UP, |left| left / NEGLIGIBLE_OF_TIMEOUT)
     }
 
-    /// Whether it ran out of time in a batch that ended after `took`, and would not have without its hold.
-    /// A reply `needs` this time.
+    /// Returns whether the call ran out of time, and would have succeeded without its hold. Its
+    /// batch ended after `took`, and `needs` is the estimated latency of a successful reply.
+    ///
+    /// A call without a deadline is late if its caller `has_left`, and callers typically give up
+    /// within the time that the hold added.
     pub(crate) fn is_late(
         &self,
         took: Duration,
@@ -63,7 +73,7 @@ impl Delayed {
     }
 }
 
-/// How long the latest success of a kind of call took, in microseconds; 0 while unknown.
+/// The latency of a kind's latest successful batch, in microseconds; 0 while unknown.
 #[derive(Debug, Default)]
 pub(crate) struct ReplyTime(AtomicU64);
 
@@ -72,8 +82,9 @@ impl ReplyTime {
         self.0.store(took.as_micros() as u64, Relaxed);
     }
 
-    /// What a batch would have needed that had not succeeded after `took`. `None` if the server may be slower
-    /// than any deadline.
+    /// Estimates how long a success would have taken, for a batch that failed or timed out after
+    /// `took`. Returns `None` if the stored latency is unknown or outdated, since the server may
+    /// then be slower than any deadline.
     pub(crate) fn on_failure(&self, took: Duration) -> Option<Duration> {
         let latest = Duration::from_micros(self.0.load(Relaxed));
         if took >= latest.mul_f64(OUTDATED_OF_REPLY) {

@@ -1,20 +1,24 @@
-//! How long the callers of a method wait if they send no deadline, as shown by those who gave up. PURE.
+//! Estimates how long a method's callers wait if they send no deadline, from the waits of those
+//! that cancelled. `schedule/lateness.rs` and `late.rs` use the estimate. PURE (no clock, IO or
+//! async).
 //!
-//! That is no deadline: a hedging client leaves early, and the next caller may wait for ever. So it
-//! only orders calls, and a call that has outlasted those waits is as good as any other.
+//! The estimate is not a deadline: a hedging client cancels early, while the next caller may wait
+//! for ever. It can therefore change the order of calls, but never sheds one. A call that has
+//! outlasted all recorded waits is not expected to be cancelled.
 
 use std::time::Duration;
 
 /// The number of waits that are remembered.
 const REMEMBERED: usize = 32;
-/// A wait is typical if at least one remembered wait in this number is like it.
+/// Cancellation is likely in a span of time if at least one in this many recorded waits ended in
+/// it.
 const TYPICAL_ONE_IN: usize = 8;
 /// The factor by which the waits of callers with the same timer may differ.
 const TIMER_SPREAD: f64 = 1.05;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Leavers {
-    /// A ring, in seconds.
+    /// A ring buffer of the latest waits that ended in cancellation, in seconds.
     waits: [f32; REMEMBERED],
     count: usize,
 }
@@ -25,7 +29,8 @@ impl Leavers {
         self.count += 1;
     }
 
-    /// Whether a caller who has `waited` is likely to leave `within` this time.
+    /// Returns whether a caller that has already `waited` is likely to cancel `within` the given
+    /// time.
     pub(crate) fn leaves(&self, waited: Duration, within: Duration) -> bool {
         let span = waited.as_secs_f64() / TIMER_SPREAD..=(waited + within).as_secs_f64();
         let known = &self.waits[..self.count.min(REMEMBERED)];

@@ -1,4 +1,8 @@
-//! Admission: the counts of what waits, and which callers are let in or shed.
+//! Admission control: counts the queued entries, and decides which calls are admitted or shed. Each
+//! caller runs the check in its own task, before its request reaches the worker.
+//!
+//! A *kind* is a group of partitions with common settings and queue bounds. In the proxy, a kind is
+//! a method.
 
 pub(super) mod bypass;
 pub(super) mod flows;

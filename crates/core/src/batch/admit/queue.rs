@@ -1,7 +1,12 @@
-//! The queue in front of the upstream, as callers see it. Its counts and its pace are one
-//! atomic each, so admitting a request takes no lock and no message to the worker.
+//! The counters and estimates by which a call is admitted to the queue or shed on arrival. They are
+//! atomics, so admission needs no lock and no message to the worker.
 //!
-//! The scheduler tells it what leaves the windows, and what the upstream does.
+//! The entries themselves are in the scheduler's windows. Callers add to the counters. The
+//! scheduler subtracts from them, and reports the upstream's latency and *spacing*: the time
+//! between two finished batches.
+//!
+//! The spacing predicts a call's wait. With 30 full batches queued and a spacing of 50 ms, a new
+//! call would wait for 1.5 s, so it is shed if `max_wait` is 1 s.
 
 use std::{
     collections::BTreeMap,
@@ -28,105 +33,107 @@ use crate::batch::{
 };
 use crate::{clock, limit, lock::lock};
 
-/// After this many batches of other partitions, the partition that is answered soonest and
-/// the one whose batches take longest are all but forgotten.
+/// The time constant, in batches, of `KindState::latest` and `KindState::batch_time`. Each tracks
+/// the extreme of a kind's partitions, and decays if only other partitions send batches.
 const MEMORY: u64 = 16;
 
-/// The shortest time after which a caller who found the queue full is told to retry. Less
-/// than one batch may fill the queue, and the computed wait is then zero.
+/// The shortest retry delay for a caller that finds the queue full. Less than one batch may fill
+/// the queue, and the predicted wait is then zero.
 const MIN_RETRY_AFTER: Duration = Duration::from_millis(1);
 
-/// Whoever can wait for fewer batches than this has to come at the right moment, shortly before a
-/// permit does. Admission cannot tell when that is.
+/// A call that can wait for fewer batches than this succeeds only if it arrives shortly before a
+/// permit is granted. Admission cannot predict that moment; see `Queue::may_answer_in_time`.
 const FEW_BATCHES: u32 = 4;
 
-/// A flow that holds less than half of an equal share may exceed the bound in bytes by that bound
-/// divided by this.
+/// A flow that uses at most half of its fair share may exceed `max_bytes` by
+/// `max_bytes / HEADROOM`.
 const HEADROOM: u64 = 4;
 
-/// The most partitions whose largest batch is remembered beyond their windows.
+/// The most partitions for which `SharedCounts::largest` keeps learned batch sizes.
 const MAX_REMEMBERED: usize = 1_024;
 
-/// What waits in front of the upstream, readable without a lock.
+/// Counts the entries that wait in front of the upstream, and admits or sheds new ones without a
+/// lock.
 #[derive(Debug)]
 pub struct Queue {
     shared: Arc<SharedCounts>,
     /// Indexed by the partitions' kind.
     kinds: Box<[Arc<KindState>]>,
-    /// Kinds beyond its end have the defaults.
+    /// Indexed by kind. A kind without an item has the default settings.
     pub(crate) settings: Vec<KindSettings>,
     wakeup: Wakeup,
-    /// Whether a caller was turned away since the last batch left.
+    /// Whether a call was shed behind the limit since the last batch was sent.
     refused: AtomicBool,
-    /// By kind. One is open if its calls lately could not share batches (`merging.rs`).
+    /// Indexed by kind. A bypass is open while merging that kind is futile (`merging.rs`).
     pub(crate) bypasses: Box<[Arc<Bypass>]>,
-    /// Whether calls are refused on arrival for the wait that the pace predicts.
+    /// Whether calls are shed on arrival if their predicted wait is too long.
     predicts: AtomicBool,
     /// Whether a window is due, and the limit has denied a permit.
     is_denied: AtomicBool,
-    /// Whether every window is due at once, as in a drain.
+    /// Whether every window is due at once, as during a drain.
     is_flushing: AtomicBool,
 }
 
-/// Shared by all services that queue for one upstream. After a reload the windows of the old
-/// policy drain while those of the new one fill, and the bounds hold for both together.
+/// State shared by all services that queue for one upstream. After a reload, the old policy's
+/// windows drain while the new policy's fill, and the bounds apply to their sum.
 #[derive(Debug, Default)]
 struct SharedCounts {
     entries: AtomicU64,
     /// Entries that have reserved a place and are in no window yet.
     reserved: AtomicU64,
-    /// Batches that have left and have not ended.
+    /// Batches that have been sent and have not ended.
     in_flight: AtomicU64,
-    /// In units of which [`FULL`] are one batch.
+    /// The queued work, in units of which [`FULL`] make one batch.
     batches: AtomicU64,
-    /// Nanoseconds between two finished batches; 0 while nobody waits for a permit.
+    /// Nanoseconds between two finished batches; 0 while no window waits for a permit.
     spacing: AtomicU64,
     flows: Flows,
     hasher: RandomState,
-    /// The sizes at which the upstream refuses batches. They outlive idle windows and reloads.
+    /// The batch sizes learned from the upstream's rejections. They are kept here so that they
+    /// outlive idle windows and reloads.
     largest: Mutex<BTreeMap<limit::PartitionId, LargestBatch>>,
-    /// Every kind that there has been, by name.
+    /// Every kind registered so far, by name.
     kinds: Mutex<BTreeMap<String, Arc<KindState>>>,
 }
 
-/// What is known about the partitions of one kind.
+/// Counters and estimates for all partitions of one kind.
 #[derive(Debug, Default)]
 struct KindState {
-    /// It stays the same across reloads.
+    /// Identifies the kind to the limiter. The number stays the same across reloads.
     number: u64,
     merging: Mutex<Latest>,
     leavers: Arc<Mutex<Leavers>>,
-    /// Bytes that wait, in memory.
+    /// The memory that the queued entries take, in bytes.
     bytes: AtomicU64,
-    /// Nanoseconds within which a batch is almost certainly answered, for the partition that
-    /// is answered soonest; 0 while unknown.
+    /// Nanoseconds within which a batch is almost certainly answered, for the fastest partition; 0
+    /// while unknown.
     latest: AtomicU64,
-    /// Nanoseconds that a batch takes, for the partition whose batches take longest; 0 while
-    /// unknown.
+    /// The mean latency of a batch in nanoseconds, for the slowest partition; 0 while unknown.
     batch_time: AtomicU64,
-    /// Whether a batch has been answered since the last entry in doubt was let in.
+    /// Whether a batch has been answered since the last borderline entry was admitted. See
+    /// `Queue::may_answer_in_time`.
     answered: AtomicBool,
-    /// Nanoseconds for which the callers of the latest batch wait in all; 0 if they have no
-    /// deadline, or if the latest sealing left nobody.
+    /// The timeout of the latest batch's middle call, in nanoseconds; 0 if that call has no
+    /// deadline, or if the batch was empty.
     patience: AtomicU64,
     unsent: UnsentCounter,
 }
 
 impl SharedCounts {
     fn kinds(&self) -> MutexGuard<'_, BTreeMap<String, Arc<KindState>>> {
-        // Insertions only, so a panic leaves nothing half done.
+        // The map is only ever inserted into, so a panic cannot leave it inconsistent.
         lock(&self.kinds)
     }
 }
 
 impl Queue {
-    /// A queue for partitions of these kinds.
+    /// Creates a queue for partitions of the named `kinds`.
     #[must_use]
     pub fn new(kinds: Vec<String>) -> Self {
         Self::counted(Arc::default(), kinds)
     }
 
-    /// A queue of its own, whose contents are counted together with this one's.
+    /// Creates a queue for `kinds` that shares this queue's counters.
     pub(crate) fn beside(&self, kinds: Vec<String>) -> Self {
         Self::counted(Arc::clone(&self.shared), kinds)
     }
@@ -160,13 +167,13 @@ impl Queue {
         }
     }
 
-    /// Entries that wait, in a window or with a reserved place.
+    /// Returns the number of entries that wait in a window or have reserved a place.
     #[must_use]
     pub fn entries(&self) -> u64 {
         self.backlog() + self.shared.reserved.load(Ordering::Relaxed)
     }
 
-    /// The names of the kinds of which entries wait.
+    /// Returns the names of the kinds that have entries queued.
     #[doc(hidden)]
     #[must_use]
     pub fn waiting_kinds(&self) -> Vec<String> {
@@ -177,7 +184,8 @@ impl Queue {
         waiting.map(|(name, _)| name.clone()).collect()
     }
 
-    /// While this is set, no entry waits for a linger or the pace. Batches still need their permits.
+    /// Sets whether the queue is flushing. While it is, no entry waits for a linger or the pace,
+    /// but batches still need permits.
     #[doc(hidden)]
     pub fn set_flushing(&self, is_flushing: bool) {
         self.is_flushing.store(is_flushing, Ordering::Relaxed);
@@ -188,28 +196,33 @@ impl Queue {
         self.is_flushing.load(Ordering::Relaxed)
     }
 
-    /// Whether a call of some kind may skip the windows: it would find no company, and overtake nobody.
+    /// Returns whether some kind's bypass is open and the queue is empty, so that a call that skips
+    /// its window would overtake no other.
     #[doc(hidden)]
     #[inline]
     pub fn may_be_skipped(&self) -> bool {
         self.bypasses.iter().any(|bypass| bypass.is_open()) && self.entries() == 0
     }
 
-    /// Whether the calls of this kind lately found nothing to merge with.
+    /// Returns whether merging is futile for `kind`: its recent calls waited, but could not share
+    /// batches.
     #[doc(hidden)]
     #[inline]
     pub fn is_futile(&self, kind: usize) -> bool {
         self.bypasses[kind].is_open()
     }
 
-    /// Lets a call of such a kind skip its window, unless it may have company.
+    /// Lets a call skip its window while its kind [is futile](Self::is_futile). Returns `None` if
+    /// the call could merge with another call of its partition.
     #[doc(hidden)]
     pub fn skip(&self, kind: usize, id: limit::PartitionId) -> Option<Skip> {
         self.bypasses[kind].skip(id)
     }
 
-    /// Under a rule that sizes batches, their spacing predicts no wait, and overload needs the newest
-    /// calls. So calls are then shed only once they have waited.
+    /// Sets whether calls are shed on arrival for their predicted wait. The scheduler turns this
+    /// off if the limit's algorithm sizes batches: their spacing then does not predict a wait, and
+    /// under overload the newest calls are the ones to serve. Calls are then shed from their
+    /// windows.
     pub(crate) fn set_predicts(&self, predicts: bool) {
         self.predicts.store(predicts, Ordering::Relaxed);
     }
@@ -222,8 +235,8 @@ impl Queue {
         &self.kinds[kind].unsent
     }
 
-    /// The calls that have ended unsent behind the limit since this was last asked, in all queues
-    /// that are counted together.
+    /// Returns and resets the counts of calls that failed because the limit held them back. Covers
+    /// all queues that share this one's counters.
     #[doc(hidden)]
     pub fn take_unsent(&self) -> Vec<UnsentOfKind> {
         let kinds = self.shared.kinds();
@@ -233,7 +246,7 @@ impl Queue {
             .collect()
     }
 
-    /// The name of every kind that there has been, by the number that the limit knows it by.
+    /// Returns the name of every kind registered so far, keyed by its number in the limiter.
     #[doc(hidden)]
     pub fn kind_names(&self) -> BTreeMap<u64, String> {
         let kinds = self.shared.kinds();
@@ -241,7 +254,7 @@ impl Queue {
         named.collect()
     }
 
-    /// What the limit calls a `partition` of this kind.
+    /// Returns the id by which the limiter knows `partition`, which is of this `kind`.
     #[doc(hidden)]
     pub fn partition_id(&self, kind: usize, partition: &impl Hash) -> limit::PartitionId {
         let partition = self.shared.hasher.hash_one(partition);
@@ -267,7 +280,8 @@ impl Queue {
         }
     }
 
-    /// The upstream is another from now on, and may take other sizes.
+    /// Discards the learned batch sizes. Call this when the upstream changes, since the new one may
+    /// accept other sizes.
     #[doc(hidden)]
     pub fn forget_largest(&self) {
         lock(&self.shared.largest).clear();
@@ -277,7 +291,8 @@ impl Queue {
         lock(&self.kinds[kind].leavers)
     }
 
-    /// For a caller of this kind who has sent no deadline, and waits `since` then.
+    /// Returns a guard that records how long a caller without a deadline waited, if that caller
+    /// cancels. Its wait began at `since`.
     #[doc(hidden)]
     #[must_use]
     pub fn waiter(&self, kind: usize, since: Instant) -> Waiter {
@@ -289,7 +304,7 @@ impl Queue {
         lock(&self.kinds[kind].merging).note(now, note);
     }
 
-    /// What has lately kept apart the calls of the kind with this `name`.
+    /// Returns what has recently prevented the calls of the named kind from merging.
     #[doc(hidden)]
     #[must_use]
     pub fn obstacles(&self, name: &str) -> Obstacles {
@@ -299,14 +314,14 @@ impl Queue {
         })
     }
 
-    /// The reasons for the last batch of the kind with this `name`.
+    /// Returns the reasons for the timing and size of the named kind's latest batch.
     #[doc(hidden)]
     #[must_use]
     pub fn last_batch(&self, name: &str) -> Option<Reasons> {
         lock(&self.shared.kinds().get(name)?.merging).last
     }
 
-    /// Why calls of the kind with this `name` are not being merged; `None` if they are.
+    /// Returns why the calls of the named kind are not being merged, or `None` if they are.
     #[doc(hidden)]
     #[must_use]
     pub fn why_not_merging(&self, name: &str) -> Option<NotMerging> {
@@ -316,13 +331,13 @@ impl Queue {
         })
     }
 
-    /// Entries that wait in windows.
+    /// Returns the number of entries in windows. Reservations are not included.
     pub(crate) fn backlog(&self) -> u64 {
         self.shared.entries.load(Ordering::Relaxed)
     }
 
-    /// Batches that have left and whose calls to the service below have not ended, whether they
-    /// hold a permit or wait to be sent again.
+    /// Returns the number of batches whose calls to the service below have not ended. That includes
+    /// batches that wait to be resent, and so hold no permit.
     #[must_use]
     pub fn in_flight(&self) -> u64 {
         self.shared.in_flight.load(Ordering::Relaxed)
@@ -336,7 +351,7 @@ impl Queue {
         self.shared.in_flight.fetch_sub(1, Ordering::Relaxed);
     }
 
-    /// Bytes that wait, in memory.
+    /// Returns the memory that all queued entries take, in bytes.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         let kinds = self.shared.kinds();
@@ -354,6 +369,8 @@ impl Queue {
         Share::new(flow, self.settings_of(kind).priority)
     }
 
+    /// Returns whether `kind` is *patient*: its calls stay queued for as long as their callers
+    /// wait, instead of being shed after `max_wait`.
     pub(crate) fn is_patient(&self, kind: usize) -> bool {
         self.settings_of(kind).wait == Wait::WhileCallerWaits
     }
@@ -362,7 +379,7 @@ impl Queue {
         &self.wakeup
     }
 
-    /// Counts what joins a window of this kind.
+    /// Adds `amount` to the counters when entries join a window of `kind`.
     pub fn enqueued(&self, kind: usize, amount: Amount) {
         let SharedCounts {
             entries, batches, ..
@@ -374,7 +391,7 @@ impl Queue {
         self.shared.flows.add(amount);
     }
 
-    /// Counts what has left a window of this kind, whatever became of it.
+    /// Subtracts `amount` from the counters when entries of `kind` are sent or dropped.
     pub fn dequeued(&self, kind: usize, amount: Amount) {
         let SharedCounts {
             entries, batches, ..
@@ -386,16 +403,15 @@ impl Queue {
         self.shared.flows.remove(amount);
     }
 
-    /// Judges by what already waits whether an entry of this kind, which takes `bytes` in
-    /// memory, can be served in time. It may wait for as long as `bounds` say, or where batches
-    /// are slow for as long as [`longest_wait`](Self::longest_wait) says; and it must be
-    /// answered within its `slack`, the time to its deadline. `enters` says whether it joins a
-    /// window now, or only reserves a place.
+    /// Decides whether to admit an entry of `kind` that takes `bytes` of memory. The entry must fit
+    /// into `bounds`, and be answerable within `slack`, the time to its deadline. `enters` is true
+    /// if the entry joins a window now, and false if it only reserves a place.
     ///
-    /// Returns how long it may wait.
+    /// Returns how long the entry may wait: `bounds.max_wait`, or the higher
+    /// [`longest_wait`](Self::longest_wait) if batches are slow.
     ///
     /// # Errors
-    /// The reason why it cannot, and the time in which what waits now will have left.
+    /// The reason for shedding the entry, and the estimated time until the backlog has drained.
     #[inline]
     pub fn admit(
         &self,
@@ -412,8 +428,8 @@ impl Queue {
         self.admit_amount(kind, amount, slack, enters, bounds)
     }
 
-    /// Like `admit`, for an entry of any flow. Flows take turns, so the entry is judged by what its
-    /// own flow has queued.
+    /// Decides like `admit`, for an entry of any flow. Flows take turns, so the entry is judged by
+    /// its own flow's backlog.
     #[inline]
     pub(crate) fn admit_amount(
         &self,
@@ -432,8 +448,8 @@ impl Queue {
         if own_bytes.saturating_add(bytes) <= max_bytes / 2 {
             max_bytes = max_bytes.saturating_add(max_bytes / HEADROOM);
         }
-        // Where nothing waits, even an entry above the bound is let in: otherwise it would
-        // never be.
+        // If nothing of this kind is queued, admit even an entry above the bound, which could
+        // otherwise never be sent.
         let refused = if held > 0 && held + bytes > max_bytes {
             let soonest = self.spacing().max(MIN_RETRY_AFTER);
             (ShedReason::QueueBytes, wait.max(soonest))
@@ -447,21 +463,24 @@ impl Queue {
             return Ok(max_wait);
         };
         self.turned_away();
-        // A linger, a barrier or an outage can fill the queue too. Only the limit makes a predicted wait.
+        // Blame the limit for a full queue only if a permit was denied: a linger, a barrier or an
+        // outage can fill the queue too. A predicted wait is always due to the limit.
         if refused.0 != ShedReason::QueueBytes || self.is_denied.load(Ordering::Relaxed) {
             self.unsent(kind).on_shed_on_arrival();
         }
         Err(refused)
     }
 
+    /// Records that a call was shed, for `has_refused`.
     fn turned_away(&self) {
-        // Where nobody waits for a permit, a larger limit would help nobody.
+        // A higher limit would help only if some window waits for a permit.
         if !self.spacing().is_zero() {
             self.refused.store(true, Ordering::Relaxed);
         }
     }
 
-    /// A window of this kind was sealed.
+    /// Records the outcome of sealing a window of `kind`: whether calls were shed, and the timeout
+    /// of the batch's callers.
     pub fn sealed<T>(&self, kind: usize, sealed: &Sealed<T>) {
         if !sealed.doomed.is_empty() {
             self.turned_away();
@@ -470,13 +489,12 @@ impl Queue {
         self.kinds[kind].patience.store(patience, Ordering::Relaxed);
     }
 
-    /// Whether a caller was turned away, because of what waits for a permit, since this was
-    /// last asked.
+    /// Returns whether a call was shed while windows waited for permits, and resets that flag.
     pub fn has_refused(&self) -> bool {
         self.refused.swap(false, Ordering::Relaxed)
     }
 
-    /// Counts entries that have reserved a place and are in no window yet.
+    /// Adds entries that have reserved a place, but are in no window yet, to the counters.
     pub(crate) fn reserve(&self, kind: usize, amount: Amount) {
         let (reserved, bytes) = (&self.shared.reserved, &self.kinds[kind].bytes);
         reserved.fetch_add(amount.entries, Ordering::Relaxed);
@@ -485,7 +503,7 @@ impl Queue {
         self.shared.flows.add(Amount { batches, ..amount });
     }
 
-    /// Counts them no longer.
+    /// Undoes `reserve`.
     pub(crate) fn release(&self, kind: usize, amount: Amount) {
         let (reserved, bytes) = (&self.shared.reserved, &self.kinds[kind].bytes);
         reserved.fetch_sub(amount.entries, Ordering::Relaxed);
@@ -494,21 +512,24 @@ impl Queue {
         self.shared.flows.remove(Amount { batches, ..amount });
     }
 
-    /// Sets the time between the batches that the upstream takes; `None` if batches need not wait.
+    /// Sets the expected time between two finished batches; `None` if batches need not wait for
+    /// permits.
     pub fn set_spacing(&self, spacing: Option<Duration>) {
         let spacing = nanos(spacing.unwrap_or_default());
         self.shared.spacing.store(spacing, Ordering::Relaxed);
     }
 
-    /// A batch of this kind was answered. Those of its partition take `mean` on average, and
-    /// the next one will be answered within `latest`, which is zero if too few are known.
+    /// Updates the latency estimates of `kind` after a reply. The batches of the answered partition
+    /// take `mean` on average, and almost always less than `latest`. `latest` is zero while there
+    /// are too few samples.
     pub fn learn(&self, kind: usize, mean: Duration, latest: Duration) {
         self.learn_latest(kind, latest);
         self.learn_mean(kind, mean);
     }
 
-    /// One caller's batches may be heavy and another's light, so the quickest partition counts,
-    /// and is forgotten if no more come from it.
+    /// Tracks the fastest partition, because one caller's batches may be slow and another's fast.
+    /// The estimate falls at once, and rises by `1 / MEMORY` of the difference with each slower
+    /// batch.
     fn learn_latest(&self, kind: usize, latest: Duration) {
         let kind = &self.kinds[kind];
         let latest = nanos(latest);
@@ -520,6 +541,8 @@ impl Queue {
         kind.answered.store(true, Ordering::Relaxed);
     }
 
+    /// Tracks the slowest partition. The estimate rises at once, and falls by at most `1 / MEMORY`
+    /// with each faster batch.
     fn learn_mean(&self, kind: usize, mean: Duration) {
         let batch_time = &self.kinds[kind].batch_time;
         let before = batch_time.load(Ordering::Relaxed);
@@ -527,33 +550,34 @@ impl Queue {
         batch_time.store(longest, Ordering::Relaxed);
     }
 
-    /// How long a batch of this kind takes; zero while unknown.
+    /// Returns the mean latency of the slowest partition of `kind`; zero while unknown.
     pub(crate) fn batch_time(&self, kind: usize) -> Duration {
         Duration::from_nanos(self.kinds[kind].batch_time.load(Ordering::Relaxed))
     }
 
-    /// How long an entry of this kind may wait if its policy says `max_wait`: at least for
-    /// the batch under way and one more. Otherwise, if batches took longer than `max_wait`,
-    /// nothing would ever be seen waiting behind one, and the limit would stay where it began
-    /// although the upstream has room for more.
+    /// Returns how long an entry of `kind` may wait: `max_wait`, but at least 2.5 times a batch's
+    /// latency. That covers the batch in flight and one more.
+    ///
+    /// Otherwise, if batches took longer than `max_wait`, entries would be shed before they showed
+    /// up as a backlog. The limit would then never rise, even if the upstream had spare capacity.
     #[must_use]
     pub fn longest_wait(&self, kind: usize, max_wait: Duration) -> Duration {
         max_wait.max(self.batch_time(kind).saturating_mul(5) / 2)
     }
 
-    /// Whether an entry of this kind that comes now may be answered within its `slack`: after
-    /// what stands before it, which takes `drain`, and after its own batch.
+    /// Returns whether a new entry of `kind` may be answered within its `slack`. The backlog ahead
+    /// of the entry needs `drain`, and then the entry's own batch has to be answered.
     ///
-    /// How long its own batch takes is known for its partition alone, and only when the
-    /// window is sealed. So an entry in doubt is let in if none of its kind waits, and one
-    /// more is let in for each batch that is answered: an estimate that kept everybody out
-    /// would never be corrected. Only an entry that `enters` a window uses this up, not one
-    /// that merely reserves a place.
+    /// That batch's latency depends on the partition, and is only known when the window is sealed.
+    /// So an entry is *borderline* if `slack` covers the backlog, but not the estimated latency
+    /// too. A borderline entry is admitted if nothing of its kind is queued, and one more is
+    /// admitted for each answered batch: an estimate that shed every call would never be corrected.
+    /// Only an entry that `enters` a window uses up that allowance; a reservation does not.
     ///
-    /// If it can wait for few batches only, and so could those who left last, it is let in whatever
-    /// stands before it. Those have less time left, and the sealing drops them in favour of whoever
-    /// can still be served. Otherwise the first to come after a batch has left would take all places
-    /// in the next one, and all of them would be answered too late.
+    /// If both this entry and the latest batch's callers can wait for fewer than `FEW_BATCHES`, the
+    /// entry is admitted whatever the backlog. The older entries have less time left, and sealing
+    /// drops them in favour of entries that can still be served. Otherwise the first calls to
+    /// arrive after one batch would fill the next, and would all be answered too late.
     fn may_answer_in_time(
         &self,
         kind: usize,
@@ -577,20 +601,20 @@ impl Queue {
         drain <= slack && (doubtless || is_first() || is_next())
     }
 
-    /// The time between two batches; zero while they need not wait.
+    /// Returns the time between two finished batches; zero while no window waits for a permit.
     fn spacing(&self) -> Duration {
         Duration::from_nanos(self.shared.spacing.load(Ordering::Relaxed))
     }
 
-    /// The least time in which what waits can leave: in full batches, one every spacing, or
-    /// at once while permits are free. It is a lower bound, so that a burst behind small
-    /// batches, which cost more for each entry, is not refused for a wait that it would not have.
+    /// Returns a lower bound on the time in which the backlog drains: one full batch per spacing,
+    /// or zero while permits are free. Small batches cost more per entry, so extrapolating from
+    /// their size would shed a burst for a wait that it would not have.
     pub(crate) fn drain_time(&self) -> Duration {
         self.time_for(self.shared.batches.load(Ordering::Relaxed))
     }
 
-    /// The least time in which `parts` can leave, at one full batch per spacing. A full batch has
-    /// `FULL` parts.
+    /// Returns the least time in which `parts` can be sent, at one full batch per spacing. A full
+    /// batch has `FULL` parts.
     fn time_for(&self, parts: u64) -> Duration {
         let spacing = self.shared.spacing.load(Ordering::Relaxed);
         Duration::from_nanos((parts / FULL).saturating_mul(spacing))

@@ -1,9 +1,9 @@
-//! A place in the queue for a request that is in no window yet.
+//! Reserves a place in the queue for a request that cannot join a window yet. `Batcher::reserve`
+//! creates the reservations.
 //!
-//! A request may have to wait for something else before it can be submitted, and would then
-//! wait outside every bound. With a place it counts toward the queue's bounds in bytes and
-//! in time. It does not count as work for the upstream yet, so nobody else is refused for
-//! the time that it will take.
+//! A request may have to wait for something else before it is submitted. A reservation applies the
+//! queue's `max_bytes` and `max_wait` to that wait, which would otherwise be unbounded. The request
+//! is not yet work for the upstream, so it does not lengthen other calls' predicted waits.
 
 use std::{
     sync::Arc,
@@ -15,7 +15,7 @@ use crate::batch::{
     weight::Amount,
 };
 
-/// What admission found out about a request.
+/// A request's properties, as computed during admission.
 pub(crate) struct Admitted<K> {
     pub(crate) partition: K,
     pub(crate) kind: usize,
@@ -25,9 +25,9 @@ pub(crate) struct Admitted<K> {
     pub(crate) arrival: Arrival,
 }
 
-/// A reserved place in the queue: see [`Batcher::reserve`](crate::batch::Batcher::reserve). Drop
-/// it, which gives the place up, before you submit its request; otherwise the request
-/// counts twice.
+/// A reserved place in the queue; see [`Batcher::reserve`](crate::batch::Batcher::reserve).
+/// Dropping it releases the place. Do that before you submit the request, or the request is counted
+/// twice.
 pub struct Reservation<Req, C: Coalesce<Req>> {
     rules: Arc<C>,
     queue: Arc<Queue>,
@@ -61,13 +61,15 @@ impl<Req, C: Coalesce<Req>> Reservation<Req, C> {
         }
     }
 
-    /// When the request will have waited for `max_wait`.
+    /// Returns the time at which the request will have waited for `max_wait`. That time is in the
+    /// far future if requests of its kind may wait for as long as their callers do.
     #[must_use]
     pub const fn until(&self) -> Instant {
         self.until
     }
 
-    /// Ends the wait of a request that has waited that long. Returns the error for its caller.
+    /// Sheds a request that is still waiting at [`until`](Self::until). Returns the error for its
+    /// caller.
     #[must_use]
     pub fn shed<E>(self) -> BatchError<E> {
         let reason = ShedReason::QueueWait;

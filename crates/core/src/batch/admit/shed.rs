@@ -1,5 +1,5 @@
-//! Entries that are not sent: those that were accepted before, whose callers are told why,
-//! and what those that were turned away at once say about the limit.
+//! Fails queued entries that the scheduler has decided not to send; the worker calls these
+//! functions. Also tracks recent shedding, which the scheduler reports to the limiter.
 
 use std::time::Instant;
 
@@ -7,20 +7,22 @@ use crate::batch::{
     BatchError, ClosedBy, Coalesce, Entry, Held, Sealing, ShedReason, admit::queue::Queue,
 };
 
-/// Whether callers are turned away at present because too much waits.
+/// Tracks whether calls have recently been shed because of the backlog.
 ///
-/// Where deadlines leave little time to wait, hardly anything ever waits behind a batch, and
-/// it seems as if the callers wanted no more. PURE.
+/// With short deadlines, calls are shed before a backlog can build up. Without this signal, the
+/// limiter would conclude that the callers need no higher limit.
 #[derive(Debug, Default)]
 pub struct Refusals {
-    /// The number of further batches that leave while one is in flight that left when callers were.
+    /// The number of batches, including the latest, that still report the last refusal.
     batches: u32,
 }
 
 impl Refusals {
-    /// A batch leaves while `in_flight` others are on their way. `refused` says whether a
-    /// caller was turned away since the last one left. Returns whether any was while the
-    /// others were on their way.
+    /// Records that a batch is sent while `in_flight` others are in flight. `refused` says whether
+    /// a call was shed since the previous batch.
+    ///
+    /// Returns whether this batch should report shedding. One refusal marks this batch and the next
+    /// `in_flight` batches, which is about one round trip.
     pub fn leaves(&mut self, refused: bool, in_flight: u32) -> bool {
         self.batches = match refused {
             true => in_flight + 1,
@@ -30,7 +32,8 @@ impl Refusals {
     }
 }
 
-/// Sheds entries that would not be answered in time, while their callers still have some left.
+/// Sheds `doomed` entries, which would not be answered in time. Failing them now leaves their
+/// callers some time to retry.
 pub(crate) fn shed_doomed<Req, C: Coalesce<Req>, P, E>(
     rules: &C,
     queue: &Queue,
@@ -49,12 +52,12 @@ pub(crate) fn shed_doomed<Req, C: Coalesce<Req>, P, E>(
             .reply
             .send(Err(BatchError::shed(reason, retry_after)));
     }
-    // Last, since it may panic.
+    // Call the user's code last, since it may panic.
     rules.shed(partition, entries, reason);
 }
 
-/// Sheds entries that have waited too long. One whose caller has left, or whose deadline has
-/// passed, counts as cancelled or expired instead.
+/// Sheds entries that have waited too long. An entry whose deadline has passed is reported as
+/// expired instead, and one whose caller has left as cancelled.
 pub(crate) fn shed_overdue<Req, C: Coalesce<Req>, P, E>(
     rules: &C,
     queue: &Queue,

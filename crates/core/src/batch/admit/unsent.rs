@@ -1,4 +1,5 @@
-//! Counts the calls that failed because the limit held them back: unsent, or sent too late.
+//! Counts the calls that failed because the limit held them back, whether they were never sent or
+//! sent too late. The proxy collects the counts with `Queue::take_unsent`, for its warnings.
 
 use std::{
     ops::AddAssign,
@@ -7,7 +8,7 @@ use std::{
 
 use super::late::ReplyTime;
 
-/// Calls that ended while they waited for a permit or for the rule's pace.
+/// The numbers of calls that ended while they waited for a permit or for the pace.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Unsent {
     /// Calls that were rejected.
@@ -26,22 +27,23 @@ impl AddAssign for Unsent {
     }
 }
 
-/// The unsent calls of one kind.
+/// The calls of one kind that failed because the limit held them back.
 #[derive(Debug)]
 pub struct UnsentOfKind {
     /// The kind's name.
     pub name: String,
-    /// The number that the limit knows it by.
+    /// The kind's number in the limiter.
     pub number: u64,
-    /// The limit's class of the last call that left a window unsent.
+    /// The limiter's class of the latest call that was dropped from a window or sent too late.
     pub class: usize,
-    /// The calls since they were last taken.
+    /// The calls that ended unsent since the counts were last taken.
     pub calls: Unsent,
     late: u64,
 }
 
 impl UnsentOfKind {
-    /// The further calls that were sent too late to be answered, and may have been applied.
+    /// Returns the number of calls that were sent too late to be answered in time. They are not
+    /// included in `calls`, and the upstream may have applied them.
     #[must_use]
     pub const fn late(&self) -> u64 {
         self.late

@@ -1,4 +1,5 @@
-//! Reports how long a caller without a deadline waited before it gave up.
+//! A guard that records in `Leavers` how long a caller without a deadline waited before it
+//! cancelled. `Queue::waiter` creates it.
 
 use std::{
     sync::{Arc, Mutex},
@@ -8,7 +9,7 @@ use std::{
 use crate::batch::admit::leavers::Leavers;
 use crate::{clock::now, lock::lock};
 
-/// Stands for a caller who waits. Dropping it means that the caller has given up.
+/// A guard held while a caller without a deadline waits. Dropping it records a cancellation.
 #[derive(Debug)]
 pub struct Waiter {
     /// `None` once the caller has its answer.
@@ -17,7 +18,7 @@ pub struct Waiter {
 }
 
 impl Waiter {
-    /// The caller has not given up.
+    /// Disarms the guard, because the caller has its answer.
     pub fn answered(mut self) {
         self.leavers = None;
     }

@@ -1,11 +1,12 @@
-//! The batches that calls would have made if they had been batched. PURE: it keeps a clock
-//! of its own, which its arguments move, and returns data.
+//! Predicts the batches that forwarded calls would have formed if they had been batched. Observe
+//! mode uses this *shadow* for its forecasts. PURE (no clock, IO or async).
 //!
-//! The scheduler and the limiter are the real ones. The upstream is modelled: a batch succeeds after as
-//! long as one call of its kind has taken lately, whatever its size. Callers wait for their answers.
+//! The scheduler and the limiter are the real ones, and only the upstream and the callers are
+//! modelled. Every batch succeeds after the recent mean latency of one call of its kind, whatever
+//! its size. Callers never cancel.
 //!
-//! The model catches up with the time, moment by moment, whenever something arrives. So it
-//! needs no timer, and costs the calls that it observes nothing.
+//! The shadow has its own clock. Whenever it is given the present time, it replays all events up to
+//! that time in order. It therefore needs no timer, and does not delay the observed calls.
 
 use std::{
     collections::BTreeMap,
@@ -25,14 +26,15 @@ use crate::batch::{
 };
 use crate::limit::{Algorithm, LimitSettings, Limiter, Outcome};
 
-/// A call that has waited for so long counts as expired; no linger is as long. Under a fixed limit
-/// more may come than the modelled batches take, and nothing slows their callers down.
+/// A call that has waited this long is counted as expired. No linger is as long. The bound is
+/// needed because the real callers feel no backpressure from the model, so under a fixed limit its
+/// queue could grow for ever.
 const LONGEST_WAIT: Duration = Duration::from_secs(15);
 
-/// One observed call, without its bytes.
+/// One observed call, without its payload.
 #[derive(Clone, Debug)]
 pub struct ShadowCall {
-    /// What it would have added to a batch.
+    /// The entries and bytes that the call would have added to a batch.
     pub weight: Weight,
     /// When its caller stops waiting.
     pub deadline: Option<Instant>,
@@ -40,31 +42,31 @@ pub struct ShadowCall {
     pub keys: Box<[u64]>,
 }
 
-/// A batch that would have left.
+/// A batch that would have been sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ShadowBatch {
-    /// The calls in it; 0 if all of them had expired.
+    /// The number of calls in the batch; 0 if all had expired.
     pub calls: usize,
-    /// The entries of these calls.
+    /// The number of entries in those calls.
     pub entries: u32,
-    /// What would have closed its window.
+    /// Why the window would have closed.
     pub closed_by: ClosedBy,
-    /// Calls that would have run out of time in the window.
+    /// The number of calls that would have expired or been shed in the window.
     pub expired: usize,
 }
 
-/// Returns what bounds the number of partitions like the given one.
+/// A function that returns the bound on the number of partitions like the given one.
 pub type PartitionLimitOf<K> = Box<dyn Fn(&K) -> Option<PartitionLimit<K>> + Send>;
 
 /// The rules by which a shadow forms batches.
 pub struct ShadowRules<K> {
-    /// The bounds of a partition's window.
+    /// Returns the settings of a partition's window.
     pub window: Box<dyn Fn(&K) -> WindowSettings + Send>,
-    /// What bounds the number of partitions.
+    /// Returns the bound on the number of partitions.
     pub partition_limit: PartitionLimitOf<K>,
-    /// The kind of a partition, as a small number; some kinds take longer than others.
+    /// Returns a partition's kind, as a small index. Latency is modelled for each kind.
     pub kind: Box<dyn Fn(&K) -> usize + Send>,
-    /// The most batches in flight, if that is fixed. Otherwise the default algorithm finds it.
+    /// A fixed limit on the batches in flight, or `None` for the default adaptive algorithm.
     pub limit: Option<usize>,
 }
 
@@ -76,11 +78,11 @@ impl<K> fmt::Debug for ShadowRules<K> {
     }
 }
 
-/// A shadow's rules, as the scheduler reads them.
+/// Adapts [`ShadowRules`] to the scheduler's [`Windowing`] trait.
 #[derive(Debug)]
 struct Rules<K> {
     own: ShadowRules<K>,
-    /// Kinds beyond this one count as this one.
+    /// The highest kind that the queue knows. Higher kinds are mapped to it.
     last_kind: usize,
 }
 
@@ -106,23 +108,23 @@ impl<K: Clone> Windowing<K, ShadowCall> for Rules<K> {
     }
 }
 
-/// The windows in which the observed calls would have waited.
+/// A model of the windows in which the observed calls would have waited.
 #[derive(Debug)]
 pub struct Shadow<K> {
     rules: Rules<K>,
     ferry: Standalone<K, ShadowCall>,
-    /// The batches in flight, by when they end and by their number.
+    /// The batches in flight, keyed by their end time and a sequence number.
     in_flight: BTreeMap<(Instant, u64), Flight<K>>,
     batches: u64,
-    /// By kind; a kind past the end has not been answered yet.
+    /// Indexed by kind. A kind without an item has had no answer yet.
     latencies: Vec<SmoothedLatency>,
     now: Instant,
-    /// Nothing happens before this moment.
+    /// The time of the next event: the scheduler's timer, or the end of a batch.
     wake: Option<Instant>,
 }
 
 impl<K: Clone + Eq + Hash> Shadow<K> {
-    /// A shadow that has observed nothing yet, at `now`.
+    /// Creates an empty shadow whose clock starts at `now`.
     #[must_use]
     pub fn new(rules: ShadowRules<K>, now: Instant) -> Self {
         let limit = rules.limit.map(|max| LimitSettings {
@@ -133,7 +135,7 @@ impl<K: Clone + Eq + Hash> Shadow<K> {
         Self::with_limit(rules, limit.unwrap_or_default(), &[], now)
     }
 
-    /// Like `new`, but models any `limit`, with settings for its `kinds`.
+    /// Creates a shadow with any `limit`, and with the settings of its `kinds`.
     #[doc(hidden)]
     #[must_use]
     pub fn with_limit(
@@ -142,7 +144,8 @@ impl<K: Clone + Eq + Hash> Shadow<K> {
         kinds: &[KindSettings],
         now: Instant,
     ) -> Self {
-        // Its callers never leave, so only `LONGEST_WAIT` ends a wait, and a priority could starve a kind.
+        // The modelled callers never cancel, so `LONGEST_WAIT` must end their waits. Priorities are
+        // ignored, since they could starve a kind.
         let modelled = kinds.iter().map(|kind| KindSettings {
             wait: Wait::Default,
             timeout: None,
@@ -166,9 +169,9 @@ impl<K: Clone + Eq + Hash> Shadow<K> {
         }
     }
 
-    /// Adds a call that was passed on and would have been an entry. Batches that would have
-    /// left by `now` go to `left`. Returns whether the call would have left alone, because
-    /// its partition would have found no room.
+    /// Adds a forwarded call that would have been batched. Calls `left` with each batch that would
+    /// have been sent by `now`. Returns whether the call would have been sent in a batch of its
+    /// own, because there were too many partitions.
     pub fn arrived(
         &mut self,
         now: Instant,
@@ -188,7 +191,7 @@ impl<K: Clone + Eq + Hash> Shadow<K> {
         is_overflow
     }
 
-    /// Learns how long a call of this kind took that was passed on.
+    /// Records the latency of a forwarded call of `kind`.
     pub fn answered(&mut self, kind: usize, latency: Duration) {
         if self.latencies.len() <= kind {
             self.latencies
@@ -197,7 +200,8 @@ impl<K: Clone + Eq + Hash> Shadow<K> {
         self.latencies[kind].learn(latency);
     }
 
-    /// Moves the clock forward to `now`.
+    /// Advances the clock to `now`, and calls `left` with each batch that would have been sent by
+    /// then.
     pub fn advance(&mut self, now: Instant, left: &mut impl FnMut(&K, ShadowBatch)) {
         while let Some(wake) = self.wake
             && wake <= now
@@ -207,7 +211,7 @@ impl<K: Clone + Eq + Hash> Shadow<K> {
         self.now = self.now.max(now);
     }
 
-    /// Lets everything leave that still waits.
+    /// Runs the model until no call is queued, and calls `left` with each batch.
     pub fn drain(&mut self, now: Instant, left: &mut impl FnMut(&K, ShadowBatch)) {
         self.advance(now, left);
         self.ferry.set_draining(true);
@@ -229,7 +233,7 @@ impl<K: Clone + Eq + Hash> Shadow<K> {
         self.settle(left);
     }
 
-    /// Sends whatever may leave, and finds out when to look next.
+    /// Sends every batch that may be sent now, and sets `wake` to the time of the next event.
     fn settle(&mut self, left: &mut impl FnMut(&K, ShadowBatch)) {
         loop {
             match self.ferry.step(self.now, &self.rules) {
@@ -306,7 +310,7 @@ mod tests {
         Shadow::new(rules, start)
     }
 
-    /// A limit that never binds, so that only the windows decide.
+    /// A limit that is never reached, so that only the windows decide the batches.
     const AMPLE: Option<usize> = Some(256);
 
     fn one(keys: &[u64]) -> ShadowCall {
@@ -321,8 +325,8 @@ mod tests {
         }
     }
 
-    /// The batches that calls at these times (µs) and of these partitions would have made,
-    /// each as its partition and the number of its calls.
+    /// Returns the partition and the number of calls of each batch that `calls` would have formed.
+    /// Each call is given as its arrival time in µs and its partition.
     fn batches(limit: Option<usize>, latency: Duration, calls: &[(u64, u32)]) -> Vec<(u32, usize)> {
         let start = Instant::now();
         let mut shadow = shadow(start, limit);
@@ -347,10 +351,10 @@ mod tests {
 
     #[test]
     fn calls_that_come_while_one_is_in_flight_would_share_the_next_batch() {
-        // The first finds an idle upstream; three gather for the linger.
+        // The first call finds the upstream idle, and the other three merge during the linger.
         let sent = batches(AMPLE, 5 * MS, &[(0, 7), (100, 7), (200, 7), (2_000, 7)]);
         assert_eq!(sent, [(7, 1), (7, 3)]);
-        // Of five, four fill a window at once.
+        // Of the five later calls, four fill a batch at once.
         let calls = [(0, 7), (10, 7), (20, 7), (30, 7), (40, 7), (50, 7)];
         assert_eq!(batches(AMPLE, 5 * MS, &calls), [(7, 1), (7, 4), (7, 1)]);
     }
@@ -371,14 +375,14 @@ mod tests {
     #[test]
     fn under_a_fixed_limit_what_is_due_waits_for_the_batch_before_it() {
         let calls: Vec<_> = (0..9).map(|n| (n * 1_000, 7)).collect();
-        // In flight until 20 ms: all the others wait, four a batch.
+        // The first batch is in flight until 20 ms. The other calls wait, and form batches of four.
         let sent = batches(Some(1), 20 * MS, &calls);
         assert_eq!(sent, [(7, 1), (7, 4), (7, 4)]);
     }
 
     #[test]
     fn under_a_fixed_limit_no_more_wait_than_come_in_a_while() {
-        // A thousand come each second, for half a minute, and forty leave.
+        // For 30 s, 1,000 calls arrive each second, and only 40 are sent.
         let calls: Vec<_> = (0..30_000).map(|n| (n * 1_000, 7)).collect();
         let sent = batches(Some(1), 100 * MS, &calls);
         let left: usize = sent.iter().map(|(_, calls)| calls).sum();
@@ -440,7 +444,7 @@ mod tests {
         let overflow: Vec<_> = (0..4)
             .map(|partition| shadow.arrived(start, partition, one(&[]), &mut left))
             .collect();
-        // The window of 0 is empty by then, and makes room for 2.
+        // The window of partition 0 is empty by then, which makes room for partition 2.
         assert_eq!(overflow, [false, false, false, true]);
         shadow.drain(start, &mut left);
         assert_eq!(sent, [(0, 1), (OVERFLOW, 1), (1, 1), (2, 1)]);

@@ -1,4 +1,6 @@
-//! The choice between paced and lingering scheduling, which is made for each class of calls. PURE.
+//! Selects the scheduling *discipline* for each class of calls: `paced.rs` if the limit's algorithm
+//! paces batches, and `lingering.rs` otherwise. The scheduler asks the discipline when a window is
+//! due. PURE (no clock, IO or async).
 
 use std::time::{Duration, Instant};
 
@@ -8,11 +10,11 @@ use crate::{
     limit::ClassState,
 };
 
-/// What a poll knows beside the window itself.
+/// The inputs, other than the window itself, that decide when a window is due.
 pub(super) struct Moment {
     pub(super) now: Instant,
     pub(super) upstream: UpstreamState,
-    /// Whether the calls that waited lately could not share batches.
+    /// Whether merging is futile for the window's method (`merging.rs`).
     pub(super) is_futile: bool,
     pub(super) batch_timeout: Option<Duration>,
     /// The longest that the pace may hold a call, if the policy sets `max_wait`.
@@ -25,7 +27,8 @@ pub(super) enum Discipline {
     Lingering(Lingering),
 }
 
-/// The discipline of a class whose rule has not been asked yet, or of a service without a limit.
+/// Lingering applies to a service without a limit, and until the scheduler has read the limiter's
+/// state.
 impl Default for Discipline {
     fn default() -> Self {
         Self::Lingering(Lingering::default())
@@ -46,7 +49,8 @@ impl Discipline {
         matches!(self, Self::Paced(_))
     }
 
-    /// When `window` wants a permit. Draining overrides the rule's pacing.
+    /// Returns when `window` is due, and may move `timer` earlier. The pace is ignored while
+    /// draining.
     pub(super) fn due<T>(
         &self,
         window: &mut Window<T>,
@@ -60,7 +64,7 @@ impl Discipline {
         }
     }
 
-    /// The entries at which the rule counts a batch as full.
+    /// Returns the number of entries at which the limit's algorithm considers a batch full.
     pub(super) fn full_entries(&self) -> u64 {
         match self {
             Self::Paced(Paced(pacing)) => pacing.full.into(),
@@ -68,7 +72,7 @@ impl Discipline {
         }
     }
 
-    /// Whether the rule sees no gain in merging for now.
+    /// Returns whether the limit's algorithm currently sees no gain in waiting for calls to merge.
     pub(super) const fn sends_at_once(&self) -> bool {
         match self {
             Self::Paced(Paced(pacing)) => pacing.full == 1,
@@ -76,7 +80,8 @@ impl Discipline {
         }
     }
 
-    /// Whether calls of `window` compete for its next batch although no permit was denied.
+    /// Returns whether a paced `window` holds more than a full batch. Its calls then compete for
+    /// the next batch, even if no permit was denied.
     pub(super) fn has_backlog<T>(&self, window: &Window<T>) -> bool {
         self.is_paced() && window.count() > u64::from(window.full_entries())
     }

@@ -1,7 +1,9 @@
-//! Whether a method's batches of the last half minute merged calls, and what kept calls apart. PURE.
+//! Keeps 30 seconds of statistics on a method's batches: whether they merged calls, and what
+//! prevented merging. ferry's advice to the operator uses them; scheduling does not. PURE (no
+//! clock, IO or async).
 //!
-//! This only leads to advice. A finding holds if it is true of the last N seconds for any N up to 30,
-//! so it appears at once and outlasts a lull.
+//! A finding is reported if it is true of the last N seconds for any N up to 30. It therefore
+//! appears at once, and survives a pause in the traffic.
 
 use std::{
     collections::VecDeque,
@@ -13,30 +15,31 @@ use crate::limit::{BoundBy, PartitionId};
 
 const PERIOD: Duration = Duration::from_secs(30);
 const BUCKET: Duration = Duration::from_secs(1);
-/// A method merges if at least this share of its calls had company.
+/// A method is reported as merging if at least this share of its calls were in shared batches.
 const MERGED_SHARE: f64 = 0.1;
-/// A key is hot only after this many batches, since fewer may be a call and its retries.
+/// The fewest batches that can show a hot key. Fewer may be just one call and its retries.
 const MIN_HOT_BATCHES: u64 = 5;
-/// Large batches have a few repeated keys by chance. Calls queue on a key if the entries left behind
-/// reach this share of a batch, in this share of all batches.
+/// A threshold used twice. A batch is `queued` if the entries that it left behind because of their
+/// keys reach this share of its size, since large batches have a few repeated keys by chance. A key
+/// is hot if this share of all batches is `queued`.
 const QUEUED_SHARE: f64 = 0.25;
-/// Without a queue, a key is hot if this share of all batches repeats it.
+/// A key is also hot if this share of all batches is `repeated`, even if no calls queue on it.
 const REPEATED_SHARE: f64 = 0.75;
 
-/// What has kept the calls of a method apart in the last half minute.
+/// What has prevented a method's calls from merging in the last 30 seconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Obstacles {
     /// Many calls had the same key, which a batch may hold only once.
     pub has_hot_key: bool,
-    /// Calls also waited behind others with their key.
+    /// There was a hot key, and calls queued behind others with the same key.
     pub queues_on_key: bool,
     /// Calls waited together and could not merge, so later ones were allowed to skip their windows.
     pub was_futile: bool,
 }
 
 impl Obstacles {
-    /// The obstacles that either of two queues has.
+    /// Returns the union of both sets of obstacles.
     #[must_use]
     pub const fn or(self, other: Self) -> Self {
         Self {
@@ -47,15 +50,15 @@ impl Obstacles {
     }
 }
 
-/// What the scheduler reports of one sealing.
+/// The scheduler's report on one sealing.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct BatchNote {
     pub(crate) why_not: Option<NotMerging>,
     pub(crate) reasons: Reasons,
     pub(crate) entries: u64,
-    /// Entries that stay in its window.
+    /// The entries that remain in the window.
     pub(crate) left_behind: u64,
-    /// The partition and the hash of the first unique key, if the batch has one call.
+    /// If the batch has one call: its partition, and the hash of its first unique key.
     pub(crate) lone_key: Option<(PartitionId, u64)>,
     pub(crate) is_futile: bool,
 }
@@ -67,7 +70,7 @@ struct Tally {
     merged_calls: u64,
     /// Batches that left calls waiting because of their keys.
     queued: u64,
-    /// Batches of one call with the same key as the batch before.
+    /// Batches of one call that had the same key as the previous batch.
     repeated: u64,
     was_futile: bool,
 }
@@ -98,10 +101,10 @@ fn reaches(part: u64, share: f64, whole: u64) -> bool {
     part > 0 && part as f64 >= share * whole as f64
 }
 
-/// What the latest batches of a method were like.
+/// The statistics of one method's recent batches.
 #[derive(Debug, Default)]
 pub(crate) struct Latest {
-    /// Each with its start, newest first.
+    /// One tally for each `BUCKET` of time, with its start, newest first.
     buckets: VecDeque<(Instant, Tally)>,
     why_not: NotMerging,
     lone_key: Option<(PartitionId, u64)>,
@@ -136,7 +139,7 @@ impl Latest {
         }
     }
 
-    /// Forgets a hot key, since a new policy may have other keys or none.
+    /// Resets the evidence of a hot key, since a new policy may have other keys or none.
     pub(crate) fn forget_keys(&mut self) {
         for (_, tally) in &mut self.buckets {
             tally.queued = 0;
@@ -144,7 +147,7 @@ impl Latest {
         }
     }
 
-    /// The running totals, from the newest bucket back to the start of the period.
+    /// Returns the running totals, from the newest bucket back to the start of the period.
     fn totals(&self, now: Instant) -> impl Iterator<Item = Tally> {
         self.buckets
             .iter()
@@ -175,7 +178,8 @@ mod tests {
     use super::*;
     use crate::batch::ClosedBy;
 
-    /// A batch of `calls` that begins with `key`, and leaves entries behind because of their keys.
+    /// Returns a note for a batch of `calls` that begins with `key`, and leaves `left_behind`
+    /// entries queued because of their keys.
     fn batch(calls: usize, key: u64, left_behind: u64) -> BatchNote {
         BatchNote {
             why_not: (calls == 1).then_some(NotMerging::NoCompany),

@@ -1,7 +1,9 @@
-//! Scheduling under a rule that only sets a limit. PURE.
+//! Decides when a window is due if the limit's algorithm only sets a limit, and does not pace
+//! batches. `paced.rs` also uses `Window::due`, for fixed lingers. PURE (no clock, IO or async).
 //!
-//! A window is due after its linger, or sooner if the upstream is idle or ready for the next batch.
-//! Calls that would wait too long are refused on arrival, in `admit/queue.rs`.
+//! A window is due after its linger, when it is full, or when a deadline nears. An adaptive window
+//! is also due if the upstream is idle or ready for the next batch. Calls that would wait too long
+//! are shed on arrival, in `admit/queue.rs`.
 
 use std::time::Instant;
 
@@ -18,7 +20,8 @@ impl Lingering {
     pub(super) fn due<T>(self, window: &Window<T>, moment: &Moment) -> Due {
         let mut upstream = moment.upstream;
         if moment.is_futile || self.is_open {
-            // Windows then wait for company no more than they do before an idle upstream.
+            // Waiting would gain nothing, so treat the upstream as idle. An adaptive window is then
+            // due at once.
             upstream.in_flight = 0;
         }
         window.due(moment.now, &upstream)
@@ -26,7 +29,7 @@ impl Lingering {
 }
 
 impl<T> Window<T> {
-    /// When this window wants to be sealed, given the state of the upstream.
+    /// Returns when this window is due to be sealed, given the state of the upstream.
     #[must_use]
     pub fn due(&self, now: Instant, upstream: &UpstreamState) -> Due {
         let Some(oldest) = self.oldest() else {

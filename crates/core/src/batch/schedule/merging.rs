@@ -1,38 +1,43 @@
-//! Whether the calls that wait could share batches. PURE.
+//! Detects that merging is *futile* for a method: its calls wait together, but cannot share
+//! batches. The scheduler then lets them skip their windows (`admit/bypass.rs`). This file also has
+//! the types that explain a batch's size. PURE (no clock, IO or async).
 //!
-//! Calls with a token each, or on one hot key, leave one by one however long they wait. Holding
-//! them back then only slows them down.
+//! Calls that each carry their own token, or that all have one hot key, are sent singly however
+//! long they wait, so delaying them gains nothing. Such a waiting call is *lone*. For example, if 8
+//! lone calls are queued while three batches of one are sent, and 8 still are at the next poll, the
+//! evidence is 3 × 8 + 8 = 32. Merging is then futile for a second, or until a batch merges calls.
 
 use std::time::{Duration, Instant};
 
 use crate::{batch::ClosedBy, limit::BoundBy};
 
-/// The evidence needed: lone calls that wait, plus those that did when the last batches left.
+/// The number of lone calls, summed over successive batches, that shows merging to be futile.
 const EVIDENCE: u64 = 32;
-/// At most one in this number of the entries that wait may have company.
+/// A poll is evidence only if at most one in this many waiting calls is not lone.
 const EXCEPTIONS: u64 = 10;
-/// How long the finding holds. Calls that do not wait cannot show that they would merge.
+/// How long the finding lasts. It must expire, because calls that skip their windows cannot show
+/// that they would merge again.
 const HOLDS: Duration = Duration::from_secs(1);
 
 /// Why the latest batches of a kind held one call each.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum NotMerging {
-    /// There has been no batch lately.
+    /// No batch was sent recently.
     #[default]
     NoCalls,
     /// The upstream shows no queue that would make merging worth its delay.
     NoQueue,
-    /// A larger batch would be refused, or answered too late.
+    /// A larger batch would be rejected, or answered too late.
     Bounded,
-    /// No calls that may share a batch waited together.
+    /// No calls that could share a batch were queued at the same time.
     NoCompany,
 }
 
-/// Why a batch left when it did, and why it was no larger.
+/// Why a batch was sent when it was, and why it was not larger.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct Reasons {
-    /// The calls in it.
+    /// The number of calls in the batch.
     pub calls: usize,
     /// Why its window was due.
     pub closed_by: ClosedBy,
@@ -40,22 +45,22 @@ pub struct Reasons {
     pub bound_by: BoundBy,
     /// How long its first call waited for the window to be due.
     pub until_due: Duration,
-    /// How long it then waited for a permit.
+    /// How long that call then waited for a permit.
     pub until_permit: Duration,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Merging {
-    /// Lone entries at the latest look, if nearly all were lone.
+    /// The lone calls at the latest poll, or 0 if that poll was not evidence.
     lone: u64,
-    /// The sum of those at each batch since the last that merged calls.
+    /// The sum of `lone` over the batches sent since the last merge or finding.
     evidence: u64,
     until: Option<Instant>,
 }
 
 impl Merging {
-    /// `lone` counts the calls without company among those that are `waiting`. Returns whether they
-    /// complete the evidence.
+    /// Records a poll that found `lone` lone calls among `waiting` calls. Returns whether the
+    /// evidence is now complete, which starts or renews the finding.
     pub(crate) fn look(&mut self, now: Instant, lone: u64, waiting: u64) -> bool {
         let is_evidence = lone >= 2 && (waiting - lone) * EXCEPTIONS <= waiting;
         self.lone = if is_evidence { lone } else { 0 };
@@ -67,7 +72,7 @@ impl Merging {
         is_complete
     }
 
-    /// A batch with this number of `calls` leaves.
+    /// Records that a batch of `calls` is sent. A shared batch resets the evidence and the finding.
     pub(crate) fn leaves(&mut self, calls: usize) {
         match calls {
             ..=1 => self.evidence += self.lone,
@@ -75,7 +80,7 @@ impl Merging {
         }
     }
 
-    /// When the finding lapses.
+    /// Returns when the finding expires.
     pub(crate) const fn until(&self) -> Option<Instant> {
         self.until
     }

@@ -1,42 +1,44 @@
-//! How fast the upstream finishes batches: the time between two of them, by which windows are
-//! paced and callers admitted. PURE.
+//! Measures the upstream's *spacing*: the time between two finished batches, which is the inverse
+//! of its throughput. `lingering.rs` uses the spacing to time partial batches, and admission uses
+//! it to predict waits. PURE (no clock, IO or async).
 //!
-//! It is measured from one finished batch to the next, but not from before the next one was
-//! sent. The time until then was the callers' silence, even if a slow batch was in flight all
-//! the while.
+//! A sample runs from the end of the previous batch, or from the sending of this batch if that was
+//! later. Any time before that sending reflects a lack of calls, even if a slow batch was in
+//! flight. For example, if one batch ends at 20 ms, and the next is sent at 5,000 ms and ends at
+//! 5,010 ms, the sample is 10 ms.
 
 use std::time::{Duration, Instant};
 
 use crate::batch::{settings::after, window::latency::WARM_UP};
 
-/// The smoothed time between the finished batches of one upstream.
+/// Estimates the time between the finished batches of one upstream.
 #[derive(Debug, Default)]
 pub struct Pace {
-    /// How many batches have finished, counted no further than matters.
+    /// The number of finished batches, capped at `WARM_UP + 1`.
     known: u32,
     /// When a batch last finished.
     last: Option<Instant>,
-    /// In seconds.
+    /// The smoothed spacing, in seconds.
     spacing: Option<f64>,
     /// Smoothed time from a batch's sending to its end, in seconds.
     latency: f64,
-    /// When a batch last waited for a limit that was rising.
+    /// When `waits_for_rise` was last called. Earlier waiting does not count toward `max_wait`.
     rose: Option<Instant>,
 }
 
-/// The weight of the newest interval: about ten batches are remembered.
+/// The weight of the newest sample in the moving averages, which therefore span about ten batches.
 const GAIN: f64 = 0.1;
 
-/// If the spacing is more than this many times what the latency allows, that is no accident:
-/// callers sent fewer batches than the upstream would have taken.
+/// If the spacing exceeds latency / batches in flight by more than this factor, the load was
+/// app-limited: callers sent fewer batches than the upstream could have served.
 const APP_LIMITED: f64 = 2.0;
 
-/// A batch counts as at most this many times the usual latency, plus this many seconds: one
-/// that was lost says nothing about the next.
+/// A sample is capped at this multiple of the smoothed latency, plus this many seconds, so that one
+/// lost batch does not distort the estimate.
 const OUTLIER: (f64, f64) = (20.0, 0.002);
 
 impl Pace {
-    /// Learns that a batch, sent at `sent`, has finished.
+    /// Records that a batch that was sent at `sent` has finished.
     pub fn finished(&mut self, now: Instant, sent: Instant) {
         let since = self.last.map_or(sent, |last| last.max(sent));
         let sample = now.saturating_duration_since(since).as_secs_f64();
@@ -55,28 +57,28 @@ impl Pace {
         };
     }
 
-    /// A batch waits for a limit that [is rising](crate::limit::Rule::is_rising).
+    /// Restarts the entries' `max_wait` at `now`. Call this while the limit [is
+    /// rising](crate::limit::Rule::is_rising), since a wait is then no sign of overload.
     pub const fn waits_for_rise(&mut self, now: Instant) {
         self.rose = Some(now);
     }
 
-    /// When an entry that `arrived` then has waited for `max_wait`. The time until the limit had
-    /// risen does not count.
+    /// Returns when an entry that `arrived` at that time will have waited for `max_wait`. Time
+    /// before the last [`waits_for_rise`](Self::waits_for_rise) does not count.
     #[must_use]
     pub fn overdue_at(&self, arrived: Instant, max_wait: Duration) -> Instant {
         after(self.rose.map_or(arrived, |at| at.max(arrived)), max_wait)
     }
 
-    /// The time between two finished batches.
+    /// Returns the smoothed time between two finished batches.
     #[must_use]
     pub fn spacing(&self) -> Option<Duration> {
         self.spacing.map(Duration::from_secs_f64)
     }
 
-    /// The time between two finished batches that callers can expect if they wait for a permit
-    /// behind `in_flight` batches. If fewer were in flight until now, this is the latency divided
-    /// by `in_flight`, by Little's law. `None` until two batches have finished, since the first
-    /// says nothing about the next.
+    /// Returns the spacing to expect while `in_flight` batches are kept in flight. If the measured
+    /// load was app-limited, that is the latency divided by `in_flight`, by Little's law. Returns
+    /// `None` until two batches have finished, since the first is not representative.
     #[must_use]
     pub fn spacing_of(&self, in_flight: u32) -> Option<Duration> {
         if self.known < 2 {
@@ -93,7 +95,7 @@ impl Pace {
     }
 }
 
-/// What a window has to know about the upstream to close adaptively.
+/// The state of the upstream, as a window needs it to close adaptively.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct UpstreamState {
     /// Batches sent and not yet answered.
@@ -102,27 +104,28 @@ pub struct UpstreamState {
     pub last_sent: Option<Instant>,
     /// The smoothed time between two finished batches: 1/X, for a throughput of X.
     pub spacing: Option<Duration>,
-    /// Whether intake has ended: no more entries will come.
+    /// Whether the queue is being drained or flushed, so that every window is due at once.
     pub draining: bool,
 }
 
 impl UpstreamState {
-    /// When a partial batch may follow the last one: a little more than one spacing (1/X)
-    /// after it. A partial batch that is sent faster than the upstream finishes would wait
-    /// there, where nobody can join it.
+    /// Returns when a partial batch may follow the last batch: slightly more than one spacing after
+    /// it. A batch sent sooner would only queue at the upstream, where no further calls can join
+    /// it.
     ///
-    /// That alone would let the spacing grow for ever, since an upstream that is sent batches
-    /// less often finishes them less often. But by Little's law `in_flight · spacing` is the
-    /// time to an answer, and a window waits for its pace at most for a fixed part of that.
+    /// That rule alone would let the spacing grow without bound, since an upstream that gets
+    /// batches less often also finishes them less often. So the delay is capped at `1 / PARTS` of
+    /// the latency, which by Little's law is `in_flight · spacing`.
     pub(crate) fn next_partial_at(&self) -> Option<Instant> {
         let part = f64::from(self.in_flight) / PARTS;
         Some(self.last_sent? + self.spacing?.mul_f64(part.min(PACE)))
     }
 }
 
-/// How many spacings after the last batch a partial one follows.
+/// The delay between the last batch and a partial one, in spacings.
 const PACE: f64 = 1.1;
-/// With fewer partial batches in flight than about this many, they follow each other faster.
+/// A partial batch is delayed by at most the latency divided by this. The cap applies while about
+/// this many batches or fewer are in flight.
 const PARTS: f64 = 3.0;
 
 #[cfg(test)]

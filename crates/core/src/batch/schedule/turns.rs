@@ -1,25 +1,28 @@
-//! Which of the windows that are due leaves next. PURE.
+//! Chooses which of the due windows sends the next batch. `scheduler/poll.rs` uses this for each
+//! sort of permit. PURE (no clock, IO or async).
 //!
-//! The highest priority goes first. Flows take turns, and within a flow the window leaves whose next
-//! entry has waited longest, so that none starves. But if many
-//! callers write the same key, only one of them fits into a batch: their window sends
-//! hardly anything at a time, and then has the oldest entry again. While others wait, such
-//! busy windows get at most every second permit, and they take turns with each other.
+//! The highest priority goes first, and flows take turns. Within a flow, the window whose next
+//! entry has waited longest goes first, so that none starves.
+//!
+//! A window is *busy* if repeated keys kept entries out of its last batch. It sends few entries at
+//! a time, so it would always have the oldest entry and win. While other windows wait, busy windows
+//! therefore get at most every second permit, and take turns with each other.
 
 use std::{cmp::Reverse, time::Instant};
 
-/// A window's place in the order: the lowest leaves first.
+/// A window's rank. The lowest is sent first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Turn {
-    /// Since when its flow has waited for this batch.
+    /// Since when the window's flow has waited: the later of `entry` and the flow's last batch.
     flow: Instant,
     entry: Instant,
-    /// Under overload, the newest call decides among equals.
+    /// Breaks ties under overload, in favour of the window with the newest call.
     newest: Reverse<Option<Instant>>,
 }
 
 impl Turn {
-    /// For a batch whose first entry `arrived` then, of a flow that was last `served` then.
+    /// Returns the rank of a window whose first entry `arrived` at that time, and whose flow last
+    /// sent a batch at `served`.
     pub(crate) fn new(arrived: Instant, served: Option<Instant>) -> Self {
         Self {
             flow: served.map_or(arrived, |served| served.max(arrived)),
@@ -36,14 +39,15 @@ impl Turn {
     }
 }
 
-/// The windows that are due and have the highest priority, of those looked at so far.
+/// The best of the due windows added so far. Only windows of the highest priority are kept.
 pub(crate) struct Turns<W> {
     priority: u8,
-    /// The busy window whose last batch left the longest ago, and when that was.
+    /// The busy window that has waited longest since its last batch, with its rank among the busy
+    /// windows.
     busy: Option<(Turn, W)>,
-    /// The first turn of all busy windows.
+    /// The lowest ordinary rank of any busy window, for comparison with `other`.
     busy_since: Option<Turn>,
-    /// Of the other windows, the one whose turn is first.
+    /// The window with the lowest rank among those that are not busy.
     other: Option<(Turn, W)>,
 }
 
@@ -57,7 +61,8 @@ impl<W> Turns<W> {
         }
     }
 
-    /// Adds a window that is due. If it is busy, its last batch left at `cut_short`.
+    /// Adds a due window. `cut_short` is the time of its last batch if the window is busy, and
+    /// otherwise `None`.
     pub(crate) fn add(
         &mut self,
         priority: u8,
@@ -90,7 +95,8 @@ impl<W> Turns<W> {
         self.priority
     }
 
-    /// The window whose turn it is; `after_busy` says whether the last batch came from a busy one.
+    /// Returns the window that is sent next. `after_busy` says whether the last batch came from a
+    /// busy window.
     pub(crate) fn next(self, after_busy: bool) -> Option<W> {
         let others_since = self.other.as_ref().map(|(oldest, _)| *oldest);
         let (first, second) = match after_busy || others_since < self.busy_since {

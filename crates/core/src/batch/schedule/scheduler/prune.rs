@@ -1,4 +1,5 @@
-//! The first pass of a poll: it takes out the calls that will not be sent, and finds overload. PURE.
+//! The first pass of `Scheduler::poll`. It removes the calls that will not be sent, because they
+//! were cancelled or have waited too long, and detects overload. PURE (no clock, IO or async).
 
 use std::{hash::Hash, time::Instant};
 
@@ -15,7 +16,8 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
         rules: &impl Windowing<K, T>,
         next: &mut Next<K, T>,
     ) {
-        // If the oldest parked windows have lost calls, those behind them may have too.
+        // Prune the oldest parked windows too. If any calls were removed, the next oldest windows
+        // may also have some, so repeat with twice as many.
         let mut oldest = 1;
         loop {
             let before = next.overdue.len();
@@ -41,7 +43,8 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
             let mut gone = Vec::new();
 
             window.is_late = false;
-            // Other algorithms refuse calls on arrival, so that none waits until it is late.
+            // For other calls, admission predicts the wait and sheds on arrival, so that none waits
+            // until it is late.
             if (is_patient || class.discipline.is_paced()) && class.is_backlogged(window) {
                 let lateness = class.lateness.entry(method).or_default();
                 window.is_late = window.front().is_some_and(|held| lateness.judge(now, held));
@@ -89,7 +92,7 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
     }
 }
 
-/// Counts the calls that are `gone` by what their callers see.
+/// Counts the removed calls by the outcome that their callers see: expired, cancelled or shed.
 fn count<T>(now: Instant, gone: &[Held<T>], caller: impl Fn(&T) -> Caller) -> Unsent {
     let mut calls = Unsent::default();
     for held in gone {
