@@ -1,8 +1,10 @@
-//! The tower side of the limiter: readiness means that a batch may leave now.
+//! The limiter as `tower` middleware: [`LimitLayer`], and the [`Limit`] service that it builds. The
+//! proxy puts this layer between the batching layer and the upstream.
 //!
-//! [`Limit`] is ready when a permit is free and nobody has waited for one longer. The permit
-//! travels with the call and goes back with its answer. A clone shares the limiter but holds
-//! no permit, so replacing a ready service with its clone gives the permit back, unsampled.
+//! A [`Limit`] is ready once it holds a permit; services that have to wait for one form a queue.
+//! The permit moves into the call's future, and is released when the reply arrives. A clone shares
+//! the limiter but holds no permit. Replacing a ready service with its clone therefore releases the
+//! permit, and gives the rule no sample.
 
 use std::{
     collections::BTreeMap,
@@ -33,48 +35,52 @@ use super::{
 };
 use crate::{clock::now, lock::lock};
 
-/// What a request weighs for the limiter. To limit requests of another crate's type, wrap
+/// Describes a request to the limiter. To limit requests whose type belongs to another crate, wrap
 /// them in [`Single`].
 pub trait Load {
-    /// How many entries it holds.
+    /// Returns the number of entries in the request.
     fn entries(&self) -> u32 {
         1
     }
 
-    /// How many entries wait behind it, as far as its sender knows.
+    /// Returns the number of entries that are queued behind the request, as far as its sender
+    /// knows.
     fn backlog(&self) -> u64 {
         0
     }
 
-    /// Whether others were lately turned away for lack of permits: then the limit holds them
-    /// back even if this one had not to wait for its own.
+    /// Returns whether other requests were recently shed for lack of permits. If so, the limit is
+    /// holding callers back, even if this request got its permit without waiting.
     fn refused(&self) -> bool {
         false
     }
 
-    /// For how long its callers wait; `None` if they have no deadline.
+    /// Returns how long the request's callers will wait, or `None` if they have no deadline.
     fn patience(&self) -> Option<Patience> {
         None
     }
 
-    /// Its kind, if kinds are to be judged apart.
+    /// Returns the request's partition, if the limiter should track partitions separately.
     #[doc(hidden)]
     fn partition_id(&self) -> Option<PartitionId> {
         None
     }
 
-    /// How the service below says that it hangs, if it can.
+    /// Returns the flag by which the inner service can report that this request hangs, if the
+    /// request has one.
     #[doc(hidden)]
     fn hung(&self) -> Option<Hung> {
         None
     }
 
-    /// It leaves now. A reply that is quicker than `_latency` has skipped the upstream's work.
+    /// Receives the latency below which a reply has skipped the upstream's work, as a cache hit
+    /// does. Called when the request is sent.
     #[doc(hidden)]
     fn set_shortcut_below(&self, _latency: Duration) {}
 }
 
-/// Set by a call that goes on, but gives up its permit.
+/// A flag that is set when a call has taken too long to keep its permit. [`Limited`] then releases
+/// the permit, and the call continues without one.
 #[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct Hung(Arc<AtomicBool>);
@@ -114,9 +120,9 @@ pub struct Single<Req>(
 
 impl<Req> Load for Single<Req> {}
 
-/// How the limiter judges an answer.
+/// Classifies the result of a call for the limiter.
 pub trait Classify<R, E>: Clone {
-    /// The outcome of one call.
+    /// Returns the outcome that `result` represents.
     fn classify(&self, result: &Result<R, E>) -> Outcome;
 }
 
@@ -133,25 +139,25 @@ impl<R, E> Classify<R, E> for OkOrFailed {
     }
 }
 
-/// Puts a limiter in front of a service. Every service that this layer builds, and every
-/// clone of it, shares that one limiter until [`LimitLayer::renew`] begins another.
+/// Puts a limiter in front of a service. All services that this layer and its clones build share
+/// that limiter, until [`LimitLayer::renew`] replaces it.
 ///
-/// To wait for a permit needs a tokio runtime with timers (`enable_time`).
+/// Waiting for a permit requires a tokio runtime with timers (`enable_time`).
 ///
-/// A timeout belongs below this layer, where `classify` can judge its error as
-/// [`Outcome::TimedOut`]. Above it, a timeout drops the call: that frees the permit although the
-/// upstream may still be at work on the call, and the limit never learns how slow that one was.
+/// Put a timeout below this layer, where `classify` can report its error as [`Outcome::TimedOut`].
+/// A timeout above this layer drops the call's future. That releases the permit although the
+/// upstream may still be working on the call, and the limiter never learns how slow the call was.
 #[derive(Clone, Debug)]
 pub struct LimitLayer<C = OkOrFailed> {
     current: CurrentLimiter,
     classify: C,
 }
 
-/// The limiter of the present upstream.
+/// The limiter of the current upstream. [`LimitLayer::renew`] replaces the inner `Arc`.
 type CurrentLimiter = Arc<Mutex<Arc<SharedLimiter>>>;
 
 impl LimitLayer {
-    /// A limiter that judges answers by [`OkOrFailed`].
+    /// Creates a layer that classifies results with [`OkOrFailed`].
     #[must_use]
     pub fn new(settings: LimitSettings) -> Self {
         Self::classified(settings, OkOrFailed)
@@ -159,14 +165,14 @@ impl LimitLayer {
 }
 
 impl<C> LimitLayer<C> {
-    /// A limiter that judges answers by `classify`.
+    /// Creates a layer that classifies results with `classify`.
     #[must_use]
     pub fn classified(settings: LimitSettings, classify: C) -> Self {
         Self::counting(Limiter::new(settings), classify)
     }
 
-    /// A limiter with a rule of your own. It uses only the bounds in `settings`, and in those
-    /// that [`retune`](Self::retune) sets later.
+    /// Creates a layer whose limit is set by your own `rule`. Only `min` and `max` are used from
+    /// `settings`, and from any settings that [`retune`](Self::retune) supplies later.
     ///
     /// ```
     /// use ferry_layers::limit::{LimitLayer, LimitSettings, OkOrFailed, Outcome, Rule, Sample};
@@ -202,23 +208,25 @@ impl<C> LimitLayer<C> {
         }
     }
 
-    /// Has all processes that share the upstream look for its unloaded latency together.
+    /// Sets a common time origin, so that all processes that share the upstream can probe its
+    /// unloaded latency at the same moments.
     ///
-    /// `origin` is a moment in the past on which they all agree, for example a whole multiple
-    /// of 64 s of the time of day. The moments at which they look are counted from it. Rules
-    /// that do not look together with others ignore it, as all of ferry's own do.
+    /// `origin` is a moment in the past on which all processes agree, for example a wall-clock time
+    /// that is a multiple of 64 s. A rule schedules its probes relative to `origin`. Rules that do
+    /// not coordinate their probes ignore it, which includes all of ferry's own.
     ///
-    /// [`Instant`] does not notice when the time of day is set, nor how long a machine was
-    /// suspended. After either, align a clone of this layer again: a process that looks at other
-    /// moments than the others takes their queue for the length of the path, and sends ever more.
+    /// [`Instant`] reflects neither changes to the wall clock nor the time for which a machine was
+    /// suspended. After either, call this again on a clone of the layer. A process that probes out
+    /// of step mistakes the other processes' queue for unloaded latency, and keeps raising its
+    /// limit.
     #[must_use]
     pub fn aligned(self, origin: Instant) -> Self {
         lock(&self.current).align(origin);
         self
     }
 
-    /// Uses other settings from now on, for all services of this layer. What is in flight
-    /// still counts.
+    /// Applies new settings to the current limiter and all services that share it. Batches that are
+    /// already in flight still count against the limit.
     pub fn retune(&self, settings: LimitSettings) {
         lock(&self.current).retune(settings);
     }
@@ -229,11 +237,13 @@ impl<C> LimitLayer<C> {
         lock(&self.current).with_mut(|limiter| limiter.expect_group_commit(is_declared));
     }
 
-    /// Declares how many processes call the upstream, this one included. `None`, the default, says that this is unknown.
+    /// Declares how many processes call the upstream, including this one. `None`, the default,
+    /// means that the number is unknown.
     ///
-    /// With 1, the default rule knows that a long latency is not the queue of others, and follows an upstream
-    /// that becomes slower. All heavy calls must then pass this layer. A higher number has the effect of `None`.
-    /// Call this again after [`renew`](Self::renew).
+    /// With 1, the default rule knows that high latency is not caused by other processes' requests,
+    /// so it can adapt to an upstream that becomes slower. All expensive calls must then go through
+    /// this layer. A higher number has the same effect as `None`. Call this again after
+    /// [`renew`](Self::renew).
     ///
     /// ```
     /// # use std::num::NonZeroU32;
@@ -246,22 +256,24 @@ impl<C> LimitLayer<C> {
         lock(&self.current).with_mut(|limiter| limiter.expect_proxies(proxies));
     }
 
-    /// Counts a request that leaves now without a permit.
+    /// Registers a request that is being sent without a permit. It counts as open at the upstream
+    /// until the returned guard is dropped.
     #[doc(hidden)]
     #[must_use]
     pub fn forwarded(&self) -> Forwarded {
         Forwarded::new(Arc::clone(&lock(&self.current)))
     }
 
-    /// Begins anew, because the services that this layer builds from now on have another upstream:
-    /// nothing is in flight there, and nothing is known of it. Services that it has built keep
-    /// their limiter. The rule is the one that the settings name.
+    /// Replaces the limiter with a new one that has nothing in flight and no estimates. Call this
+    /// when the upstream changes. Services that were built earlier keep the old limiter. The new
+    /// limiter uses the algorithm in the settings, even if the old one had a custom rule.
     pub fn renew(&self) {
         let mut current = lock(&self.current);
         *current = SharedLimiter::new(current.with(Limiter::anew));
     }
 
-    /// Admits a call that cannot share a batch and leaves now, unless it would have to wait.
+    /// Takes a permit for a call that cannot share a batch, and records the call as sent. Returns
+    /// `None` if the call would have to wait.
     #[doc(hidden)]
     pub fn try_unmerged(&self, call: &impl Load) -> Option<Permit> {
         let mut permit =
@@ -270,7 +282,7 @@ impl<C> LimitLayer<C> {
         Some(permit)
     }
 
-    /// A view of the limiter's state, for metrics.
+    /// Returns a view of the limiter's state, for metrics.
     #[must_use]
     pub fn view(&self) -> LimitView {
         LimitView(Arc::clone(&self.current))
@@ -294,52 +306,54 @@ impl<S, C: Clone> Layer<S> for LimitLayer<C> {
 pub struct LimitView(CurrentLimiter);
 
 impl LimitView {
-    /// The limit, in batches.
+    /// Returns the current limit, in batches.
     #[must_use]
     pub fn limit(&self) -> u32 {
         lock(&self.0).with(Limiter::limit)
     }
 
-    /// The settings in force.
+    /// Returns the current settings.
     #[must_use]
     pub fn settings(&self) -> LimitSettings {
         lock(&self.0).with(Limiter::settings)
     }
 
-    /// Batches that hold a permit.
+    /// Returns the number of batches that hold a permit.
     #[must_use]
     pub fn in_flight(&self) -> u32 {
         lock(&self.0).with(Limiter::in_flight)
     }
 
-    /// The estimated bandwidth-delay product in batches, 0 if unknown.
+    /// Returns the estimated bandwidth-delay product in batches, or 0 if it is unknown.
     #[must_use]
     pub fn bdp(&self) -> f64 {
         lock(&self.0).with(|limiter| limiter.rule().bdp())
     }
 
-    /// The latency divided by the unloaded latency, 0 if unknown.
+    /// Returns the ratio of the latency to the unloaded latency, or 0 if it is unknown.
     #[must_use]
     pub fn slowdown(&self) -> f64 {
         lock(&self.0).with(|limiter| limiter.rule().slowdown())
     }
 
-    /// The limit of the `kind` of call with this number, in this `class` if that is one of its own.
-    /// `is_unmerged` says that its calls never share a batch.
+    /// Describes the limit that applies to the method numbered `kind`, using `class` if that class
+    /// belongs to the method. Set `is_unmerged` if the method's calls never share a batch.
     #[doc(hidden)]
     #[must_use]
     pub fn diagnose(&self, kind: u64, class: usize, is_unmerged: bool) -> Diagnosis {
         lock(&self.0).with(|limiter| Diagnosis::of(limiter, now(), kind, class, is_unmerged))
     }
 
-    /// Whether `upstream.limit.proxies: 1` is not set, and would have an effect.
+    /// Returns whether setting `upstream.limit.proxies: 1` would have an effect: it is not set yet,
+    /// and the rule paces batches.
     #[doc(hidden)]
     #[must_use]
     pub fn may_declare_alone(&self) -> bool {
         lock(&self.0).with(|limiter| !limiter.is_alone && limiter.rule().as_pacing().is_some())
     }
 
-    /// The pace of each kind of call that is in use, by its number. Empty unless the rule paces batches.
+    /// Returns the pace of each method that is in use, keyed by the method's number. The map is
+    /// empty unless the rule paces batches.
     #[doc(hidden)]
     #[must_use]
     pub fn paces(&self) -> BTreeMap<u64, Pace> {
@@ -365,14 +379,14 @@ impl<S: Clone, C: Clone> Clone for Limit<S, C> {
     }
 }
 
-/// One service's place in the line for permits, or the permit that it was granted and has not
-/// used yet.
+/// A service's place in the queue for permits, or the permit that the service was granted and has
+/// not used yet.
 #[derive(Debug)]
 struct PermitWaiter {
     shared: Arc<SharedLimiter>,
     ticket: u64,
     waits: bool,
-    /// Fires when it is time to ask again. It is kept, since it will be needed again.
+    /// The timer for the next request for a permit. It is reused from one wait to the next.
     again: Option<Pin<Box<Sleep>>>,
     granted: Option<Permit>,
 }
@@ -429,7 +443,7 @@ where
     type Future = Limited<S::Future, C>;
 
     fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
-        // The service below first, so that no permit is held while it gets ready.
+        // Poll the inner service first, so that no permit is taken while that service is not ready.
         ready!(self.below.poll_ready(cx))?;
         self.waiter.poll_granted(cx).map(Ok)
     }
@@ -449,7 +463,7 @@ where
 }
 
 pin_project! {
-    /// A call that holds its permit until it is answered.
+    /// The response future of [`Limit`]. It holds the call's permit until the call completes.
     pub struct Limited<F, C> {
         #[pin]
         answer: F,

@@ -1,8 +1,12 @@
-//! Measures the [`Profile`] of an idle server. All bare times are in seconds. PURE.
+//! Measures the [`Profile`] of an idle server. A [`Survey`] only plans the steps and evaluates
+//! their latencies; `ferry verify` and the simulator send the requests. Times of type `f64` are in
+//! seconds. PURE.
 //!
-//! It first times single calls and batches in turn. It then raises the number of callers in a closed
-//! loop until requests queue. By Little's law, the server's concurrency is its highest throughput times
-//! the latency of a single call. `ferry verify` and the simulator carry out the steps.
+//! The survey first alternates between timing single calls and timing a batch. It then runs closed
+//! loops with more and more callers, until requests queue. By Little's law, the server's
+//! concurrency is its highest throughput times the latency of a single call. For example, if a
+//! single call takes 10 ms and 16 callers see a mean of 40 ms, the throughput is 400 calls/s and
+//! the concurrency is 4.
 
 use std::time::Duration;
 
@@ -23,12 +27,14 @@ const SINGLES_FOR: Duration = Duration::from_secs(1);
 const BATCH_CALLS: usize = 64;
 /// The timed batch is sized to take at most this time if merging saves nothing, in seconds.
 const BATCH_WITHIN: f64 = 8.0;
-/// The slowest one in `OUTLIER_IN` single calls is dropped, since it may have met a pause.
+/// One in this many single calls, the slowest, are dropped as outliers, since they may have hit a
+/// pause.
 const OUTLIER_IN: usize = 16;
-/// A clock that stands still must not lead to a division by zero.
+/// Lower bound on the latency of a single call, in seconds. It prevents a division by zero if the
+/// clock stands still.
 const MIN_LATENCY: f64 = 1e-6;
 
-/// The default of `limit.max`.
+/// Maximum number of callers in a closed loop. It equals the default of `limit.max`.
 const MAX_CALLERS: usize = 256;
 /// Number of calls in a closed loop, unless `CALLS_A_CALLER` gives more or `LOOP_FOR` allows fewer.
 const LOOP_CALLS: usize = 96;
@@ -36,7 +42,8 @@ const LOOP_CALLS: usize = 96;
 const CALLS_A_CALLER: usize = 3;
 /// Time after which a closed loop starts no further call.
 const LOOP_FOR: Duration = Duration::from_secs(2);
-/// The callers double. Above this latency they quadruple, to end in time.
+/// Latency of a single call, in seconds, above which the number of callers quadruples from one
+/// closed loop to the next instead of doubling, so that the survey ends in time.
 const SLOW: f64 = 0.25;
 /// Requests count as queued once a closed loop's mean latency exceeds this multiple of a single
 /// call's.
@@ -53,56 +60,60 @@ const MANY_CALLERS: usize = 16;
 /// `MANY_CALLERS`. In a queue it would grow with the number of callers.
 const GROUP_GROWTH: f64 = 1.4;
 
-/// The highest of several noisy estimates of the concurrency is too high by about this.
+/// Subtracted from the highest estimate of the concurrency, since the maximum of several noisy
+/// estimates is too high by about this much.
 const BIAS_OF_MAXIMUM: f64 = 0.1;
 
-/// Requests to send. Each caller sends its next as soon as it has a reply.
+/// One step of a survey: a closed loop, in which each caller sends its next request as soon as it
+/// has a reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Step {
-    /// How many requests are in flight.
+    /// The number of callers, and so of requests in flight.
     pub callers: usize,
-    /// The most requests of all callers together.
+    /// The maximum number of requests, for all callers together.
     pub requests: usize,
-    /// The calls in each request.
+    /// The number of calls in each request.
     pub calls: usize,
-    /// No request begins later than this after the first.
+    /// The time after the first request from which no further request is started.
     pub length: Duration,
 }
 
-/// What a survey has found.
+/// The results of a survey.
 #[derive(Clone, Copy, Debug)]
 pub struct Measured {
-    /// What a single call takes.
+    /// The mean latency of a single call.
     pub call: Duration,
-    /// `None` if no batch was timed.
+    /// The latency of a batch, or `None` if no batch was timed.
     pub batch: Option<BatchTime>,
-    /// `None` if errors or the time ended the survey too early.
+    /// The method's profile, or `None` if an error or the time limit ended the survey too early.
     pub profile: Option<Profile>,
-    /// The value for `cheap_entries`.
+    /// The recommended value of the setting `cheap_entries`.
     pub cheap_entries: bool,
-    /// Whether waiting requests commit together.
+    /// Whether the server commits waiting requests together.
     pub group_commit: bool,
 }
 
-/// The median time of a batch.
+/// The measured latency of a batch.
 #[derive(Clone, Copy, Debug)]
 pub struct BatchTime {
-    /// Its size.
+    /// The number of entries in the batch.
     pub entries: usize,
-    /// What it takes.
+    /// The median latency of the batch.
     pub latency: Duration,
-    /// What each further entry adds, as a fraction of a single call's time.
+    /// The latency that each further entry adds, as a fraction of a single call's latency.
     pub entry_cost: f64,
 }
 
-/// The mean latency of a closed loop, as a multiple of that of a single call.
+/// The result of one closed loop.
 #[derive(Clone, Copy, Debug)]
 struct Level {
     callers: usize,
+    /// The loop's mean latency, as a multiple of a single call's. At least 1.
     stretch: f64,
 }
 
-/// The state of one measurement.
+/// The state of one measurement. Alternate between [`step`](Self::step) and
+/// [`record`](Self::record), and then read the results from [`measured`](Self::measured).
 #[derive(Debug)]
 pub struct Survey {
     batch_calls: usize,
@@ -115,11 +126,11 @@ pub struct Survey {
 }
 
 impl Survey {
-    /// About the longest that a survey takes.
+    /// The approximate maximum duration of a survey.
     pub const TIME: Duration = Duration::from_secs(30);
-    /// The most requests in flight.
+    /// The maximum number of requests that a survey has in flight.
     pub const MAX_CALLERS: usize = MAX_CALLERS;
-    /// An upper bound of the calls in all steps.
+    /// An upper bound on the number of calls in all steps together.
     pub const MAX_CALLS: usize = ROUNDS * (SINGLE_CALLS + BATCH_CALLS)
         + MAX_CALLERS.ilog2() as usize * LOOP_CALLS
         + 2 * MAX_CALLERS * CALLS_A_CALLER;
@@ -132,7 +143,8 @@ impl Survey {
         length: SINGLES_FOR,
     };
 
-    /// For a method whose batches may hold `batch_calls`, each with `call_entries`.
+    /// Creates a survey for a method whose batches may hold `batch_calls` calls, each with
+    /// `call_entries` entries.
     #[must_use]
     pub fn new(batch_calls: usize, call_entries: usize) -> Self {
         Self {
@@ -146,14 +158,16 @@ impl Survey {
         }
     }
 
-    /// What to send now. The driver stops at `None`, or when a request fails.
+    /// Returns the next step, or `None` if the survey is complete. The driver must also stop when a
+    /// request fails.
     #[must_use]
     pub const fn step(&self) -> Option<Step> {
         self.next
     }
 
-    /// All requests of the step have succeeded, `elapsed` after the survey began. Their `latencies`
-    /// are in the order in which they were sent.
+    /// Records the result of the current step, all of whose requests must have succeeded.
+    /// `latencies` are in the order in which the requests were sent, and `elapsed` is the time
+    /// since the survey began.
     pub fn record(&mut self, latencies: &[Duration], elapsed: Duration) {
         let Some(step) = self.next.take() else {
             return;
@@ -175,6 +189,7 @@ impl Survey {
         };
     }
 
+    /// Returns the step that times a batch, or `None` if the method's batches hold only one call.
     fn batch(&mut self) -> Option<Step> {
         if self.batches.is_empty() {
             let in_time = (BATCH_WITHIN / self.latency()) as usize;
@@ -200,11 +215,13 @@ impl Survey {
         self.loop_after(single, elapsed)
     }
 
+    /// Returns the closed loop that follows `last`, or `None` if the survey should end.
     fn loop_after(&self, last: Level, elapsed: Duration) -> Option<Step> {
         let callers = last.callers * if self.latency() > SLOW { 4 } else { 2 };
         let expected = LOOP_FOR + Duration::from_secs_f64(last.stretch * self.latency());
         let is_due = callers <= MAX_CALLERS && last.stretch < LAST_STRETCH;
-        // The records for each request are created first, so none should be left over.
+        // Plan no more requests than fit in `LOOP_FOR`. The driver creates the records for every
+        // planned request in advance, and unsent requests would waste that work.
         let in_time = callers * (LOOP_FOR.as_secs_f64() / self.latency()).ceil() as usize;
         (is_due && elapsed + expected < Self::TIME).then_some(Step {
             callers,
@@ -216,7 +233,8 @@ impl Survey {
 
     fn level(&self, callers: usize, times: &[f64]) -> Level {
         let (first, later) = times.split_at(callers);
-        // On average, the callers' first requests meet only half of the queue.
+        // On average, the callers' first requests find only half of the queue, so double their
+        // queueing delay.
         let first = 2.0 * mean(first) - self.latency();
         let sum = first * callers as f64 + later.iter().sum::<f64>();
         Level {
@@ -225,7 +243,7 @@ impl Survey {
         }
     }
 
-    /// The times of single calls, without outliers.
+    /// Returns the latencies of the single calls, without outliers.
     fn usual(&self) -> Vec<f64> {
         let mut times = sorted(&self.singles);
         times.truncate(times.len() - times.len() / OUTLIER_IN);
@@ -242,7 +260,8 @@ impl Survey {
         mean(&Vec::from_iter(self.usual().into_iter().map(square))).sqrt()
     }
 
-    /// `None` if no queue was seen, and there were too few callers to call the server wide.
+    /// Returns the estimated concurrency. Returns `None` if no queue was seen, and the loops had
+    /// too few callers to show that the server is highly parallel.
     fn concurrency(&self) -> Option<u16> {
         let last = self.levels.last()?;
         let busy = |level: &Level| level.callers as f64 / level.stretch;
@@ -271,7 +290,7 @@ impl Survey {
         })
     }
 
-    /// What the steps so far have shown; `None` before the first.
+    /// Returns the results so far, or `None` if no step has been recorded.
     #[must_use]
     pub fn measured(&self) -> Option<Measured> {
         self.singles.first()?;
@@ -280,7 +299,8 @@ impl Survey {
         let entry_cost = batch.map(|batch| batch.entry_cost);
         let concurrency = self.concurrency();
         let group_commit = self.has_group_commit();
-        // `cheap_entries` also asks for a cautious start, which would slow a wide server.
+        // `cheap_entries` also makes the limit start cautiously, which would underuse a highly
+        // parallel server.
         let is_wide = !group_commit && concurrency.is_some_and(|busy| busy > NARROW);
         let profile = |busy| match entry_cost {
             Some(cost) => Profile::new(busy, call, cost, self.jitter()),

@@ -1,9 +1,14 @@
-//! Sorts partitions into classes, each of which has a limit of its own. PURE.
+//! Assigns partitions to *classes*, each of which has its own limit. The limiter feeds replies in,
+//! and the scheduler reads the resulting `Sorting`. PURE.
 //!
-//! Each method has its own classes, so its latency and its refusals hold up no other. Partitions that
-//! wait in one queue upstream have similar latencies. So one that is answered far sooner than the others
-//! of its method does not wait behind them there, and should not here: it moves to the next tier. It
-//! moves back once it is nearly as slow as those that it left.
+//! Each method has its own classes, so its latency and its rejections do not hold up other methods.
+//! A method's classes are its *tiers*, ordered from slowest to quickest.
+//!
+//! Partitions that wait in the same queue at the upstream have similar latencies. A partition that
+//! is answered far sooner than the others in its tier does not queue behind them at the upstream,
+//! so it should not do so in ferry either. It moves to the next tier, and moves back once it is
+//! nearly as slow as the tier that it left. For example, beside partitions that take 100 ms, a
+//! partition moves to the next tier below 33 ms, and back above 67 ms.
 
 use std::{
     collections::BTreeMap,
@@ -16,9 +21,10 @@ use super::{
     rule::{Outcome, Sample},
 };
 
-/// The classes of one method. The first is the slowest, and has every partition of which nothing is known.
+/// Number of tiers for each method. Tier 0 is the slowest, and new partitions start there.
 const TIERS: usize = 4;
-/// The most partitions of a method that are remembered.
+/// Maximum number of partitions that are tracked for each method. At this number, the half with the
+/// oldest replies is forgotten.
 const MAX_PARTITIONS: usize = 1_024;
 /// A partition moves to a quicker tier if the others in its tier are slower by more than this
 /// factor.
@@ -27,32 +33,37 @@ const APART: f64 = 3.0;
 /// its own.
 const ALIKE: f64 = 1.5;
 /// A partition moves to a quicker tier on its very first reply if the tier's last two replies were
-/// slower by this factor: each further call would wait behind them.
+/// slower by more than this factor. Otherwise each of its further calls would wait behind the slow
+/// ones.
 const FAR_APART: u32 = 6;
 /// Initial number of replies after which a partition is judged. The number doubles each time the
 /// partition moves back, so that a partition near the threshold seldom moves.
 const REPLIES: u32 = 4;
 /// Cap on the number of replies after which a partition is judged.
 const MAX_REPLIES: u32 = 256;
-/// Number of shortcuts that are ignored in judging a partition, after each of its replies that did
-/// the work.
+/// Number of shortcuts (replies that skipped the upstream's work) that are ignored in judging a
+/// partition, after each of its replies that did the work.
 const SHORTCUTS_LEFT_OUT: u32 = 16;
-/// For how long a quota error, or a success, says something about its partition.
+/// How long another partition's success counts as evidence that a quota error concerns only the
+/// rejected partition.
 const RECENT: Duration = Duration::from_secs(1);
 
-/// A partition as the limit knows it: the number of its method, and its hash.
+/// Identifies a partition to the limiter, by its method's number and its hash. It also carries the
+/// method's settings that affect the limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PartitionId {
     method: u64,
     partition: u64,
     has_cheap_entries: bool,
     pub(super) profile: Option<Profile>,
-    /// Its batches cost what one call does, so the limit neither counts nor bounds their entries.
+    /// The method merges only equal requests. A batch then costs the same as one call, so the
+    /// limiter neither counts nor bounds its entries.
     pub(crate) merges_equal: bool,
 }
 
 impl PartitionId {
-    /// The id for batches that come from no method's window.
+    /// The id for batches that do not come from a window. It keeps their latencies apart from those
+    /// of any method.
     pub(crate) const APART: Self = Self::new(u16::MAX as u64, 0);
 
     pub(crate) const fn new(method: u64, partition: u64) -> Self {
@@ -87,28 +98,32 @@ impl PartitionId {
         self.partition
     }
 
-    /// Its class under a limit with this `sorting`; without one, all partitions share a class.
+    /// Returns the number of this partition's class under `sorting`. With `None`, all partitions
+    /// share class 0.
     pub(crate) fn class(self, sorting: Option<&Sorting>) -> usize {
         sorting.map_or(0, |sorting| self.first_class() + sorting.tier_of(self))
     }
 
-    /// A method starts afresh when a reload declares its entries cheap.
+    /// Returns the class of tier 0 of this partition's method. A method has one set of tiers with
+    /// `cheap_entries` and one without, so it starts afresh when a reload declares its entries
+    /// cheap.
     const fn first_class(self) -> usize {
         (2 * self.method as usize + self.has_cheap_entries as usize) * TIERS
     }
 }
 
-/// The number of the method that this class belongs to.
+/// Returns the number of the method that `class` belongs to.
 pub(super) const fn method_of(class: usize) -> u64 {
     (class / TIERS / 2) as u64
 }
 
-/// Whether the entries of this class are declared cheap.
+/// Returns whether the entries of `class` are declared cheap.
 pub(super) const fn has_cheap_entries(class: usize) -> bool {
     class / TIERS % 2 == 1
 }
 
-/// The tiers of the partitions that have moved. Clones are cheap, and do not change.
+/// The tier of each partition that has moved; all others are in tier 0. A clone is a cheap
+/// snapshot, which later moves do not change.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Sorting(Arc<BTreeMap<PartitionId, usize>>);
 
@@ -138,22 +153,27 @@ impl Sum {
         }
     }
 
-    /// One slow reply is an accident.
+    /// Returns the mean latency in seconds, or `None` for fewer than two replies, since one slow
+    /// reply may be an outlier.
     fn mean(self) -> Option<f64> {
         (self.replies > 1).then(|| self.seconds / self.replies as f64)
     }
 }
 
+/// The history of one partition.
 #[derive(Debug)]
 struct Seen {
-    /// Its replies in `tier` since it was last judged, and those of all tiers at that time.
-    /// The tier is `None` before its first reply.
+    /// The tier in which the partition was placed when it was last judged. `None` before its first
+    /// reply.
     tier: Option<usize>,
+    /// The partition's own replies since it was last judged.
     own: Sum,
+    /// The method's `sums` when the partition was last judged.
     before: [Sum; TIERS],
+    /// The number of replies after which the partition is judged again.
     needed: u32,
     last: Instant,
-    /// The number of further shortcuts that are left out.
+    /// The number of further shortcuts to ignore.
     left_out: u32,
 }
 
@@ -164,21 +184,24 @@ struct Method {
     sums: [Sum; TIERS],
     /// The two latest latencies of each tier.
     latest: [[Duration; 2]; TIERS],
-    /// The partition that was last refused, and when another last succeeded.
+    /// The partition that most recently got RESOURCE_EXHAUSTED.
     refused: Option<PartitionId>,
+    /// When a partition other than `refused` last succeeded.
     spared: Option<Instant>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Tiers {
     pub(super) sorting: Sorting,
-    /// By their first class.
+    /// Keyed by the class of each method's tier 0.
     methods: BTreeMap<usize, Method>,
 }
 
 impl Tiers {
-    /// Learns from a reply in `class`. Returns its outcome for that class: the quota errors of one
-    /// partition are no congestion while others get none.
+    /// Learns from a reply to partition `id` in `class`, and may move the partition to another
+    /// tier. Returns the outcome that the class's rule should see. That is `Unavailable` instead of
+    /// `Exhausted` if only this partition is over its quota, because such an error is not
+    /// congestion.
     pub(super) fn learn(
         &mut self,
         (id, class): (PartitionId, usize),
@@ -204,7 +227,8 @@ impl Tiers {
         }
         if self.sorting.tier_of(id) == tier {
             let next = method.judge(id, tier, now, rtt);
-            // In one queue, latencies differ with its length, and say nothing of partitions.
+            // Do not move a partition to a quicker tier if its batch may have queued behind others.
+            // The latency then reflects the queue's length, and not the partition.
             if next < tier || next > tier && !may_have_queued {
                 Arc::make_mut(&mut self.sorting.0).insert(id, next);
             }
@@ -213,7 +237,9 @@ impl Tiers {
         outcome
     }
 
-    /// Learns from a success that skipped the work. A partition that gets no others is a quicker kind of call.
+    /// Learns from a success that skipped the upstream's work. Such replies are ignored for a while
+    /// after a reply that did the work. A partition that gets only shortcuts is a quicker kind of
+    /// call, and is judged by them.
     pub(super) fn learn_shortcut(
         &mut self,
         (id, class): (PartitionId, usize),
@@ -241,7 +267,9 @@ impl Tiers {
 }
 
 impl Method {
-    /// Whether a refusal of this partition concerns it alone.
+    /// Records that partition `id` got RESOURCE_EXHAUSTED, and returns whether the error concerns
+    /// only that partition. It does if the partition has never succeeded, or if it also got the
+    /// previous such error and another partition has recently succeeded.
     fn is_over_quota(&mut self, id: PartitionId, now: Instant) -> bool {
         let is_again = self.refused.replace(id) == Some(id);
         let others_succeed = self.spared.is_some_and(|at| now - at < RECENT);
@@ -252,7 +280,7 @@ impl Method {
         has_never_succeeded || is_again && others_succeed
     }
 
-    /// Returns the tier in which a partition belongs after a reply in `tier`.
+    /// Records a reply in `tier`, and returns the tier in which the partition belongs.
     fn judge(&mut self, id: PartitionId, tier: usize, now: Instant, rtt: Duration) -> usize {
         let (sums, quicker) = (self.sums, (tier + 1).min(TIERS - 1));
         let is_far_apart = self.latest[tier]

@@ -1,7 +1,8 @@
-//! Vegas: judges by the least latency seen how many batches queue upstream. PURE.
+//! The `vegas` algorithm, which estimates from the least latency how many batches queue at the
+//! upstream. PURE.
 //!
-//! This follows Netflix's concurrency-limits. By Little's law, `L·rtt0/rtt` of the L batches
-//! in flight are worked on, and the rest queue:
+//! This follows Netflix's concurrency-limits. By Little's law, the upstream is working on
+//! `L·rtt0/rtt` of the L batches in flight, and the rest are queued:
 //!
 //! ```text
 //! Q = L · (1 − rtt0 / rtt)           batches; rtt0 is the least latency seen, seconds
@@ -10,8 +11,11 @@
 //! Q > 6·s      L ← L − s
 //! ```
 //!
-//! About every 30·L samples rtt0 is forgotten and taken anew from one sample. Under load that
-//! sample has the queue in it, and the limit then keeps that queue.
+//! For example, with L = 20, rtt0 = 10 ms and rtt = 20 ms, Q is 10 and s is 1.3, so L falls to
+//! 18.7.
+//!
+//! Every 15·L to 30·L samples, a *probe* replaces rtt0 with the latest sample. Under load, that
+//! sample includes the queueing delay, so the limit then maintains that queue.
 
 use super::rule::{Bounds, Outcome, PUBLISHED_FIRST, Rule, Sample};
 
@@ -20,18 +24,18 @@ const ALPHA: f64 = 3.0;
 /// Queue length above which the limit falls, in steps. It is also the number of steps by which the
 /// limit rises while the queue is at most one step.
 const BETA: f64 = 6.0;
-/// How many samples lie between two probes, as a multiple of the limit.
+/// Maximum number of samples between two probes, as a multiple of the limit.
 const PROBE_MULTIPLIER: f64 = 30.0;
-/// 1/φ. Its multiples, modulo 1, are spread as evenly as random numbers and need no
-/// generator. Probes are spread so that sidecars do not probe in step.
+/// 1/φ. Its multiples modulo 1 are evenly spread, so they give jitter without a random number
+/// generator. The jitter is meant to keep sidecars from probing in step.
 const GOLDEN: f64 = 0.618_033_988_749_894_9;
 
-/// Keeps a queue of a few batches upstream.
+/// The Vegas rule, which keeps a few batches queued at the upstream.
 #[derive(Debug)]
 pub(super) struct Vegas {
     bounds: Bounds,
     limit: f64,
-    /// Seconds; 0 before the first sample.
+    /// The least latency since the last probe, in seconds. 0 before the first sample.
     rtt0: f64,
     samples: f64,
     probes: f64,
@@ -49,7 +53,7 @@ impl Vegas {
         }
     }
 
-    /// Samples from one probe to the next: 15 to 30 times the limit.
+    /// Returns the number of samples between two probes: 15 to 30 times the limit.
     fn probe_after(&self) -> f64 {
         let jitter = (self.probes * GOLDEN).fract().mul_add(0.5, 0.5);
         jitter * PROBE_MULTIPLIER * self.limit
@@ -59,14 +63,14 @@ impl Vegas {
 impl Rule for Vegas {
     fn learn(&mut self, sample: &Sample) {
         let step = self.limit.log10().max(1.0);
-        // Before the latency is looked at: a refusal is quick, and as rtt0 it would hold the
-        // limit down until the next probe.
+        // Handle drops before using the latency. A rejection is quick, and as `rtt0` it would hold
+        // the limit down until the next probe.
         if sample.outcome.is_drop() {
             self.limit = self.bounds.clamp(self.limit - step);
             return;
         }
         if sample.outcome != Outcome::Success {
-            return; // an error may come at once, too
+            return; // Other errors may be quick too, so ignore their latency.
         }
         let rtt = sample.rtt().as_secs_f64();
         self.samples += 1.0;
@@ -117,7 +121,7 @@ mod tests {
         learn(&mut rule, 10, Outcome::Success);
         assert_eq!(rule.limit(), 20.0, "the first latency is the least");
         learn(&mut rule, 10, Outcome::Success);
-        // log10 20 = 1.30, six times.
+        // The limit rises by six steps of log10(20) = 1.30.
         assert!((rule.limit() - 27.806).abs() < 1e-3, "{}", rule.limit());
         let before = rule.limit();
         learn(&mut rule, 20, Outcome::Success);

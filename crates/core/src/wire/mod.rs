@@ -1,22 +1,24 @@
-//! Merges requests, and splits replies, as bytes: nothing is decoded.
+//! Merges protobuf requests and splits their replies, without decoding them.
 //!
-//! A [`Plan`] is what remains of a policy's names once they are resolved: field numbers and
-//! kinds. [`Plan::scan`] walks a call's message once and says whether it may share a batch.
-//! [`Plan::merge`] writes many messages as one, and [`Plan::split`] gives each caller its part
-//! of the reply. A message travels in a gRPC frame ([`frame`]).
+//! A [`Plan`] describes one method by its field numbers and kinds. [`Plan::scan`] reads a call's
+//! message once, and decides whether the call may share a batch. [`Plan::merge`] combines several
+//! messages into one, and [`Plan::split`] gives each caller its part of the reply. [`frame`] reads
+//! and writes the gRPC frame around a message.
 //!
-//! A message holds its entries in one of these forms ([`Form`]): any number of them in a repeated
-//! field (the batch form), which may lie in another message; a single one whose fields are at the
-//! top level (the older single form, or the request of another method); or a single one that is
-//! the whole request, wrapped for another method.
+//! A request holds its entries in one of these forms ([`Form`]):
 //!
-//! All of this works on the encoded bytes, because decoding, cloning and encoding a request
-//! would cost more than everything else that ferry does with it, and because concatenating
-//! protobuf messages already means "append the repeated field".
+//! - The batch form has any number of entries in a repeated field, which may be in a nested
+//!   message.
+//! - The single form has the fields of one entry at its top level. It is the method's older form,
+//!   or the request of another method.
+//! - A whole request can be one entry, which is wrapped for another method.
 //!
-//! The module is pure: no clock, no IO, no lock, no descriptor library. Whoever has the
-//! descriptors (the policy loader, or a library's user by hand) fills a [`Shape`], and nothing
-//! here depends on where it came from.
+//! The module works on encoded bytes for two reasons. Decoding, cloning and encoding a request
+//! would cost more than everything else that ferry does with it. And concatenating protobuf
+//! messages already concatenates their repeated fields.
+//!
+//! The module is pure: it uses no clock, IO, lock or descriptor library. The policy loader fills in
+//! a [`Shape`] from the service's descriptors, and a user of the library can write one by hand.
 //!
 //! # Example
 //!

@@ -1,11 +1,13 @@
-//! gRPC's message framing (a flag, a length, the bytes), and the names of its statuses. PURE.
+//! Reads and writes gRPC's message framing (a compressed flag, a length, and the message), and
+//! names gRPC's status codes. Used wherever ferry handles the body of a call. PURE.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-/// Bytes before a message: the compressed flag and the big-endian length.
+/// The length of a frame's header, in bytes: the compressed flag, and the message's length as a
+/// big-endian `u32`.
 pub const HEADER: usize = 5;
 
-/// The names of gRPC's statuses, by number.
+/// The names of gRPC's status codes, indexed by code.
 pub const STATUS_NAMES: [&str; 17] = [
     "OK",
     "CANCELLED",
@@ -26,8 +28,8 @@ pub const STATUS_NAMES: [&str; 17] = [
     "UNAUTHENTICATED",
 ];
 
-/// The number of the status that gRPC clients derive from an HTTP status, such as a proxy may
-/// answer with in place of the server behind it.
+/// Returns the gRPC status code that clients derive from an HTTP status, such as one that an HTTP
+/// proxy sends instead of the server's reply.
 #[must_use]
 pub const fn status_of_http(status: u16) -> usize {
     match status {
@@ -40,22 +42,22 @@ pub const fn status_of_http(status: u16) -> usize {
     }
 }
 
-/// What a unary call's body holds.
+/// The one message in the body of a unary call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Unary {
-    /// Exactly one message, as it was encoded.
+    /// An uncompressed message.
     Message(Bytes),
-    /// Exactly one message, compressed as the call's head says.
+    /// A compressed message. The call's `grpc-encoding` header names the algorithm.
     Compressed(Bytes),
 }
 
-/// Why a body is not one message.
+/// The reason why a body is not exactly one message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
     /// The body is empty.
     #[error("a unary call carries exactly one message: this one has none")]
     NoMessage,
-    /// Something follows the first message.
+    /// This number of bytes follows the first message.
     #[error("a unary call carries exactly one message: {0} bytes follow the first one")]
     MoreThanOne(usize),
     /// The body ends within a frame.
@@ -64,20 +66,21 @@ pub enum FrameError {
          (flag, length, message)"
     )]
     Truncated {
-        /// Bytes that came.
+        /// The number of bytes received.
         have: usize,
-        /// Bytes that the frame needs.
+        /// The number of bytes that the frame needs, or that its header needs if the header is
+        /// incomplete.
         want: usize,
     },
-    /// The flag is neither 0 nor 1.
+    /// The compressed flag is neither 0 nor 1.
     #[error("compressed flag {0}: must be 0 or 1; is this gRPC?")]
     Flag(u8),
 }
 
-/// Takes the one message out of a unary call's body, without a copy.
+/// Extracts the message from a unary call's body, without copying it.
 ///
 /// # Errors
-/// If the body is anything but one whole frame.
+/// If the body is not exactly one complete frame.
 pub fn unary(body: &Bytes) -> Result<Unary, FrameError> {
     let [flag, a, b, c, d, ..] = body[..] else {
         return Err(match body.len() {
@@ -97,16 +100,17 @@ pub fn unary(body: &Bytes) -> Result<Unary, FrameError> {
     }
 }
 
-/// Whether the first message of a body is compressed.
+/// Returns whether the first message of `body` is compressed.
 #[must_use]
 pub fn is_compressed(body: &[u8]) -> bool {
     body.first() == Some(&1)
 }
 
-/// An empty message in its frame, which is the reply to many writes.
+/// The frame of an empty message. Many writes have this reply, so it is worth avoiding the
+/// allocation.
 const EMPTY: Bytes = Bytes::from_static(&[0; HEADER]);
 
-/// Puts a message into its frame.
+/// Returns `message` in an uncompressed frame.
 ///
 /// # Panics
 /// If the message is 4 GiB or longer, which gRPC cannot express.

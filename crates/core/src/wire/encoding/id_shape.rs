@@ -1,24 +1,32 @@
-//! Makes a batch's id in the shape of its callers' ids, since a server may parse it.
+//! Generates an id for a batch in the same format as its callers' ids, since a server may parse the
+//! id. Used for call ids in request fields and in the proxy's headers.
 //!
-//! The id is one caller's, the *model*, with characters near its end drawn anew. Punctuation stays,
-//! and so does the first character after it. That keeps prefixes, timestamps, the magnitude of
-//! numbers, and a UUID's version and variant. The last character stays too, since in base32 and
-//! base64 its spare bits must be zero.
+//! The new id is a copy of one caller's id, the *model*, with characters near its end replaced by
+//! pseudo-random ones. Punctuation is kept, and so is the first character of each *run* of letters
+//! and digits. That preserves prefixes, timestamps, the magnitude of numbers, and a UUID's version
+//! and variant. The last letter or digit is also kept, since in base32 and base64 its spare bits
+//! must be zero.
+//!
+//! For example, the model `7c9e6679-7425-40de-944b-e07fc1f90ae7` gives ids of the form
+//! `7c9e6679-7425-40de-9xxx-exxxxxxxxxx7`, with 52 random bits.
 
 use std::ops::Range;
 
 use super::key::key_hash;
 
-/// With fewer random bits, a busy server would see one id twice.
+/// Minimum number of random bits in an id. With fewer, a busy server would see duplicates.
 const MIN_BITS: f64 = 48.0;
-/// The most bits drawn in one run of letters and digits. More would reach the variant of a UUID
-/// without hyphens.
+/// Maximum number of random bits in one run of letters and digits. More would overwrite the variant
+/// of a UUID without hyphens.
 const MAX_RUN_BITS: f64 = 56.0;
-/// One caller's long id must not push a batch over the server's limit on metadata.
+/// Maximum length of the model. One caller's long id must not push a batch over the server's limit
+/// on metadata.
 const MAX_BYTES: usize = 128;
-/// More letters in a row are random, and no name.
+/// Maximum length of a prefix that is kept as a word. A longer sequence of letters is assumed to be
+/// random.
 const MAX_WORD_LETTERS: usize = 16;
-/// Fewer changes between upper and lower case may be those of a name.
+/// Minimum number of changes between upper and lower case for an id to count as base64. An id with
+/// fewer may be a name.
 const MIN_CASE_CHANGES: usize = 3;
 
 const DECIMAL: &[u8] = b"0123456789";
@@ -27,23 +35,24 @@ const UPPER_HEX: &[u8] = b"0123456789ABCDEF";
 /// The letters that base57, base58, base62 and base64 all have.
 const MIXED_CASE: &[u8] = b"ABCDEFGHJKLMNPQRSTUVWXYZabcdefghijkmnopqrstuvwxyz";
 
-/// Version 4 (RFC 9562, 5.4). Each `x` is drawn.
+/// The pattern of a version 4 UUID (RFC 9562, 5.4). Each `x` is random.
 const UUID: &[u8] = b"xxxxxxxx-xxxx-4xxx-8xxx-xxxxxxxxxxxx";
-/// Any such number fits an int64.
+/// The pattern of an 18-digit number. Every such number fits in an int64.
 const LONG_NUMBER: &[u8] = b"1xxxxxxxxxxxxxxxxx";
 
-/// The format of some ids, from which more can be made.
+/// The format of a set of ids, from which further ids can be generated.
 #[derive(Clone, Debug)]
 pub struct IdShape {
     model: Vec<u8>,
-    /// The places that are drawn, the last first, each with its alphabet.
+    /// The ranges of `model` that are randomized, from last to first, each with its alphabet.
     drawn: Vec<(Range<usize>, Vec<u8>)>,
-    /// The hashes of the callers' ids.
+    /// The hashes of the callers' ids, which a generated id must not equal.
     taken: Vec<u64>,
 }
 
 impl IdShape {
-    /// The shape of these `ids`, or else a long number for numbers, or else a UUID.
+    /// Returns the shape of `ids`. If that shape has too few random bits, falls back to a long
+    /// number if all ids are numbers, and otherwise to a UUID.
     #[must_use]
     pub fn of(ids: &[&[u8]]) -> Self {
         let is_number = |id: &&[u8]| parse::<i64>(id).is_some();
@@ -56,7 +65,7 @@ impl IdShape {
         })
     }
 
-    /// The shape of these `ids`; `None` if it has too few random bits.
+    /// Returns the shape of `ids`, or `None` if it would have too few random bits.
     #[must_use]
     pub fn exactly(ids: &[&[u8]]) -> Option<Self> {
         let model = model(ids)?;
@@ -66,9 +75,11 @@ impl IdShape {
         let is_alike = |id: &&[u8]| id.len() == model.len() && model.iter().zip(*id).all(fits);
         let alike: Vec<_> = ids.iter().copied().filter(is_alike).collect();
         let drawn = drawn(&alike, common_prefix, alphabet)
-            // Ids that are equal, or that count up, have nearly everything in common.
+            // Equal or sequential ids share nearly all their characters, so keep only a leading
+            // word.
             .or_else(|| drawn(&alike, common_word, alphabet))
-            // The punctuation of base64 is random, and may leave runs too short to show their alphabet.
+            // In base64, punctuation occurs at random, and may leave runs that are too short to
+            // reveal the alphabet.
             .or_else(|| {
                 is_base64(model).then(|| drawn(&alike, |_| 0, |_| MIXED_CASE.to_vec()))?
             })?;
@@ -89,8 +100,9 @@ impl IdShape {
         }
     }
 
-    /// The id for this `seed`, which is no caller's. With the seed of a `resend` it differs in the
-    /// last half of its drawn characters, so that a search for its beginning finds all attempts.
+    /// Generates the id for `seed`. It differs from every caller's id. `resend` is the seed of a
+    /// repeated attempt, which changes only the last half of the random characters. A search for
+    /// the id's beginning therefore finds all attempts.
     #[must_use]
     pub fn id(&self, seed: u64, resend: Option<u64>) -> Vec<u8> {
         let count: usize = self.drawn.iter().map(|(run, _)| run.len()).sum();
@@ -114,9 +126,11 @@ impl IdShape {
         id
     }
 
-    /// Whether `id` is a number that exceeds an integer type which holds the model.
+    /// Returns whether the model fits in an `i64` or a `u64`, and the number `id` overflows that
+    /// type.
     fn overflows(&self, id: &[u8]) -> bool {
-        // The model may be the one id without a letter, and hardly any draw would have none.
+        // Accept an id with letters. The model may be the only caller's id without a letter. The
+        // alphabet then includes letters, and hardly any generated id would be a number.
         if id.iter().any(u8::is_ascii_alphabetic) {
             return false;
         }
@@ -129,17 +143,18 @@ fn parse<T: std::str::FromStr>(id: &[u8]) -> Option<T> {
     str::from_utf8(id).ok()?.parse().ok()
 }
 
-/// The first id of the most frequent length, so that one odd id does not shape the batch's.
+/// Returns the first id of the most common length, so that one unusual id does not determine the
+/// format. Empty ids and those above `MAX_BYTES` are ignored.
 fn model<'a>(ids: &[&'a [u8]]) -> Option<&'a [u8]> {
     let usable = || ids.iter().filter(|id| (1..=MAX_BYTES).contains(&id.len()));
     let mut counts = [0_usize; MAX_BYTES + 1];
     usable().for_each(|id| counts[id.len()] += 1);
-    // `max_by_key` takes the last of equals.
+    // On a tie, `max_by_key` returns the last element, so the greater length wins.
     let length = (1..=MAX_BYTES).max_by_key(|length| counts[*length])?;
     usable().find(|id| id.len() == length).copied()
 }
 
-/// The stretches of `id` whose bytes all pass `test`, the last first.
+/// Returns the longest ranges of `id` in which all bytes pass `test`, from last to first.
 fn runs(id: &[u8], test: impl Fn(u8) -> bool) -> Vec<Range<usize>> {
     let mut runs = Vec::new();
     let mut end = id.len();
@@ -152,8 +167,9 @@ fn runs(id: &[u8], test: impl Fn(u8) -> bool) -> Vec<Range<usize>> {
     runs
 }
 
-/// The places to draw in the first of `ids`, which all have one length and punctuation. `kept` returns
-/// how many characters stay at the beginning of a run, after the first.
+/// Chooses the ranges of `ids[0]` to randomize, each with its alphabet. Returns `None` if they give
+/// fewer than `MIN_BITS`. All `ids` must have the same length and punctuation. `kept` returns how
+/// many characters to keep at the start of a run, in addition to the first.
 fn drawn(
     ids: &[&[u8]],
     kept: fn(&[&[u8]]) -> usize,
@@ -195,8 +211,9 @@ fn common_prefix(runs: &[&[u8]]) -> usize {
     (0..runs[0].len()).take_while(is_common).count()
 }
 
-/// The part of the common prefix that reads as a word: letters of one case, where hex digits cannot
-/// explain them and the rest of the run has none like them.
+/// Returns the length of the word at the start of the runs' common prefix, or 0 if there is none. A
+/// word consists of letters of one case, at least one of which is not a hex digit. The rest of the
+/// run must have no such non-hex letter.
 fn common_word(runs: &[&[u8]]) -> usize {
     let prefix = &runs[0][..common_prefix(runs)];
     let length = |is_of_case: fn(&u8) -> bool| {
@@ -221,8 +238,9 @@ fn has_lower(bytes: &[u8]) -> bool {
     bytes.iter().any(u8::is_ascii_lowercase)
 }
 
-/// The characters that `runs` show, and those that any format with these would have. Formats of one
-/// case, such as the kinds of base32, disagree on the rest.
+/// Returns the alphabet for `runs`: the characters that occur in them, and those that every format
+/// with these characters has. Formats with letters of one case, such as the variants of base32, use
+/// different letters, so nothing is added for them unless they are hex.
 fn alphabet(runs: &[&[u8]]) -> Vec<u8> {
     let mut is_seen = [false; 256];
     for byte in runs.iter().copied().flatten() {

@@ -1,19 +1,21 @@
-//! Turns an entry's key into a number.
+//! Hashes the keys of entries. The scan uses the hashes to detect duplicate keys, and sharding uses
+//! them to choose an entry's group.
 //!
-//! The number is the same in every process and every version of ferry, since it may decide to
-//! which group an entry is sent.
+//! Because it may decide the group, a key's hash must be the same in every process and in every
+//! version of ferry.
 
 use super::record::{self, Kind};
 
-/// Odd, and with half of its bits set, so that a product spreads every bit.
+/// The hash's multiplier. It is odd and has about half of its bits set, so that multiplication
+/// mixes every input bit.
 const SPREAD: u64 = 0x9e37_79b9_7f4a_7c15;
-/// Without it, a zero word would cancel out everything before it.
+/// XORed into the first factor of `fold`, so that an input of zero does not give a product of zero.
 const SALT: u64 = 0xa076_1d64_78bd_642f;
 
-/// Where every hash starts.
+/// The initial value of every hash.
 const START: u64 = 0x2545_f491_4f6c_dd1d;
 
-/// The hash of a key that consists of `parts`, in order.
+/// Returns the hash of the key that consists of `parts`, in order.
 ///
 /// Equal keys always have equal hashes. The hash is not cryptographic: an attacker can find
 /// different keys with equal hashes.
@@ -26,27 +28,29 @@ pub fn key_hash<'a>(parts: impl IntoIterator<Item = &'a [u8]>) -> u64 {
         });
         let mut last = [0; 8];
         last[..rest.len()].copy_from_slice(rest);
-        // The length tells "ab", "c" from "a", "bc".
+        // Mix in the length, to distinguish the parts "ab", "c" from "a", "bc".
         let len = (part.len() as u64).rotate_left(32);
         fold(hash ^ u64::from_le_bytes(last), SPREAD ^ len)
     })
 }
 
-/// Folds both halves of the product into one.
+/// Multiplies `a` by `b`, and XORs the two halves of the 128-bit product.
 #[inline]
 fn fold(a: u64, b: u64) -> u64 {
     let wide = u128::from(a ^ SALT) * u128::from(b | 1);
     (wide as u64) ^ ((wide >> 64) as u64)
 }
 
-/// One value of an entry's key.
+/// One field of an entry's key: the slot in which the scan records the value's position, and the
+/// field's kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct KeyPart {
     pub(crate) slot: u8,
     pub(crate) kind: Kind,
 }
 
-/// The hash of the key whose values are at `slots` of `buf`.
+/// Returns the hash of an entry's key. `slots` holds the start and end in `buf` of each value that
+/// the scan recorded.
 #[inline]
 pub(crate) fn of_entry(parts: &[KeyPart], slots: &[(u32, u32)], buf: &[u8]) -> u64 {
     let mut number = [0; 8];
@@ -67,7 +71,7 @@ pub(crate) fn of_entry(parts: &[KeyPart], slots: &[(u32, u32)], buf: &[u8]) -> u
     }
 }
 
-/// The bytes of a [`number`]. Zero is the same as an absent value.
+/// Returns the canonical bytes of a [`number`]. Zero gives an empty slice, like an absent value.
 fn canonical<'a>(kind: Kind, buf: &[u8], at: usize, out: &'a mut [u8; 8]) -> &'a [u8] {
     let value = number(kind, buf, at);
     *out = value.to_le_bytes();
@@ -77,8 +81,9 @@ fn canonical<'a>(kind: Kind, buf: &[u8], at: usize, out: &'a mut [u8; 8]) -> &'a
     }
 }
 
-/// The number at `at..` as every decoder reads it, however it was encoded: without padding, and
-/// without the bits beyond its width.
+/// Returns the number at offset `at` as every decoder reads it: a varint's padding, and any bits
+/// beyond the kind's width, are ignored. For a fixed-width kind, `buf` must end where the value
+/// ends.
 #[inline]
 pub(crate) fn number(kind: Kind, buf: &[u8], at: usize) -> u64 {
     let varint = || record::varint(buf, at, at).map_or(0, |(value, _)| value);
@@ -96,12 +101,12 @@ pub(crate) fn number(kind: Kind, buf: &[u8], at: usize) -> u64 {
 /// The hashes of a request's keys.
 #[derive(Clone, Debug, Default)]
 pub(crate) enum Keys {
-    /// The plan notes none.
+    /// No key was recorded.
     #[default]
     None,
-    /// The usual case, which needs no allocation.
+    /// One key. This is the usual case, and needs no allocation.
     One(u64),
-    /// One for each entry.
+    /// One key for each of several entries.
     Many(Vec<u64>),
 }
 
@@ -123,7 +128,7 @@ impl Keys {
         }
     }
 
-    /// Whether two of them are equal.
+    /// Returns whether any hash occurs twice.
     pub(crate) fn repeat(&self) -> bool {
         let Self::Many(keys) = self else {
             return false;

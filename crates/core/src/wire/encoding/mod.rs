@@ -1,4 +1,5 @@
-//! Protobuf's and gRPC's bytes. Nothing here knows a plan.
+//! Low-level protobuf and gRPC encoding, on which the rest of `wire` is built. Nothing here depends
+//! on a plan.
 
 pub mod frame;
 mod id_shape;

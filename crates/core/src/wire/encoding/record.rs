@@ -1,26 +1,26 @@
-//! Reads and writes one protobuf record (tag and value) at a time.
+//! Reads and writes protobuf *records*, one at a time. A record is a tag and its value.
 //!
-//! This file owns the bounds of the encoding: what it reads lies inside the buffer and has a
-//! legal tag, and a group that opens also closes. It knows nothing of field names or meanings;
-//! the scan adds those. It answers with offsets, not slices, so that a merge can copy a
-//! record whole.
+//! This file checks the structure of the encoding: each record lies inside the buffer and has a
+//! legal tag, and each group is closed. It knows nothing of field names or types; the scan checks
+//! those. Records are returned as offsets rather than slices, so that a merge can copy a whole
+//! record.
 
 use std::fmt;
 
 use bytes::BufMut;
 
-/// How deep messages and groups may nest. Decoders have the same bound.
+/// Maximum nesting depth of messages and groups. Protobuf decoders have the same limit.
 pub(crate) const MAX_DEPTH: u32 = 100;
-/// Most bytes of a tag or a length. Some decoders take no more, even if the bytes past what
-/// the number needs are only padding.
+/// Maximum length of a tag or a length prefix, in bytes. Some decoders reject longer ones, even if
+/// the extra bytes are only padding.
 const MAX_PREFIX: usize = 5;
-/// Most bytes of a varint that is a value.
+/// Maximum length of a varint value, in bytes.
 const MAX_VALUE: usize = 10;
 
 /// How a record's value is encoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WireType {
-    /// Seven bits to a byte, the lowest first.
+    /// Seven bits per byte, least significant first.
     Varint,
     /// Eight bytes.
     Fixed64,
@@ -33,7 +33,7 @@ pub enum WireType {
 }
 
 impl WireType {
-    /// The wire type as a tag's low three bits.
+    /// Returns the wire type's number, which forms the low three bits of a tag.
     #[inline]
     pub(crate) fn bits(self) -> u8 {
         match self {
@@ -58,48 +58,48 @@ impl fmt::Display for WireType {
     }
 }
 
-/// Why bytes are not a protobuf message; offsets count from the message's start.
+/// The reason why bytes are not a protobuf message. Offsets count from the start of the message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Malformed {
     /// The message ends inside a record.
     #[error("it ends inside the field that begins at byte {at}")]
     Truncated {
-        /// Where the record begins.
+        /// The offset of the record.
         at: usize,
     },
     /// A varint of more than 64 bits.
     #[error("the varint at byte {at} exceeds 64 bits")]
     Varint {
-        /// Where the number begins.
+        /// The offset of the varint.
         at: usize,
     },
-    /// A tag or a length that has more bytes than some decoders take.
+    /// A tag or a length prefix has more bytes than some decoders accept.
     #[error("the tag or length at byte {at} is longer than {MAX_PREFIX} bytes")]
     Prefix {
-        /// Where it begins.
+        /// The offset of the tag or the length prefix.
         at: usize,
     },
     /// Field number zero, or one beyond 2^29 - 1, or a wire type that does not exist.
     #[error("invalid field tag at byte {at}")]
     Tag {
-        /// Where the tag should be.
+        /// The offset of the invalid tag.
         at: usize,
     },
-    /// The end of a group that has not begun, or that is not the innermost one.
+    /// An end tag does not match the innermost open group, or no group is open.
     #[error("the group end at byte {at} matches no beginning")]
     GroupEnd {
-        /// Where the end tag is.
+        /// The offset of the end tag.
         at: usize,
     },
-    /// Nested deeper than decoders accept.
+    /// Messages or groups are nested deeper than decoders accept.
     #[error("at byte {at} it nests deeper than {MAX_DEPTH} messages")]
     Depth {
-        /// Where the bound is passed.
+        /// The offset at which the limit is exceeded.
         at: usize,
     },
 }
 
-/// Where one record lies in its message.
+/// The position of one record in its message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Record {
     /// The field's number.
@@ -117,19 +117,21 @@ pub struct Record {
 }
 
 impl Record {
-    /// The value without tag and length prefix; `message` is what was read.
+    /// Returns the value without its tag and length prefix. `message` must be the buffer from which
+    /// the record was read.
     #[must_use]
     pub fn payload<'a>(&self, message: &'a [u8]) -> &'a [u8] {
         &message[self.payload..self.end]
     }
 
-    /// The value as a varint; 0 if it is none.
+    /// Returns the value of a varint record. The wire type is not checked: for any other record,
+    /// this returns the varint that follows the tag, or 0 if those bytes are not a valid varint.
     #[doc(hidden)]
     pub fn varint(&self, message: &[u8]) -> u64 {
         varint(message, self.value, self.start).map_or(0, |(value, _)| value)
     }
 
-    /// Whether the value is its type's default: zero, or no bytes.
+    /// Returns whether the value is its type's default: zero, or no bytes.
     pub(crate) fn is_default(&self, message: &[u8]) -> bool {
         let payload = self.payload(message);
         match self.wire {
@@ -140,13 +142,14 @@ impl Record {
     }
 }
 
-/// The records of `message`, in order. The iterator ends after the first malformed one.
+/// Returns an iterator over the records of `message`, in order. It ends after the first malformed
+/// record.
 #[must_use]
 pub fn records(message: &[u8]) -> Records<'_> {
     Records { message, at: 0 }
 }
 
-/// Iterator over a message's records: see [`records`].
+/// An iterator over a message's records. See [`records`].
 #[derive(Clone, Debug)]
 pub struct Records<'a> {
     message: &'a [u8],
@@ -167,9 +170,8 @@ impl Iterator for Records<'_> {
     }
 }
 
-/// Reads the record at `at`, which lies before the end of `buf`.
-// Always inlined: handed back through memory, the record costs more to store
-// and load again than to read.
+/// Reads the record at offset `at`, which must be within `buf`.
+// Always inlined: returning a `Record` through memory costs more than parsing it.
 #[inline(always)]
 pub(crate) fn read(buf: &[u8], at: usize) -> Result<Record, Malformed> {
     let (number, kind, value) = tag(buf, at)?;
@@ -195,14 +197,14 @@ pub(crate) fn read(buf: &[u8], at: usize) -> Result<Record, Malformed> {
     })
 }
 
-/// The varint at `at`, and the offset after it. An error names `start` as its place.
+/// Reads the varint at `at`, and returns it with the offset after it. A `Truncated` error reports
+/// `start`, the offset of the enclosing record.
 #[inline(always)]
 pub(crate) fn varint(buf: &[u8], at: usize, start: usize) -> Result<(u64, usize), Malformed> {
     bounded::<MAX_VALUE>(buf, at, start)
 }
 
-/// Reads a varint of at most `MOST` bytes at `at`, and returns it with the offset after it. Only
-/// long varints are checked against that bound.
+/// Reads a varint of at most `MOST` bytes at `at`, and returns it with the offset after it.
 #[inline(always)]
 fn bounded<const MOST: usize>(
     buf: &[u8],
@@ -211,7 +213,7 @@ fn bounded<const MOST: usize>(
 ) -> Result<(u64, usize), Malformed> {
     match *buf.get(at..).unwrap_or_default() {
         [one, ..] if one < 0x80 => Ok((u64::from(one), at + 1)),
-        // The lengths of most values take two bytes, so these have a case of their own.
+        // Fast path for two bytes, which covers the lengths of most values.
         [one, two, ..] if two < 0x80 => Ok((u64::from(one & 0x7f) | u64::from(two) << 7, at + 2)),
         [_, ..] => long_varint::<MOST>(buf, at, start),
         [] => Err(Malformed::Truncated { at: start }),
@@ -241,7 +243,8 @@ fn long_varint<const MOST: usize>(
     Err(Malformed::Truncated { at: start })
 }
 
-/// Field number, wire type bits, and the offset after the tag.
+/// Reads the tag at `at`. Returns the field number, the wire type's bits, and the offset after the
+/// tag.
 #[inline(always)]
 pub(crate) fn tag(buf: &[u8], at: usize) -> Result<(u32, u8, usize), Malformed> {
     let (key, value) = bounded::<MAX_PREFIX>(buf, at, at)?;
@@ -254,14 +257,14 @@ pub(crate) fn tag(buf: &[u8], at: usize) -> Result<(u32, u8, usize), Malformed> 
 
 #[inline(always)]
 fn advance(buf: &[u8], from: usize, len: u64, start: usize) -> Result<usize, Malformed> {
-    // Compared as u64, so that no length wraps on any platform.
+    // Compare as `u64`, so that the length cannot wrap on any platform.
     if len > (buf.len() - from) as u64 {
         return Err(Malformed::Truncated { at: start });
     }
     Ok(from + len as usize)
 }
 
-/// The offset after the end tag of group `number`, whose content begins at `at`.
+/// Returns the offset after the end tag of group `number`, whose content begins at `at`.
 #[cold]
 fn group_end(buf: &[u8], mut at: usize, number: u32, start: usize) -> Result<usize, Malformed> {
     let mut open = vec![number];
@@ -287,14 +290,16 @@ fn group_end(buf: &[u8], mut at: usize, number: u32, start: usize) -> Result<usi
     Ok(at)
 }
 
-/// How many bytes `value` takes as a varint.
+/// Returns the length of `value` as a varint, in bytes.
 #[inline]
 pub(crate) fn varint_len(value: u64) -> usize {
-    // 9/64 rounds bits / 7 up for every width from 1 to 64.
+    // Computes `ceil(bits / 7)`. Multiplying by 9/64 gives the same result for every width from 1
+    // to 64 bits.
     ((63 - (value | 1).leading_zeros() as usize) * 9 + 73) / 64
 }
 
-/// Appends the `elements` that one `record` of a list has: several if they are packed numbers.
+/// Appends the elements in one `record` of a repeated field to `elements`. `wire` is the wire type
+/// of an element. A record holds one element, or any number if they are packed.
 pub(crate) fn elements_of<'a>(
     record: &Record,
     message: &'a [u8],
@@ -359,12 +364,13 @@ fn put_varint(out: &mut impl BufMut, mut value: u64) {
     out.put_u8(value as u8);
 }
 
-/// What a field holds, as far as it shows on the wire.
+/// A field's type, as far as it matters to the encoding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// An integer of variable length, with 64 bits.
+    /// A 64-bit integer that is encoded as a varint.
     Varint,
-    /// A varint with 32 bits, or an enumeration. Decoders cut off any further bits.
+    /// A 32-bit integer or an enumeration that is encoded as a varint. Decoders discard any higher
+    /// bits.
     Varint32,
     /// A boolean: any number but 0 is true.
     Flag,

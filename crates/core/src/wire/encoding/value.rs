@@ -1,5 +1,8 @@
-//! Finds a value in an encoded message, and reads it as a decoder would: the last scalar wins,
-//! the occurrences of a message are merged, and a later member of a oneof replaces an earlier one.
+//! Finds, reads and replaces a value at a [`Path`] in an encoded message. The plan's rules use
+//! paths to locate keys, statuses and ids.
+//!
+//! Values are read as a protobuf decoder would read them: the last occurrence of a scalar wins, the
+//! occurrences of a message are merged, and a later member of a oneof replaces an earlier one.
 
 use std::borrow::Cow;
 
@@ -8,12 +11,12 @@ use super::{
     record::{Kind, Malformed, WireType, put_len, put_record, records},
 };
 
-/// The way from a message to one of its values. Without steps, it is the message itself.
+/// The path from a message to a value within it. A path without steps refers to the message itself.
 #[derive(Clone, Debug, Default)]
 pub struct Path {
-    /// The fields on the way, outermost first.
+    /// The fields along the path, outermost first.
     pub steps: Vec<Step>,
-    /// The type of the last one.
+    /// The type of the value at the end of the path.
     pub value: ValueType,
     /// The names of the fields, for descriptions.
     pub name: String,
@@ -22,9 +25,9 @@ pub struct Path {
 /// One field of a [`Path`].
 #[derive(Clone, Debug, Default)]
 pub struct Step {
-    /// Its number.
+    /// The field's number.
     pub number: u32,
-    /// The other members of its oneof.
+    /// The numbers of the other members of the field's oneof. Empty if it is not in a oneof.
     pub rivals: Vec<u32>,
 }
 
@@ -38,12 +41,12 @@ pub enum ValueType {
     /// Bytes.
     #[default]
     Bytes,
-    /// A message. As a key, it consists of these fields.
+    /// A message. If it is used as a key, the key consists of the fields at these paths.
     Message(Vec<Path>),
 }
 
 impl ValueType {
-    /// How such a value is encoded.
+    /// Returns the wire type of such a value.
     pub fn wire(&self) -> WireType {
         match self {
             Self::Number(Kind::Fixed32) => WireType::Fixed32,
@@ -81,7 +84,7 @@ fn replace(steps: &[Step], message: &[u8], value: Option<&[u8]>, wire: WireType)
 }
 
 impl Path {
-    /// The path to a field that belongs to no oneof.
+    /// Returns the path to a top-level field that is not in a oneof.
     #[must_use]
     pub fn field(number: u32, value: ValueType) -> Self {
         let rivals = Vec::new();
@@ -92,7 +95,7 @@ impl Path {
         }
     }
 
-    /// The encoded value, without tag and length; `None` if it is absent.
+    /// Returns the encoded value without its tag and length, or `None` if it is absent.
     pub(crate) fn find<'a>(&self, message: &'a [u8]) -> Result<Option<Cow<'a, [u8]>>, Malformed> {
         let mut within = Cow::Borrowed(message);
         for (depth, step) in self.steps.iter().enumerate() {
@@ -112,7 +115,8 @@ impl Path {
         Ok(Some(within))
     }
 
-    /// The field numbers that lead to a oneof member which `message` has instead of one of the steps.
+    /// Returns the field numbers that lead to the oneof member that `message` has in place of one
+    /// of the path's steps, or `None` if there is no such member.
     pub(crate) fn rival(&self, message: &[u8]) -> Option<Vec<u32>> {
         let mut within = message.to_vec();
         let mut numbers = Vec::new();
@@ -132,13 +136,14 @@ impl Path {
         None
     }
 
-    /// `message` with this string, bytes or message as the value, or without one. The messages on the
-    /// way are made if a value needs them.
+    /// Returns a copy of `message` with the string, bytes or message at this path set to `value`,
+    /// or removed for `None`. Setting a value creates any missing messages along the path.
     pub(crate) fn replace(&self, message: &[u8], value: Option<&[u8]>) -> Vec<u8> {
         replace(&self.steps, message, value, WireType::Len)
     }
 
-    /// `message` with this `number` as the value. For 0, and for a value that is no varint, it has none.
+    /// Returns a copy of `message` with the varint at this path set to `number`. The field is
+    /// removed instead if `number` is 0, or if the field is not a varint.
     pub(crate) fn replace_number(&self, message: &[u8], number: i64) -> Vec<u8> {
         let wire = self.value.wire();
         let mut value = Vec::new();
@@ -147,7 +152,7 @@ impl Path {
         replace(&self.steps, message, is_set.then_some(&value), wire)
     }
 
-    /// The value as a signed number; 0 if it is absent or no number.
+    /// Returns the value as a signed number, or 0 if it is absent or its type is not numeric.
     pub(crate) fn number(&self, message: &[u8]) -> Result<i64, Malformed> {
         Ok(match (self.find(message)?, &self.value) {
             (Some(value), ValueType::Number(kind @ (Kind::Varint32 | Kind::Fixed32))) => {
@@ -158,8 +163,8 @@ impl Path {
         })
     }
 
-    /// The value in a form that is equal exactly if decoders read equal values. It is empty if
-    /// the value is absent or the default.
+    /// Returns the value in a canonical form: two results are equal exactly if a decoder would read
+    /// equal values. The result is empty if the value is absent or the default.
     pub(crate) fn key<'a>(&self, message: &'a [u8]) -> Result<Cow<'a, [u8]>, Malformed> {
         let Some(value) = self.find(message)? else {
             return Ok(Cow::Borrowed(&[]));
@@ -175,7 +180,7 @@ impl Path {
     }
 }
 
-/// The key that consists of several `fields` of `message`.
+/// Returns the canonical form of a key that consists of several `fields` of `message`.
 pub(crate) fn composite<'a>(
     fields: impl Iterator<Item = &'a Path>,
     message: &[u8],
@@ -183,7 +188,7 @@ pub(crate) fn composite<'a>(
     let mut key = Vec::new();
     for (place, field) in fields.enumerate() {
         let value = field.key(message)?;
-        // A member of a oneof counts even if it has its default.
+        // A oneof member that is present is part of the key even if it has its default value.
         let is_member = field.steps.last().is_some_and(|s| !s.rivals.is_empty());
         if !value.is_empty() || is_member && field.find(message)?.is_some() {
             put_len(&mut key, place);

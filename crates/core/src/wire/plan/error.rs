@@ -1,37 +1,37 @@
-//! What is wrong with a caller's request, with a reply, or with a plan, in words.
+//! The errors of scanning a request, splitting a reply and building a plan.
 //!
-//! A [`ScanError`] concerns only its caller: it is found before the request could join a
-//! batch. All of this is on the cold path, so it may allocate.
+//! A [`ScanError`] affects only the request's own caller, since it is found before the request
+//! joins a batch. Errors are on the cold path, so they may allocate.
 
 use std::str::Utf8Error;
 
 use super::shape::{Field, Require};
 use crate::wire::encoding::{Malformed, WireType};
 
-/// Boxed, so that the result of every check fits in registers.
+/// A boxed [`ScanError`], so that the result of each check fits in registers.
 pub(crate) type Refusal = Box<ScanError>;
 
-/// Why a request is refused before it can join a batch.
+/// The reason why a request is rejected before it can join a batch.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ScanError {
     /// The bytes are not a protobuf message.
     #[error("failed to decode Protobuf message: {message}: {why}; send a whole encoded message")]
     Malformed {
-        /// The type that the bytes should be, or the field that holds them.
+        /// The expected message type, or the field that holds the bytes.
         message: String,
-        /// Where it goes wrong.
+        /// The defect in the encoding, and its offset.
         why: Malformed,
     },
-    /// A known field has another wire type than its definition says.
+    /// A known field's wire type differs from its definition.
     #[error(
         "{field}: wire type {found}: must be {expected}; compare the client's .proto with the server's"
     )]
     WireType {
         /// Path of the field, such as `sessions[2].client_id`.
         field: String,
-        /// What the bytes say.
+        /// The wire type in the request.
         found: WireType,
-        /// What the definition says.
+        /// The wire type that the definition requires.
         expected: WireType,
     },
     /// A string is not UTF-8.
@@ -42,7 +42,7 @@ pub enum ScanError {
     NotUtf8 {
         /// Path of the field.
         field: String,
-        /// How many bytes at its beginning are valid.
+        /// The length of the valid prefix, in bytes.
         valid: usize,
     },
     /// A required field is absent or empty.
@@ -50,12 +50,12 @@ pub enum ScanError {
     Empty {
         /// Path of the field.
         field: String,
-        /// What it is.
+        /// The field's state, such as "empty".
         is: &'static str,
-        /// What it must be instead.
+        /// The requirement, such as "have at least 1 byte".
         must: &'static str,
     },
-    /// A field is absent that the message's type requires.
+    /// A field that the message's type declares as `required` is absent.
     #[error("{field}: is missing: its .proto says required; send it")]
     Missing {
         /// Path of the field.
@@ -66,21 +66,21 @@ pub enum ScanError {
     TooLong {
         /// Path of the field.
         field: String,
-        /// How long it is, in bytes.
+        /// The value's length, in bytes.
         len: usize,
         /// The bound, in bytes.
         max: usize,
     },
-    /// One message has entries of both forms.
+    /// One request has entries in both the batch form and the single form.
     #[error(
         "{message}: {batched} and {single} in one message: must be one form or the other; send two calls"
     )]
     BothForms {
         /// The request's full name.
         message: String,
-        /// The batched field.
+        /// The name of the batched field.
         batched: String,
-        /// The single form's field.
+        /// The name of the single form's field.
         single: String,
     },
     /// The message is longer than any gRPC message can be.
@@ -88,7 +88,7 @@ pub enum ScanError {
         "{len} bytes: must be at most {max}, the most that one gRPC frame holds; send less in one call"
     )]
     TooLarge {
-        /// Its length in bytes.
+        /// The message's length, in bytes.
         len: usize,
         /// The bound in bytes.
         max: usize,
@@ -106,7 +106,7 @@ impl ScanError {
         | Self::TooLong { field, .. } = &mut self
         {
             *field = match index {
-                // An entry that is no message has no field that could be named.
+                // An entry that is not a message has no field name to append.
                 Some(index) if field.is_empty() => format!("{parent}[{index}]"),
                 Some(index) => format!("{parent}[{index}].{field}"),
                 None => format!("{parent}.{field}"),
@@ -142,7 +142,8 @@ pub(crate) fn not_utf8(field: &str, error: Utf8Error) -> Refusal {
     })
 }
 
-/// The error for a field that is `lacking`, and that its caller knows as `field`.
+/// Returns the error for the required field `lacking`, which is absent or empty. `field` is the
+/// name under which the caller knows that field.
 #[cold]
 pub(crate) fn missing(lacking: &Field, field: &str) -> Refusal {
     let field = field.to_owned();
@@ -161,7 +162,7 @@ pub(crate) fn missing(lacking: &Field, field: &str) -> Refusal {
     })
 }
 
-/// Why a reply does not fall into one part for each entry.
+/// The reason why a reply cannot be split into one part for each entry.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SplitError {
     /// The bytes are not a protobuf message.
@@ -169,52 +170,53 @@ pub enum SplitError {
         "the upstream's reply is not a valid {message}: {why}; compare its .proto with the policy's"
     )]
     Malformed {
-        /// The type that the bytes should be.
+        /// The expected message type.
         message: String,
-        /// Where it goes wrong.
+        /// The defect in the encoding, and its offset.
         why: Malformed,
     },
     /// A field that should be a message is not one.
     #[error("the upstream's reply: {field} is not a message; compare its .proto with the policy's")]
     NotAMessage {
-        /// The field.
+        /// The field's name.
         field: String,
     },
     /// There are more or fewer sub-responses than entries.
     #[error("the upstream's reply has {parts} {field}: must have {entries}, one for each entry")]
     Count {
-        /// The field that holds them.
+        /// The name of the field that holds the sub-responses.
         field: String,
-        /// Entries that were sent.
+        /// The number of entries that were sent.
         entries: u32,
-        /// Sub-responses that came.
+        /// The number of sub-responses that were received.
         parts: usize,
     },
-    /// A field does not have the value that says that the batch took effect.
+    /// A field fails its [`ReplyCheck`](super::ReplyCheck), so the reply does not confirm that the
+    /// batch succeeded.
     #[error(
         "the upstream's reply: {field} is {is}: must be {must} for the batch to have succeeded"
     )]
     NotHeld {
-        /// The field.
+        /// The field's name.
         field: String,
-        /// What it is.
+        /// The field's actual state.
         is: &'static str,
-        /// What it must be.
+        /// The required state.
         must: &'static str,
-        /// The gRPC code that the policy gives.
+        /// The gRPC status code that the policy assigns to this failure.
         code: i32,
     },
 }
 
-/// Why no plan can be made of a [`Shape`](super::Shape).
+/// The reason why a [`Shape`](super::Shape) cannot be turned into a plan.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PlanError {
-    /// An index points past the message types.
+    /// An index into the shape's message types is out of range.
     #[error("message type {index}: there are {len}; add it to the shape")]
     NoMessage {
-        /// The index used.
+        /// The invalid index.
         index: usize,
-        /// How many types there are.
+        /// The number of message types.
         len: usize,
     },
     /// A message type has two fields with the same number.
@@ -222,7 +224,7 @@ pub enum PlanError {
     TwiceTheNumber {
         /// The type's name.
         message: String,
-        /// The number.
+        /// The duplicated field number.
         number: u32,
     },
     /// A field that the shape names does not exist.
@@ -230,7 +232,7 @@ pub enum PlanError {
     NoField {
         /// The type's name.
         message: String,
-        /// The number.
+        /// The missing field number.
         number: u32,
     },
     /// The batched field is not a list to which entries can be appended.
@@ -244,7 +246,7 @@ pub enum PlanError {
         /// The field's name.
         field: String,
     },
-    /// A message in which the batched field lies may stand more than once.
+    /// One of the messages that enclose the batched field is itself a repeated field.
     #[error("{message}.{field}: is a list: each enclosing message must be singular")]
     ListAround {
         /// The type's name.
@@ -252,10 +254,10 @@ pub enum PlanError {
         /// The field's name.
         field: String,
     },
-    /// The batched field lies in too many messages.
+    /// The batched field is nested too deeply.
     #[error("the batched field lies in {bound} messages or more: must be in fewer")]
     DeepList {
-        /// The bound.
+        /// The number of enclosing messages must be below this.
         bound: usize,
     },
     /// The single form uses a field number that the request uses too.
@@ -266,19 +268,19 @@ pub enum PlanError {
     Ambiguous {
         /// The single form's name.
         from: String,
-        /// The field's name there.
+        /// The field's name in the single form.
         field: String,
         /// The request's name.
         request: String,
-        /// The number.
+        /// The field number that both forms use.
         number: u32,
     },
-    /// There are more required fields than a scan can keep track of.
+    /// A message type has more required fields than a scan can track.
     #[error("{message}: {count} required fields: must be at most 64; require fewer")]
     ManyRequired {
         /// The type's name.
         message: String,
-        /// How many there are.
+        /// The number of required fields.
         count: usize,
     },
     /// The shape both lifts a single form and wraps requests for another method.
@@ -289,7 +291,7 @@ pub enum PlanError {
         /// The other method's request.
         request: String,
     },
-    /// A path goes on below a field that is not a message.
+    /// A path continues below a field that is not a message.
     #[error("{message}.{field}: is not a message, so it has no fields")]
     NotAMessage {
         /// The type's name.
@@ -297,8 +299,7 @@ pub enum PlanError {
         /// The field's name.
         field: String,
     },
-    /// A field that is to tell entries apart is a message, or may have many values in one
-    /// entry.
+    /// A key field or a discriminator is a message, or may have several values in one entry.
     #[error("{message}.{field}: must be a single value and not a message")]
     NotOneValue {
         /// The type's name.
@@ -306,7 +307,7 @@ pub enum PlanError {
         /// The field's name.
         field: String,
     },
-    /// The list of entries, or a message around it, cannot be checked for being empty.
+    /// An `is: empty` condition names the list of entries, or a message that encloses the list.
     #[error(
         "{field}: holds the entries, and a call without entries is never batched; remove this \
          'is: empty'"
@@ -315,10 +316,10 @@ pub enum PlanError {
         /// The field's path.
         field: String,
     },
-    /// There are more keys and discriminators than a scan can remember.
+    /// There are more key fields and discriminators than a scan can record.
     #[error("keys and discriminators: must be at most {bound} fields together; name fewer")]
     ManyRemembered {
-        /// The bound.
+        /// The maximum number of such fields.
         bound: usize,
     },
 }

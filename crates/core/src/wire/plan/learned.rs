@@ -1,5 +1,7 @@
-//! What the upstream's replies have shown of a method. Whoever scans its calls owns this, and each
-//! piece carries it to the reply.
+//! The state that ferry learns about a method from the upstream's replies.
+//!
+//! The code that scans the method's calls owns a [`Learned`]. Each scanned piece carries a
+//! reference to it, so that it can be updated when the reply arrives.
 
 use std::sync::{
     Arc,
@@ -12,30 +14,36 @@ use super::{
 };
 use crate::wire::encoding::ValueType;
 
-/// A reply is meant to fill one part in this many of its bound, since parts vary.
+/// Batches are sized so that the expected reply is the size limit divided by this. Parts vary in
+/// size, so a reply needs headroom.
 const HEADROOM: usize = 2;
-/// After a smaller reply the bound on entries grows by one part in this many, and by at least one.
+/// After a full batch with a small reply, the bound on entries grows by itself divided by this, and
+/// by at least one.
 const GROWTH: u32 = 16;
 
-/// What the upstream's replies have shown of a method.
+/// The state that ferry has learned about one method from its replies.
 #[derive(Debug, Default)]
 pub struct Learned {
-    /// `None` unless replies have parts, whose size bounds that of batches.
+    /// The bound on a batch's entries that follows from the size of the replies. `None` unless
+    /// replies have parts.
     pub(crate) size: Option<LearnedSize>,
-    /// Whether parts may come in another order than their entries.
+    /// Whether the upstream may return parts in a different order than their entries.
     pub(crate) reorders: AtomicBool,
-    /// For how many more replies an entry without a part may have been answered under another key.
+    /// A countdown of replies, which starts when the upstream seems to have rewritten a key. Until
+    /// it ends, a read's entry without a part may have been answered under another key.
     pub(crate) rewrites: AtomicU32,
-    /// A bit for each unexplained field that a complete reply has had.
+    /// One bit for each field in `Rules::unexplained`. A bit is set once a complete reply has had
+    /// that field, which shows that the field does not signal missing parts.
     pub(crate) in_complete: AtomicU64,
     has_shared: AtomicBool,
 }
 
 impl Learned {
-    /// What is known of a method with this `plan` before its first reply.
+    /// Returns the state for a method with this `plan`, before its first reply.
     #[must_use]
     pub fn new(plan: &Plan) -> Arc<Self> {
-        // A key that is a message, such as a digest, exists so that order need not be kept.
+        // Assume reordering if a key is a message, such as a digest. A service has such a key so
+        // that it need not keep the order.
         let is_message = |clue: &Clue| matches!(clue.key.entry.value, ValueType::Message(_));
         let reorders = match &plan.rules.matching {
             Matching::Position(clues) => {
@@ -55,24 +63,26 @@ impl Learned {
         self.reorders.load(Relaxed)
     }
 
-    /// Notes that a caller has got its answer from a batch of several calls.
+    /// Records that a caller has received its answer from a shared batch.
     pub fn on_shared_answer(&self) {
         if !self.has_shared_answer() {
             self.has_shared.store(true, Relaxed);
         }
     }
 
-    /// Whether any has. Until then, equal answers say nothing about the plan.
+    /// Returns whether any caller has received its answer from a shared batch. Until then, answers
+    /// that equal those of direct calls do not show that the plan is correct.
     #[must_use]
     pub fn has_shared_answer(&self) -> bool {
         self.has_shared.load(Relaxed)
     }
 }
 
-/// How large a batch may be for its reply to be read.
+/// A bound on the number of entries in a batch, which keeps the batch's reply within its size
+/// limit.
 #[derive(Debug)]
 pub struct LearnedSize {
-    /// The most entries whose reply is likely to fit.
+    /// The maximum number of entries whose reply is likely to fit.
     replied: AtomicU32,
 }
 
@@ -85,24 +95,30 @@ impl Default for LearnedSize {
 }
 
 impl LearnedSize {
-    /// The most entries of a batch.
+    /// Returns the maximum number of entries in a batch.
     #[must_use]
     pub fn max_entries(&self) -> u32 {
         self.replied.load(Relaxed)
     }
 
-    /// Notes that the reply to `entries`, one for each call, had `bytes`, where `bound` is allowed.
+    /// Updates the bound from a reply of `bytes` to `entries` calls of one entry each. `bound` is
+    /// the reply's size limit, in bytes.
     pub fn on_reply(&self, entries: u32, bytes: usize, bound: usize) {
         self.on_reply_to_calls(entries, entries as usize, bytes, bound);
     }
 
-    /// Notes that the reply to `entries` of this number of `calls` had `bytes`, where `bound` is allowed.
+    /// Updates the bound from a reply of `bytes` to a batch of `calls` calls with `entries` entries
+    /// in total. `bound` is the reply's size limit, in bytes.
+    ///
+    /// The bound falls at once, and rises slowly. For example, with a limit of 64 KiB, parts of 1
+    /// KiB lower it to 32 entries. A small reply to 32 entries then raises it to 34.
     pub fn on_reply_to_calls(&self, entries: u32, calls: usize, bytes: usize, bound: usize) {
         let each = bytes.div_ceil(entries.max(1) as usize).max(1);
         let fit = u32::try_from(bound / HEADROOM / each).unwrap_or(u32::MAX);
         let before = self.replied.load(Relaxed);
         let of_call = (entries as usize / calls.max(1)).max(1);
-        // Only a batch without room for a further call shows that a larger one may fit.
+        // Grow only if the batch had no room for another call. A smaller batch does not show that a
+        // larger one would fit.
         let grown = match entries as usize + of_call > before as usize {
             true => before.saturating_add((before / GROWTH).max(1)),
             false => before,
@@ -110,7 +126,8 @@ impl LearnedSize {
         self.replied.store(fit.clamp(1, grown), Relaxed);
     }
 
-    /// Notes that the upstream refused to send the reply to `entries` because of its size.
+    /// Records that the reply to a batch of `entries` was too large, and lowers the bound to half
+    /// that number.
     pub fn on_too_large(&self, entries: u32) {
         self.replied.fetch_min((entries / 2).max(1), Relaxed);
     }

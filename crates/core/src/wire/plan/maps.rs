@@ -1,11 +1,13 @@
-//! Gives equal maps equal bytes in a partition.
+//! Sorts the map fields in a call's partition, so that equal maps have equal bytes. The scan uses
+//! this when it builds the partition.
 //!
-//! The entries of a map have no order, and clients in Go and Python write them in a random one.
-//! Calls with the same labels would then hardly ever share a batch. So the entries are sorted by
-//! their keys, in the bytes that are compared and written once for all; the calls themselves
-//! stay as they came.
+//! A protobuf map is unordered, and Go and Python clients write its entries in random order.
+//! Without sorting, calls with the same labels would hardly ever share a batch. Only the
+//! partition's bytes are sorted, which are compared between calls and written once for each batch.
+//! The calls' own messages stay unchanged.
 //!
-//! A map with a repeated key keeps its order, since a decoder takes the last value.
+//! If a map has a duplicate key, the maps in that message keep their order, since a decoder takes
+//! the last value for a key.
 
 use std::ops::Range;
 
@@ -14,19 +16,20 @@ use bytes::{Bytes, BytesMut};
 use super::message_type::{KnownField, MessageType};
 use crate::wire::encoding::{Kind, Record, key, records};
 
-/// Most entries that are sorted in one call. More stay as they came, so that no call keeps
-/// others waiting.
+/// Maximum number of map entries in a call that is sorted. A call with more is left unsorted, so
+/// that it does not delay other calls.
 const MAX_ENTRIES: usize = 1024;
-/// Most bytes that are sorted in one call: they are copied once for each map around them.
+/// Maximum size of the fields that are sorted, in bytes. Sorting copies them once for each level of
+/// nested maps.
 const MAX_BYTES: usize = 64 << 10;
-/// The number of the key in a map's entry.
+/// The field number of the key in a map entry.
 const KEY: u32 = 1;
 
-/// Where maps are in the fields that all calls of a batch share.
+/// The locations of the maps in the request fields that all calls of a batch share.
 #[derive(Debug)]
 pub(crate) struct Maps {
     request: usize,
-    /// For each message type, its fields that are maps or hold one.
+    /// For each message type, the fields that are maps or contain one.
     types: Vec<Vec<Holder>>,
 }
 
@@ -36,30 +39,32 @@ struct Holder {
     number: u32,
     /// The type of the message, or of the map's entries.
     within: usize,
-    /// What the keys are, if the field is a map.
+    /// The kind of the keys, if the field is a map.
     key: Option<Kind>,
 }
 
-/// An entry of a map: its place in a message, and what it is sorted by.
+/// A map entry's position in its message, and its sort key.
 #[derive(Clone, Debug)]
 struct Entry {
     place: Range<usize>,
+    /// The field number of the map.
     map: u32,
-    /// The key if it is a number, and where it is if it is text.
+    /// The key, if it is a number. Otherwise 0.
     number: u64,
+    /// The position of the key in the message, if the key is a string. Otherwise empty.
     text: Range<usize>,
 }
 
 impl Maps {
-    /// The maps in the fields of `request`, except for the one that holds entries. `None` if
-    /// there are none.
+    /// Finds the maps in the message type `request`. Returns `None` if there are none outside the
+    /// field `batched`.
     pub(crate) fn of(
         messages: &[MessageType],
         request: usize,
         batched: Option<u32>,
     ) -> Option<Self> {
         let mut types = vec![Vec::new(); messages.len()];
-        // A type can hold itself, so this goes on until no further type is found to hold a map.
+        // Types can be recursive, so iterate until no further field is found to contain a map.
         loop {
             let held = |message: &MessageType| holders(message, messages, &types);
             let now: Vec<_> = messages.iter().map(held).collect();
@@ -77,8 +82,9 @@ impl Maps {
         any.then_some(Self { request, types })
     }
 
-    /// `shared` with the entries of every map in the order of their keys. They are top-level
-    /// fields of a request that has been scanned.
+    /// Returns `shared` with the entries of each map sorted by key, unless it exceeds `MAX_ENTRIES`
+    /// or `MAX_BYTES`. `shared` must consist of top-level records of a request that has passed the
+    /// scan.
     pub(crate) fn sorted(&self, shared: Bytes) -> Bytes {
         match self.entries(self.request, &shared) {
             2..=MAX_ENTRIES if shared.len() <= MAX_BYTES => {
@@ -90,7 +96,8 @@ impl Maps {
         }
     }
 
-    /// The records of `message`, of type `index`, that are entries of maps or hold some.
+    /// Returns the records of `message` that are map entries or may contain some. `index` is the
+    /// message's type.
     fn held(&self, index: usize, message: &[u8]) -> impl Iterator<Item = (Holder, Record)> {
         records(message).flatten().filter_map(move |record| {
             let mut holders = self.types[index].iter();
@@ -99,7 +106,7 @@ impl Maps {
         })
     }
 
-    /// How many entries all maps in `message` have together.
+    /// Returns the total number of map entries in `message`, at any depth.
     fn entries(&self, index: usize, message: &[u8]) -> usize {
         let held = self.held(index, message).map(|(holder, record)| {
             let within = self.entries(holder.within, record.payload(message));
@@ -133,7 +140,8 @@ impl Maps {
         if !in_order(&sorted) {
             return; // A key is repeated.
         }
-        // Each entry goes where another one was, so that all other fields stay in order.
+        // Put each entry in the position of another entry, so that all other fields keep their
+        // order.
         let (mut bytes, mut at) = (Vec::with_capacity(message.len()), 0);
         for (old, new) in entries.iter().zip(&sorted) {
             bytes.extend_from_slice(&message[at..old.place.start]);
@@ -145,7 +153,7 @@ impl Maps {
     }
 }
 
-/// The fields of `message` that are maps, or whose types are known to hold one.
+/// Returns the fields of `message` that are maps, or whose types contain one according to `types`.
 fn holders(message: &MessageType, messages: &[MessageType], types: &[Vec<Holder>]) -> Vec<Holder> {
     let holder = |known: &KnownField| {
         let field = &known.field;
@@ -163,8 +171,8 @@ fn holders(message: &MessageType, messages: &[MessageType], types: &[Vec<Holder>
     message.fields.iter().filter_map(holder).collect()
 }
 
-/// The key of a map's `entry` as every decoder reads it: a number, or the place of a text in
-/// `message`. If the key is there twice, the last one counts; if it is absent, it is 0 or empty.
+/// Returns the key of a map `entry` as a decoder reads it: a number, or the position of a string in
+/// `message`. If the key occurs twice, the last one wins. An absent key is 0 or empty.
 fn key_of(kind: Kind, message: &[u8], entry: &Record) -> (u64, Range<usize>) {
     let held = &message[entry.payload..entry.end];
     let found = records(held)

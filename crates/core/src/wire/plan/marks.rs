@@ -1,9 +1,10 @@
-//! Turns the rules about single fields into marks on the message types.
+//! Turns a shape's rules about individual fields (keys, discriminators and `alone_if` conditions)
+//! into *marks* on the fields of its message types. This is a step in building a plan.
 //!
-//! A type may be used in many places, and a rule such as "alone if
-//! `offsets.offsets.expected_offset` is there" speaks of one of them. So each type on the path
-//! of a rule gets a copy of its own. The scan then meets the rule as a mark on a field, and
-//! has no path to follow.
+//! A message type may be used in many places, but a rule such as "do not batch if
+//! `offsets.offsets.expected_offset` is present" refers to only one of them. Each type on a rule's
+//! path therefore gets its own copy. The scan can then read the rule from the field's mark, and
+//! need not track its path.
 
 use std::collections::BTreeSet;
 
@@ -15,9 +16,10 @@ use super::{
 };
 use crate::wire::encoding::{KeyPart, Kind};
 
-/// How many values of an entry a scan can remember.
+/// Maximum number of an entry's values whose positions a scan can record, for keys and
+/// discriminators together.
 pub(crate) const SLOTS: usize = 8;
-/// Most messages around a list of entries, the request included.
+/// Maximum number of messages that enclose the list of entries, including the request.
 const MAX_LEVELS: usize = 8;
 
 /// Message types with marks on their fields.
@@ -37,7 +39,7 @@ pub(crate) struct Marked {
 }
 
 impl Marked {
-    /// Unless it `has_list`, the request as a whole is the entry.
+    /// Marks the message types of `shape`. If `has_list` is false, the whole request is the entry.
     pub(crate) fn of(shape: &Shape, has_list: bool) -> Result<Self, PlanError> {
         let mut builder = MarkBuilder::of(shape, has_list)?;
         let entry = builder.entry;
@@ -69,7 +71,7 @@ impl Marked {
                 return Err(builder.not_one_value(place.message, place.index));
             }
             discriminator_names.push(place.name);
-            // Outside the entries, every field sets calls apart anyway.
+            // A field outside the entries needs no slot, since it is part of the partition anyway.
             if path.starts_with(&builder.list) {
                 discriminators.push(builder.remember(place.message, place.index)?);
             }
@@ -108,31 +110,33 @@ impl Marked {
     }
 }
 
-/// The types, while marks are put on them.
+/// The state of the message types while they are being marked.
 struct MarkBuilder {
     messages: Vec<Message>,
     marks: Vec<Vec<Mark>>,
-    /// Types that are used in one place only.
+    /// The types that were copied for a single use, and so can be marked in place.
     own: BTreeSet<usize>,
     request: usize,
     entry: usize,
-    /// The messages around the entries, if those stand in the request itself.
+    /// The messages that enclose the entries. Empty unless the list of entries is in the callers'
+    /// own request.
     levels: Vec<Level>,
-    /// The path from the request to the list of entries; empty if a request is an entry.
+    /// The field numbers from the request to the list of entries. Empty if each request becomes one
+    /// entry.
     list: Vec<u32>,
-    /// The request's fields that an entry of another method is made of.
+    /// The request's fields from which an entry of another method is built.
     made_of: Vec<LiftedField>,
     slots: u8,
 }
 
-/// Where a path ends.
+/// The field at the end of a path.
 struct Place {
     message: usize,
     index: usize,
     name: String,
-    /// Type and index of every field on the path, down to this one.
+    /// The message type and the field index of each field on the path, including the last.
     steps: Vec<(usize, usize)>,
-    /// Whether one entry may have many values here.
+    /// Whether one entry may have several values of this field.
     many: bool,
 }
 
@@ -184,7 +188,7 @@ impl MarkBuilder {
         Ok(builder)
     }
 
-    /// The kind of the entries, if the request lists strings or numbers.
+    /// Returns the kind of the entries if they are strings, bytes or numbers, rather than messages.
     fn listed_value(&self) -> Option<Kind> {
         let level = self.levels.last()?;
         let mut fields = self.messages[level.message].fields.iter();
@@ -192,7 +196,8 @@ impl MarkBuilder {
         (!matches!(kind, Kind::Message(_))).then_some(kind)
     }
 
-    /// Notes the messages around the list of entries, and returns the type of an entry.
+    /// Records the messages that enclose the list of entries, and returns the type of an entry.
+    /// Entries that are not messages get a placeholder type without fields.
     fn find_list(&mut self, shape: &Shape) -> Result<usize, PlanError> {
         if shape.around.len() >= MAX_LEVELS {
             return Err(PlanError::DeepList { bound: MAX_LEVELS });
@@ -247,8 +252,9 @@ impl MarkBuilder {
         }
     }
 
-    /// Marks the request's fields that have no place in a batch of another method: a call that
-    /// has one of them goes alone.
+    /// Marks each of the request's fields that is neither lifted into the entry nor shared with the
+    /// other method's request. A batch has no place for such a field, so a call that sets it is
+    /// sent unbatched. Lifted fields are not listed in the request's type, so they need no check.
     fn nowhere(&mut self, wrap: &Wrap, alone_if: &mut Vec<(String, FieldState)>) {
         let fields = self.messages[self.request].fields.iter();
         for (field, mark) in fields.zip(&mut self.marks[self.request]) {
@@ -285,7 +291,8 @@ impl MarkBuilder {
             })
     }
 
-    /// The type that a message field holds. If other places use it too, it is copied first.
+    /// Returns the type of a message field. Unless that type is already a private copy, it is
+    /// copied first, so that marks affect only this field.
     fn enter(&mut self, message: usize, index: usize) -> Result<usize, PlanError> {
         let Kind::Message(within) = self.messages[message].fields[index].kind else {
             return Err(PlanError::NotAMessage {
@@ -301,7 +308,8 @@ impl MarkBuilder {
         Ok(own)
     }
 
-    /// Follows `path`, which starts at the type `from`: the request or the entry.
+    /// Follows `path` from the type `from`, which is the request or the entry, and returns the
+    /// field at its end.
     fn walk(&mut self, from: usize, path: &[u32]) -> Result<Place, PlanError> {
         let (mut message, mut names, mut many) = (from, Vec::new(), false);
         let mut steps = Vec::with_capacity(path.len());
@@ -337,8 +345,8 @@ impl MarkBuilder {
         })
     }
 
-    /// Keeps a request out of batches if the last field of `steps` is empty. That is also so if
-    /// a message that should hold it is missing, but not if a list of such messages is.
+    /// Marks `steps` so that a request is sent unbatched if the last field is empty. A missing
+    /// singular message on the path counts as empty too, but an empty list of messages does not.
     fn expect(&mut self, steps: &[(usize, usize)]) {
         for (step, &(message, index)) in steps.iter().enumerate() {
             let is_list = self.messages[message].fields[index].repeated;
@@ -346,7 +354,8 @@ impl MarkBuilder {
         }
     }
 
-    /// The slot in which a scan remembers the value of a field.
+    /// Returns the slot in which a scan records the position of a field's value, and assigns a slot
+    /// if the field has none.
     fn remember(&mut self, message: usize, index: usize) -> Result<u8, PlanError> {
         if let Kind::Message(_) | Kind::Group = self.messages[message].fields[index].kind {
             return Err(self.not_one_value(message, index));

@@ -1,5 +1,5 @@
-//! A message type as a scan uses it: fields are found by number, what must be present is a set
-//! of bits, and each field says what to note of its values.
+//! A message type in the form that the scan uses. Fields are looked up by number, the required
+//! fields form a bit set, and each field has a mark that says what the scan does with it.
 
 use super::{
     error::PlanError,
@@ -7,14 +7,14 @@ use super::{
 };
 use crate::wire::encoding::Kind;
 
-/// What a scan notes of a field's values.
+/// The extra actions that a scan takes for a field.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Mark {
-    /// A request that has this field goes alone.
+    /// A request that has this field is sent unbatched.
     pub(crate) alone: bool,
-    /// A request in which this field is empty goes alone.
+    /// A request in which this field is absent or empty is sent unbatched.
     pub(crate) expected: bool,
-    /// The slot in which the value's place is remembered, plus one; 0 if it is not remembered.
+    /// One plus the slot in which the scan records the value's position, or 0 if it records none.
     pub(crate) slot: u8,
 }
 
@@ -22,27 +22,28 @@ pub(crate) struct Mark {
 #[derive(Debug)]
 pub(crate) struct KnownField {
     pub(crate) field: Field,
-    /// The bits that are set once the field is present.
+    /// The bits that the scan sets once the field is present.
     pub(crate) there: u64,
-    /// The bits that are set as long as its value is not the default.
+    /// The bits that the scan sets while the field's latest value is not the default.
     pub(crate) filled: u64,
     pub(crate) mark: Mark,
 }
 
-/// A message type with its look-up and its required fields as a bit set.
+/// A message type, with a look-up by field number, and its required fields as a bit set.
 #[derive(Debug)]
 pub(crate) struct MessageType {
     pub(crate) name: String,
     pub(crate) fields: Vec<KnownField>,
-    /// From a field's number to its index in `fields`.
+    /// Maps a field's number to its index in `fields`.
     pub(crate) by_number: Table<usize>,
     pub(crate) required: u64,
-    /// The bits of fields that keep a request out of batches if they are empty.
+    /// The bits of the fields that must not be empty for a request to be batched.
     expected: u64,
 }
 
 impl MessageType {
-    /// Fails if a number occurs twice, or if more is required than there are bits.
+    /// Builds the type from `message` and one mark for each field. Fails if a field number occurs
+    /// twice, or if the required and expected fields need more than 64 bits.
     pub(crate) fn new(message: Message, marks: Vec<Mark>) -> Result<Self, PlanError> {
         let Message { name, fields } = message;
         let asked = |(field, mark): (&Field, &Mark)| {
@@ -58,7 +59,7 @@ impl MessageType {
         let (mut required, mut expected) = (0_u64, 0_u64);
         let known = |(field, mark): (Field, Mark)| {
             let (mut there, mut filled) = (0, 0);
-            // Of such a field, only its presence can be required.
+            // A list or a message counts as filled as soon as it is present.
             let whole = field.repeated || matches!(field.kind, Kind::Message(_) | Kind::Group);
             let mut bit = |all: &mut u64, is_filled: bool, taken: u64| {
                 let bit = 1 << taken.count_ones();
@@ -102,7 +103,7 @@ impl MessageType {
         })
     }
 
-    /// The index of the field that has `number`.
+    /// Returns the index of the field with this `number`.
     pub(crate) fn field(&self, number: u32) -> Result<usize, PlanError> {
         let index = self.by_number.at(number).copied();
         index.ok_or_else(|| PlanError::NoField {
@@ -111,13 +112,14 @@ impl MessageType {
         })
     }
 
-    /// Whether a field that keeps a request out of batches if it is empty is not among `held`.
+    /// Returns whether an expected field is absent or empty, so that the request must be sent
+    /// unbatched. `held` has the bits that the scan has set.
     #[inline]
     pub(crate) const fn lacks_expected(&self, held: u64) -> bool {
         held & self.expected != self.expected
     }
 
-    /// The first required field that is not among `held`.
+    /// Returns the first required field whose bit is not set in `held`.
     #[inline]
     pub(crate) fn missing(&self, held: u64) -> Option<&Field> {
         if held & self.required == self.required {
@@ -129,11 +131,11 @@ impl MessageType {
     }
 }
 
-/// Marks a number in a [`Table`] for which there is no row.
+/// The value in `Table::low` for a field number that has no row.
 const ABSENT: u8 = u8::MAX;
 
-/// Rows by field number. Nearly all numbers are below 32 and are found by index; only the
-/// others need a search.
+/// A map from field numbers to values. Nearly all numbers are below 32, and are found by index. The
+/// others need a binary search.
 #[derive(Debug)]
 pub(crate) struct Table<T> {
     low: [u8; 32],
@@ -150,7 +152,7 @@ impl<T> Default for Table<T> {
 }
 
 impl<T> Table<T> {
-    /// Fails with the number that occurs twice.
+    /// Builds the table. If a field number occurs twice, returns that number as the error.
     pub(crate) fn new(mut rows: Vec<(u32, T)>) -> Result<Self, u32> {
         rows.sort_by_key(|&(number, _)| number);
         if let Some(pair) = rows.windows(2).find(|pair| pair[0].0 == pair[1].0) {

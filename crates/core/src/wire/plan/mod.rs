@@ -1,8 +1,8 @@
-//! What the hot path knows of a method: field numbers and kinds.
+//! Defines [`Plan`], the description of a method that the hot path uses: field numbers and kinds.
 //!
-//! A [`Shape`] is plain data. [`Plan::new`] checks it once and builds the look-ups, so that
-//! neither scan, merge nor split can meet a shape that contradicts itself. Names are kept for
-//! error messages and descriptions.
+//! A [`Shape`] is unchecked data. [`Plan::new`] validates it once and builds the look-up tables, so
+//! scan, merge and split can rely on a consistent shape. Names are kept only for error messages and
+//! descriptions.
 
 mod error;
 mod learned;
@@ -28,36 +28,37 @@ use self::{
 pub(super) use self::{marks::SLOTS, message_type::KnownField};
 use super::encoding::{KeyPart, Kind, varint_len};
 
-/// A checked [`Shape`], which [`Plan::scan`], [`Plan::merge`] and [`Plan::split`] go by.
+/// A validated [`Shape`], which drives [`Plan::scan`], [`Plan::merge`] and [`Plan::split`].
 #[derive(Debug)]
 pub struct Plan {
     pub(super) messages: Vec<MessageType>,
     pub(super) request: usize,
     pub(super) entry: usize,
     pub(super) batched: u32,
-    /// With the names of the messages around it.
+    /// The name of the batched field, prefixed with the names of the fields that enclose it.
     pub(super) batched_name: String,
     pub(super) takes: Takes,
     pub(super) top: Table<Role>,
-    /// The messages around the list of entries, the request first. Empty if that list is another
-    /// method's.
+    /// The messages that enclose the list of entries, starting with the request. Empty if the list
+    /// is in another method's request, or if there is no list.
     pub(super) levels: Vec<Level>,
     pub(super) wrap: Option<Wrap>,
-    /// From the number of a shared field to its number in the other method's request.
+    /// Maps a shared field's number in the caller's request to its number in the other method's
+    /// request.
     pub(super) share: Table<u32>,
     pub(super) keys: KeyUse,
     pub(super) key_parts: Vec<KeyPart>,
-    /// Slots of the values that must be equal in all entries of a batch.
+    /// The slots of the values that must be equal in all entries of a batch.
     pub(super) discriminators: Vec<u8>,
-    /// Whether a scan has to remember any value of an entry.
+    /// Whether a scan must record any of an entry's values, for a key or a discriminator.
     pub(super) remembers: bool,
     /// The maps outside the entries, if there are any.
     pub(super) maps: Option<Maps>,
     pub(super) reply: ReplyShape,
     pub(super) rules: Rules,
     pub(super) has_parts: bool,
-    /// Only for programs that call [`Plan::scan`], whose signature has no place for this. The proxy
-    /// passes its own, so its plans never change.
+    /// The learned state for programs that call [`Plan::scan`], which has no argument for it. The
+    /// proxy passes its own state to `scan_with`, so its plans never change.
     pub(super) of_program: OnceLock<Arc<Learned>>,
     fingerprint: u64,
     lift: Option<Lift>,
@@ -66,40 +67,42 @@ pub struct Plan {
     alone_if: Vec<(String, FieldState)>,
 }
 
-/// How a scan takes a request.
+/// Where a scan finds the entries of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Takes {
-    /// Its entries are in a top-level list, or it has the single form.
+    /// The request has its entries in a top-level list, or is in the single form.
     Entries,
-    /// It is an entry of another method as a whole.
+    /// The whole request is one entry: of another method, or of a read that merges equal requests.
     Whole,
     /// The whole request is an entry of another method, and some of its fields are shared with that
     /// method's request.
     WholeAndShared,
-    /// Some of its fields make an entry of another method.
+    /// Some of the request's fields form an entry of another method.
     Fields,
-    /// Its entries are in a list that lies in another message.
+    /// The request has its entries in a list within a nested message.
     Nested,
 }
 
-/// A message around the list of entries, or the request itself.
+/// The request, or a nested message that encloses the list of entries.
 #[derive(Debug)]
 pub(super) struct Level {
-    /// Its type.
+    /// The index of the message's type.
     pub(super) message: usize,
-    /// Number of its field that holds the next message, or the entries.
+    /// The number of the field that holds the next level, or the entries.
     pub(super) inner: u32,
-    /// What the names of its fields begin with, seen from the request: `writes.`, or nothing.
+    /// The path from the request to this message, as a prefix for field names, such as `writes.`.
+    /// Empty for the request.
     pub(super) path: String,
 }
 
-/// What a top-level field of a request means to a scan.
+/// The role of a request's top-level field in a scan.
 #[derive(Clone, Debug)]
 pub(super) enum Role {
-    /// Holds entries. If `alone` is set, a request that has any goes alone, as the policy
-    /// asks.
+    /// The list of entries, if they are messages. If `alone` is set, the policy requires a request
+    /// with any entry to be sent unbatched.
     Batched { alone: bool },
-    /// Holds entries that are strings, bytes or numbers. It is the request's field with this index.
+    /// The list of entries, if they are strings, bytes or numbers. Holds the field's index in the
+    /// request.
     Values(usize),
     /// A field of the single form. It becomes the entry's field with index `to`.
     Lifted {
@@ -108,14 +111,15 @@ pub(super) enum Role {
         tag_len: usize,
         name: String,
     },
-    /// A field of the single form that is a whole entry of the request's list with this index.
+    /// A field of the single form that is one whole entry. Holds the index of the request's list of
+    /// entries.
     Element(usize),
-    /// Any other field that the request's type knows. It is part of the partition.
+    /// Any other known field of the request, with its index. It is part of the partition.
     Other(usize),
 }
 
 impl Plan {
-    /// Checks `shape` and builds the look-ups.
+    /// Validates `shape`, and builds the look-up tables.
     ///
     /// # Errors
     /// If parts of the shape contradict each other.
@@ -123,7 +127,7 @@ impl Plan {
         Self::with_rules(shape, Rules::default())
     }
 
-    /// [`Plan::new`] for a method that has further `rules`.
+    /// Builds a plan as [`Plan::new`] does, for a method that has further `rules`.
     ///
     /// # Errors
     /// If parts of the shape contradict each other.
@@ -181,7 +185,8 @@ impl Plan {
             message: messages[request].name.clone(),
             number,
         })?;
-        // A partition with messages around the entries is no sequence of whole records.
+        // Maps are not sorted for `Nested`: that partition includes parts of the enclosing
+        // messages, so it is not a sequence of whole records.
         let maps = match takes {
             Takes::Whole if rules.merges_equal => Maps::of(&messages, request, None),
             Takes::Whole | Takes::Nested => None,
@@ -216,32 +221,33 @@ impl Plan {
         })
     }
 
-    /// Number of the field that holds entries.
+    /// Returns the number of the field that holds the entries.
     #[must_use]
     pub fn batched_field(&self) -> u32 {
         self.batched
     }
 
-    /// Full name of the type of the requests that are scanned.
+    /// Returns the full name of the request type that the plan scans.
     #[must_use]
     pub fn request_name(&self) -> &str {
         &self.messages[self.request].name
     }
 
-    /// Name of the field that holds entries.
+    /// Returns the name of the field that holds the entries.
     #[must_use]
     pub fn batched_name(&self) -> &str {
         &self.batched_name
     }
 
-    /// The fields of an entry.
+    /// Returns the fields of an entry.
     pub fn entry_fields(&self) -> impl Iterator<Item = &Field> {
         let fields = self.messages[self.entry].fields.iter();
         fields.map(|known| &known.field)
     }
 
-    /// The request's fields other than the one that holds entries, and those of the messages in
-    /// which that one lies. There are none if requests become entries of another method.
+    /// Returns the fields outside the entries: those of the request and of each message that
+    /// encloses the list, except for the fields that lead to the list. There are none if requests
+    /// become entries of another method.
     pub fn other_fields(&self) -> impl Iterator<Item = &Field> {
         self.levels.iter().flat_map(|level| {
             let fields = self.messages[level.message].fields.iter();
@@ -250,8 +256,8 @@ impl Plan {
         })
     }
 
-    /// The fields outside the entries that must be equal in all calls of a batch, each with the
-    /// names on the way from the request down.
+    /// Returns the dotted paths, from the request, of the fields outside the entries that must be
+    /// equal in all calls of a batch.
     pub fn shared_names(&self) -> impl Iterator<Item = String> {
         let own = self.levels.iter().flat_map(|level| {
             let fields = self.messages[level.message].fields.iter();
@@ -263,66 +269,67 @@ impl Plan {
         own.chain(shared.map(|shared| shared.name.clone()))
     }
 
-    /// The fields that together make an entry's key, each with the names on the way from the
-    /// entry down.
+    /// Returns the dotted paths, from the entry, of the fields that form an entry's key.
     #[must_use]
     pub fn entry_key(&self) -> &[String] {
         &self.key_names
     }
 
-    /// What a scan does with keys.
+    /// Returns how a scan uses the entries' keys.
     #[must_use]
     pub fn keys(&self) -> KeyUse {
         self.keys
     }
 
-    /// The fields that must be equal in all entries of a batch, each with the names on the way
-    /// from the request down.
+    /// Returns the dotted paths, from the request, of the fields that must be equal in all entries
+    /// of a batch.
     #[must_use]
     pub fn discriminators(&self) -> &[String] {
         &self.discriminator_names
     }
 
-    /// The fields that keep a request out of batches, each with the names on the way from the
-    /// request down, and the state in which it does so.
+    /// Returns the conditions under which a request is sent unbatched. Each is a field's dotted
+    /// path from the request, and the state of that field.
     #[must_use]
     pub fn alone_if(&self) -> &[(String, FieldState)] {
         &self.alone_if
     }
 
-    /// The single form that is lifted into entries, if any.
+    /// Returns the single form that is lifted into entries, if any.
     #[must_use]
     pub fn lift(&self) -> Option<&Lift> {
         self.lift.as_ref()
     }
 
-    /// How a whole request becomes an entry of another method, if it does.
+    /// Returns how a request becomes an entry of another method, if it does.
     #[must_use]
     pub fn wrap(&self) -> Option<&Wrap> {
         self.wrap.as_ref()
     }
 
-    /// Its rules beyond the shape.
+    /// Returns the rules that the plan has in addition to its shape.
     #[doc(hidden)]
     #[must_use]
     pub fn rules(&self) -> &Rules {
         &self.rules
     }
 
-    /// Whether it was made of the same shape and rules as `other`.
+    /// Returns whether this plan was built from the same shape and rules as `other`.
     #[doc(hidden)]
     #[must_use]
     pub const fn is_like(&self, other: &Self) -> bool {
         self.fingerprint == other.fingerprint
     }
 
-    /// What is done with a reply.
+    /// Returns how a batch's reply is checked and split.
     #[must_use]
     pub fn reply(&self) -> &ReplyShape {
         &self.reply
     }
 }
 
+/// Builds the table of the roles of a request's top-level fields, including those of the single
+/// form.
 fn top_level(
     request: &MessageType,
     batched: Option<u32>,

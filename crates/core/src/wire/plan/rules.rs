@@ -1,175 +1,196 @@
-//! Rules beyond a [`Shape`](super::Shape): how parts are matched with entries, where a reply
-//! reports errors, and where a request holds rows. The policy loader fills them; they are not a
-//! stable interface.
+//! The rules that a plan has in addition to its [`Shape`](super::Shape): how parts are matched with
+//! entries, where a reply reports errors, and where a request holds rows. The policy loader fills
+//! them in. They are not a stable interface.
+//!
+//! A *running release* is a version of the upstream service that currently answers reflection;
+//! during a rollout there are several.
 
 use bytes::BytesMut;
 
 use super::{shape::StatusShape, table::Table};
 use crate::wire::encoding::{Kind, Path, ValueType, WireType, put_len, put_tag};
 
-/// What [`Plan::with_rules`](super::Plan::with_rules) adds to a plan.
+/// The additional rules that [`Plan::with_rules`](super::Plan::with_rules) takes.
 #[derive(Clone, Debug, Default)]
 pub struct Rules {
-    /// The method changes nothing, so equal entries are sent once and a call may be sent again.
+    /// The method changes nothing, so equal entries may be sent only once, and a call may be
+    /// resent.
     pub read: bool,
-    /// The read has no entries: calls with equal requests share one copy of the request.
+    /// The method is a read without a list of entries. Calls with equal requests share one upstream
+    /// request.
     pub merges_equal: bool,
-    /// No descriptor says that the method is unary.
+    /// No descriptor confirms that the method is unary.
     pub may_stream: bool,
-    /// Equal entries of a read are all sent, since the upstream may count them.
+    /// A read's equal entries are not deduplicated, since the upstream may count them.
     pub keeps_equal: bool,
-    /// Fields of the reply whose names say that there is more, such as the token of a next page.
+    /// The reply's fields whose names suggest that it is incomplete, such as the token of a next
+    /// page.
     pub more: Vec<Path>,
-    /// Its other fields that the policy does not account for.
+    /// The reply's other fields that the policy does not account for. If a reply lacks parts, one
+    /// of these may also mean that it is incomplete.
     pub unexplained: Vec<Path>,
-    /// The fields of an entry by which the calls of a batch are sorted, if they are.
+    /// The entry's fields by which the calls of a batch are sorted. Empty if they are not sorted.
     pub sort_by: Vec<Path>,
     /// How parts are matched with entries.
     pub matching: Matching,
-    /// The key of `matching` is a guess, which single calls have to confirm.
+    /// The key in `matching` is a guess, which single calls have to confirm.
     pub is_inferred: bool,
-    /// Parts usually follow the order of the entries, so that key only has to show when they do not.
+    /// Parts usually follow the order of the entries, so the key in `matching` is needed only when
+    /// a part has moved.
     pub is_in_order: bool,
-    /// The upstream applies and answers the entries of one key in their order, so they may share a batch.
+    /// The upstream applies and answers entries with the same key in order, so such entries may
+    /// share a batch.
     pub is_sequential: bool,
-    /// How entries and parts are encoded, if they are numbers.
+    /// The wire type of an entry, if entries are numbers.
     pub entry_numbers: Option<WireType>,
-    /// See `entry_numbers`.
+    /// The wire type of a part, if parts are numbers.
     pub part_numbers: Option<WireType>,
-    /// The single form of the same method has its whole entry in one field.
+    /// The method's single form holds its whole entry in one field.
     pub lifts_element: bool,
-    /// The upstream answers the single form as it does a list of one, so only merged calls are lifted.
+    /// The upstream treats the single form like a list of one entry, so a call is lifted only if it
+    /// is merged.
     pub takes_both_forms: bool,
-    /// A field that only names a call.
+    /// The top-level field that holds a call id, if any.
     pub call_id: Option<CallId>,
-    /// A field that only names a call, and lies in a nested message or in a oneof.
+    /// The field that holds a call id, if it is in a nested message or in a oneof.
     pub nested_call_id: Option<NestedCallId>,
-    /// The message of another method's request that holds the entries and the shared fields, unless
-    /// that request itself does.
+    /// The nested message of the other method's request that holds the entries and the shared
+    /// fields. `None` if they are at the top level.
     pub entries_holder: Option<Path>,
-    /// The message of a reply that holds the list of parts, unless the reply itself does.
+    /// The nested message of the reply that holds the list of parts. `None` if the list is at the
+    /// top level.
     pub parts_holder: Option<Path>,
-    /// The reply of the callers' own method is of the same type as a part.
+    /// The reply of the callers' own method has the same type as a part.
     pub own_reply_is_part: bool,
-    /// The fields that the descriptors know, where others may not reach callers.
+    /// The reply's fields that the descriptors define, for the places where unknown fields might
+    /// not reach the callers.
     pub known: KnownFields,
-    /// How some reads are compared with single calls, if they are.
+    /// How a sample of batched reads is compared with unbatched calls. `None` if the method is not
+    /// audited.
     pub audit: Option<Audit>,
-    /// The rows are those of a model's tensors.
+    /// The rows in `table` belong to the tensors of an inference model.
     pub has_models: bool,
-    /// The entry's field that ferry fills with an id, and its wire type.
+    /// The number and wire type of the entry's field that ferry fills with a generated id.
     pub generated_id: Option<(u32, WireType)>,
-    /// What the caller of an entry without a part gets; `None` for the default.
+    /// The result for a caller whose entry has no part. `None` selects the default.
     pub missing: Option<Missing>,
     /// The parts are the values of a map.
     pub is_map: bool,
-    /// The number and name of the field of a caller's reply that takes its part, if any does.
+    /// The number and name of the field in a caller's reply that receives the part. `None` if the
+    /// part is not wrapped in a field.
     pub part_field: Option<(u32, String)>,
-    /// Where a caller of the same method's single form gets its part, if not in the list.
+    /// The field in which a legacy client receives its part, if it does not read the list of parts.
     pub legacy_reply: Option<LegacyReply>,
-    /// A field that seems to answer such callers, and that no batch fills. It only decides advice.
+    /// A reply field that seems to be meant for legacy clients, and that stays empty for a batched
+    /// call. Used only for advice.
     pub old_reply: Option<OldReply>,
-    /// The fields of a batch's reply that could fill those that callers lack, as pairs of names, for advice.
+    /// Fields that `reply.fill` could supply, as pairs of names: the field in the batch's reply,
+    /// and the field that callers lack. Used only for advice.
     pub fillable: Vec<(String, String)>,
     /// How the reply is streamed, if it is.
     pub stream: Option<Stream>,
-    /// Where a part reports that its entry failed.
+    /// The fields in which a part reports that its entry failed.
     pub statuses: Vec<StatusRule>,
-    /// Fields of a read's parts that look like errors, and that callers get as they are.
+    /// Fields of a read's parts that look like errors, but are passed to callers unchanged.
     pub passed_statuses: Vec<StatusRule>,
-    /// Lists of statuses beside the parts.
+    /// The reply's lists of per-entry statuses, which are separate from the parts.
     pub status_lists: Vec<StatusList>,
-    /// Where a reply reports that the whole batch failed.
+    /// The fields in which a reply reports that the whole batch failed.
     pub errors: Vec<ErrorRule>,
-    /// Where it reports that some of its entries failed.
+    /// The fields in which a reply reports that some of its entries failed.
     pub summaries: Vec<Summary>,
-    /// Numbers beside the parts that must agree with them.
+    /// The counts in a reply that must agree with its parts.
     pub tallies: Vec<Tally>,
-    /// Fields by which a part shows its caller a failure. They only account for `summaries`.
+    /// The fields in which a part reports a failure to its caller. They fail no call, but count as
+    /// failures when `summaries` and `tallies` are checked.
     pub part_errors: Vec<StatusRule>,
-    /// Fields that may report failures, and that neither ferry nor a caller reads.
+    /// The names of fields that may report failures, but that neither ferry nor a caller reads.
     pub unread_errors: Vec<String>,
-    /// Numbers of `grpc-status` beyond the standard ones after which a batch is bisected.
+    /// Non-standard values of `grpc-status` after which a batch is bisected.
     pub bisect_codes: Vec<i32>,
-    /// The methods whose rules have given this one its handling of errors, for descriptions.
+    /// The methods from whose rules this method inherited its error handling, for descriptions.
     pub inherited_from: Vec<String>,
     /// Errors after which the calls of a batch are forwarded one by one.
     pub unbatch_on: Vec<Unbatch>,
-    /// The rows of requests and replies, if they lie in columns or tensors.
+    /// The layout of the rows in requests and replies, if they are stored in columns or tensors.
     pub table: Option<Table>,
-    /// The bound of a reply is the default, which grows with the number of calls.
+    /// The policy sets no size limit for a reply. The default limit applies, which grows with the
+    /// number of calls in the batch.
     pub has_default_bound: bool,
-    /// A request that cannot be read is forwarded, and not refused.
+    /// A request that cannot be read is sent unbatched instead of being rejected.
     pub forwards_unreadable: bool,
-    /// A request that is larger than the method's bound is forwarded, and not refused.
+    /// A request that exceeds the method's size limit is sent unbatched instead of being rejected.
     pub forwards_oversized: bool,
-    /// The method saves offsets, of which ferry's store refuses calls that expand too much.
+    /// The method is `SaveOffsetData`. ferry's store rejects calls to it whose offsets expand too
+    /// much.
     pub saves_offsets: bool,
-    /// The callers' own method, if batches go to another.
+    /// The path of the callers' own method, if batches go to another method.
     pub own_path: Option<String>,
-    /// The callers' own method, if a batch of one call is always sent there unchanged.
+    /// The path of the callers' own method, if a batch of one is normally sent there unchanged.
     pub lone_path: Option<String>,
-    /// What `ferry check` warns of.
+    /// The warnings that `ferry check` prints for the method.
     pub warnings: Vec<String>,
 }
 
-/// The singular field beside the list of parts, in which old clients read their answer.
+/// The singular field beside the list of parts, from which legacy clients read their answer.
 #[derive(Clone, Debug)]
 pub struct LegacyReply {
-    /// Its number.
+    /// The field's number.
     pub number: u32,
-    /// Its name, for descriptions.
+    /// The field's name, for descriptions.
     pub name: String,
-    /// Old clients look for a failure in that field, so a failed part does not end their call.
+    /// Legacy clients look for a failure in this field, so a failed part is passed to them instead
+    /// of becoming a gRPC status.
     pub keeps_failures: bool,
 }
 
-/// The name of a reply's field that seems to be only for old clients.
+/// The name of a reply field that seems to be meant only for legacy clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OldReply {
-    /// It has the type of a part, so it could be the [`LegacyReply`].
+    /// The field has the type of a part, so it could be the [`LegacyReply`].
     Singular(String),
-    /// No rule can fill it.
+    /// No rule can fill the field. The names of several such fields are joined by commas.
     Unmappable(String),
 }
 
-/// The numbers of a string that only names a call, such as `request_id`.
+/// The field numbers of a call id: a top-level string that only names a call, such as `request_id`.
 #[derive(Clone, Copy, Debug)]
 pub struct CallId {
-    /// In a caller's request.
+    /// The number in a caller's request.
     pub request: u32,
-    /// In the request of a batch, if that has it.
+    /// The number in a batch's request, if that request has the field.
     pub batch: Option<u32>,
-    /// In a caller's reply, if that has it.
+    /// The number in a caller's reply, if that reply has the field.
     pub reply: Option<u32>,
 }
 
-/// The paths to a string that only names a call, such as `header.request_id`.
+/// The paths to a call id that is nested or in a oneof, such as `header.request_id`.
 #[derive(Clone, Debug)]
 pub struct NestedCallId {
-    /// In a caller's request.
+    /// The path in a caller's request.
     pub request: Path,
-    /// In the request of a batch, if that has it.
+    /// The path in a batch's request, if that request has the field.
     pub batch: Option<Path>,
-    /// In a caller's reply, if that has it.
+    /// The path in a caller's reply, if that reply has the field.
     pub reply: Option<Path>,
 }
 
 impl Rules {
-    /// Whether requests have a field that only names their call.
+    /// Returns whether requests have a field with a call id.
     #[must_use]
     pub const fn has_call_id(&self) -> bool {
         self.call_id.is_some() || self.nested_call_id.is_some()
     }
 
-    /// Whether a reply can say which of its entries failed.
+    /// Returns whether a reply can report which of its entries failed.
     #[must_use]
     pub const fn has_entry_errors(&self) -> bool {
         !(self.statuses.is_empty() && self.status_lists.is_empty() && self.part_errors.is_empty())
     }
 
-    /// Whether a caller that sent a list gets its reply without a `missing` part. Where old clients have
-    /// a field of their own, a status is only for them.
+    /// Returns whether a caller that sent a list gets its reply with a missing part left out,
+    /// rather than an error. If legacy clients have their own reply field, `Missing::Status`
+    /// applies only to them.
     pub(crate) const fn omits_from_list(&self, missing: Option<Missing>) -> bool {
         match missing {
             None | Some(Missing::Empty) => true,
@@ -178,61 +199,69 @@ impl Rules {
         }
     }
 
-    /// How an element of the list of parts is encoded.
+    /// Returns the wire type of an element in the list of parts.
     pub(crate) fn part_wire(&self) -> WireType {
         self.part_numbers
             .filter(|_| !self.is_map)
             .unwrap_or(WireType::Len)
     }
 
-    /// Whether equal entries of a batch are sent once.
+    /// Returns whether equal entries of a batch are sent only once.
     pub const fn deduplicates(&self) -> bool {
         self.read && !self.keeps_equal
     }
 }
 
-/// Field numbers at the levels of a reply; `None` where callers get all fields.
+/// The field numbers that the descriptors define at each level of a reply. They reveal unknown
+/// fields, which callers would lose or misread. `None` means that callers get all fields of that
+/// level.
 #[derive(Clone, Debug, Default)]
 pub struct KnownFields {
-    /// Of the batch's reply.
+    /// The fields of the message that holds the list of parts.
     pub reply: Option<Vec<u32>>,
-    /// Of each message around the one that holds the parts.
+    /// The path and the fields of each message that encloses the holder of the parts.
     pub around: Vec<(Path, Vec<u32>)>,
-    /// Of the element from which a part is unwrapped.
+    /// The fields of the list element from which a part is unwrapped.
     pub element: Option<Vec<u32>>,
-    /// Of a part that is renumbered.
+    /// The fields of a part that is renumbered.
     pub part: Option<Vec<u32>>,
-    /// Of each message that all callers get a copy of, from the reply down to the one that holds the parts.
+    /// The path and the fields of each message that is copied to all callers, from the reply down
+    /// to the holder of the parts.
     pub copied: Vec<(Path, Vec<u32>)>,
-    /// Callers read that copy as another type, in which any other number may mean something else.
+    /// Callers read the copy as another message type, in which an unknown field number may mean
+    /// something else.
     pub is_copy_retyped: bool,
-    /// The top-level fields that are removed from such a copy.
+    /// The top-level fields that are removed from the copy.
     pub dropped: Vec<u32>,
     /// The dropped fields that count entries.
     pub counts: Vec<Count>,
 }
 
-/// A number of entries in a batch's reply that no caller gets. It must show that all have succeeded.
+/// A count of entries in a batch's reply, which no caller receives. The reply is in doubt unless
+/// the count shows that all entries succeeded.
 #[derive(Clone, Debug)]
 pub struct Count {
-    /// Where the reply has it.
+    /// The path to the count in the reply.
     pub at: Path,
-    /// It must be 0, and not the number of entries.
+    /// The field counts failures, so it must be 0. Otherwise it must equal the number of entries.
     pub is_of_failures: bool,
-    /// Its absence does not mean 0: the field is optional, or a running release lacks it.
+    /// An absent field does not mean 0, because the field is optional or a running release lacks
+    /// it.
     pub may_be_absent: bool,
-    /// A running release encodes no 0, since its field is not optional.
+    /// A running release omits the field when it is 0, because the field is not optional in that
+    /// release.
     pub omits_zero: bool,
 }
 
-/// A number beside the parts of a write's reply that sums them up.
+/// A count in a write's reply that must agree with the reply's parts.
 #[derive(Clone, Debug)]
 pub struct Tally {
-    /// Where the reply has it.
+    /// The path to the count in the reply.
     pub at: Path,
-    /// The entries that it counts.
+    /// Which entries are counted.
     pub of: Tallied,
-    /// Its absence does not mean 0: the field is optional, or a running release lacks it.
+    /// An absent field does not mean 0, because the field is optional or a running release lacks
+    /// it.
     pub may_be_absent: bool,
 }
 
@@ -241,45 +270,46 @@ pub struct Tally {
 pub enum Tallied {
     /// The stored entries.
     Stored,
-    /// The refused entries.
+    /// The entries that failed.
     Failed,
-    /// The stored entries, or else all entries.
+    /// Either the stored entries or all entries. Both counts are accepted.
     Processed,
 }
 
-/// What may differ between a batched answer and a single one.
+/// The differences that an audit allows between a batched answer and an unbatched one.
 #[derive(Clone, Debug, Default)]
 pub struct Audit {
     /// Fields that are not compared.
     pub ignore: Vec<String>,
-    /// The relative difference of floats.
+    /// The maximum relative difference between floats.
     pub tolerance: f64,
 }
 
-/// An error with which the upstream refuses a batch, although it may take each of its calls.
+/// An error with which the upstream rejects a batch, although it may accept each of the calls on
+/// its own.
 #[derive(Clone, Debug)]
 pub struct Unbatch {
-    /// A part of the error's message.
+    /// A substring of the error's message.
     pub message: String,
-    /// The bound of later batches that it lowers.
+    /// The bound on later batches that this error lowers, if any.
     pub lower: Option<Bound>,
 }
 
 /// A bound of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bound {
-    /// Its number of entries.
+    /// The number of entries.
     Entries,
-    /// Its size.
+    /// The size in bytes.
     Bytes,
 }
 
 /// How the elements of a list in the reply are matched with entries.
 #[derive(Clone, Debug)]
 pub enum Matching {
-    /// By position, unless one of these keys shows that a part belongs to another entry.
+    /// By position, unless one of these clues shows that a part belongs to another entry.
     Position(Vec<Clue>),
-    /// By these fields together.
+    /// By the key that these fields form together.
     Key(Vec<KeyPair>),
     /// By this field of an element, which holds the position of its entry.
     Index(Path),
@@ -294,38 +324,40 @@ impl Default for Matching {
 /// A value that an entry and its part both have.
 #[derive(Clone, Debug)]
 pub struct KeyPair {
-    /// Where the entry has it.
+    /// The path to the value in the entry.
     pub entry: Path,
-    /// Where the part has it.
+    /// The path to the value in the part.
     pub part: Path,
 }
 
-/// A field that entry and part have in common, although the policy does not match by it.
+/// A field that an entry and its part have in common, although the policy does not match by it. It
+/// may reveal that parts are out of order.
 #[derive(Clone, Debug)]
 pub struct Clue {
-    /// The field.
+    /// The field's paths in the entry and in the part.
     pub key: KeyPair,
-    /// Whether it is known to identify an entry. Any other field may hold a result, and counts
-    /// only while replies do nothing but repeat it.
+    /// Whether the field is taken to identify an entry, by its name or by the policy. Any other
+    /// field may hold a result, and serves as a key only if the parts merely repeat the entries'
+    /// values.
     pub identifies: bool,
-    /// Whether it is all that an entry has, so that entries with equal keys are equal.
+    /// Whether the field is the entry's only content, so that entries with equal keys are equal.
     pub is_whole_entry: bool,
 }
 
-/// What the caller of an entry without a part gets.
+/// The result for a caller whose entry has no part in the reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Missing {
-    /// This gRPC status.
+    /// A gRPC status with this code.
     Status(i32),
     /// A reply without the part.
     Empty,
-    /// The upstream's answer to the caller's own call.
+    /// The upstream's answer to the caller's own call, which ferry resends unbatched.
     Alone,
     /// An error: the reply should have had a part.
     Unmatched,
 }
 
-/// How the messages of a streamed reply make one.
+/// How the messages of a streamed reply are combined into one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stream {
     /// Each message has a list of parts.
@@ -335,11 +367,11 @@ pub enum Stream {
 }
 
 impl Stream {
-    /// The field in which the messages of a stream of parts are gathered.
+    /// The number of the repeated field in which a stream of parts is collected.
     pub const PARTS: u32 = 1;
 
-    /// Appends a `message` of the stream to those before it. Encoded messages that follow each
-    /// other are one message, whose lists have the elements of all.
+    /// Appends one `message` of the stream to `all`. Concatenated protobuf messages decode as one
+    /// message, whose lists have the elements of all of them.
     pub fn append(self, message: &[u8], all: &mut BytesMut) {
         if self == Self::Parts {
             put_tag(all, Self::PARTS, WireType::Len);
@@ -349,35 +381,37 @@ impl Stream {
     }
 }
 
-/// How to read a status of the service's own type.
+/// Describes how to read a status of the service's own type.
 #[derive(Clone, Debug, Default)]
 pub struct StatusRule {
-    /// The message that holds the other paths. If it is absent, nothing failed.
+    /// The path to the status, from which `codes` and `message` start. If the status is absent,
+    /// nothing failed.
     pub at: Path,
-    /// Its codes. The first one that is not in `ok` is the status's code.
+    /// The paths to the status's codes. The first code that is not in `ok` is reported.
     pub codes: Vec<Path>,
-    /// Its text.
+    /// The path to the status's text.
     pub message: Option<Path>,
-    /// The number of its details, if it is encoded like `google.rpc.Status`.
+    /// The field number of the status's details, if it is encoded like `google.rpc.Status`.
     pub details: Option<u32>,
     /// The codes that mean success.
     pub ok: Vec<i64>,
-    /// What shows a failure, apart from its codes.
+    /// The sign of a failure, other than a code.
     pub fails: Fails,
-    /// Nothing failed if there are such codes and all of them say so. Their paths begin where `at` does.
+    /// Codes that overrule a failure: if there are any, and all of them report success, nothing
+    /// failed. Their paths start from the same message as `at`.
     pub overruled_by: Vec<SuccessCode>,
-    /// The gRPC code for each of the service's.
+    /// Pairs of a service's code and the gRPC code that it maps to.
     pub mapped: Vec<(i64, i32)>,
-    /// The gRPC code for any other; `None` to keep the number.
+    /// The gRPC code for a code that is not in `mapped`. `None` keeps the service's number.
     pub otherwise: Option<i32>,
 }
 
-/// A code that overrules the text of an error.
+/// A code whose report of success overrules an error's text.
 #[derive(Clone, Debug)]
 pub struct SuccessCode {
-    /// Where it is.
+    /// The path to the code.
     pub at: Path,
-    /// The numbers that mean success. A text is read by its words instead.
+    /// The numbers that mean success. A code that is a string is judged by its words instead.
     pub ok: Vec<i64>,
 }
 
@@ -394,66 +428,70 @@ impl From<StatusShape> for StatusRule {
     }
 }
 
-/// What shows that a status is a failure, if none of its codes does.
+/// The sign by which a status is a failure, although none of its codes reports one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Fails {
-    /// Nothing else.
+    /// None: only the codes can report a failure.
     #[default]
     ByCode,
-    /// It is a text with a word such as "error".
+    /// The status is a text with a word such as "error".
     ByWords,
-    /// It is a text with a word such as "error", or with the word "declined".
+    /// The status is a text with a word such as "error", or with the word "declined".
     ByOutcome,
-    /// It is not empty, and its text is none such as "OK".
+    /// The status is not empty, and its text is not a report of success such as "OK".
     IfFilled,
-    /// It is there.
+    /// The status is present.
     IfPresent,
 }
 
-/// A list of statuses for single entries.
+/// A list in the reply whose elements are the statuses of individual entries.
 #[derive(Clone, Debug)]
 pub struct StatusList {
-    /// The message of the reply that holds it; `None` if it lies beside the parts.
+    /// The path to the message that holds the list. `None` if the list is beside the parts.
     pub holder: Option<Path>,
-    /// Its number in that message.
+    /// The list's field number in that message.
     pub number: u32,
-    /// Its name, for errors and descriptions.
+    /// The list's name, for errors and descriptions.
     pub name: String,
-    /// How its elements are encoded.
+    /// The wire type of an element.
     pub wire: WireType,
-    /// Whose status an element is. By position, there must be one for each entry or part.
+    /// How elements are matched with entries. To match by position, there must be one element for
+    /// each entry or each part.
     pub matching: Matching,
     /// How to read an element.
     pub status: StatusRule,
 }
 
-/// A flag, a count or the like that sums up the failures of single entries.
+/// A field of the reply, such as a flag or a count, that summarizes the failures of individual
+/// entries.
 #[derive(Clone, Debug)]
 pub struct Summary {
-    /// How to read it, and what callers get if the parts do not account for it. The first of its
-    /// codes under `ok` is its value where nothing failed.
+    /// How to read the summary, and the error that callers get if the parts do not account for it.
+    /// The first code in its status's `ok` is the field's value when nothing failed.
     pub error: ErrorRule,
-    /// It is the number of failures.
+    /// Whether the summary is the number of failures.
     pub is_count: bool,
-    /// Whether calls fail if the parts do not account for it.
+    /// Whether calls fail if the summary reports more failures than the parts do.
     pub fails_calls: bool,
-    /// Where a part may show a result that it counts, such as a declined payment.
+    /// The fields in which a part may report a negative result that the summary counts, such as a
+    /// declined payment.
     pub refusals: Vec<StatusRule>,
-    /// Where a caller's reply has it, if callers get it.
+    /// The path to the summary in a caller's reply, if callers receive it.
     pub in_own_reply: Option<Path>,
 }
 
-/// An error of the whole batch inside an OK reply.
+/// A field by which a reply with the gRPC status OK reports that the whole batch failed.
 #[derive(Clone, Debug, Default)]
 pub struct ErrorRule {
     /// The field's name, for descriptions.
     pub name: String,
-    /// The numbers of the fields that lead to it, outermost first.
+    /// The field numbers that lead to the field, outermost first.
     pub numbers: Vec<u32>,
-    /// How to read it from the reply.
+    /// How to read the error from the reply.
     pub status: StatusRule,
-    /// Callers get the field in their replies, as in a direct call, and not a gRPC status.
+    /// Callers receive the field in their replies, as in a direct call, instead of a gRPC status.
     pub is_copied: bool,
-    /// The service's codes after which the batch is bisected: all of them if the list is empty.
+    /// The service's codes after which the batch is bisected. An empty list means all codes, and
+    /// `None` means none.
     pub bisect: Option<Vec<i64>>,
 }

@@ -1,7 +1,7 @@
-//! A method as its policy describes it: plain data that has not been checked yet.
+//! Defines [`Shape`], the unchecked description of a method's request and reply.
 //!
-//! Whoever has the descriptors (the policy loader, or a library's user by hand) fills a
-//! [`Shape`], and [`Plan::new`](super::Plan::new) judges it.
+//! The policy loader fills in a shape from the service's descriptors, and a user of the library can
+//! write one by hand. [`Plan::new`](super::Plan::new) validates it.
 
 use std::sync::Arc;
 
@@ -10,44 +10,45 @@ use crate::wire::encoding::Kind;
 /// A method's requests and replies as the policy describes them.
 #[derive(Clone, Debug, Default)]
 pub struct Shape {
-    /// Every message type that can be reached. Fields refer to them by index.
+    /// All message types that are reachable from the request. Fields refer to them by index.
     pub messages: Vec<Message>,
     /// The type of the request that callers send, as an index into `messages`.
     pub request: usize,
-    /// Number of the repeated field that holds entries: messages, strings or bytes. The field is
-    /// the request's own or, with [`Shape::wrap`], the other method's.
+    /// The number of the repeated field that holds the entries: messages, strings or bytes. The
+    /// field belongs to the callers' request or, with [`Shape::wrap`], to the other method's
+    /// request.
     pub batched_field: u32,
-    /// Numbers of the messages in which that field lies, outermost first. Empty if it is a
-    /// top-level field.
+    /// The field numbers of the nested messages that enclose the batched field, outermost first.
+    /// Empty if the batched field is at the top level.
     pub around: Vec<u32>,
-    /// The older single form that is served on the same path, if any. With [`Shape::wrap`], the
-    /// caller's request itself.
+    /// The older single form that is served on the same path, if any. With [`Shape::wrap`], this
+    /// describes the fields of the caller's request that form an entry.
     pub lift: Option<Lift>,
     /// How requests become entries of another method, if they do.
     pub wrap: Option<Wrap>,
-    /// The fields that together make an entry's key; may be empty. Each is a path of numbers
-    /// from the entry down.
+    /// The fields that form an entry's key, each as a path of field numbers from the entry. May be
+    /// empty.
     pub entry_key: Vec<Vec<u32>>,
-    /// What a scan does with the keys.
+    /// How a scan uses the keys.
     pub keys: KeyUse,
-    /// Fields that must be equal in all entries of a batch. Each is a path of numbers from the
-    /// request down.
+    /// The fields that must be equal in all entries of a batch, each as a path of field numbers
+    /// from the request.
     pub discriminators: Vec<Vec<u32>>,
-    /// What keeps a request out of batches.
+    /// The conditions under which a request is sent unbatched.
     pub alone_if: Vec<Condition>,
-    /// What is done with the reply.
+    /// How a batch's reply is checked and split.
     pub reply: ReplyShape,
 }
 
-/// What a scan does with the keys of entries.
+/// How a scan uses the keys of entries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum KeyUse {
-    /// Nothing.
+    /// Ignores the keys.
     #[default]
     Ignore,
-    /// Notes their hashes.
+    /// Records the keys' hashes.
     Note,
-    /// Notes their hashes. A request in which one occurs twice goes alone.
+    /// Records the keys' hashes. A request with a duplicate key is sent unbatched.
     Distinct,
 }
 
@@ -55,111 +56,117 @@ pub enum KeyUse {
 /// [`Shape::lift`] names.
 #[derive(Clone, Debug, Default)]
 pub struct Wrap {
-    /// Full name of that method's request, for descriptions.
+    /// The full name of the other method's request, for descriptions.
     pub request: String,
-    /// Name of the field of that request that holds entries.
+    /// The name of the field that holds the entries in the other method's request.
     pub batched: String,
-    /// The entry's field that holds the request. `None` if the request itself is the entry.
+    /// The number and name of the entry's field that holds the caller's request. `None` if the
+    /// request itself is the entry.
     pub field: Option<(u32, String)>,
-    /// What an entry is, if it is made of some of the request's fields.
+    /// The type of an entry, if it is built from some of the request's fields.
     pub entry: Option<Made>,
     /// Fields of the caller's request that the other method's request has too. They must be
     /// equal within a batch, and are written once.
     pub share: Vec<SharedField>,
-    /// Names of the other method's fields that nothing fills, for descriptions.
+    /// The names of the other method's fields that stay unset, for descriptions.
     pub empty: Vec<String>,
-    /// Fields of the caller's request that become an entry's, of which only one can be told absent
-    /// when it is 0 or empty: their names in both, for descriptions.
+    /// The lifted fields that have explicit presence in only one of the caller's request and the
+    /// entry, so that the other cannot distinguish an absent value from 0 or an empty one. Each
+    /// pair has the field's name in the request and in the entry, for descriptions.
     pub unlike: Vec<(String, String)>,
 }
 
-/// An entry that is made of some of a request's fields.
+/// The type of an entry that is built from some of a request's fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Made {
     /// A message of this type, as an index into [`Shape::messages`].
     Message(usize),
-    /// The value of a single field. The type that this is the index of has only that field.
+    /// The value of a single field. Holds the index of a message type that has only that field.
     Value(usize),
 }
 
 /// A field of a caller's request that the other method's request has too.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SharedField {
-    /// Its number in the caller's request.
+    /// The field's number in the caller's request.
     pub from: u32,
-    /// Its name there, for descriptions.
+    /// The field's name in the caller's request, for descriptions.
     pub name: String,
-    /// Its number in the other method's request.
+    /// The field's number in the other method's request.
     pub to: u32,
-    /// Its name there, for descriptions.
+    /// The field's name in the other method's request, for descriptions.
     pub to_name: String,
 }
 
-/// What keeps a request out of batches.
+/// A condition under which a request is sent unbatched.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Condition {
-    /// The field, as a path of numbers from the request down.
+    /// The field, as a path of field numbers from the request.
     pub path: Vec<u32>,
-    /// The state in which the field keeps a request out.
+    /// The state of the field that meets the condition.
     pub is: FieldState,
 }
 
 /// A state of a field on the wire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FieldState {
-    /// It is present, whatever its value.
+    /// The field is present, whatever its value.
     Present,
-    /// It is absent, or has its type's default. Not for the fields that hold the entries.
+    /// The field is absent, or has its type's default value. Not allowed for the list of entries,
+    /// or for a message that encloses the list.
     Empty,
 }
 
 /// A message type.
 #[derive(Clone, Debug, Default)]
 pub struct Message {
-    /// Its full name, for error messages.
+    /// The type's full name, for error messages.
     pub name: String,
-    /// Its fields. Any other field is unknown, and keeps a call out of batches.
+    /// The type's fields. A call that has any other field is sent unbatched.
     pub fields: Vec<Field>,
 }
 
-/// A field of a message type and what is asked of it.
+/// A field of a message type, and the checks that a scan applies to it.
 #[derive(Clone, Debug)]
 pub struct Field {
-    /// Its number.
+    /// The field's number.
     pub number: u32,
-    /// Its name, for error messages.
+    /// The field's name, for error messages.
     pub name: String,
-    /// What it holds.
+    /// The field's type.
     pub kind: Kind,
-    /// Whether it may occur more than once (or packed).
+    /// Whether the field is `repeated`, whether packed or not.
     pub repeated: bool,
-    /// What is required of it.
+    /// The requirement that a request must meet for this field.
     pub require: Require,
-    /// Which oneof of its type it is a member of, if any.
+    /// Identifies the oneof that the field belongs to, if any, within its message type.
     pub choice: Option<u32>,
-    /// Most bytes its value may have, if bounded.
+    /// The maximum length of the field's value in bytes, if there is one.
     pub max_len: Option<usize>,
-    /// Which of its values keep a call alone.
+    /// The values for which a call is sent unbatched.
     pub non_portable: NonPortable,
-    /// Whether it is a map: a repeated message with a key (1) and a value (2), in any order.
+    /// Whether the field is a map: a repeated message with a key (field 1) and a value (field 2),
+    /// in any order.
     pub map: bool,
 }
 
-/// Values on which decoders do not agree, so that a whole batch could fail because of one.
+/// Values that protobuf decoders treat differently. One such value could fail a whole batch, so its
+/// call is sent unbatched.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum NonPortable {
-    /// There are none.
+    /// All values are portable.
     #[default]
     Nothing,
-    /// Text that is not UTF-8: most proto2 decoders take it.
+    /// Text that is not UTF-8, which most proto2 decoders accept.
     NotUtf8,
-    /// Any number but these. If a proto2 enumeration does not have a value, many decoders
-    /// treat the field as absent.
+    /// Any number except these. Many decoders treat a field as absent if its value is not in its
+    /// proto2 enumeration.
     NoneOf(Arc<[i32]>),
 }
 
 impl Field {
-    /// Says in a word what the field is if it does not meet [`Require::Filled`].
+    /// Returns a word, such as "empty", that describes the field when it does not meet
+    /// [`Require::Filled`].
     #[must_use]
     pub fn unfilled(&self) -> &'static str {
         match self.kind {
@@ -172,16 +179,16 @@ impl Field {
     }
 }
 
-/// What is required of a field.
+/// The requirement that a request must meet for a field.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Require {
-    /// Nothing.
+    /// No requirement.
     #[default]
     Nothing,
-    /// It is present, whatever its value. This is proto2's `required`: without such a field,
-    /// decoders refuse the whole message.
+    /// The field must be present, whatever its value. This is proto2's `required`: without such a
+    /// field, decoders reject the whole message.
     Present,
-    /// A message or a list is present; a scalar does not have its default value.
+    /// A message or a list must be present, and a scalar must not have its default value.
     Filled,
 }
 
@@ -190,36 +197,36 @@ pub enum Require {
 pub struct Lift {
     /// The single form's full name, for error messages.
     pub from: String,
-    /// Its fields, and which fields of an entry they become.
+    /// The single form's fields, and the entry's fields that they become.
     pub fields: Vec<LiftedField>,
 }
 
 /// One field of the single form.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LiftedField {
-    /// Its number at the top of the single form.
+    /// The field's number in the single form.
     pub from: u32,
-    /// Its name there, for error messages.
+    /// The field's name in the single form, for error messages.
     pub name: String,
-    /// Its number within an entry.
+    /// The field's number in an entry.
     pub to: u32,
 }
 
-/// What is done with a batch's reply.
+/// Describes how a batch's reply is checked and split.
 #[derive(Clone, Debug, Default)]
 pub struct ReplyShape {
     /// The reply's full name, for error messages.
     pub name: String,
-    /// What must be true of it.
+    /// The checks that the reply must pass.
     pub require: Vec<ReplyCheck>,
-    /// Names of its fields that every caller gets, for descriptions.
+    /// The names of the reply's fields that every caller receives, for descriptions.
     pub for_all: Vec<String>,
-    /// How it falls into parts. If `None`, each caller gets a copy.
+    /// How the reply is split into parts. If `None`, each caller gets a copy.
     pub split: Option<SplitShape>,
-    /// Names of its fields that no caller gets, for descriptions.
+    /// The names of the reply's fields that no caller receives, for descriptions.
     pub unread: Vec<String>,
-    /// Names of fields that callers know from their own method's reply and do not get, for
-    /// descriptions.
+    /// The names of the fields in the reply of the callers' own method that stay unset for a
+    /// batched call, for descriptions.
     pub lacks: Vec<String>,
 }
 
@@ -227,26 +234,26 @@ pub struct ReplyShape {
 /// gets a status instead of the reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplyCheck {
-    /// Its number.
+    /// The field's number.
     pub number: u32,
-    /// Its name, for the status.
+    /// The field's name, for the status's message.
     pub name: String,
-    /// What it must be.
+    /// The required value.
     pub is: Expected,
-    /// The gRPC code of that status.
+    /// The gRPC code of the status that callers get if the check fails.
     pub code: i32,
 }
 
-/// What a field of the reply must be.
+/// The value that a [`ReplyCheck`] requires of a field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Expected {
-    /// A boolean with this value. If it is absent, it is `false`.
+    /// A boolean with this value. An absent field counts as `false`.
     Flag(bool),
-    /// Present, whatever its value.
+    /// Any value, as long as the field is present.
     Present,
 }
 
-/// How a reply falls into one part for each entry, by position.
+/// Describes how a reply is split into one part for each entry, by position.
 ///
 /// If whole requests are wrapped for another method ([`Shape::wrap`]), a part is one
 /// sub-response, as the caller's own method would answer. Otherwise, a part is the reply with
@@ -255,44 +262,44 @@ pub enum Expected {
 pub struct SplitShape {
     /// Number of the repeated field that holds one sub-response for each entry.
     pub subresponse: u32,
-    /// Its name, for error messages.
+    /// The name of that field, for error messages.
     pub name: String,
-    /// The field of a sub-response that holds the part, if it is wrapped.
+    /// The number and name of the sub-response's field that holds the part, if the part is wrapped.
     pub unwrap: Option<(u32, String)>,
-    /// The numbers that a part's fields have in the caller's reply, if that is of another type. All
-    /// fields that are not listed are left out then.
+    /// Maps the numbers of a part's fields to their numbers in the caller's reply, if that reply
+    /// has another type. Fields that are not listed are then dropped.
     pub renumber: Option<Vec<(u32, u32)>>,
-    /// Fields of the reply that a part gets if it lacks them.
+    /// The reply's fields that are copied into a part that lacks them.
     pub fill: Vec<Fill>,
-    /// Where sub-responses say how their entries ended, if they do.
+    /// The location of the entry's status in a sub-response, if it has one.
     pub status: Option<StatusShape>,
 }
 
-/// A field of the reply that fills in for a field that a part lacks.
+/// A field of the batch's reply that is copied into a part that lacks the corresponding field.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Fill {
-    /// Its number in the reply.
+    /// The field's number in the reply.
     pub from: u32,
-    /// Its name there, for descriptions.
+    /// The field's name in the reply, for descriptions.
     pub from_name: String,
-    /// Its number in the part.
+    /// The field's number in the part.
     pub to: u32,
-    /// Its name there, for descriptions.
+    /// The field's name in the part, for descriptions.
     pub to_name: String,
-    /// Whether it is a message, whose missing fields are filled one by one.
+    /// Whether the field is a message, whose missing fields are filled individually.
     pub message: bool,
 }
 
-/// Where a sub-response says how its entry ended, in the shape of
+/// The location of an entry's status in its sub-response. The status has the shape of
 /// `google.rpc.Status`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StatusShape {
-    /// Number of the status in the sub-response.
+    /// The field number of the status in the sub-response.
     pub field: u32,
-    /// Number of the code in the status; 0 is success.
+    /// The field number of the code in the status. A code of 0 means success.
     pub code: u32,
-    /// Number of the text in the status.
+    /// The field number of the text in the status.
     pub message: u32,
-    /// Number of the list of details in the status, if it has one.
+    /// The field number of the list of details in the status, if it has one.
     pub details: Option<u32>,
 }

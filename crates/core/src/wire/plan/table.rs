@@ -1,19 +1,21 @@
-//! Where requests and replies have their rows, if those lie in parallel columns or in tensors.
+//! Describes requests and replies whose entries are *rows* in parallel columns or in tensors. The
+//! policy loader builds these layouts. `request/rows.rs` merges requests by them, and
+//! `reply/rows.rs` splits replies.
 
-/// Where the requests and the replies of a method have their rows.
+/// The layout of the rows in a method's requests and replies.
 #[derive(Clone, Debug)]
 pub struct Table {
-    /// The request's.
+    /// The layout of a request.
     pub request: Layout,
-    /// The reply's.
+    /// The layout of a reply.
     pub reply: Layout,
 }
 
-/// What the fields of a message have to do with rows. A field that is not listed must be equal
-/// in all calls of a batch, and is copied to all callers.
+/// The roles of a message's fields, by field number. An unlisted field of a request must be equal
+/// in all calls of a batch. An unlisted field of a reply is copied to all callers.
 pub type Layout = Vec<(u32, Role)>;
 
-/// What one field has to do with rows.
+/// The role of one field in relation to the rows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Role {
     /// The number of rows.
@@ -22,32 +24,37 @@ pub enum Role {
     Shape,
     /// A tensor's element type, by its name in KServe's protocol.
     Datatype,
-    /// How many values one row has in the fields beside and below this one.
+    /// The number of values per row, for the fields in the same message and in its nested messages.
     Width,
-    /// An upper bound of the rows' values. A batch has the largest of its calls'.
+    /// An upper bound on the rows' values, which may differ between calls. A batch carries the
+    /// largest of its calls' bounds.
     Largest,
-    /// One flag for each row. The fields beside and below it have values for the true ones only.
+    /// One flag for each row. The fields in the same message and in its nested messages have values
+    /// only for the rows whose flag is true.
     Valid,
     /// The values of all rows.
     Values {
-        /// How they are encoded.
+        /// The encoding of the values.
         element: Element,
-        /// Whether a row has as many as the width says, and not one.
+        /// Whether the number of values per row is given by a `Width` or a `Shape`. Otherwise each
+        /// row has one value.
         is_wide: bool,
     },
-    /// The raw contents of the tensors: one field for each of them, in their order.
+    /// The raw contents of the tensors: a list with one element for each tensor, in the same order.
     Raw,
-    /// Positions of rows.
+    /// A list of row positions. Each caller gets those of its own rows, counted from its first row.
     Indexes,
-    /// Names one call. It is not sent with others, and comes back in the reply's field of this role.
+    /// A call id. It is removed from a shared batch, and returned to its caller in the reply's
+    /// field with this role.
     CallId,
-    /// The key of a column that is an entry of a map.
+    /// The key of a map entry, if the columns are the entries of a map.
     Key,
     /// A map, whose order does not matter.
     Map,
-    /// A list that may hold rows and that the policy does not describe.
+    /// A list that may hold rows, but that the policy does not describe. A message that has it
+    /// cannot be merged or split.
     Unknown,
-    /// A message that leads to fields with roles.
+    /// A nested message that contains fields with roles.
     Message(Layout),
     /// A list of columns or tensors, each of which must hold rows.
     Columns(Layout),
@@ -58,12 +65,13 @@ pub enum Role {
 pub enum Element {
     /// A list of varints.
     Varint,
-    /// A list of numbers of this many bytes.
+    /// A list of fixed-width numbers, each of this many bytes.
     Fixed(usize),
     /// A list of strings, bytes or messages.
     Record,
-    /// One field of bytes, with this many bits for each value.
+    /// A single bytes field, with this many bits for each value.
     Bits(usize),
-    /// One field of bytes, in which each value follows its length in four bytes, little-endian.
+    /// A single bytes field, in which each value is preceded by its length as a little-endian
+    /// `u32`.
     Prefixed,
 }
