@@ -30,7 +30,8 @@ const SMOOTHING: u32 = 4;
 /// How badly the upstream is overloaded by unbatched calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Overload {
-    /// A call has waited long, or was shed. It may be part of a burst that the upstream serves in time.
+    /// A call has waited long, or was shed. It may be part of a burst that the upstream will work
+    /// off.
     Brief,
     /// Many calls are shed, or calls have had long waits for some time.
     Lasting,

@@ -26,8 +26,8 @@ use super::{
 /// Under `Reach::Widening`, an identity or a method is suspended only if this many of its parts
 /// have had strikes.
 const AGREEING: usize = 3;
-/// The debt must also be this old. Any shared batch that saves calls clears the debt of its
-/// identity and its method.
+/// Under `Reach::Widening`, an identity or a method is suspended only if its debt is this old. Any
+/// of its shared batches that saves calls clears that debt, so none has done so for this long.
 const UNDISPUTED: Duration = Duration::from_secs(2);
 /// How long strikes are ignored after overload has ended a suspension. Otherwise merging would be
 /// suspended again at once, while the upstream is still overloaded.
@@ -44,7 +44,8 @@ const OVERLOADED_SHARE: u32 = 60;
 const DISPUTED_LENGTH: Duration = Duration::from_secs(1);
 
 /// The state of the test that distinguishes harm by merging from an outage, in which batches fail
-/// too. Merging is blamed only if an unbatched call succeeds between two failed batches.
+/// too. Merging is blamed only if an unbatched call succeeds between two failed batches. A *probe*,
+/// in the breaker, is a call that is sent unchanged for this test.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Probe {
     Unasked,

@@ -46,8 +46,8 @@ pub(crate) struct Evidence {
     key: Option<&'static str>,
     /// Whether the upstream rejected the caller's credentials, which no policy setting can fix.
     is_unauthenticated: bool,
-    /// The codes of unbatched calls that would have failed a whole batch. Only `Exit::FewFailures`
-    /// uses them.
+    /// The status codes for which one failing call makes its whole batch fail. Under
+    /// `Exit::FewFailures`, only these count as failures of unbatched calls.
     pub(super) fatal: Codes,
 }
 

@@ -7,13 +7,13 @@ use tonic::Code;
 
 use super::{event::Answer, evidence::Evidence, terms::Exit};
 
-/// The least number of failed unbatched calls that shows an outage, and so that merging was not why
-/// batches failed. They must also reach the share that `SINGLES_PER_FAILURE` sets.
+/// This many failed unbatched calls show that batches failed because of an outage, not because of
+/// merging. The failures must also reach the share that `SINGLES_PER_FAILURE` sets.
 const FAILED_SINGLES: u64 = 3;
 /// At least one in this many unbatched calls must have failed to show an outage.
 const SINGLES_PER_FAILURE: u64 = 3;
-/// If this many unbatched calls are denied, and the next one is not, the denial was not specific to
-/// the batch method.
+/// If at least this many unbatched calls are denied from the start of a suspension, and then one is
+/// not, the denial was not specific to the batch method.
 const DENIED_SINGLES: u64 = 3;
 /// Bisecting large batches takes more requests than single calls once one call in this number fails.
 const BREAK_EVEN: u64 = 6;

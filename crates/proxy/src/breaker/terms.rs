@@ -15,7 +15,8 @@ pub(crate) enum Trigger {
     Failures,
     /// The server lacks the batch method.
     Unimplemented,
-    /// The batch method may be a stub. No probe can confirm that, so each trial fails a call.
+    /// The batch method may be a stub. No probe can confirm that, so only a real call can test the
+    /// method: a *trial* (see `learned/presence.rs`). A stub fails each such call.
     Stub,
     /// The batch method has succeeded, but returns UNIMPLEMENTED for one partition.
     PartialStub,
@@ -60,9 +61,9 @@ pub(super) enum Reach {
     Spreading,
 }
 
-/// How long a suspension lasts. Causes with the same schedule share a back-off, and so their
-/// strikes. If several suspensions of one level cover a call, the first in this order is reported
-/// as the cause.
+/// How long a suspension lasts. Causes with the same schedule share a back-off, including its
+/// strikes. If several suspensions of one level cover a call, `Ledger::admit` returns the cause of
+/// the first in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Schedule {
     /// Until an operator ends it.
@@ -141,8 +142,8 @@ impl Trigger {
 }
 
 impl Schedule {
-    /// Returns the range from a first suspension's length, which doubles with each relapse, to the
-    /// longest. Returns `None` for a suspension that does not expire.
+    /// Returns the shortest and the longest length of a suspension, or `None` if it does not
+    /// expire. The first suspension has the shortest length, and each relapse doubles it.
     pub(super) const fn lengths(self) -> Option<RangeInclusive<Duration>> {
         match self {
             Self::Lasting => None,

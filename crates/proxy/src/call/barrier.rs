@@ -46,7 +46,7 @@ pub struct BarrierRule {
 impl BarrierRule {
     /// Returns the rule for calls of `path`, which wait for calls of the methods in `awaits`.
     ///
-    /// `awaited` says whether calls of another method wait for these.
+    /// `awaited` says whether any method waits for calls of `path`.
     #[must_use]
     pub fn new<'a>(path: &str, awaited: bool, awaits: impl IntoIterator<Item = &'a str>) -> Self {
         let hash = |path: &str| key_hash([path.as_bytes()]);

@@ -47,7 +47,8 @@ pub(crate) enum Cause {
     /// An OK reply reports that some entries made the whole batch fail.
     #[error("the reply rejects the batch")]
     RejectedInReply,
-    /// The method has no known descriptor, and turned out to reply with a stream.
+    /// The method has no known descriptor, and its reply is a stream, or is so slow that it may be
+    /// one.
     #[error("the reply is a stream")]
     Streams,
     /// The reply to merged equal reads is slow or large, and is streamed to the callers through
@@ -69,8 +70,9 @@ pub(crate) enum Cause {
     /// There was no connection, so nothing was sent.
     #[error("there was no connection")]
     Unreachable,
-    /// The connection was lost after the call was sent. Holds the reply's headers, if they had
-    /// arrived.
+    /// The connection was lost after the call was sent, or a gateway's HTTP 502 or 504 is treated
+    /// as such a loss. Holds any metadata that had arrived: the reply's headers, or the gateway's
+    /// trailers.
     #[error("the connection was lost")]
     Lost(Option<ReplyMetadata>),
     /// A proxy between ferry and the service lost its connection after the call was sent, and

@@ -6,7 +6,7 @@ use http::{HeaderMap, HeaderValue, StatusCode};
 
 use super::{Asked, ReplyMetadata};
 
-/// The trailer in which one ferry passes a gateway's HTTP status to the tier in front of it.
+/// The trailer in which ferry passes a gateway's HTTP status to another ferry in front of it.
 const HTTP_STATUS: &str = "ferry-http-status";
 
 /// An HTTP status that says more about a batch's failure than the accompanying `grpc-status` does.

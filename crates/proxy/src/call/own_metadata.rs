@@ -54,9 +54,9 @@ fn trace_bytes(own: &OwnMetadata) -> usize {
 
 /// Adds the own metadata of `callers`, given oldest first, to their batch's `headers`.
 ///
-/// A batch of one carries all of its caller's, except that `Role::Ignored` headers need
-/// `is_unbatched`. A shared batch carries the tags that all callers have in common, and one
-/// caller's trace and baggage.
+/// A batch of one carries all of its caller's own metadata, but omits `Role::Ignored` headers
+/// unless the call `is_unbatched`. A shared batch carries the `Role::Tags` headers that all callers
+/// have in common, and the trace and baggage headers of the caller that `rank` prefers.
 pub(crate) fn carry<'a>(
     callers: impl ExactSizeIterator<Item = &'a OwnMetadata> + Clone,
     is_unbatched: bool,

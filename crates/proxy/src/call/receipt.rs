@@ -16,8 +16,8 @@ use super::{Call, Identity, ReplyMetadata};
 pub const KEY: &str = "ferry-write-receipt";
 const YES: HeaderValue = HeaderValue::from_static("1");
 
-/// Asks for a receipt for the batch whose `first` call this is, if that call holds a barrier guard.
-/// The request travels among the headers of the call's identity, so the call must have one.
+/// Asks for a receipt for a batch, by adding [`KEY`] to the identity headers of its `first` call.
+/// Does nothing unless that call has both a barrier guard and an identity.
 pub(crate) fn ask(first: &mut Call) {
     if first.barrier_guard.is_some()
         && let Some(identity) = &mut first.identity
@@ -45,8 +45,8 @@ pub fn give(call: &Call) {
     }
 }
 
-/// If the `metadata` of a successful reply has a receipt, removes the receipt and releases the
-/// barrier guards of `calls`.
+/// Removes a receipt from the `metadata` of a successful reply, and releases the barrier guards of
+/// `calls`. Does nothing if there is no receipt, or if the first call holds no guard.
 pub(crate) fn redeem(calls: &[Call], metadata: &mut ReplyMetadata) {
     if calls[0].barrier_guard.is_some() && metadata.trailers.remove(KEY).is_some() {
         for guard in calls.iter().flat_map(|call| &call.barrier_guard) {

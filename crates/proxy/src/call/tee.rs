@@ -30,7 +30,7 @@ use crate::memory::{self, Charge, Reading};
 
 /// The most bytes by which a reader may lag before it is detached.
 const MAX_LAG_BYTES: usize = 256 << 20;
-/// The lower limit on the lag that applies to a stream under memory pressure.
+/// Replaces `MAX_LAG_BYTES` under memory pressure, if the reply is a stream.
 const SHORT_LAG_BYTES: usize = 1 << 20;
 const ENCODING: &str = "grpc-encoding";
 
@@ -229,7 +229,7 @@ impl Source {
         if matches!(self.extent, Extent::Headers) && !chunk.is_empty() {
             let Some(mut length) = chunk.get(1..HEADER) else {
                 // The chunk is too short to hold the message's length, so apply a stream's memory
-                // limits.
+                // limits. `on_stream` is then never called for this reply.
                 self.extent = Extent::Stream;
                 return;
             };
