@@ -1,11 +1,19 @@
-//! How many entries a linger may keep in one batch without risking their deadlines. All times are in
-//! seconds. PURE.
+//! Decides how many of the entries that a linger has gathered may share one batch without missing
+//! their deadlines. The default rule updates a [`LingerBound`] from replies, and the scheduler
+//! consults it when it cuts a batch. All times are in seconds. PURE (no clock, IO or async).
 //!
-//! A linger may serve a quota of requests, so its batch stays whole unless the [`Forecast`] says that it will be slow.
+//! A user may have set the linger to stay within a quota of requests, so the entries stay together
+//! unless the [`Forecast`] predicts a slow batch. A slow batch is split into *pieces*.
 //!
-//! A linger may send no single call for long, so scouts cannot size the pieces. This assumes the worst instead:
-//! that latency is proportional to size. But the rest of a split batch may wait for a round trip, and pays the
-//! fixed cost again. So a size that was answered in time stays together until such batches time out.
+//! Under a linger, no single call may be sent for a long time, so scouts cannot measure what an
+//! entry costs. Pieces are sized for the worst case instead, in which latency is proportional to
+//! size. But splitting has a price: later pieces may wait for a round trip, and each pays a
+//! request's fixed cost again. A size that was answered in time therefore stays together until
+//! batches time out.
+//!
+//! For example, callers wait for 5 s, and the first batch, of 50 entries, times out. It is assumed
+//! to have needed 4 × 5 s, or 0.4 s an entry. A batch should take 40 % of the timeout, or 2 s, so
+//! the next burst is split into pieces of 5 entries.
 
 mod forecast;
 
@@ -14,57 +22,66 @@ use std::time::{Duration, Instant};
 use self::forecast::{Forecast, MIN_TELLING_ENTRIES};
 use super::{Outcome, Profile, Sample};
 
-/// A batch may take this fraction of its callers' timeout.
+/// The *aim*: the latency for which a batch is sized, as a fraction of its callers' timeout.
 const AIM_OF_TIMEOUT: f64 = 0.4;
-/// Batches that exceed that aim and succeed may grow until they take this fraction of the timeout.
+/// The highest latency that is ever planned for a batch, as a fraction of the timeout. Batches that
+/// succeed although they exceed the aim may grow up to it.
 const MOST_OF_TIMEOUT: f64 = 0.9;
-/// The round trips that the last piece of a split batch may need: one to wait, and its own.
+/// Number of round trips that the last piece of a split batch may need: it waits for one, and takes
+/// one itself.
 const SPLIT_ROUND_TRIPS: f64 = 2.0;
-/// Minimum latency at which a batch's error may be somebody's timeout, as a fraction of the
-/// callers' own timeout. `CUT_OF_SINGLE` must be met too.
+/// Minimum latency at which a batch's error is treated as a timeout, as a fraction of the callers'
+/// timeout. `CUT_OF_SINGLE` must be met too.
 const CUT_OF_TIMEOUT: f64 = 0.1;
-/// Minimum latency at which a batch's error may be somebody's timeout, as a multiple of a single
+/// Minimum latency at which a batch's error is treated as a timeout, as a multiple of a single
 /// call's latency. `CUT_OF_TIMEOUT` must be met too.
 const CUT_OF_SINGLE: f64 = 2.0;
-/// The timeout of callers without a deadline, until some give up.
+/// Timeout assumed for callers without a deadline, until one of their batches times out.
 const ASSUMED_TIMEOUT: f64 = 10.0;
-/// If the first call takes this fraction of the timeout, the pieces of a batch cannot wait for each other.
+/// If the first success is a single call that takes more than this fraction of the timeout, batches
+/// are not split: one piece would have no time to wait for another.
 const SLOW_OF_TIMEOUT: f64 = 0.25;
-/// A batch that was given up is assumed to have needed this multiple of its time.
+/// A batch that timed out is assumed to have needed this multiple of the time that it ran.
 const GIVEN_UP_FACTOR: f64 = 4.0;
-/// Splitting gains nothing if a batch is within this factor of the latency of one with half its entries.
+/// If a batch has at least twice the entries of the smallest one and takes at most this multiple of
+/// its latency, splitting gains nothing. Twice the batch's size may then stay together.
 const AS_QUICK: f64 = 1.25;
-/// Each success multiplies the time after which callers are taken to leave, so that a few do not rule for good.
+/// Factor by which each success raises `left_after`, so that a few impatient callers do not set the
+/// assumed timeout permanently.
 const LEFT_AFTER_RISE: f64 = 1.002;
 
-/// What replies have shown of the batches that are answered in time.
+/// Estimates the largest batch that a linger can send and still have answered in time.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct LingerBound {
     forecast: Forecast,
     profile: Option<Profile>,
-    /// The oldest batch in flight that is larger than `kept`. Its timeout is reported only when its permit
-    /// returns, which is too late for the next burst.
+    /// The oldest batch in flight that is larger than `kept`. It is tracked because its timeout is
+    /// reported only when its permit returns, which is too late for sizing the next burst.
     untried: Option<Untried>,
-    /// The least latency for each entry since a batch last took too long.
+    /// The worst-case time of an entry, by which pieces are sized. This is the lowest latency per
+    /// entry since a batch last exceeded the aim or timed out.
     per_entry: Option<f64>,
-    /// The entries that stay together whatever `per_entry` says.
+    /// The number of entries that stay together regardless of `per_entry`.
     kept: u32,
-    /// Whether a batch has timed out since the last one that succeeded.
+    /// Whether a merged batch has timed out since a merged batch last succeeded.
     has_timed_out: bool,
-    /// The latest success of the smallest size so far.
+    /// The smallest batch that has succeeded; of equal sizes, the latest.
     smallest: Option<Success>,
-    /// When callers without a deadline last gave up a batch.
+    /// The timeout learned for callers without a deadline: how long their batch ran when it last
+    /// timed out.
     left_after: Option<f64>,
-    /// When an error last cut a batch off, unless a slower one has succeeded since.
+    /// The latency of the latest error that was treated as a timeout. A slower success clears it.
     cut_after: Option<f64>,
 }
 
+/// A batch in flight whose size is not yet known to be safe.
 #[derive(Clone, Copy, Debug)]
 struct Untried {
     entries: u32,
     sent: Instant,
 }
 
+/// The size and latency of a batch that succeeded.
 #[derive(Clone, Copy, Debug)]
 struct Success {
     entries: u32,
@@ -72,7 +89,8 @@ struct Success {
 }
 
 impl LingerBound {
-    /// How many of the entries that a linger has `gathered` stay together, if their callers wait for `timeout`.
+    /// Returns how many of the `gathered` entries stay in one batch, if their callers wait for
+    /// `timeout`.
     pub(super) fn most(&self, now: Instant, gathered: u32, timeout: Option<Duration>) -> u32 {
         let is_overdue = self.is_overdue(now, timeout);
         let timeout = self.seconds(timeout);
@@ -83,7 +101,7 @@ impl LingerBound {
         }
     }
 
-    /// Starts from the policy's `profile`.
+    /// Takes the initial estimates from the policy's `profile`.
     pub(super) fn expect(&mut self, profile: Option<Profile>) {
         self.profile = profile;
         self.forecast.expect(profile);
@@ -93,29 +111,32 @@ impl LingerBound {
         }
     }
 
-    /// Whether a batch of `entries` is expected within the aim, or in time and no later than its pieces.
+    /// Returns whether a batch of `entries` is predicted to be quick enough to stay whole.
     fn is_quick(&self, entries: u32, timeout: f64) -> bool {
-        // A profile without a cost is the setting for entries that may cost anything.
+        // If the profile gives no entry cost, entries may be arbitrarily costly.
         if self.profile.is_some_and(|known| !known.has_entry_cost()) {
             return false;
         }
         self.forecast.latency(entries) <= self.allowed(timeout)
     }
 
-    /// The latency up to which a batch is quick.
+    /// Returns the highest latency at which a batch stays whole. That is the time that its pieces
+    /// would need, but no less than the aim and no more than `MOST_OF_TIMEOUT` of the timeout.
     fn allowed(&self, timeout: f64) -> f64 {
         let if_split = SPLIT_ROUND_TRIPS * self.forecast.latency(1);
         if_split.clamp(AIM_OF_TIMEOUT * timeout, MOST_OF_TIMEOUT * timeout)
     }
 
-    /// Whether a batch of a new size is in flight, and already slow.
+    /// Returns whether a batch of an untried size has been in flight for longer than a batch should
+    /// take.
     pub(crate) fn is_overdue(&self, now: Instant, timeout: Option<Duration>) -> bool {
         let allowed = self.allowed(self.seconds(timeout));
         self.untried
             .is_some_and(|batch| (now - batch.sent).as_secs_f64() > allowed)
     }
 
-    /// The most entries that are answered within `timeout` whatever they cost.
+    /// Returns the size of a piece: the entries that meet the aim even if latency is proportional
+    /// to size, but at least `kept`.
     fn piece(&self, timeout: f64) -> u32 {
         let in_time = self
             .per_entry
@@ -123,20 +144,22 @@ impl LingerBound {
         (in_time as u32).max(self.kept).max(1)
     }
 
-    /// How long callers wait, whether or not they send a `timeout`.
+    /// Returns the callers' `timeout` in seconds, or the learned or assumed one if they have none.
     fn seconds(&self, timeout: Option<Duration>) -> f64 {
         let timeout = timeout.map(|timeout| timeout.as_secs_f64());
         timeout.or(self.left_after).unwrap_or(ASSUMED_TIMEOUT)
     }
 
-    /// A linger's batch of `entries` leaves `now`.
+    /// Records that a batch of `entries`, gathered by a linger, is sent `now`.
     pub(super) fn on_sent(&mut self, now: Instant, entries: u32) {
         if entries > self.kept.max(1) {
             self.untried.get_or_insert(Untried { entries, sent: now });
         }
     }
 
-    /// A batch has ended, perhaps by a shortcut. A success as large as the untried one also stands for that.
+    /// Stops tracking the untried batch if it has ended, or if a batch at least as large has
+    /// succeeded. Unlike `learn`, this is also called for replies that skip the work, such as cache
+    /// hits.
     pub(super) fn on_ended(&mut self, sample: &Sample) {
         let is_success = sample.outcome == Outcome::Success;
         self.untried.take_if(|batch| {
@@ -164,10 +187,11 @@ impl LingerBound {
                 self.forecast.learn(Success { entries, rtt });
                 self.keep(Success { entries, rtt }, self.seconds(timeout));
             }
-            // If a small batch takes as long, this one was only sent too late.
+            // Even the smallest batch took longer than this one ran. So this batch was sent too
+            // close to its deadline, and its size is not to blame.
             Outcome::TimedOut if self.smallest.is_some_and(|small| rtt < small.rtt) => {}
             Outcome::TimedOut if sample.entries > 1 => {
-                // One batch of a safe size may have met a stall.
+                // Ignore a first timeout at a size that seemed safe: the upstream may have stalled.
                 let is_first = !std::mem::replace(&mut self.has_timed_out, true);
                 let was_safe = sample.entries <= self.piece(self.seconds(timeout));
                 if is_first && was_safe && self.smallest.is_some() {
@@ -185,14 +209,16 @@ impl LingerBound {
                 self.forecast = Forecast::proportional(per_entry);
                 self.kept = 0;
             }
-            // A method that only fails must not keep an assumption.
+            // Until the first success, learn from errors. A method that only fails would otherwise
+            // keep the assumed value forever.
             Outcome::Failed if self.smallest.is_none() => self.per_entry = Some(per_entry),
             _ => {}
         }
     }
 
-    /// Counts a late error as a timeout: a gateway, the server or the callers may have cut the batch off, each
-    /// with another status. Otherwise bursts that are too large would never be split, since none of them succeeds.
+    /// Returns the sample's outcome, but treats a merged batch's late error as a timeout. A
+    /// gateway, the server or the callers may have cut the batch off, each with a different status.
+    /// Without this, oversized bursts would never be split, since none of them succeeds.
     fn outcome_of(&self, sample: &Sample) -> Outcome {
         let timeout = self.seconds(sample.patience.map(super::Patience::length));
         let late = (CUT_OF_TIMEOUT * timeout).max(CUT_OF_SINGLE * self.forecast.latency(1));
@@ -206,7 +232,7 @@ impl LingerBound {
         }
     }
 
-    /// Raises `kept` after a `batch` whose callers wait for `timeout`.
+    /// Raises `kept` after a successful `batch`, whose callers wait for `timeout`.
     fn keep(&mut self, batch: Success, timeout: f64) {
         if batch.entries > 1 {
             self.has_timed_out = false;
@@ -233,7 +259,7 @@ mod tests {
     use super::*;
     use crate::limit::HeldBack;
 
-    /// A batch whose callers sent no deadline.
+    /// Returns the sample of a batch whose callers sent no deadline.
     fn batch(entries: u32, millis: u64, outcome: Outcome) -> Sample {
         let sent = Instant::now();
         Sample {

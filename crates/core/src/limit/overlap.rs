@@ -1,30 +1,34 @@
-//! What else the upstream had to do for this process while it worked on a request. PURE.
+//! Tracks which other requests of this process were open at the upstream during a given request. If
+//! no other proxy shares the upstream, the default rule uses that to bound how long the request can
+//! have queued; see `little/least/bound.rs`. PURE (no clock, IO or async).
 
 use std::time::Duration;
 
-/// What overlapped one request.
+/// A summary of the requests that overlapped one request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Overlap {
     /// The most requests that the upstream may have held at once, this one included.
     pub(crate) requests: u32,
-    /// The longest work among the requests that ended meanwhile. It cannot have waited for the end of any other.
+    /// The longest work time among the requests that ended while this one was open. Only they
+    /// matter, because this request cannot have waited for one that has not ended.
     pub(crate) slowest: Duration,
 }
 
-/// The moment at which a request was sent, in the counts of its [`OpenRequests`].
+/// A snapshot of the counters of [`OpenRequests`], taken when a request is sent.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Opened {
     event: u64,
     pub(super) given_up: u64,
-    /// The requests that were given up before, and may still have been in the upstream's queue.
+    /// The number of earlier requests that had ended without a reply, and may still have been in
+    /// the upstream's queue.
     unsettled: u32,
 }
 
-/// All requests of one limiter's upstream, with or without a permit.
+/// Counts all open requests to one limiter's upstream, whether or not they hold a permit.
 #[derive(Debug, Default)]
 pub(super) struct OpenRequests {
     open: u32,
-    /// The number of requests that have been sent.
+    /// The number of requests sent so far. It serves as the clock for the two `Maxima`.
     event: u64,
     /// The number of requests that have ended without a reply.
     given_up: u64,
@@ -33,7 +37,8 @@ pub(super) struct OpenRequests {
 }
 
 impl OpenRequests {
-    /// A request leaves. The first `settled` of those that were given up are known not to delay it.
+    /// Records that a request is sent. `settled` is the number of requests that ended without a
+    /// reply, but are known not to delay this one.
     pub(super) fn open(&mut self, settled: u64) -> Opened {
         self.open += 1;
         self.event += 1;
@@ -45,7 +50,7 @@ impl OpenRequests {
         }
     }
 
-    /// What has overlapped a request that is still open.
+    /// Returns what has overlapped a request so far. Call this before closing the request.
     pub(super) fn overlap(&self, opened: Opened) -> Overlap {
         let most_open = self.most_open.since(opened.event);
         Overlap {
@@ -54,7 +59,8 @@ impl OpenRequests {
         }
     }
 
-    /// A request has ended after this much `work`, or with `None`, without a reply.
+    /// Records that a request has ended. `work` is how long the upstream worked on it, or `None` if
+    /// there was no reply.
     pub(super) fn close(&mut self, work: Option<Duration>) {
         self.open -= 1;
         match work {
@@ -64,7 +70,8 @@ impl OpenRequests {
     }
 }
 
-/// The values that no later one has reached, each with its event.
+/// A monotonic stack that returns the maximum value since a given event. It keeps only the values
+/// that exceed all later ones, each with its event number.
 #[derive(Debug, Default)]
 struct Maxima<T>(Vec<(u64, T)>);
 

@@ -1,4 +1,5 @@
-//! What the metrics show of a rule that paces batches. PURE.
+//! Reports each method's pace and queueing delay for the proxy's metrics, if the limit's rule paces
+//! batches. PURE (no clock, IO or async).
 
 use std::{
     collections::BTreeMap,
@@ -7,15 +8,16 @@ use std::{
 
 use super::{class::Class, limiter::Limiter, tiers::method_of};
 
-/// Only replies update the estimates, so those of a class that has sent nothing for this long are not
-/// shown. It is Prometheus' default scrape interval, so that a scrape sees each burst.
+/// A class of calls is no longer reported if it has nothing in flight and has sent nothing for this
+/// long, since only replies update its estimates. This is Prometheus' default scrape interval, so
+/// that a scrape sees each burst.
 const STALE_AFTER: Duration = Duration::from_secs(60);
 
 /// How the rule spaces the batches of one method.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Pace {
-    /// The time from an unanswered batch to a further one that is not full.
+    /// The time between an unanswered batch and the next partial batch.
     pub gap: Duration,
     /// The estimated time that a batch queues at the upstream.
     pub queueing_delay: Duration,
@@ -38,7 +40,7 @@ impl Pace {
         })
     }
 
-    /// Keeps the higher of each value.
+    /// Merges `other` into this pace, keeping the higher of each value.
     pub fn include(&mut self, other: Self) {
         self.gap = self.gap.max(other.gap);
         self.queueing_delay = self.queueing_delay.max(other.queueing_delay);
@@ -46,7 +48,8 @@ impl Pace {
     }
 }
 
-/// The pace of each method that is in use. One with several classes shows its slowest.
+/// Returns the pace of each method that is in use, by the method's number. A method with several
+/// classes of calls gets the highest of each value.
 pub(super) fn by_method(limiter: &Limiter, now: Instant) -> BTreeMap<u64, Pace> {
     let mut paces = BTreeMap::<u64, Pace>::new();
     for class in limiter.classes() {
@@ -65,7 +68,7 @@ mod tests {
     use super::*;
     use crate::limit::{HeldBack, LimitSettings, Outcome, PartitionId, Want};
 
-    /// Sends ten batches of `method` in turn, each of which takes `latency_ms`.
+    /// Sends ten batches of `method` one after another, each of which takes `latency_ms`.
     fn serve(limiter: &mut Limiter, now: &mut Instant, method: u64, latency_ms: u64) {
         let want = Want {
             id: PartitionId::new(method, 0),

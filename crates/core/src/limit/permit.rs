@@ -1,8 +1,13 @@
-//! The right for one batch to be in flight.
+//! Permits, and the queue of services that wait for one. The `Limit` service in `service.rs` gets a
+//! [`Permit`] from the [`SharedLimiter`] for each batch that it sends.
 //!
-//! A permit is taken from the shared count when it is granted, and goes back when it is
-//! dropped, whatever happened in between. It belongs to the batch and not to any caller: a
-//! caller who leaves cannot free a place that the upstream still occupies.
+//! A permit counts against the limit from when it is granted until its batch is answered or the
+//! permit is dropped. It belongs to the batch and not to any caller, so a caller that cancels
+//! cannot free a slot that the upstream still occupies.
+//!
+//! A *waiter* is a service in the queue. A waiter can stop polling without being dropped, for
+//! example after a timeout, so the queue evicts waiters that seem abandoned. A *class* is a kind of
+//! call with its own limit; see `tiers.rs`.
 
 use std::{
     collections::VecDeque,
@@ -21,17 +26,18 @@ use super::{
 };
 use crate::lock::lock;
 
-/// Whoever waits asks again after this time at the latest. One who has not asked for twice as long
-/// waits no more, although its service was not dropped: a timeout ended the wait, for example.
+/// Maximum time between two polls of a waiter. A waiter at the front of the queue is evicted as
+/// abandoned if it has not polled for twice as long.
 const ASKS_AGAIN: Duration = Duration::from_secs(1);
-/// Whoever is first is woken when a permit is free, and takes it at once. If it has not for this
-/// long, it has been given up.
+/// How long the first waiter may leave a free permit untaken before it is evicted as abandoned. It
+/// is woken when the permit becomes free, so a live waiter takes the permit at once.
 const TAKES_AT_ONCE: Duration = Duration::from_millis(10);
-/// The most that lose their place with it. Each of them is woken, and while thousands ask again
-/// whoever is first then seems to have been given up, too, and so on for ever.
+/// Maximum number of waiters that are evicted together. Each of them is woken and polls again. If
+/// thousands did, the new first waiter would be delayed, and would seem abandoned too, in an
+/// endless cycle.
 const GIVEN_UP_AT_ONCE: usize = 100;
 
-/// One limiter, and the line of services that wait for its permits.
+/// A limiter that several services share, with the queue of those that wait for a permit.
 #[derive(Debug)]
 pub(crate) struct SharedLimiter {
     state: Mutex<State>,
@@ -40,9 +46,10 @@ pub(crate) struct SharedLimiter {
 #[derive(Debug)]
 struct State {
     limiter: Limiter,
-    /// By priority, and then first come, first served. A service stands here at most once.
+    /// The queue of waiters, by priority and then in order of arrival. Each service appears at most
+    /// once.
     line: VecDeque<Waiter>,
-    /// Since when a permit has been free although somebody is first in the line.
+    /// Since when the first waiter has been seen to leave a free permit untaken.
     untaken: Option<Instant>,
     next_ticket: u64,
 }
@@ -51,10 +58,10 @@ struct State {
 struct Waiter {
     ticket: u64,
     waker: Waker,
-    /// When it last asked.
+    /// When the waiter last polled.
     asked: Instant,
     priority: Option<u8>,
-    /// What it wants a permit for, each with its class.
+    /// The batches for which the waiter would accept a permit, each with the number of its class.
     wants: Vec<(usize, Want)>,
 }
 
@@ -70,15 +77,16 @@ impl SharedLimiter {
         })
     }
 
-    /// A ticket by which one service stands in the line.
+    /// Returns a new ticket, which identifies one service in the queue.
     pub(super) fn ticket(&self) -> u64 {
         let mut state = self.lock();
         state.next_ticket += 1;
         state.next_ticket
     }
 
-    /// Grants a permit if one is free and nobody has waited longer. Otherwise returns when to
-    /// ask again without being woken.
+    /// Grants a permit if one is free and no waiter ahead in the queue takes precedence. Otherwise
+    /// queues the service, and returns the time at which it must poll again even if it is not
+    /// woken. `waited` says that the service's previous poll got no permit.
     pub(super) fn poll_permit(
         self: &Arc<Self>,
         ticket: u64,
@@ -100,7 +108,8 @@ impl SharedLimiter {
             }
         };
         let (position, place) = state.place_of(ticket, priority);
-        // The first asks sooner if its pace allows it before, or a batch in flight will be late.
+        // The earliest time at which a permit may become free without a reply: when the rule's gap
+        // ends, or when a batch in flight becomes late and stops counting.
         let mut late = None;
         for (index, want) in wants.iter().enumerate() {
             let class = state.limiter.class_of(want.id);
@@ -148,7 +157,8 @@ impl SharedLimiter {
         Err(late.map_or(again, |late| late.min(again)))
     }
 
-    /// A permit for a call that cannot share a batch, if one is free and nobody waits.
+    /// Returns a permit for a call that cannot share a batch, if one is free and the queue is
+    /// empty.
     pub(super) fn try_unmerged(self: &Arc<Self>, id: PartitionId) -> Option<Permit> {
         let mut state = self.lock();
         state.line.is_empty().then_some(())?;
@@ -163,7 +173,7 @@ impl SharedLimiter {
         is_admitted.then(|| self.permit(&state.limiter, class, false))
     }
 
-    /// A permit that `limiter` has granted in this `class`.
+    /// Creates the `Permit` for a slot that `limiter` has already granted in `class`.
     fn permit(self: &Arc<Self>, limiter: &Limiter, class: ClassIndex, waited: bool) -> Permit {
         Permit {
             shared: Some(Arc::clone(self)),
@@ -174,21 +184,21 @@ impl SharedLimiter {
         }
     }
 
-    /// A service that waited is gone: those behind it move up.
+    /// Removes a dropped service from the queue, and wakes the waiters that are then first.
     pub(super) fn leave(&self, ticket: u64) {
         let mut state = self.lock();
         state.line.retain(|waiter| waiter.ticket != ticket);
         state.wake_first();
     }
 
-    /// Uses other settings; the first in the line may have become admissible.
+    /// Applies new settings, and wakes the first waiters, for which a permit may have become free.
     pub(super) fn retune(&self, settings: LimitSettings) {
         let mut state = self.lock();
         state.limiter.retune(settings);
         state.wake_first();
     }
 
-    /// Names a moment that all who share the upstream agree on.
+    /// Sets the time origin that all proxies of the upstream share. See `Rule::align`.
     pub(super) fn align(&self, origin: Instant) {
         self.lock().limiter.align(origin);
     }
@@ -202,7 +212,7 @@ impl SharedLimiter {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        // The count stays right even if a waker panicked under the lock.
+        // Ignore poisoning: the count stays right even if a waker panicked under the lock.
         lock(&self.state)
     }
 }
@@ -212,15 +222,16 @@ impl Waiter {
         self.wants.iter().any(|(own, _)| *own == class)
     }
 
-    /// Whether it goes before one behind it that wants a permit of this `class`.
+    /// Returns whether this waiter takes precedence over one behind it that wants a permit of
+    /// `class` with `priority`. It does if it wants the same class, or has a higher priority.
     fn holds_up(&self, class: usize, priority: Option<u8>) -> bool {
         self.wants_class(class) || priority.is_some() && self.priority > priority
     }
 }
 
 impl State {
-    /// Where `ticket` stands in the line, if it does, and where it belongs. One whose priority has
-    /// changed leaves its place.
+    /// Returns the current position of `ticket` in the queue, if any, and the position where it
+    /// belongs. A waiter whose priority has changed is removed, and so loses its position.
     fn place_of(&mut self, ticket: u64, priority: Option<u8>) -> (Option<usize>, usize) {
         if let Some(position) = self.line.iter().position(|it| it.ticket == ticket) {
             if self.line[position].priority == priority {
@@ -234,8 +245,11 @@ impl State {
         (None, lower.unwrap_or(self.line.len()))
     }
 
-    /// Whoever is first loses its place if it leaves a free permit to others. With it go some of
-    /// those behind it, who may have been given up, too. Who still waits is woken, and asks anew.
+    /// Evicts the first waiter if it has left a free permit untaken for `TAKES_AT_ONCE`. `asks` is
+    /// the ticket of the service that is polling.
+    ///
+    /// The waiters behind the first may be abandoned too, so up to `GIVEN_UP_AT_ONCE` are evicted.
+    /// All of them are woken, so that the live ones queue again.
     fn give_up_first(&mut self, asks: u64, now: impl Fn() -> Instant) {
         let first = self.line.front();
         if first.is_none_or(|first| first.ticket == asks) {
@@ -260,7 +274,8 @@ impl State {
         }
     }
 
-    /// Wakes whoever is first for each class.
+    /// Wakes the first waiter of each class, if a permit is free for it or may become free with
+    /// time.
     fn wake_first(&mut self) {
         let mut taken = Vec::new();
         for waiter in &self.line {
@@ -283,27 +298,28 @@ impl State {
     }
 }
 
-/// The right for one batch to be in flight. Dropping it gives it back.
+/// The right to have one batch in flight. Dropping the permit releases it.
 #[derive(Debug)]
 pub struct Permit {
-    /// `None` once it has gone back.
+    /// `None` once the permit has been released.
     shared: Option<Arc<SharedLimiter>>,
     class: usize,
-    /// What it was granted for. Others may ask between the grant and the sending.
+    /// The batch for which the permit was granted. The class remembers only the latest `Want`,
+    /// which another service may replace before this batch is sent.
     want: Want,
     sent: Option<Sent>,
     waited: bool,
 }
 
 impl Permit {
-    /// The batch leaves now.
+    /// Records that the batch is sent `now`.
     pub(super) fn sent(&mut self, now: Instant, load: &impl Load) {
-        // Before the lock is taken: this is a user's code, and may ask for the limit.
+        // Read `load` before taking the lock: its methods are user code, and may query the limiter.
         let (entries, backlog, refused) = (load.entries(), load.backlog(), load.refused());
         let (patience, id) = (load.patience(), load.partition_id());
         if let Some(shared) = &self.shared {
             let mut state = shared.lock();
-            // Whoever stands in the line for a permit waits behind this batch, too.
+            // Services that wait for a permit of this class also count as this batch's backlog.
             let behind = if state.limiter.has_several_classes() {
                 let wants = |waiter: &&Waiter| waiter.wants_class(self.class);
                 state.line.iter().filter(wants).count()
@@ -315,19 +331,22 @@ impl Permit {
             let class = state.limiter.asked_for(self.class, self.want);
             let sent = state.limiter.send(class, now, entries, held_back, backlog);
             self.sent = Some(sent.with_partition(id).with_patience(patience));
-            // Whoever asked before could not be told yet when this batch will be late.
+            // Waiters that polled earlier do not know yet when this batch will count as late, so
+            // let them reset their timers.
             state.wake_first();
         }
     }
 
-    /// The latency below which the reply has skipped the upstream's work.
+    /// Returns the latency below which the reply counts as having skipped the upstream's work, as a
+    /// cache hit does.
     #[doc(hidden)]
     #[must_use]
     pub fn shortcut_below(&self) -> Duration {
         self.sent.map_or(Duration::ZERO, |sent| sent.shortcut_below)
     }
 
-    /// The batch was answered: the limiter learns from it.
+    /// Releases the permit of a batch that was answered, and has the limiter learn from its
+    /// `outcome`.
     #[doc(hidden)]
     pub fn answered(mut self, now: Instant, outcome: Outcome) {
         let (Some(shared), Some(sent)) = (self.shared.take(), self.sent) else {
@@ -339,10 +358,12 @@ impl Permit {
         state.wake_first();
     }
 
-    /// The batch goes on without its permit, and its callers still wait.
+    /// Releases the permit of a batch that hangs. The batch stays in flight, and its callers still
+    /// wait.
     #[doc(hidden)]
     pub fn hung(self, now: Instant) {
-        // A rule that paces batches takes a timeout for callers who gave up. This may be a long poll.
+        // A rule that paces batches reads `TimedOut` as callers giving up. But these callers still
+        // wait, perhaps for a long poll, so report `Failed` to such a rule.
         let is_paced = |shared: &Arc<SharedLimiter>| {
             shared.with(|limiter| limiter.rule().as_pacing().is_some())
         };
@@ -380,7 +401,7 @@ mod tests {
         shared.poll_permit(ticket, false, || now, &mut cx)
     }
 
-    /// A limiter that lets one batch be in flight at first, and the tickets of three services.
+    /// Returns a limiter whose initial limit is one batch, and the tickets of three services.
     fn one_at_first() -> (Arc<SharedLimiter>, [u64; 3]) {
         let shared = SharedLimiter::new(super::super::limiter::tests::one_of(256));
         let tickets = [(); 3].map(|()| shared.ticket());
@@ -452,7 +473,7 @@ mod tests {
         let (comes, start) = (shared.ticket(), Instant::now());
         let mut hanging = ask(&shared, hangs, start).expect("nothing is in flight");
         hanging.sent(start, &Single(()));
-        // By now it is late, and one other may pass it.
+        // By this time the hanging batch is late, so one other batch may be sent.
         let mut now = start + Duration::from_secs(1);
         let held = ask(&shared, first, now).expect("it holds up nobody");
         assert!(ask(&shared, given_up, now).is_err());

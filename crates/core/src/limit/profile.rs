@@ -1,14 +1,19 @@
-//! What an idle server showed of one method. PURE.
+//! A method's [`Profile`]: its latency and concurrency, as measured at an idle server.
+//! `ferry verify` writes it into the policy, and the default rule starts from it. PURE (no clock,
+//! IO or async).
 
 use std::{num::NonZeroU16, time::Duration};
 
-/// Fractions are kept in these parts, so that profiles compare exactly.
+/// Fractions are stored as integers, in units of one over this number, so that profiles compare
+/// exactly.
 const PARTS: f64 = 10_000.0;
-/// Entries are cheap if each adds at most this fraction of a single call's time.
+/// Entries are cheap if each adds at most this fraction of a single call's latency.
 pub(super) const CHEAP: f64 = 0.03;
-/// From this cost of an entry, merging saves a serial server little, and would slow a parallel one a lot.
+/// Entries are costly if each adds at least this fraction of a single call's latency. Merging then
+/// saves a serial server little, and would slow a parallel one a lot.
 const COSTLY: f64 = 0.25;
-/// A few sidecars can flood a server of at most this concurrency, so they start with care.
+/// A server is *narrow* if its concurrency is at most this. A few sidecars can flood such a server,
+/// so they start cautiously.
 pub(super) const NARROW: u16 = 8;
 /// Fleet size that a sidecar assumes at its start, in front of a server whose concurrency exceeds
 /// `NARROW`.
@@ -25,7 +30,8 @@ pub struct Profile {
 }
 
 impl Profile {
-    /// Each number is clamped to its range.
+    /// Creates a profile. `concurrency` is raised to at least 1 and `latency` to at least 1 µs.
+    /// `entry_cost` and `jitter` are fractions of the latency, and are clamped to between 0 and 1.
     #[must_use]
     pub fn new(concurrency: u16, latency: Duration, entry_cost: f64, jitter: f64) -> Self {
         let parts = |fraction: f64| (fraction.clamp(0.0, 1.0) * PARTS).round() as u16;
@@ -38,7 +44,8 @@ impl Profile {
         }
     }
 
-    /// This profile for a method whose cost of an entry is unknown, which differs from a cost of zero.
+    /// Returns this profile with its entry cost marked as unknown, which differs from a cost of
+    /// zero.
     #[doc(hidden)]
     #[must_use]
     pub const fn without_entry_cost(self) -> Self {
@@ -49,36 +56,36 @@ impl Profile {
         }
     }
 
-    /// How many requests can be in flight before they queue.
+    /// Returns how many requests can be in flight before they queue.
     #[must_use]
     pub const fn concurrency(self) -> u16 {
         self.concurrency.get()
     }
 
-    /// What a single call takes.
+    /// Returns the latency of a single call.
     #[must_use]
     pub const fn latency(self) -> Duration {
         Duration::from_micros(self.latency_us as u64)
     }
 
-    /// What each further entry adds to a batch, as a fraction of the latency.
+    /// Returns the time that each further entry adds to a batch, as a fraction of the latency.
     #[must_use]
     pub fn entry_cost(self) -> f64 {
         f64::from(self.entry_cost_parts) / PARTS
     }
 
-    /// The standard deviation of the latency, as a fraction of it.
+    /// Returns the standard deviation of the latency, as a fraction of the latency.
     #[must_use]
     pub fn jitter(self) -> f64 {
         f64::from(self.jitter_parts) / PARTS
     }
 
-    /// What each further entry adds to a batch, in seconds.
+    /// Returns the time that each further entry adds to a batch, in seconds.
     pub(super) fn entry_seconds(self) -> f64 {
         self.entry_cost() * self.latency().as_secs_f64()
     }
 
-    /// Whether the cost of an entry is known.
+    /// Returns whether the cost of an entry is known.
     #[doc(hidden)]
     #[must_use]
     pub const fn has_entry_cost(self) -> bool {
@@ -93,18 +100,21 @@ impl Profile {
         self.entry_cost() >= COSTLY
     }
 
-    /// Whether large batches serve better than a search for parallel workers. A method without
-    /// batches has no entry cost.
+    /// Returns whether the server has one worker and entries are not costly, so that large batches
+    /// serve better than a search for parallel workers. An entry cost of zero does not qualify,
+    /// since that is also the value for a method without batches.
     pub(super) fn is_serial(self) -> bool {
         self.concurrency() == 1 && self.entry_cost_parts > 0 && !self.is_costly()
     }
 
-    /// The limit before the first reply, unless the server is narrow.
+    /// Returns the limit before the first reply, which is one sidecar's share of the concurrency.
+    /// Returns `None` if the server is narrow.
     pub(super) fn first_limit(self) -> Option<f64> {
         (self.concurrency() > NARROW).then(|| f64::from(self.concurrency()) / FLEET)
     }
 
-    /// Two requests in flight may be one at a single worker, and one on the network.
+    /// Returns whether the server works in parallel. A concurrency of 2 does not show that: one
+    /// request may be at a single worker while the other is on the network.
     pub(super) const fn is_parallel(self) -> bool {
         self.concurrency() > 2
     }

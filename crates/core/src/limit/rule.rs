@@ -1,7 +1,8 @@
-//! What a limiter tells its rule about a finished batch, and what the rule answers. PURE.
+//! The [`Rule`] trait, which every algorithm for the limit implements, and the [`Sample`] that the
+//! limiter passes to a rule for each finished batch. PURE (no clock, IO or async).
 //!
-//! This stands in a file of its own so that a rule knows nothing of the limiter that it
-//! moves: the limiter imports the rules, and no rule imports the limiter.
+//! These types have their own file so that the dependency runs one way: the limiter imports the
+//! rules, and no rule imports the limiter.
 
 use std::{
     fmt,
@@ -11,34 +12,38 @@ use std::{
 
 use super::state::PacingRule;
 
-/// How a batch ended, as far as the limit has to know.
+/// How a batch ended, in the categories that matter to the limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// Answered.
+    /// The upstream answered successfully.
     Success,
-    /// The upstream said that it is out of resources: congestion.
+    /// The upstream reported that it is out of resources, which is a sign of congestion.
     Exhausted,
-    /// There was no answer in time: most likely congestion, and the upstream may still be at work.
+    /// No reply arrived in time. Congestion is the likely cause, and the upstream may still be
+    /// working on the batch.
     TimedOut,
-    /// Nobody was there to answer, which says nothing about congestion.
+    /// The upstream was unavailable, which says nothing about congestion.
     Unavailable,
-    /// Answered with any other error, which is not congestion. A rule may still use its latency.
+    /// The upstream answered with any other error. That is not a sign of congestion, but a rule may
+    /// still use the latency.
     Failed,
 }
 
-/// What the limit held back when a batch left.
+/// What the limit was holding back when a batch was sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HeldBack {
-    /// Nothing: there was a permit at once.
+    /// Nothing: a permit was free at once.
     Nothing,
-    /// The batch, which had to wait for its permit.
+    /// The batch itself: it had to wait for its permit, or its entries had to merge because the
+    /// limit was reached.
     Batch,
-    /// Callers, who were turned away because they could not be served in time.
+    /// Other callers, which were shed because they could not be served in time.
     Callers,
 }
 
 impl HeldBack {
-    /// By whether callers were `refused`, and whether the batch `waited` for its permit.
+    /// Returns the variant for whether callers were `refused`, and whether the batch `waited` for
+    /// its permit. Refused callers take precedence.
     #[must_use]
     pub const fn of(refused: bool, waited: bool) -> Self {
         match (refused, waited) {
@@ -49,18 +54,18 @@ impl HeldBack {
     }
 }
 
-/// From when and until when a batch's callers wait: the one in its middle stands for all, so that
-/// a few who are in haste do not.
+/// The arrival time and the deadline of a batch's callers. The caller in the middle of the batch
+/// represents all of them, so that a few with short deadlines do not skew the value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Patience {
-    /// When that caller came.
+    /// When the caller arrived.
     pub since: Instant,
-    /// Its deadline.
+    /// The caller's deadline.
     pub until: Instant,
 }
 
 impl Patience {
-    /// For how long it waits in all.
+    /// Returns the caller's timeout: the time from its arrival to its deadline.
     #[must_use]
     pub fn length(self) -> Duration {
         self.until.saturating_duration_since(self.since)
@@ -70,147 +75,152 @@ impl Patience {
 /// One finished batch, from which a rule learns.
 #[derive(Clone, Copy, Debug)]
 pub struct Sample {
-    /// When it was sent upstream. The time in our own queue is not part of
+    /// When the batch was sent upstream. Time spent in ferry's own queue is not part of
     /// [`rtt`](Self::rtt).
     pub sent: Instant,
-    /// When its answer came.
+    /// When the batch ended.
     pub now: Instant,
-    /// The entries in it.
+    /// The number of entries in the batch.
     pub entries: u32,
-    /// Batches in flight right after it was sent, itself included.
+    /// The number of batches that counted against this rule's limit right after the batch was sent,
+    /// including the batch itself.
     pub in_flight: u32,
-    /// What the limit held back when it was sent.
+    /// What the limit was holding back when the batch was sent.
     pub held_back: HeldBack,
-    /// Entries that still waited behind it when it was sent. With 0 it took all there was,
-    /// and a higher limit would only have made batches smaller.
+    /// The number of entries that were still waiting when the batch was sent. If this is 0, a
+    /// higher limit would only have made batches smaller.
     pub backlog: u64,
-    /// For how long its callers waited; `None` if they had no deadline.
+    /// The arrival time and the deadline of the batch's callers, or `None` if they had no deadline.
     pub patience: Option<Patience>,
-    /// How it ended.
+    /// How the batch ended.
     pub outcome: Outcome,
 }
 
 impl Sample {
-    /// The time from sending to the answer.
+    /// Returns the batch's latency: the time from sending it to its end.
     #[must_use]
     pub fn rtt(&self) -> Duration {
         self.now.saturating_duration_since(self.sent)
     }
 
-    /// Whether the limit held callers back: the batch had to wait for its permit, or others were
-    /// turned away for lack of one.
+    /// Returns whether the limit held back the batch or other callers.
     #[must_use]
     pub fn waited(&self) -> bool {
         self.held_back != HeldBack::Nothing
     }
 
-    /// Whether it ended after its callers had stopped waiting.
+    /// Returns whether the batch ended at or after its callers' deadline.
     #[must_use]
     pub fn is_too_late(&self) -> bool {
         self.patience
             .is_some_and(|patience| self.now >= patience.until)
     }
 
-    /// Whether at least as much waited behind it as was in it.
+    /// Returns whether the batch was backlogged: at least as many entries waited behind it as it
+    /// held.
     #[must_use]
     pub fn is_pressed(&self) -> bool {
         self.backlog >= u64::from(self.entries.max(1))
     }
 }
 
-/// A rule that turns samples into a limit.
+/// An algorithm that computes the limit from samples of finished batches.
 ///
-/// To use one of your own, give it to
-/// [`LimitLayer::with_rule`](super::LimitLayer::with_rule). To add one to ferry, add a file
-/// with it, and a line in the table of [`Algorithm`](super::Algorithm).
+/// To use your own, pass it to [`LimitLayer::with_rule`](super::LimitLayer::with_rule). To add one
+/// to ferry, put it in a new file, and add a line to the table that defines
+/// [`Algorithm`](super::Algorithm).
 pub trait Rule: Send + fmt::Debug {
     /// Learns from a finished batch.
     fn learn(&mut self, sample: &Sample);
 
-    /// Names a moment on which all who share the upstream agree: before the first sample, and
-    /// again when the clock by which they agree was set. What a rule does at intervals it can
-    /// then do at the same time as the others.
+    /// Sets a time origin that all proxies of the upstream share, so that a rule can run periodic
+    /// actions in step with the others. Called before the first sample, and again after the shared
+    /// clock has been adjusted.
     fn align(&mut self, _origin: Instant) {}
 
-    /// A batch of `entries` leaves now, and `backlog` more still wait behind it.
+    /// Records that a batch of `entries` is sent now, while `backlog` further entries still wait.
     fn leaves(&mut self, _now: Instant, _entries: u32, _backlog: u64) {}
 
-    /// The least time from the batch that has just left to the next one, if batches are to be
-    /// paced. With nothing in flight the next one leaves at once in any case.
+    /// Returns the minimum time between the batch that was just sent and the next one, or `None`
+    /// for no pacing. The gap ends early once nothing is in flight.
     fn gap(&self) -> Option<Duration> {
         None
     }
 
-    /// The limit, in batches, not yet clamped to the bounds.
+    /// Returns the limit, in batches. The limiter clamps it to its bounds.
     fn limit(&self) -> f64;
 
-    /// The limit for a batch that is full, and so gains nothing by waiting for its permit.
+    /// Returns the limit for a full batch, which gains nothing by waiting for a permit.
     fn limit_if_full(&self) -> f64 {
         self.limit()
     }
 
-    /// The limit while the calls that wait cannot share batches, and so gain nothing by waiting.
+    /// Returns the limit for calls that cannot share a batch, and so gain nothing by waiting.
     fn limit_if_unmerged(&self) -> f64 {
         self.limit_if_full()
     }
 
-    /// Whether the limit is still rising, and the upstream shows no queue. The throughput so far
-    /// is then no reason to refuse a call.
+    /// Returns whether the limit is still rising and the upstream shows no queue. The throughput so
+    /// far then understates the capacity, and is no reason to shed a call.
     fn is_rising(&self) -> bool {
         false
     }
 
-    /// Whether the upstream has shown no queue. Calls then do not wait for company.
+    /// Returns whether the upstream has shown no queue. Calls then do not wait for others to merge
+    /// with.
     fn is_open(&self) -> bool {
         false
     }
 
-    /// Over how many batches in flight the entries are spread before batches grow. With `None`, a
-    /// batch takes all that fits.
+    /// Returns the number of batches in flight over which entries are spread before batches grow.
+    /// With `None`, a batch takes all entries that fit.
     fn spread(&self) -> Option<f64> {
         None
     }
 
-    /// For a rule that [spreads](Self::spread): how many entries are too cheap to be worth spreading,
-    /// and the most that a batch may have to be answered within `timeout`.
+    /// Returns the range of batch sizes, in entries, for a rule that [spreads](Self::spread) them.
+    /// Up to the start of the range, entries are too cheap to be worth spreading. The end is the
+    /// largest batch that can be answered within `timeout`.
     fn entries(&self, _timeout: Option<Duration>) -> RangeInclusive<u32> {
         1..=u32::MAX
     }
 
-    /// A kind of call that is far quicker than the others is no longer this rule's.
+    /// Notifies the rule that a partition whose calls are far quicker than the others has moved to
+    /// another rule.
     fn kind_left(&mut self) {}
 
-    /// A new rule for another method, or for partitions that do not queue behind this rule's. With
-    /// `None`, all calls share one limit.
+    /// Creates a separate rule for another method, or for partitions that do not queue behind this
+    /// rule's calls. With `None`, all calls share one limit.
     fn for_other_kinds(&self) -> Option<Box<dyn Rule>> {
         None
     }
 
-    /// The rule as one that paces windows. With `None`, windows close by their own settings.
+    /// Returns this rule as a `PacingRule`, if it paces windows. With `None`, windows close by
+    /// their own settings.
     #[doc(hidden)]
     fn as_pacing(&self) -> Option<&dyn PacingRule> {
         None
     }
 
-    /// Mutable access to the rule as one that paces windows, to report events to it.
+    /// Returns this rule as a mutable `PacingRule`, so that the limiter can report events to it.
     #[doc(hidden)]
     fn as_pacing_mut(&mut self) -> Option<&mut dyn PacingRule> {
         None
     }
 
-    /// The estimated bandwidth-delay product in batches: how many the upstream has in work
-    /// when it is busy and nothing queues. 0 if unknown.
+    /// Returns the estimated bandwidth-delay product, in batches: how many the upstream works on at
+    /// once when it is busy and nothing queues. Returns 0 if unknown.
     fn bdp(&self) -> f64 {
         0.0
     }
 
-    /// The latency divided by the unloaded latency. 0 if unknown.
+    /// Returns the current latency divided by the unloaded latency, or 0 if unknown.
     fn slowdown(&self) -> f64 {
         0.0
     }
 }
 
-/// The range that a rule must not leave, in batches.
+/// The range within which a rule must keep its limit, in batches.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Bounds {
     min: f64,
@@ -218,7 +228,7 @@ pub(super) struct Bounds {
 }
 
 impl Bounds {
-    /// At least 1 and at least `min`, whatever `max` says.
+    /// Creates the range, raising `min` to at least 1 and `max` to at least `min`.
     pub(super) fn new(min: u32, max: u32) -> Self {
         let min = f64::from(min.max(1));
         Self {
@@ -240,12 +250,13 @@ impl Bounds {
     }
 }
 
-/// Where the rules that others published begin, in batches, as their authors have it.
+/// The initial limit of the published algorithms (`aimd`, `vegas` and `gradient2`), in batches. The
+/// value is their authors' default.
 pub(super) const PUBLISHED_FIRST: f64 = 20.0;
 
 impl Outcome {
-    /// Whether this is what the published rules call a drop. They know one kind of failure,
-    /// and an answer that is merely an error is not one.
+    /// Returns whether the published algorithms, such as `aimd`, count this outcome as a drop. A
+    /// drop is their only kind of failure, and an ordinary error reply is not one.
     pub(super) const fn is_drop(self) -> bool {
         matches!(self, Self::Exhausted | Self::TimedOut | Self::Unavailable)
     }
@@ -255,7 +266,7 @@ impl Outcome {
 pub(crate) mod tests {
     use super::*;
 
-    /// A batch that waited for its permit and took `rtt`.
+    /// Returns the sample of a batch that waited for its permit and took `rtt`.
     pub(crate) fn sample(rtt: Duration, in_flight: u32, outcome: Outcome) -> Sample {
         let sent = Instant::now();
         Sample {

@@ -1,27 +1,35 @@
-//! How long a batch of some size will take, as far as a profile or replies show. All times are in seconds. PURE.
+//! Predicts a batch's latency from its size, so that `LingerBound` can decide whether to split the
+//! batch. All times are in seconds. PURE (no clock, IO or async).
 //!
-//! Latency is taken to be a fixed time plus a cost for each further entry. Without evidence, that cost is zero.
+//! The model is a single call's latency plus a cost for each further entry. That cost is zero
+//! unless a profile or replies show otherwise.
+//!
+//! For example, one entry took 100 ms and 11 entries took 400 ms. Allowing for noise, an entry
+//! costs between (400 − 1.5 × 100) / 10 = 25 ms and (1.5 × 400 − 100) / 10 = 50 ms. The value
+//! nearest to the assumed zero is 25 ms, so 21 entries are predicted to take 600 ms.
 
 use super::Success;
 use crate::limit::Profile;
 
-/// The factor by which scatter alone may make two latencies differ.
+/// The factor by which two latencies may differ through noise alone.
 const SCATTER: f64 = 1.5;
-/// A smaller batch may have met a hiccup or a cold server. It counts only if its entries can explain its latency.
+/// Minimum size at which a slow batch always counts as evidence of costly entries. A smaller batch
+/// may have met a hiccup or a cold server, so it counts only if its latency is at most proportional
+/// to its size.
 pub(super) const MIN_TELLING_ENTRIES: u32 = 4;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Forecast {
-    /// What a single call takes until a batch has succeeded.
+    /// The latency assumed for a single call, until a batch has succeeded.
     assumed_single: f64,
-    /// What each further entry adds, unless `span` refutes it.
+    /// The latency that each further entry is assumed to add, unless `span` contradicts it.
     assumed_cost: f64,
-    /// The latest successes of the smallest and of the largest size.
+    /// The smallest and the largest batch that have succeeded; of equal sizes, the latest.
     span: Option<[Success; 2]>,
 }
 
 impl Forecast {
-    /// Forgets all replies, and assumes that every entry takes `per_entry`.
+    /// Creates a forecast without replies, which assumes that every entry takes `per_entry`.
     pub(super) const fn proportional(per_entry: f64) -> Self {
         Self {
             assumed_single: per_entry,
@@ -36,7 +44,7 @@ impl Forecast {
         self.assumed_cost = profile.map_or(0.0, Profile::entry_seconds);
     }
 
-    /// Assumes that each further entry adds at least `cost`.
+    /// Raises the assumed cost of an entry to at least `cost`.
     pub(super) const fn suspect(&mut self, cost: f64) {
         self.assumed_cost = self.assumed_cost.max(cost);
     }
@@ -51,7 +59,7 @@ impl Forecast {
         }
     }
 
-    /// The latency of a batch with this number of `entries`.
+    /// Returns the predicted latency of a batch with this number of `entries`.
     pub(super) fn latency(&self, entries: u32) -> f64 {
         let cost = self.entry_cost();
         let further = |entries: u32| cost * f64::from(entries.saturating_sub(1));
@@ -62,7 +70,7 @@ impl Forecast {
         single + further(entries)
     }
 
-    /// The cost nearest to the assumed one that agrees with the replies.
+    /// Returns the assumed cost of an entry, clamped to the range that the replies in `span` allow.
     fn entry_cost(&self) -> f64 {
         match self.span {
             Some([small, large]) if large.entries > small.entries => {

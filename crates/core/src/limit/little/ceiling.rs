@@ -1,7 +1,12 @@
-//! How many batches an upstream holds before it answers RESOURCE_EXHAUSTED (AIMD). PURE.
+//! Learns the *ceiling*: how many batches the upstream accepts at once before it *refuses* one with
+//! RESOURCE_EXHAUSTED. The default rule keeps its limit at or below the ceiling. PURE (no clock, IO
+//! or async).
 //!
-//! The same status also stands for a quota or for one oversized call, against which a lower limit does
-//! nothing but delay the other callers.
+//! The ceiling follows AIMD. For example, a refusal with 10 batches in flight lowers it to 7, and
+//! each success then raises it by about 0.02.
+//!
+//! RESOURCE_EXHAUSTED can also mean a quota or one oversized call. A lower limit would then only
+//! delay the other callers, so refusals that look like either do not limit the batches in flight.
 
 use std::time::{Duration, Instant};
 
@@ -13,34 +18,40 @@ const DECREASE: f64 = 0.7;
 const INCREASE: f64 = 0.02;
 /// Number of consecutive successes over which the ceiling's step grows by another `INCREASE`.
 const STREAK: f64 = 100.0;
-/// After a spell of refusals, a success adds at least its latency divided by this time. So however slow the
-/// upstream is, a ceiling that is in use doubles in about 7 s.
+/// Sets how quickly the ceiling recovers below `threshold`, where each success adds its latency
+/// divided by this time. A ceiling that is fully used thus doubles in about 7 s, however slow the
+/// upstream is.
 const RISE_TIME: Duration = Duration::from_secs(10);
-/// Refusals are no accident once they exceed this share of the latest replies.
+/// Refusals count as frequent once they exceed this share of the latest replies.
 const FREQUENT: f64 = 0.1;
 /// Weight of the newest reply in the smoothed share of refusals.
 const GAIN: f64 = 0.03;
-/// The part of the most in flight that is remembered with each success.
+/// Factor by which `carried` decays with each success.
 const CARRIED_KEPT: f64 = 0.999;
-/// For how long a quota lifts the ceiling.
+/// How long the ceiling is ignored after refusals have looked like a quota.
 const QUOTA_HOLDS: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
 pub(super) struct Ceiling {
+    /// The ceiling, in batches. It is infinite until a refusal lowers it.
     batches: f64,
-    /// Successes since it was last lowered.
+    /// The number of successes since the ceiling was last lowered.
     streak: f64,
-    /// When it was last lowered, unless a batch that left later has succeeded.
+    /// When the ceiling was last lowered. Cleared when a batch that was sent later succeeds, which
+    /// ends the run of refusals.
     lowered: Option<Instant>,
-    /// It rises with time up to here, like TCP's window up to its slow-start threshold. A whole spell of refusals
-    /// lowers this once. A lasting limit leaves the ceiling above it, and so is not probed any sooner.
+    /// The ceiling recovers quickly up to this value, like TCP's window up to its slow-start
+    /// threshold. Only the first refusal of a run lowers the threshold. If the upstream's limit is
+    /// permanent, the ceiling stays above the threshold, and so probes that limit only slowly.
     threshold: f64,
-    /// The most batches that were lately in flight with one that succeeded.
+    /// The highest number of batches in flight at which a batch has recently succeeded.
     carried: f64,
-    /// The share of refusals among all batches, and among those that were alone in flight.
+    /// The smoothed share of all batches that were refused.
     refused: f64,
+    /// The smoothed share of refusals among the batches that were alone in flight.
     refused_alone: f64,
-    /// Until when refusals count as a quota, because batches that were alone got them too.
+    /// Until when refusals are attributed to a quota, because even batches that were alone in
+    /// flight were refused.
     quota_until: Option<Instant>,
 }
 
@@ -60,6 +71,7 @@ impl Default for Ceiling {
 }
 
 impl Ceiling {
+    /// Returns the ceiling, which is infinite while refusals are attributed to a quota.
     pub(super) const fn batches(&self) -> f64 {
         match self.quota_until {
             Some(_) => f64::INFINITY,
@@ -92,7 +104,8 @@ impl Ceiling {
         if is_refused && is_congestion {
             let is_first = self.lowered.replace(sample.now).is_none();
             if self.quota_until.is_some() {
-                // Lone batches are refused too, so these refusals show no limit on requests.
+                // Even lone batches are refused, so the upstream is not limiting concurrency. Let
+                // the ceiling recover quickly, without a threshold.
                 self.threshold = f64::INFINITY;
             } else if is_first {
                 self.threshold = DECREASE * in_flight;
@@ -108,7 +121,8 @@ mod tests {
     use super::*;
     use crate::limit::HeldBack;
 
-    /// Runs `rounds` at a server that takes 2 s, and holds at most `most` requests. Returns its refusals.
+    /// Simulates `rounds` round trips at a server that takes 2 s and accepts at most `most`
+    /// requests at once. Returns the number of refusals.
     fn refusals(ceiling: &mut Ceiling, now: &mut Instant, most: u32, rounds: u32) -> u32 {
         let mut refused = 0;
         for _ in 0..rounds {

@@ -1,28 +1,36 @@
-//! What the policy claims about a method, unless replies have refuted it. All times are in seconds. PURE.
+//! Holds the policy's *claims* about a method, which are its `profile` and `cheap_entries`, and
+//! tracks whether replies confirm or refute them. The default rule reads the claims from here, so
+//! it ignores them while they are overruled. All times are in seconds. PURE (no clock, IO or
+//! async).
 //!
-//! A slow batch alone refutes nothing, since it may have met a fleet's queue. So a reply that differs from
-//! the profile only allows scouts, and the cost of an entry that they measure decides.
+//! A slow batch alone refutes nothing, since it may have waited in a fleet's queue. A reply that
+//! differs from the profile therefore only enables scouts. The entry cost that they measure decides
+//! whether `profiled.rs` overrules the claims.
 
 use crate::limit::Profile;
 
-/// Base margin within which the profile explains a latency, as a fraction of the profile's latency.
+/// Base margin within which a latency matches the profile, as a fraction of the profile's latency.
 const MARGIN_OF_LATENCY: f64 = 0.3;
-/// Extra margin within which the profile explains a latency, as a multiple of the profile's jitter.
+/// Extra margin within which a latency matches the profile, as a multiple of the profile's jitter.
 const MARGIN_JITTERS: f64 = 2.0;
-/// Extra margin within which the profile explains a latency, in seconds. It covers timer noise.
+/// Extra margin within which a latency matches the profile, in seconds. It covers timer noise.
 const MARGIN_NOISE: f64 = 0.01;
-/// The explained replies in a row that confirm the profile. Fewer may be luck in a pool without order.
+/// Number of consecutive matching replies that confirm the profile. Fewer may be luck, if the
+/// upstream serves its queue in random order.
 const CONFIRMING_REPLIES: u32 = 8;
-/// An overruled profile holds again once the measured cost has fallen to this fraction.
+/// An overruled profile applies again once the measured entry cost falls below this fraction of the
+/// cost that refuted it.
 const RESTORED_OF_COST: f64 = 0.5;
-/// It also does once a single call was passed over for this fraction of the time that was blamed on entries.
+/// An overruled profile applies again once a single call is delayed, relative to a later request,
+/// by more than this fraction of the time that was blamed on entries.
 const RESTORED_OF_ENTRIES: f64 = 0.5;
 
 /// The measurement that overruled a profile.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Refutation {
+    /// The cost of one entry, as scouts had measured it.
     pub(super) per_entry: f64,
-    /// What all further entries of the slow batch took.
+    /// The time that all entries after the first added to the slow batch.
     pub(super) entries: f64,
 }
 
@@ -30,9 +38,10 @@ pub(super) struct Refutation {
 pub(super) struct Claims {
     profile: Option<Profile>,
     has_cheap_entries: bool,
-    /// The number of latest replies in a row that the profile explains; `None` before the first reply.
+    /// The number of consecutive replies, up to the latest, that match the profile. `None` before
+    /// the first reply.
     explained: Option<u32>,
-    /// What refuted the profile, and with it `has_cheap_entries`.
+    /// The measurement that overruled both the profile and `has_cheap_entries`, if any.
     overruled_by: Option<Refutation>,
 }
 
@@ -60,12 +69,13 @@ impl Claims {
         self.has_cheap_entries && self.overruled_by.is_none()
     }
 
-    /// Whether entries count as free, whatever scouts measure.
+    /// Returns whether entries are treated as free regardless of what scouts measure, which is the
+    /// case with `cheap_entries` or a serial profile.
     pub(super) fn has_free_entries(&self) -> bool {
         self.has_cheap_entries() || self.profile().is_some_and(Profile::is_serial)
     }
 
-    /// Whether the latest reply differs from the profile.
+    /// Returns whether a profile applies and the latest reply does not match it.
     pub(super) fn is_in_doubt(&self) -> bool {
         self.profile().is_some() && self.explained == Some(0)
     }
@@ -78,14 +88,16 @@ impl Claims {
         self.overruled_by = Some(refutation);
     }
 
-    /// A single call took these `seconds` longer than a later request. A pool that serves its waiters in any
-    /// order does that, and may have done the same to the batch that seemed costly.
+    /// Records that a single call took `seconds` longer than a later request, and restores the
+    /// claims if that delay is long enough. The upstream may serve its queue in random order, and
+    /// may have delayed the seemingly costly batch in the same way.
     pub(super) fn on_passed_over(&mut self, seconds: f64) {
         self.overruled_by
             .take_if(|found| seconds > RESTORED_OF_ENTRIES * found.entries);
     }
 
-    /// A reply took `rtt`, and scouts now find that an entry adds `per_entry`.
+    /// Compares a reply's latency `rtt` with the profile. Restores overruled claims if `per_entry`,
+    /// the entry cost that scouts currently measure, has fallen far enough.
     pub(super) fn learn(&mut self, rtt: f64, per_entry: f64) {
         let Some(profile) = self.profile else {
             return;

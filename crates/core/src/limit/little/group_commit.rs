@@ -1,24 +1,33 @@
-//! Whether further batches in flight are free, as they are before a Raft group that commits all waiting
-//! proposals with one sync. All times are in seconds. PURE.
+//! Detects a *group commit*: an upstream, such as a Raft group, that commits all waiting requests
+//! with one sync. Further batches in flight cost such an upstream nothing, so the default rule then
+//! sends several in each round trip. All times are in seconds. PURE (no clock, IO or async).
 //!
-//! With one batch in flight, such a group looks like one worker behind a fleet's queue. Two pairs of
-//! batches tell them apart:
+//! With one batch in flight, a group commit looks like a single worker behind a fleet's queue. A
+//! *test* of two pairs of batches distinguishes them:
 //!
-//! 1. A batch follows another soon. A group answers both together, and a queue keeps them apart.
-//! 2. A batch follows another late. A group answers it with the next commit. A core that answers only
-//!    when its queue is empty passes the first test, but answers this pair together too.
+//! 1. The second batch follows the first closely. A group commit answers both together, and a
+//!    single worker answers them one after the other.
+//! 2. The second batch follows late. A group commit answers it separately, with the next commit.
+//!    This rules out a server that replies only once its queue is empty, which answers both pairs
+//!    together.
+//!
+//! For example, at a latency of 100 ms the batches of the pairs are sent 15 ms and 60 ms apart. If
+//! the test passes, batches are then sent every 12.5 ms. If it fails, a *rest* of some replies
+//! precedes the next test.
 
 use std::time::Instant;
 
 use crate::limit::{Outcome, Sample};
 
-/// Batches in a round trip before a group commit.
+/// Number of batches to send in each round trip to an upstream with a group commit.
 const WIDTH: f64 = 8.0;
-/// Before a quicker upstream, waiting for a reply costs a call little, and makes batches larger.
+/// Minimum latency at which a group commit is tested for or used. At a quicker upstream, waiting
+/// for a reply costs a call little, and makes batches larger.
 const MIN_LATENCY: f64 = 0.05;
-/// The time between batches before the first reply of a declared group commit.
+/// The gap between batches until the first reply, if the policy declares a group commit.
 const COLD_GAP: f64 = 0.15;
-/// The largest fraction of the timeout at which a fleet has room for the pairs.
+/// No test begins once the latency reaches this fraction of the timeout, because a fleet's extra
+/// batches could then make calls time out.
 const MAX_LATENCY_OF_TIMEOUT: f64 = 0.25;
 /// Gap between the two batches of `Pair::Soon`, as a fraction of the mean latency.
 const SOON_OF_LATENCY: f64 = 0.15;
@@ -52,26 +61,29 @@ enum Pair {
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Stage {
+    /// The next test begins after this many further replies.
     Resting {
         replies: u32,
     },
     Due(Pair),
-    /// The second batch of the pair left at this time.
+    /// The second batch of the pair was sent at this time.
     Sent(Pair, Instant),
-    /// Both tests passed at this `latency`.
+    /// The test passed at this mean `latency`. `apart` counts the overlapping batches that were
+    /// answered separately since two replies last arrived together.
     Found {
         latency: f64,
         apart: u32,
     },
-    /// The policy says so.
+    /// The policy declares a group commit, so no test is needed.
     Declared,
 }
 
 #[derive(Debug)]
 pub(super) struct GroupCommit {
     stage: Stage,
-    /// The most replies of the next rest.
+    /// The upper bound of the next rest, in replies.
     rest: u32,
+    /// The smoothed latency.
     mean: f64,
     last_sent: Option<Instant>,
     last_reply: Option<Sample>,
@@ -100,12 +112,14 @@ impl GroupCommit {
         }
     }
 
-    /// Whether a pair is in flight. Its replies must not pass for parallel work.
+    /// Returns whether a test pair is in flight. Its replies must not be taken as evidence of
+    /// parallel workers.
     pub(super) const fn is_testing(&self) -> bool {
         matches!(self.stage, Stage::Sent(..))
     }
 
-    /// The time after which a batch follows the last one, whatever is unanswered.
+    /// Returns how long after the previous batch the next one may be sent, however many are
+    /// unanswered. Returns `None` if the normal pacing applies.
     pub(super) fn gap(&self) -> Option<f64> {
         let of_latency = match self.stage {
             Stage::Resting { .. } | Stage::Sent(..) => return None,
@@ -117,7 +131,8 @@ impl GroupCommit {
         (self.mean >= MIN_LATENCY).then_some(of_latency * self.mean)
     }
 
-    /// The lowest limit that leaves room for those batches.
+    /// Returns the lowest limit that lets batches be sent at the spacing of `gap`, or 0 if `gap` is
+    /// `None`.
     pub(super) fn limit(&self) -> f64 {
         match self.stage {
             _ if self.gap().is_none() => 0.0,
@@ -152,7 +167,8 @@ impl GroupCommit {
             _ if sample.outcome == Outcome::TimedOut => return self.begin_rest(sample),
             Stage::Due(_) if has_room => return,
             Stage::Sent(_, second) if sample.sent.max(last.sent) < second => return,
-            // The second has overtaken the first, which may be right behind it.
+            // The second batch overtook the first. Wait for the first one's reply, which may be
+            // right behind.
             Stage::Sent(_, second) if sample.sent == second && last.now <= second => return,
             Stage::Sent(Pair::Soon, _) if is_together => Stage::Due(Pair::Late),
             Stage::Sent(Pair::Late, _) if !is_together => Stage::Found {
@@ -174,7 +190,8 @@ impl GroupCommit {
         };
     }
 
-    /// The rest has a random length, so that a fleet's tests do not coincide.
+    /// Begins a rest of random length, so that the tests of a fleet's sidecars do not coincide. The
+    /// microseconds of the sample's latency serve as the random number.
     fn begin_rest(&mut self, sample: &Sample) {
         if self.stage != Stage::Declared {
             let replies = sample.rtt().subsec_micros() % self.rest;

@@ -1,13 +1,16 @@
-//! The higher limits for batches that gain nothing by waiting. PURE.
+//! Computes the default rule's higher limits for full batches and for calls that cannot merge.
+//! Neither gains anything by waiting in ferry, so the limit *opens* for them while the upstream is
+//! not congested. PURE (no clock, IO or async).
 
 use super::{FLAT_REPLIES, Little, silence::WITNESSES};
 use crate::limit::{Profile, Rule as _};
 
-/// The factor on the limit for full batches, while an upstream with costly entries has spare workers.
+/// Factor by which full batches may exceed the limit, while the upstream has spare workers and
+/// entries have a cost.
 const SPREAD: f64 = 3.0;
 
 impl Little {
-    /// The limit for a full batch.
+    /// Returns the limit for a full batch.
     pub(super) fn full_limit(&self) -> f64 {
         let is_futile = self.is_costly() && self.full_entries() == 1;
         if is_futile && self.latency.is_parallel() {
@@ -19,19 +22,21 @@ impl Little {
         self.limit()
     }
 
-    /// The limit for calls that cannot merge.
+    /// Returns the limit for calls that cannot merge.
     pub(super) fn unmerged_limit(&self) -> f64 {
         if self.is_congested() && self.silence.is_in_doubt() && !self.claims.has_cheap_entries() {
             return self.limit().max(WITNESSES.into()).min(self.most());
         }
-        // A server with cheap entries may carry its load only in batches.
+        // With cheap entries the limit never opens, since the server may be able to carry its load
+        // only in batches.
         if self.is_congested() || self.claims.has_cheap_entries() || !self.tuning.opens {
             return self.free_limit();
         }
         if self.is_flat_for(FLAT_REPLIES) {
             return self.most();
         }
-        // All workers but one also get a request that waits for them.
+        // Allow one request for each of the profile's workers, and a waiting one for all workers
+        // but one.
         let opening = |profile: Profile| 2.0 * f64::from(profile.concurrency()) - 1.0;
         let opening = self.claims.profile().map_or(f64::MAX, opening);
         opening.max(self.free_limit()).min(self.most())

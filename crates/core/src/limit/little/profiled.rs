@@ -1,18 +1,25 @@
-//! Starts the rule from a policy's profile, and checks that profile against replies. PURE.
+//! Seeds the default rule's estimates from a method's profile, and checks that profile against
+//! replies. `claims.rs` holds the result of the check. PURE (no clock, IO or async).
+//!
+//! Entries count as *free* with `cheap_entries` or a serial profile, so the rule does not size
+//! batches by their cost. If entries are costly after all, each batch grows larger than the last,
+//! until all time out. The check exists to prevent that.
 
 use super::{FLAT_REPLIES, Little, Phase, claims::Refutation, growth::LATE_OF_TIMEOUT};
 use crate::limit::{Profile, Sample};
 
-/// A profile with free entries is overruled once the entries of a batch take this multiple of the target latency.
+/// A profile with free entries is overruled once the entries of one batch take more than this
+/// multiple of the target latency.
 const REFUTED_OF_TARGET: f64 = 2.0;
-/// Earlier batches no longer bound the measured cost of an entry once latencies exceed this
-/// fraction of the timeout.
+/// While a profile is being checked, a latency above this fraction of the timeout can discard the
+/// upper bound that earlier batches put on the entry cost.
 const UNBOUNDED_OF_TIMEOUT: f64 = 0.5;
-/// On a shared CPU, a right profile's cost of an entry may seem higher by this factor, beside the stretch.
+/// Safety factor on the part of the measured entry cost that is attributed to a shared CPU. See
+/// `unexpected_per_entry`.
 const SHARED_COST_MARGIN: f64 = 4.0;
 
 impl Little {
-    /// Gives the estimators their first values.
+    /// Adopts the policy's `profile`, and seeds the estimators from it.
     pub(super) fn adopt_profile(&mut self, profile: Option<Profile>) {
         self.claims.declare_profile(profile);
         self.share_claims();
@@ -20,11 +27,12 @@ impl Little {
         let Some(profile) = profile else {
             return;
         };
-        // Declaring cheap entries asks for a start at the floor.
+        // With free entries, the rule starts at the floor and assumes no entry cost.
         if self.claims.has_free_entries() {
             self.entry_cost.forget_pairs();
         } else if self.phase == Phase::Cold {
-            // Smaller batches mean more requests, which a fleet cannot afford in front of a narrow server.
+            // An entry cost makes batches smaller and requests more numerous. A fleet cannot afford
+            // that at a server with few workers, unless entries are really costly.
             if profile.is_costly() || profile.first_limit().is_some() {
                 self.entry_cost.expect(profile.entry_seconds());
             }
@@ -37,8 +45,11 @@ impl Little {
         }
     }
 
-    /// What scouts find that an entry adds, where the profile counts it as free. A shared CPU stretches
-    /// the entries as much as it does the scout, and that part is left out.
+    /// Returns the entry cost that scouts measure although the profile treats entries as free, in
+    /// seconds. Returns 0 without such a profile.
+    ///
+    /// Contention for a shared CPU slows a batch's entries as much as it slows the scout. The part
+    /// of the cost that the scout's own delay explains is therefore subtracted.
     pub(super) fn unexpected_per_entry(&self) -> f64 {
         let Some(profile) = self.claims.profile() else {
             return 0.0;
@@ -52,8 +63,12 @@ impl Little {
         (self.entry_cost.seconds() - shared).max(0.0)
     }
 
-    /// Whether the profile needs a scout's check. A crowd's scouts would double its queue, so there they wait
-    /// until replies are late. Under a serial profile, one that has trailed its batch settles it for good.
+    /// Returns whether scouts should check the profile, because the latest reply does not match it.
+    ///
+    /// If other proxies may have filled the upstream's queue, their scouts would double that queue.
+    /// So unless a cost has been found, scouts then wait until replies are close to the timeout.
+    /// With a serial profile, even such replies bring no further scouts once a scout has found no
+    /// cost.
     pub(super) fn doubts_profile(&self) -> bool {
         let is_serial = self.claims.profile().is_some_and(Profile::is_serial);
         let is_settled = self.entry_cost.seconds() == 0.0
@@ -62,15 +77,19 @@ impl Little {
         self.claims.is_in_doubt() && !is_settled
     }
 
-    /// Production may have more workers than staging, and costlier entries than the samples. So entries count
-    /// as free only until both the scouts and a batch's own latency show that they take too long.
+    /// Checks the profile against a finished batch. Overrules it if both the scouts and the batch's
+    /// own latency show that entries take too long.
+    ///
+    /// A profile can be wrong because production has more workers than staging, or costlier entries
+    /// than the samples.
     pub(super) fn check_profile(&mut self, sample: &Sample) {
         let rtt = sample.rtt().as_secs_f64();
         self.claims.learn(rtt, self.entry_cost.seconds());
         if f64::from(sample.entries) <= self.entry_cost.call_entries() {
             self.claims.on_passed_over(self.latency.passed_over(sample));
         }
-        // Measurements of cheap entries would outweigh the first ones after entries become costly.
+        // While replies confirm the profile, discard measurements of cheap entries. They would
+        // outweigh the first new ones if entries became costly.
         if self.claims.is_confirmed() && self.claims.has_free_entries() {
             self.entry_cost.forget_pairs();
             self.entry_cost.forget_bound();
@@ -78,7 +97,8 @@ impl Little {
         {
             self.entry_cost.forget_bound();
         }
-        // One lucky batch must not hide what scouts find, if all later ones are slow or a much larger one is.
+        // One lucky, quick batch must not cap the cost that scouts measure, if all recent batches
+        // are slow or a much larger one is.
         let slow = UNBOUNDED_OF_TIMEOUT * self.timeout.seconds();
         if rtt > slow
             && (self.latency.standing() > slow || self.entry_cost.outgrows_bound(sample))
@@ -102,13 +122,15 @@ impl Little {
             && !self.claims.has_cheap_entries()
             && further * profile.entry_seconds() > self.common_target()
         {
-            // The profile's own cost is too high to ignore, so no scout is awaited.
+            // Even at the profile's own cost, these entries take too long to count as free. Adopt
+            // that cost and drop the profile, without waiting for a scout.
             self.entry_cost.expect(profile.entry_seconds());
             self.claims.declare_profile(None);
         }
         self.share_claims();
     }
 
+    /// Copies the claims that currently apply to the latency estimator.
     pub(super) const fn share_claims(&mut self) {
         self.latency.profile = self.claims.profile();
         self.latency.has_cheap_entries = self.claims.has_cheap_entries();

@@ -1,19 +1,23 @@
-//! When a scout follows a batch. PURE.
+//! Decides when the default rule sends a scout: a single call right behind a batch. `caution.rs`
+//! passes the decision to the scheduler, and `entry_cost.rs` evaluates the replies. PURE (no clock,
+//! IO or async).
 
 use std::time::Duration;
 
 use super::{Little, Phase, SLOW};
 
-/// In front of a slow upstream that may be serial, a scout keeps this fraction of the least latency behind its
-/// batch for each call in that. If it passed the batch while the server prepares it, entries would seem costly.
+/// Delay of a scout for each call in its batch, as a fraction of the least latency. It applies at a
+/// slow upstream that may be serial. If the scout overtook the batch while the server was still
+/// preparing that batch, entries would seem costly.
 const SCOUT_GAP_OF_LEAST: f64 = 0.005;
-/// Least latency, in seconds, above which the first scouts also follow single calls, to find
-/// parallel workers.
+/// The first scouts also follow single calls, to detect parallel workers, if the least latency
+/// exceeds this many seconds.
 const EARLY_MIN_LEAST: f64 = 0.03;
 /// The first scouts follow single calls only while the latest latency is below this multiple of the
 /// least latency.
 const EARLY_OF_LEAST: f64 = 2.5;
-/// The fraction of the timeout above which calls would fail if the latency doubled.
+/// Fraction of the timeout above which a doubled latency would make calls fail, given that a call
+/// may wait for one round trip before its own.
 const DOUBLED_FAILS_OF_TIMEOUT: f64 = 0.26;
 
 impl Little {
@@ -25,7 +29,8 @@ impl Little {
             && self.phase != Phase::Cold
     }
 
-    /// The fewest entries of a batch that a scout follows.
+    /// Returns the minimum number of entries in a batch that gets a scout, or `None` if no scout is
+    /// to be sent.
     pub(super) fn scout_from(&self) -> Option<u32> {
         if !self.may_scout() {
             return None;
@@ -43,9 +48,12 @@ impl Little {
         {
             return Some(1);
         }
-        // If a whole fleet scouts at once, the queue before one worker doubles. But once batches time
-        // out, costly entries are the likelier cause.
-        // The first reply is always flat, which is too little where a doubled queue would fail calls.
+        // Scouts are risky if other proxies may have filled the queue of a single worker: a whole
+        // fleet's scouts would double that queue. But once a batch has timed out, costly entries
+        // are the likelier cause of the latency.
+        //
+        // Flat replies, which show no queue, also lift the risk. The first reply is always flat, so
+        // require two if a doubled queue would make calls fail.
         let flat_replies = 1 + u32::from(self.may_be_crowded(DOUBLED_FAILS_OF_TIMEOUT));
         let is_flat = self.tuning.trusts_flat && self.latency.flat() >= flat_replies;
         let is_risky = self.may_be_crowded(self.tuning.risky_of_timeout)
@@ -54,7 +62,7 @@ impl Little {
         self.entry_cost.scout_from(is_risky)
     }
 
-    /// The time from a batch to its scout, for each call in the batch.
+    /// Returns the delay between a batch and its scout, for each call in the batch.
     pub(super) fn scout_gap(&self) -> Duration {
         match self.latency.least() {
             Some(least) if least > SLOW && !self.latency.is_parallel() => {

@@ -1,22 +1,33 @@
-//! What it means that callers give up while the upstream answers nobody. All times are in seconds. PURE.
+//! Interprets a *silence*: a time in which batches time out and none succeeds. `learning.rs` lowers
+//! or restores the default rule's limit by the [`Finding`]. All times are in seconds. PURE (no
+//! clock, IO or async).
 //!
-//! A flooded server looks like that, so the limit falls. But so do idle long polls, a stall, and hasty
-//! callers of a slow method. Later replies show those, and the limit is then restored at once.
+//! An overloaded server is silent, so the limit falls. But idle long polls, a stalled server, and
+//! impatient callers of a slow method look the same. If a later reply reveals one of those causes,
+//! the limit is restored at once.
+//!
+//! For example, three batches time out after 1 s each, and the limit falls from 16 to 2. A batch
+//! then succeeds in the usual 20 ms, with another one in flight. The silence was a stall, so the
+//! limit returns to 16.
 
 use std::time::{Duration, Instant};
 
 use super::latency::Latency;
 use crate::limit::{Outcome, Sample};
 
-/// The batches in flight with which a reply can show that requests do not queue.
+/// Minimum number of batches in flight at which a reply can show that requests do not queue.
 pub(super) const WITNESSES: u32 = 2;
-/// For how long timeouts count as long polls, after one that a prompt reply had overtaken.
+/// How long timeouts of single calls count as long polls, after a prompt reply has overtaken one
+/// such call.
 const POLLS_REMEMBERED: Duration = Duration::from_secs(300);
-/// Replies explain a silence only for this multiple of its callers' wait.
+/// A success can refute a silence only within this multiple of `Onset::waited` after the silence's
+/// latest timeout.
 const EXPLAINED_OF_WAIT: f64 = 4.0;
-/// A second silence within this time is no stall: the restored limit may have caused it.
+/// A silence that begins within this time after a refuted one does not count as a stall, because
+/// the restored limit may have caused it.
 const STALLS_APART: Duration = Duration::from_secs(30);
-/// A silence was a stall if its calls would have needed more than `STALL_WORKERS` workers.
+/// A silence counts as a stall if the upstream must have had more than this many workers to finish
+/// the batches in flight as soon as it did.
 const STALL_WORKERS: f64 = 6.0;
 /// Minimum latency of a reply that shows recovery from a stall, as a fraction of the unloaded
 /// latency before the silence.
@@ -25,52 +36,61 @@ const MIN_OF_BEFORE: f64 = 0.4;
 /// latency before the silence.
 const MAX_OF_BEFORE: f64 = 1.5;
 
+/// The conclusion that `Silence` draws from one finished batch.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Finding {
     Nothing,
-    /// The sample is a long poll or a stuck call, which says nothing of the upstream.
+    /// The sample is a long poll or a stuck call, which says nothing about the upstream's load.
     Poll,
-    /// Nobody was answered for as long as its callers waited.
+    /// The batch timed out, and no batch succeeded while it was in flight.
     Unanswered,
-    /// That was no overload. The limit was this before.
+    /// The silence was not caused by overload. `limit` is the limit from before the silence.
     Refuted {
         limit: f64,
     },
 }
 
-/// What held when a silence began.
+/// A silence that replies have not explained yet, with the limit and the unloaded latency from
+/// before it.
 #[derive(Clone, Copy, Debug)]
 struct Onset {
-    /// When callers first and last gave up in it.
+    /// When the first batch of the silence timed out.
     began: Instant,
+    /// When the latest batch of the silence timed out.
     at: Instant,
     limit: f64,
     unloaded: Option<f64>,
-    /// The longest that its callers have waited in vain.
+    /// The longest time that a batch of the silence was in flight before it timed out.
     waited: f64,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Silence {
-    /// When a batch last ended, and when one last succeeded.
+    /// When a batch last ended.
     ended: Option<Instant>,
+    /// When a batch last succeeded.
     answered: Option<Instant>,
-    /// When that one was sent, if it met no queue.
+    /// When the latest successful batch was sent, if it was prompt (hardly queued).
     prompt: Option<Instant>,
-    /// Whether the upstream was congested then, or a silence has begun since.
+    /// Whether the upstream was congested at the latest success, or a silence has begun since. A
+    /// timeout then records no new `onset`.
     was_congested: bool,
+    /// Until when timeouts of single calls count as long polls.
     polls_until: Option<Instant>,
+    /// When a silence was last refuted.
     stalled: Option<Instant>,
     onset: Option<Onset>,
 }
 
 impl Silence {
-    /// Whether the limit has fallen for a silence that replies have yet to explain.
+    /// Returns whether the limit has fallen because of a silence that replies have not explained
+    /// yet.
     pub(super) const fn is_in_doubt(&self) -> bool {
         self.onset.is_some()
     }
 
-    /// `latency` has not seen this sample yet.
+    /// Returns what a finished batch shows about a silence. Call this before `latency` learns from
+    /// the sample.
     pub(super) fn learn(
         &mut self,
         sample: &Sample,
@@ -92,7 +112,8 @@ impl Silence {
     }
 
     fn on_timeout(&mut self, sample: &Sample, latency: &Latency, limit: f64) -> Finding {
-        // A merged batch may be slow for its size.
+        // Only a single call can count as a long poll. A merged batch may be slow because of its
+        // size.
         if sample.entries == 1 && self.prompt.is_some() {
             if self.prompt > Some(sample.sent) {
                 self.polls_until = Some(sample.now + POLLS_REMEMBERED);
@@ -134,7 +155,8 @@ impl Silence {
         }
         let has_company = sample.in_flight >= WITNESSES;
         let were_hasty = latency.least().is_none() && rtt > onset.waited;
-        // A flooded server's first replies may be all that `is_prompt` can compare with.
+        // `is_prompt` is not enough, since its baseline may come from a server that was already
+        // overloaded. So also compare with the time that callers waited.
         let shows_room = has_company && is_prompt && rtt < onset.waited / 2.0;
         let were_polls = shows_room && has_overtaken;
         let lasted = onset.waited + (sample.now - onset.began).as_secs_f64();
@@ -154,7 +176,7 @@ impl Silence {
             return Finding::Refuted { limit: onset.limit };
         }
         if has_company && sample.sent > onset.at && !is_prompt && rtt < onset.waited / 2.0 {
-            // Even these few requests queue.
+            // Even these few requests queue, so the overload is real.
             self.onset = None;
         }
         Finding::Nothing

@@ -1,4 +1,13 @@
-//! How many entries a batch may hold. PURE.
+//! Decides how many entries a batch may hold under the default rule, and at which size it is full
+//! and stops waiting for more. PURE (no clock, IO or async).
+//!
+//! Merging saves a request's *fixed cost*, which is the least (queue-free) latency minus the cost
+//! of one call's entries. But each entry makes the batch slower. A batch is therefore full once its
+//! entries use up a latency budget, and that budget grows while requests queue.
+//!
+//! For example, with a least latency of 100 ms and 5 ms an entry, the budget is 12 ms, and a batch
+//! is full at 3 entries. A queueing delay of 20 ms adds 40 ms to the budget, which makes it 11
+//! entries.
 
 use std::time::Duration;
 
@@ -18,17 +27,19 @@ const ENTRIES_OF_FIXED: f64 = 3.0;
 const QUICK_ENTRIES_OF_FIXED: f64 = 12.0;
 /// Cap on the latency that `QUICK_ENTRIES_OF_FIXED` lets entries add, in seconds.
 const QUICK_ENTRIES: f64 = 0.03;
-/// Without a queue, entries may add this time in seconds if merging saves half as much.
+/// Latency that a batch's entries may add even without a queue, in seconds, but at most twice the
+/// fixed cost that merging saves.
 const UNNOTICED: f64 = 0.004;
-/// Merging is futile if a further call adds this fraction of what one takes.
+/// Merging is futile if each further call adds at least this fraction of the least latency.
 const FUTILE_OF_LEAST: f64 = 0.6;
 
-/// Entries that a profile counts as free may take this multiple of the target latency by the scouts' measure,
-/// so that a burst does not leave as one batch.
+/// Cap on the latency of entries that a profile treats as free, at the cost that scouts measure, as
+/// a multiple of the target latency. It keeps a burst from being sent as one batch.
 const FREE_ENTRIES_OF_TARGET: f64 = 3.0;
 
 impl Little {
-    /// Seconds that each further entry adds to a batch.
+    /// Returns the seconds that each further entry adds to a batch, or 0 if the policy claims that
+    /// entries are free.
     pub(super) fn per_entry(&self) -> f64 {
         if self.claims.has_free_entries() {
             0.0
@@ -37,19 +48,19 @@ impl Little {
         }
     }
 
-    /// Seconds that each further call adds to a batch.
+    /// Returns the seconds that each further call adds to a batch.
     pub(super) fn per_call(&self) -> f64 {
         self.per_entry() * self.entry_cost.call_entries()
     }
 
-    /// Whether merging seems to save the upstream nothing.
+    /// Returns whether entries cost so much that merging saves the upstream little.
     pub(super) fn is_costly(&self) -> bool {
         self.latency
             .least()
             .is_some_and(|least| self.per_call() >= FUTILE_OF_LEAST * least)
     }
 
-    /// The entries at which a batch is full.
+    /// Returns the number of entries at which a batch is full.
     pub(super) fn full_entries(&self) -> u32 {
         let (per_entry, least) = (self.per_entry(), self.latency.least().unwrap_or(0.0));
         if per_entry == 0.0 {
@@ -67,7 +78,8 @@ impl Little {
         ((budget / per_entry) as u32).saturating_add(1)
     }
 
-    /// The most entries of a batch whose callers wait for `timeout`, and the reason.
+    /// Returns the maximum number of entries in a batch whose callers wait for `timeout`, and the
+    /// mechanism that sets this bound.
     pub(super) fn largest_batch(&self, timeout: Option<Duration>) -> (u32, BoundBy) {
         if self.claims.has_cheap_entries() && !self.doubts_profile() {
             return (u32::MAX, BoundBy::Nothing);
@@ -83,7 +95,8 @@ impl Little {
             most = (further.ceil() as u32).saturating_add(entry_cost.call_entries() as u32);
         }
         if entry_cost.is_stale() && (self.is_congested() || self.capped > GAIN) {
-            // Without a merged batch, no scout could find that entries have become cheap.
+            // Allow two calls in a batch. A scout needs a merged batch to find out whether entries
+            // have become cheap.
             most = most.max(2 * entry_cost.call_entries() as u32);
         }
         if self.tuning.bounds_growth && !self.claims.has_cheap_entries() {

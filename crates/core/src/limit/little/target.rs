@@ -1,4 +1,10 @@
-//! The target latency: how slow replies may become before the limit stops rising. PURE.
+//! Computes the default rule's *target latency*: how slow replies may become before the limit stops
+//! rising. PURE (no clock, IO or async).
+//!
+//! The *common target* depends only on the callers' timeout. A quick upstream gets a lower target,
+//! and a slow one gets a higher target. For example, with a timeout of 1 s the common target is 80
+//! ms. If a call takes 10 ms without a queue, the target is 3 × 10 + 30 = 60 ms. If it takes 150
+//! ms, the target is 300 ms, so that one request can wait for each worker.
 
 use super::Little;
 
@@ -24,8 +30,9 @@ impl Little {
         (TARGET_OF_TIMEOUT * self.timeout.seconds()).min(MAX_TARGET)
     }
 
-    /// The latency up to which a batch that takes `unloaded` by itself may queue. Proxies with like
-    /// calls have about the same target, and so get about equal shares.
+    /// Returns the target latency, in seconds, for a batch that takes `unloaded` without a queue.
+    /// Proxies with similar calls get about the same target, and so about equal shares of the
+    /// upstream.
     pub(super) fn target(&self, unloaded: f64) -> f64 {
         if !self.tuning.has_target {
             return f64::MAX;
@@ -38,11 +45,14 @@ impl Little {
             .min(TARGET_OF_UNLOADED * unloaded + TARGET_SLACK);
         // One waiting request for each worker keeps a slow upstream busy.
         let one_call = self.latency.unloaded().unwrap_or(least).min(unloaded);
-        // A flooded core that answers all requests together looks parallel too, but no scout passes there.
+        // An overloaded core that answers all requests together also looks parallel. So under
+        // congestion, require a measured entry cost: a scout cannot overtake its batch at such a
+        // core.
         if self.has_spare_workers() && (!self.is_congested() || self.per_entry() > 0.0) {
             return modest.max(unloaded + one_call);
         }
-        // Scatter may be other proxies' queue, so it must not bring replies near their deadline.
+        // Without spare workers, the variation in `unloaded` may really be other proxies' queue.
+        // Cap the target, so that it does not bring replies close to their deadlines.
         let busy = MIN_TARGET_OF_LEAST * least + unloaded - one_call;
         let in_time = (MAX_TARGET_OF_TIMEOUT * self.timeout.seconds()).max(busy);
         modest.max(in_time.min(unloaded + one_call))

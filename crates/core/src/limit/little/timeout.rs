@@ -1,6 +1,8 @@
-//! How long the latest callers wait, in seconds. PURE.
+//! Tracks the callers' usual timeout, in seconds. Many thresholds of the default rule are fractions
+//! of it. PURE (no clock, IO or async).
 //!
-//! It is the median of three batches, so that one caller's deadline does not rule the next callers.
+//! The usual timeout is the median over the last three batches, so that one caller's unusual
+//! deadline does not affect the next callers.
 
 use crate::limit::Sample;
 
@@ -10,6 +12,7 @@ const ASSUMED: f64 = 3.0;
 /// Minimum timeout assumed for callers without a deadline, as a multiple of the least latency.
 const ASSUMED_OF_LEAST: f64 = 4.0;
 
+/// The timeouts of the last three batches, oldest first.
 #[derive(Debug, Default)]
 pub(super) struct UsualTimeout(Option<[f64; 3]>);
 

@@ -1,9 +1,15 @@
-//! Finds the work among the latest replies, where shortcuts have set the least latency. All times are in
-//! seconds. PURE.
+//! Detects that the least (queue-free) latency came from shortcuts, such as cache hits, while they
+//! are mixed with replies that do the work. `LeastLatency` then rises to the latency of the work.
+//! All times are in seconds. PURE (no clock, IO or async).
 //!
-//! A queue has every length, and keeps its order. Shortcuts instead overtake the work, and leave a gap in the
-//! latencies. But so does quick work beside a few slow calls. The slow replies therefore count as the work only
-//! if they are the most, if they queue, or if one of the very first requests was among them.
+//! A queue produces latencies of every length, and keeps replies in order. Shortcuts instead
+//! overtake the work, and leave a *gap* between the quick and the slow latencies. But quick work
+//! mixed with a few slow calls looks the same. So the slow replies count as the work only if they
+//! are the majority, if they queue behind each other, or if one of them answers one of the very
+//! first requests.
+//!
+//! For example, cache hits take 1 ms and misses take 100 ms. Once 21 of the latest 32 successes are
+//! misses, and hits have overtaken three of them, the least latency rises to 100 ms.
 
 use std::{collections::VecDeque, time::Instant};
 
@@ -12,15 +18,16 @@ use crate::limit::{Outcome, Sample};
 
 /// The number of latest successes that are compared.
 const REPLIES: usize = 32;
-/// Slow replies needed for a majority of `REPLIES`.
+/// Number of slow replies, among the latest `REPLIES`, that count as a majority.
 const MOST_REPLIES: usize = 21;
-/// How many slow replies a later request must have overtaken for their majority to count as the
+/// Minimum number of slow replies that must have been overtaken for their majority to count as the
 /// work.
 const MIN_OVERTAKEN: usize = 3;
-/// A request is among the first if it was sent before `FIRST_REPLIES` replies had come. Waiting for
-/// more evidence would let a starting fleet flood a serial server.
+/// A request counts as one of the first if it was sent before this many successes had arrived.
+/// Waiting for more evidence would let a starting fleet flood a serial server.
 const FIRST_REPLIES: u32 = 8;
-/// Shortcuts are within this time of the least latency. A wider spread is a queue of their own.
+/// Replies below the gap must be within this time of the least latency. A wider spread means that
+/// they queue too, and so are not shortcuts.
 const MAX_SPREAD: f64 = 0.05;
 /// Minimum number of overlapping slow replies that must come in order to count as a queue.
 const QUEUED_REPLIES: u32 = 3;
@@ -38,7 +45,8 @@ struct Reply {
 }
 
 impl Reply {
-    /// Whether it was sent after `slow`, and was far quicker than their sizes explain.
+    /// Returns whether this request was sent after `slow`, and was far quicker even allowing for
+    /// their sizes.
     fn has_overtaken(&self, slow: &Self) -> bool {
         self.sent > slow.sent
             && is_far_above(slow.rtt, self.rtt)
@@ -46,21 +54,25 @@ impl Reply {
     }
 }
 
-/// Overtaken replies in a row, of which each was sent while the one before was in flight.
+/// A chain of overtaken requests, each of which was sent while the previous one was in flight. If
+/// their latency grows, they are queueing behind each other.
 #[derive(Clone, Copy, Debug)]
 struct Line {
     last_sent: Instant,
     last_ended: Instant,
     replies: u32,
+    /// The lowest latency in the chain.
     least: f64,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Gap {
+    /// The latest successes, newest first.
     latest: VecDeque<Reply>,
     line: Option<Line>,
-    /// The first replies: their number so far, and when the last of them came.
+    /// The number of successes so far, capped at `FIRST_REPLIES`.
     first_replies: u32,
+    /// When the last success that `first_replies` counts arrived.
     first_until: Option<Instant>,
 }
 
@@ -71,7 +83,8 @@ impl Gap {
         self.line = None;
     }
 
-    /// Learns from a success or a timeout. Returns the latency of the work, if `least` is a shortcut's.
+    /// Learns from a success or a timeout. Returns the latency of the work if `least` turns out to
+    /// have come from shortcuts.
     pub(super) fn learn(&mut self, sample: &Sample, least: f64, beliefs: Beliefs) -> Option<f64> {
         let mut reply = Reply {
             sent: sample.sent,
@@ -98,7 +111,8 @@ impl Gap {
         }
         let overtaken = slow.iter().filter(|reply| reply.is_overtaken).count();
         let are_most = slow.len() >= MOST_REPLIES && overtaken >= MIN_OVERTAKEN;
-        // With free entries no scouts leave, so once every batch holds a miss, nothing could undo a wrong rise.
+        // With free entries, one early slow reply is not enough. No scouts are sent then, so once
+        // every batch holds a cache miss, no quick reply could undo a wrong rise.
         let is_among_first = Some(sample.sent) <= self.first_until && !beliefs.has_free_entries;
         (is_success && (are_most || is_among_first)).then_some(work)
     }
@@ -128,7 +142,8 @@ impl Gap {
         *self.line.insert(line)
     }
 
-    /// The successes above the highest gap between `least` and `slow`, quickest first. `None` without a gap.
+    /// Returns the successes above the highest gap between the latencies `least` and `slow`,
+    /// quickest first. Returns `None` if there is no gap.
     fn above_gap(&self, least: f64, slow: f64) -> Option<Vec<Reply>> {
         let mut sorted = Vec::from(self.latest.clone());
         sorted.sort_unstable_by(|one, other| one.rtt.total_cmp(&other.rtt));

@@ -1,22 +1,29 @@
-//! Finds the work where shortcuts have set the least latency and then stopped, as after a ping or a flushed
-//! cache. All times are in seconds. PURE.
+//! Detects that the least (queue-free) latency came from shortcuts that have since stopped, such as
+//! an initial ping, or hits in a cache that was then flushed. `LeastLatency` then rises to the
+//! latency of the work. All times are in seconds. PURE (no clock, IO or async).
 //!
-//! The supposed queue takes the limit down to 1, where nothing overtakes, so this needs only latencies. A fleet's
-//! queue can look the same. The jump therefore has to be larger than most of those, and outlast a pause.
-//! And it has to be a step: a queue builds up, overshoots, and settles once the fleet is at its floor.
+//! The rule mistakes such a *jump* in latency for a queue, and lowers the limit to 1. No reply can
+//! then overtake another, so this detector relies on latencies alone. A fleet's queue can look the
+//! same. A jump must therefore be larger than most such queues, and last longer than a pause of the
+//! server. It must also be a clean step, whereas a queue builds up, overshoots, and settles once
+//! all sidecars are at their floor.
+//!
+//! For example, many cache hits have taken 1 ms, and after a flush every reply takes 100 ms. After
+//! four such round trips, the least latency rises to 100 ms.
 
 use std::time::Instant;
 
 use super::{ENTRIES_MARGIN, FEW_IN_FLIGHT, Workers, is_far_above};
 use crate::limit::{Outcome, Sample};
 
-/// A jump is at least this multiple of the least latency.
+/// Minimum latency of a jump, as a multiple of the least latency.
 const OF_LEAST: f64 = 18.0;
 
-/// What else slow replies must show to refute a least latency.
+/// The conditions, besides `OF_LEAST`, that slow replies must meet to refute the least latency.
 struct Proof {
-    /// Their least mean latency.
+    /// Their minimum mean latency.
     seconds: f64,
+    /// The minimum number of round trips for which they must last.
     round_trips: u32,
 }
 
@@ -41,40 +48,44 @@ const MEAN_REPLIES: u32 = 8;
 /// The least latency rises to a streak's quickest reply, but at least to this fraction of the
 /// streak's mean.
 const MIN_RISE_OF_MEAN: f64 = 0.4;
-/// Latencies whose peak is this multiple of their least are a queue, unless they merely scatter.
+/// A streak counts as a queue if its peak exceeds this multiple of its lowest latency, unless its
+/// latencies merely vary at random.
 const PEAK_OF_LEAST: f64 = 1.5;
-/// Factor by which a latency must differ from the previous one, against the trend, to count as a
-/// reversal.
+/// Factor by which a latency must differ from the previous one, against the current trend, to count
+/// as a reversal.
 const REVERSAL: f64 = 1.15;
-/// Minimum number of reversals for a streak's latencies to count as scatter.
+/// Minimum number of reversals for a streak's latencies to count as random variation.
 const MIN_REVERSALS: f64 = 3.0;
-/// Minimum share of a streak's replies that must be reversals for its latencies to count as
-/// scatter.
+/// Minimum share of a streak's replies that must be reversals for its latencies to count as random
+/// variation.
 const REVERSED_SHARE: f64 = 0.15;
 
-/// Successes in a row that were far slower than the least latency.
+/// Consecutive successes that were far slower than the least latency.
 #[derive(Debug)]
 struct Streak {
-    /// The first one: when it came, and its latency.
+    /// When the streak's first reply arrived.
     began: Instant,
+    /// The latency of the first reply.
     first: f64,
     replies: u32,
     least: f64,
     mean: f64,
     last: f64,
     last_sent: Instant,
-    /// The highest latency of a reply in order that neither a pause nor the size of a batch explains.
+    /// The highest latency per call, leaving out replies that were overtaken or that a pause of the
+    /// server may explain.
     peak: f64,
-    /// Whether such a request was given up, well above the mean.
+    /// Whether a request that counts towards `peak` timed out, well above the mean latency.
     has_timed_out: bool,
     is_falling: bool,
     reversals: f64,
-    /// The round trips for which they have been slow enough. The replies after one pause are a single one.
+    /// The number of round trips for which replies have been slow enough for a jump. All replies
+    /// that one pause delayed count as a single round trip.
     round_trips: u32,
     round_began: Instant,
-    /// Whether one was slower than its size and this proxy's other batches can explain.
+    /// Whether a reply was slower than its batch's size and this proxy's other batches can explain.
     is_unexplained: bool,
-    /// The most batches that were in flight without a queue, in the first round trip.
+    /// The most batches that were in flight without a sign of queueing, in the first round trip.
     carried: u32,
     was_reordered: bool,
 }
@@ -91,8 +102,9 @@ impl Jump {
         self.streak = None;
     }
 
-    /// Learns from a success or a timeout of this number of `calls`. Returns the
-    /// latency of the work, if `least` is a shortcut's.
+    /// Learns from a success or a timeout of a batch with this number of `calls`. If `least` turns
+    /// out to have come from shortcuts, returns the latency of the work and the evidence of
+    /// parallel workers.
     pub(super) fn learn(
         &mut self,
         sample: &Sample,
@@ -129,7 +141,9 @@ impl Jump {
         {
             return None;
         }
-        // One batch in flight carries any number of free entries, and a fleet may depend on that.
+        // With free entries, one batch in flight can carry any load, and a fleet may depend on that
+        // low limit. So keep a well-confirmed estimate, unless there is a backlog or several
+        // requests ran side by side.
         let gains_little =
             has_free_entries && streak.carried <= FEW_IN_FLIGHT && !sample.is_pressed();
         if gains_little && self.confirmations > FEW_REPLIES {
@@ -176,7 +190,8 @@ impl Streak {
 
     fn learn_peak(&mut self, sample: &Sample, calls: f64) {
         let rtt = sample.rtt().as_secs_f64();
-        // In a pause the first request waits longest, and in a growing queue the last.
+        // After a pause, the first request has waited longest. In a growing queue, later ones wait
+        // longer.
         let may_be_pause = sample.sent < self.began && rtt <= self.first;
         let is_overtaken = sample.sent < self.last_sent;
         if !may_be_pause && !is_overtaken {
@@ -186,7 +201,8 @@ impl Streak {
         }
     }
 
-    /// Where entries are free, a limit that is too low costs little, so scatter is no excuse.
+    /// Returns whether the streak looks like a queue rather than a step. With free entries, a limit
+    /// that is too low costs little, so even randomly varying latencies count as a queue.
     fn is_queue(&self, has_free_entries: bool) -> bool {
         let scatters =
             self.reversals >= MIN_REVERSALS.max(REVERSED_SHARE * f64::from(self.replies));
@@ -194,7 +210,7 @@ impl Streak {
             && (!scatters || has_free_entries || self.has_timed_out)
     }
 
-    /// Replies are slow enough above `far`.
+    /// Adds a success to the streak. `far` is the latency above which replies count towards a jump.
     fn add(&mut self, sample: &Sample, far: f64) {
         let rtt = sample.rtt().as_secs_f64();
         self.replies = self.replies.saturating_add(1);

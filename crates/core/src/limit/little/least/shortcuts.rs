@@ -1,35 +1,44 @@
-//! For how long replies that are far quicker than the least latency are left out. PURE.
+//! Decides whether replies that are far quicker than the least (queue-free) latency are
+//! *shortcuts*, which `LeastLatency` ignores. PURE (no clock, IO or async).
 //!
-//! They may have skipped the work, or the upstream may have become quicker. In the second case hardly any other
-//! replies come, so their number decides.
+//! Such *quick* replies may have skipped the work, as cache hits do, or the upstream may have
+//! become faster. In the second case hardly any slow replies arrive, so the number of quick replies
+//! decides. For example, if the least latency is 100 ms and replies begin to take 5 ms, the eighth
+//! in a row lowers the estimate. If quick replies have overtaken older requests, as cache hits
+//! would, up to 64 are needed.
 
 use std::time::{Duration, Instant};
 
 use crate::limit::{Outcome, Sample};
 
-/// A success within this time may be a shortcut although none has overtaken anything, as under light load.
+/// A success that is quicker than this may be a shortcut even if no quick reply has overtaken a
+/// request. Under light load there is nothing to overtake.
 const INSTANT: Duration = Duration::from_millis(20);
-/// A success slower than this is no shortcut until `FIRST_REPLIES` replies have done the work.
+/// A success that is slower than this cannot be a shortcut until `FIRST_REPLIES` replies have done
+/// the work.
 const SMALL_WORK: Duration = Duration::from_millis(50);
 /// Number of replies that must have done the work before a success slower than `SMALL_WORK` can be
 /// a shortcut. The first replies may have been the largest calls.
 const FIRST_REPLIES: u32 = 8;
 /// Number of consecutive quick replies at which they stop counting as shortcuts.
 const LONG_RUN: u32 = 64;
-/// Minimum length of a short run: the consecutive quick successes that count as the work while none
-/// has overtaken an older request. The run needs as many replies as have done the work, since the
-/// first replies may have been slow for a cold start or a fleet's queue.
+/// Minimum number of consecutive quick successes needed to count as the work, while none has
+/// overtaken an older request. Between this and `MAX_SHORT_RUN`, the number equals that of the
+/// replies that have done the work, since the first few may have been slowed by a cold start or a
+/// fleet's queue.
 const MIN_SHORT_RUN: u32 = 2;
 /// Maximum number of consecutive quick successes needed to count as the work, while none has
 /// overtaken an older request.
 const MAX_SHORT_RUN: u32 = 8;
-/// Above this share of the calls, shortcuts are common.
+/// Shortcuts count as common if they exceed this share of the calls.
 const COMMON_SHARE: f64 = 0.25;
-/// Above this share, the slow calls are the exceptions, and must not set the pace of the others.
+/// If quick successes reach this share of the calls, they count as the work. The slow calls are
+/// then exceptions, which must not set the pace for the others.
 const PREVAILING_SHARE: f64 = 0.75;
-/// The share that is assumed once shortcuts have overtaken the work. Paced batches would hide a high one.
+/// The share that is assumed once shortcuts have been found to overtake the work. It counts as
+/// common, because pacing would merge hits with misses, and so hide a high share.
 const FIRST_SHARE: f64 = 0.3;
-/// The weight of the newest call in that share.
+/// The weight of the newest call in the smoothed share of quick successes.
 const SHARE_GAIN: f64 = 0.05;
 
 #[derive(Debug, Default)]
@@ -39,8 +48,9 @@ pub(super) struct Shortcuts {
     last_ended: Option<Instant>,
     /// The number of replies that did the work.
     worked: u32,
-    /// The quick replies since the last of those.
+    /// The number of quick successes since a reply last did the work.
     successes: u32,
+    /// The number of quick errors since a reply last did the work.
     errors: u32,
     /// The smoothed share of calls that succeed quickly.
     share: f64,
@@ -59,7 +69,8 @@ impl Shortcuts {
         self.share > COMMON_SHARE
     }
 
-    /// Whether a quick reply may have skipped the work. Otherwise the earlier ones probably met a queue.
+    /// Returns whether a quick reply may be a shortcut. If not, it probably did the work, and the
+    /// earlier replies were slow because they queued.
     pub(super) fn may_include(&self, sample: &Sample) -> bool {
         match sample.outcome {
             Outcome::Success if self.worked < FIRST_REPLIES && sample.rtt() > SMALL_WORK => false,
@@ -71,12 +82,13 @@ impl Shortcuts {
         }
     }
 
-    /// Others were in flight when it left, and none has ended since.
+    /// Returns whether the sample overtook an older request: others were in flight when it was
+    /// sent, and none has ended since.
     fn overtakes(&self, sample: &Sample) -> bool {
         sample.in_flight > 1 && self.last_ended <= Some(sample.sent)
     }
 
-    /// A batch has ended that was no quick answer.
+    /// Records a finished batch that was not a possible shortcut.
     pub(super) fn on_other(&mut self, sample: &Sample, is_merged: bool) {
         self.last_ended = Some(sample.now);
         if matches!(sample.outcome, Outcome::Exhausted | Outcome::Unavailable) {
@@ -91,12 +103,14 @@ impl Shortcuts {
         }
     }
 
-    /// Counts a quick answer, and returns whether it is left out.
+    /// Records a quick reply, and returns whether it is a shortcut. `does_work_queue` says that the
+    /// upstream is congested or seems serial.
     pub(super) fn on_quick(&mut self, sample: &Sample, does_work_queue: bool) -> bool {
         let overtakes = self.overtakes(sample);
         self.last_ended = Some(sample.now);
         if sample.outcome == Outcome::Failed {
-            // If only errors come, they have to move the limit, or it would stay where an overload left it.
+            // If only errors arrive, they must eventually count. Otherwise the limit would stay
+            // wherever an overload left it.
             self.errors = self.errors.saturating_add(1);
             return self.errors < LONG_RUN;
         }
@@ -106,7 +120,8 @@ impl Shortcuts {
         if !self.has_overtaken {
             return self.successes < self.worked.clamp(MIN_SHORT_RUN, MAX_SHORT_RUN);
         }
-        // If the quick replies are delayed too, they may be the ones that load the upstream.
+        // Replies that bypass the work's queue stay shortcuts, whatever their share. But if the
+        // quick replies are delayed too, they may be the load on the upstream.
         let passes_queue = does_work_queue && sample.rtt() < INSTANT;
         self.successes < LONG_RUN && (passes_queue || self.share < PREVAILING_SHARE)
     }

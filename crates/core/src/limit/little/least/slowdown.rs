@@ -1,9 +1,15 @@
-//! When a lasting queueing delay is the upstream's new least latency. All times are in seconds. PURE.
+//! Detects that a lasting queueing delay is really a slowdown of the upstream, so that
+//! `LeastLatency` should adopt the new latency. All times are in seconds. PURE (no clock, IO or
+//! async).
 //!
-//! With one batch in flight, a parallel server that has become slower looks like a pool that a fleet
-//! crowds. Its past tells them apart. By Little's law, the latencies that end in a second add up to the
-//! requests in flight. If this proxy kept a good part of one in flight and met no queue, the server has
-//! about a worker for each proxy, so one batch from each cannot be the cause of a long queue.
+//! With one batch in flight, a parallel server that has become slower looks like a worker pool that
+//! a fleet has overloaded. The earlier load distinguishes them. Suppose that this proxy kept a good
+//! part of one request in flight on average, and met no queue. The server then has about one worker
+//! for each proxy, so one batch from each proxy cannot cause a long queue.
+//!
+//! For example, 20 requests a second took 50 ms each without queueing, so by Little's law one was
+//! in flight on average. If replies then take 200 ms for 15 s, with few batches in flight and signs
+//! of parallel work, the least latency rises to 200 ms.
 
 use std::time::{Duration, Instant};
 
@@ -18,17 +24,19 @@ const MIN_CARRIED: f64 = 0.3;
 /// Number of consecutive flat replies after which the mean number of requests in flight counts as
 /// carried without a queue.
 const CARRIED_REPLIES: u32 = 8;
-/// A queueing delay of this fraction of the least latency keeps a window at its floor, where too few replies
-/// come side by side to raise the least latency gradually.
+/// Minimum queueing delay of a slowdown, as a fraction of the least latency. Such a delay keeps a
+/// window at its floor, where too few requests run side by side to raise the least latency
+/// gradually.
 const SLOWED_OF_LEAST: f64 = 0.6;
-/// Minimum duration of a delay that counts as a slowdown. Elections and most storms are shorter.
+/// Minimum duration of a delay that counts as a slowdown. Leader elections and most load spikes are
+/// shorter.
 const MIN_DURATION: Duration = Duration::from_secs(15);
 /// Minimum number of consecutive delayed successes that count as a slowdown.
 const MIN_REPLIES: u32 = 8;
 /// Approximate span of the moving average that gives the new least latency, in replies.
 const MEAN_REPLIES: u32 = 16;
 
-/// Successes in a row that were delayed although few batches were in flight.
+/// Consecutive successes that were delayed although few batches were in flight.
 #[derive(Debug)]
 struct Streak {
     since: Instant,
@@ -48,8 +56,9 @@ pub(super) struct Slowdown {
 }
 
 impl Slowdown {
-    /// Returns the new least latency, if the upstream has become slower than `least`.
-    /// One below `slow` may be that of large batches, and waiting for it costs callers little.
+    /// Returns the new least latency if the upstream has become slower than `least`. A latency
+    /// below `slow` is ignored: it may be due to large batches, and waiting for it costs callers
+    /// little.
     pub(super) fn learn(
         &mut self,
         sample: &Sample,
@@ -61,7 +70,8 @@ impl Slowdown {
             return None;
         }
         self.count(sample);
-        // A scout that straddled the change can make the further delay look like the cost of entries.
+        // Once a streak has begun, any slow reply continues it. A scout that was in flight during
+        // the change can make the delay look like the cost of entries, and not like queueing.
         let is_delayed =
             queue.delay > SLOWED_OF_LEAST * least || self.streak.is_some() && !queue.is_prompt;
         if is_delayed && sample.in_flight <= FEW_IN_FLIGHT {
@@ -93,11 +103,14 @@ impl Slowdown {
         {
             return None;
         }
-        // If it was a queue after all, the next rise would only follow that queue.
+        // Require new evidence for another rise. If the delay was a queue after all, further rises
+        // would only follow that queue.
         self.carried = 0.0;
         self.streak.take().map(|streak| streak.latency)
     }
 
+    /// Updates the mean number of requests in flight. By Little's law, it is the sum of the
+    /// latencies that end in one second.
     fn count(&mut self, sample: &Sample) {
         let last = self.last_success.replace(sample.now).unwrap_or(sample.now);
         let elapsed = sample.now.saturating_duration_since(last).as_secs_f64();
