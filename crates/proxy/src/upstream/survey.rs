@@ -20,8 +20,8 @@ use super::{ReflectionError, RemoteClient, origin::Origin, pool::PickedEndpoint}
 
 /// The maximum number of new addresses that one survey reads.
 const MAX_NEW_ADDRESSES: usize = 16;
-/// A survey adds further new connections only while it has chosen fewer than this many. Behind a
-/// load balancer, each may lead to a different release.
+/// A survey adds a new connection to an already known address only while it has chosen fewer than
+/// this many connections. Behind a load balancer, each may lead to a different release.
 const MAX_NEW_CONNECTIONS: usize = 8;
 
 /// An open connection that a survey may read.

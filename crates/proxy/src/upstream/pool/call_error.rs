@@ -2,10 +2,11 @@
 //! rules for each way in which an HTTP/2 stream can end. `RemoteClient` and the code that reads
 //! replies use it.
 //!
-//! Clients retry UNAVAILABLE, so that code is used only where the upstream certainly did no work:
-//! there was no connection, or the upstream says that it did not accept the call. If the connection
-//! is lost during a call, the call may have taken effect, so it ends as UNKNOWN. The pipeline
-//! changes that to UNAVAILABLE if the policy says that the call is safe to repeat.
+//! Clients retry UNAVAILABLE, so this module uses that code only where the upstream certainly did
+//! no work: there was no connection, or the upstream says that it did not accept the call. If the
+//! connection is lost during a call, the call may have taken effect, so it ends as UNKNOWN. The
+//! code that answers the caller changes that to UNAVAILABLE if the method is idempotent, or if the
+//! policy reports lost calls as a direct connection would (`as_direct`).
 
 use ferry_layers::wire::frame::status_of_http;
 use h2::Reason;
@@ -23,7 +24,8 @@ use crate::{
 #[derive(Clone, Debug)]
 pub struct CallError {
     pub status: Status,
-    /// Whether the upstream certainly did not process the call, so that ferry may retry it.
+    /// Whether ferry may resend the call, because the upstream was unreachable or says that it did
+    /// not process the call.
     pub(crate) unprocessed: bool,
 }
 

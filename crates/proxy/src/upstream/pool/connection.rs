@@ -73,7 +73,7 @@ pub(crate) struct Connection {
     pub(crate) reflected: Mutex<Option<Instant>>,
     /// What is known about the fields that replies on this connection omit.
     pub(crate) omitted: omitted::Answers,
-    /// Whether the connection has carried a call since the last `was_used`.
+    /// Whether the connection was opened or has carried a call since the last `was_used`.
     used: AtomicBool,
     /// The number of open health checks.
     own_calls: AtomicUsize,
@@ -288,13 +288,13 @@ impl Connection {
         self.state.carried.load(Ordering::Relaxed)
     }
 
-    /// Returns when the connection is due for replacement: after `max_age`, with jitter.
+    /// Returns when the connection is due for replacement: `max_age` after it was opened, with
+    /// jitter.
     pub(super) fn expiry(&self, max_age: std::time::Duration) -> Instant {
         self.made + max_age.mul_f64(self.age_jitter)
     }
 
-    /// Returns whether the connection was opened or has carried a call since the last call of this
-    /// method.
+    /// Returns whether the connection was opened or has carried a call since this method last ran.
     pub(super) fn was_used(&self) -> bool {
         let carries = self.carried() > 0;
         self.used.swap(carries, Ordering::Relaxed) || carries

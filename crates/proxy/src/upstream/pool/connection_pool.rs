@@ -43,8 +43,8 @@ use super::{
     passive_health::{ErrorShare, Failures, HealthSignal},
 };
 
-/// The initial backoff between attempts to connect. It doubles with each failure, or a fleet whose
-/// certificate has expired would keep its upstream busy with handshakes.
+/// The initial backoff between attempts to connect. It doubles with each failure. Otherwise a fleet
+/// whose certificate has expired would keep its upstream busy with handshakes.
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 /// The maximum backoff while calls are asking for a connection.
 const BACKOFF_ASKED: Duration = Duration::from_millis(500);
@@ -231,7 +231,8 @@ impl ConnectionPool {
     }
 
     /// Records that the load balancer has chosen this pool for a call. If the pool's ejection has
-    /// expired, that call is a test: the ejection is renewed, and a successful response ends it.
+    /// expired, that call tests the address: the pool is ejected again for a longer time, until a
+    /// `Serving` response ends the ejection.
     pub(super) fn chosen(&self) {
         if let Some(ejection) = &*self.ejection.load()
             && !ejection.is_on(now())

@@ -71,8 +71,8 @@ struct EndpointHealth {
     took_batch: AtomicU64,
     /// Whether the endpoint has returned UNAVAILABLE and served no call since. It starts as `true`.
     unavailable: AtomicBool,
-    /// Whether calls have failed over from this endpoint because it reports NOT_SERVING. They do so
-    /// only once while it reports that, so that a leader hint can bring them back.
+    /// Whether calls have failed over from this endpoint because it reports NOT_SERVING. They fail
+    /// over only once until it serves again, so that a leader hint can bring them back.
     is_left: AtomicBool,
 }
 
@@ -226,7 +226,8 @@ impl EndpointPicker {
     }
 
     /// Moves `method` to the next reachable endpoint, because `at` named no usable leader for it.
-    /// Does nothing if the method has already moved away from `at`.
+    /// Other methods may move with it (`MethodEndpoints::move_method`). Does nothing if the method
+    /// has already moved away from `at`.
     pub(crate) fn fail_over_method(&self, method: &str, at: usize) {
         let next = self.after(at);
         let mut methods = self.methods();

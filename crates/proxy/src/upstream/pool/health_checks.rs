@@ -185,8 +185,9 @@ pub(super) async fn poll_health(pool: &ConnectionPool, services: PolledServices)
         } else {
             POLL_EVERY / 2
         };
-        // Completes once the pause is over and there has been a use. If the verdict reaches
-        // `STALE_AFTER` first, and a round is quick enough to wait for, it is marked as stale.
+        // Completes once the pause is over and there has been a use. If there is still no use when
+        // the verdict is `STALE_AFTER` old, marks the verdict as stale, provided that the last
+        // round was quick enough for a call to wait for the next.
         let is_needed = async {
             sleep(pause).await;
             if timeout(STALE_AFTER.saturating_sub(pause), used.changed())

@@ -9,7 +9,7 @@
 //! acknowledgement until its next write.
 //!
 //! If the policy sets `keep_alive`, a connection with open calls is instead pinged at that
-//! interval, even if it is not silent. The same time is the timeout for the answer.
+//! interval, even if it is not silent. The interval is also the timeout for the answer.
 
 use std::time::Duration;
 
@@ -57,8 +57,8 @@ pub(super) struct Liveness {
     last: Look,
     /// Whether a call has been open since the upstream last sent anything.
     is_in_use: bool,
-    /// How long the upstream has been silent while in use. With `keep_alive`, the time since it
-    /// last answered a probing PING.
+    /// How long the upstream has been silent while the connection was in use. With `keep_alive`,
+    /// the time since the last PING was answered.
     silence: Duration,
     /// How long the outstanding PING has been unanswered.
     waited: Option<Duration>,

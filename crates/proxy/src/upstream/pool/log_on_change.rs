@@ -1,5 +1,6 @@
-//! Keeps a persistent condition, such as a DNS failure or an unknown leader, from flooding the log.
-//! The condition is logged when it changes, at most once a second, and otherwise once a minute.
+//! Keeps a persistent condition from flooding the log, such as a DNS failure or a leader that is
+//! not among the endpoints. The condition is logged when it changes, at most once a second, and
+//! otherwise once a minute.
 
 use std::time::Duration;
 

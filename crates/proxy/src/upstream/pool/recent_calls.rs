@@ -13,7 +13,7 @@ use std::{
 use ferry_layers::clock::now;
 
 /// The length of a span. An unanswered call counts for between one and two spans. Few calls take
-/// longer, and a stalled upstream still has the highest count.
+/// longer than that, and a stalled upstream still has the highest count within that time.
 pub(super) const SPAN: Duration = Duration::from_secs(5);
 
 /// The minimum number of unanswered calls for an upstream to count as stalled. A single call may be

@@ -8,9 +8,9 @@
 //! from the same period are compared first, since a difference between those cannot be due to such
 //! a change.
 //!
-//! For example, an address fails 90 % of its calls. Its rival has only older responses: 10
-//! successes, and then 3 of the same errors. Those 3 are far more likely at a rate of 90 % than at
-//! the rival's earlier rate, so the errors count as shared.
+//! For example, an address fails 90 % of its calls. All of its rival's responses are older: 10
+//! successes, and then 3 of the same errors. Those 3 errors are far more likely at a rate of 90 %
+//! than at the rival's earlier rate, so the errors count as shared.
 
 use tokio::time::Instant;
 use tonic::Code;

@@ -8,7 +8,8 @@
 //!
 //! An upload connection is opened on demand, and counts towards the policy's maximum of
 //! connections. If none can be opened, uploads share a connection with other calls. A pinned
-//! client's uploads always use that client's connection (`affinity.rs`).
+//! client's uploads use that client's connection instead, unless it is full or blocked by another
+//! client (`affinity.rs`).
 
 use std::{
     sync::{Arc, Mutex},
@@ -22,7 +23,7 @@ use super::{super::connection::Connection, ConnectionPool, Health, SPREAD, conne
 
 /// The maximum time for which an upload waits for a new upload connection.
 const PATIENCE: Duration = Duration::from_millis(250);
-/// How long after a failed attempt no further upload connection is opened.
+/// After a failed attempt, no upload connection is opened for this long.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 
 /// The connections of a pool that carry only uploads.

@@ -3,8 +3,8 @@
 //!
 //! gRPC clients with health checking call only Watch (gRFC A17), so a server may require
 //! credentials for Check, or let Check run long. But a handwritten Watch may ignore cancellation,
-//! and each poll then leaks one of the server's threads. So ferry calls Watch only if Check gives
-//! no verdict, and one of ferry's clients has called Watch itself.
+//! and each poll then leaks one of the server's threads. So ferry calls Watch only if Check fails
+//! or is slow, and one of ferry's clients has called Watch itself.
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
@@ -19,8 +19,8 @@ use tonic_health::pb::health_check_response::ServingStatus;
 use super::ask::{Method, POLL_TIMEOUT, ask};
 use crate::upstream::pool::{Connection, Target};
 
-/// If Check has never worked and has not answered within this time, Watch is called too. This is
-/// also a kubelet's timeout.
+/// If Check has never worked and has not answered within this time, Watch is called too. A
+/// kubelet's probe has the same timeout.
 const SLOW_CHECK: Duration = Duration::from_secs(1);
 /// How long a method that gave no verdict is skipped while the other one is polled.
 const SKIP_FOR: Duration = Duration::from_secs(60);
@@ -81,8 +81,8 @@ pub(super) struct Source {
     overtaken: Option<JoinHandle<Polled>>,
     /// When to try Check again. Set while Watch is polled instead of Check.
     retry_check_at: Option<Instant>,
-    /// The verdict of Watch from when a working Check began to fail, and its time. While Check
-    /// keeps failing, polls reuse this verdict instead of calling Watch again.
+    /// The verdict that Watch gave when a working Check began to fail, and when it was given. While
+    /// Check keeps failing, polls reuse this verdict instead of calling Watch again.
     stand_in: Option<(Answer, Instant)>,
     /// Until this time, a Check that ends as `Failed` is not followed by a Watch.
     skip_watch_until: Option<Instant>,
