@@ -34,8 +34,8 @@ use crate::{
 /// tasks. Larger ones go through `DECODERS`.
 const SHORT_BYTES: usize = 8 << 10;
 
-/// For a method that may stream: how long to wait for the message after the headers. A slower reply
-/// is passed on as it arrives.
+/// For a method that may stream: how long to wait for the message to begin after the headers. A
+/// slower reply is returned as `Unread::Unfinished`.
 const MESSAGE_WITHIN: Duration = Duration::from_secs(1);
 /// For a method that may stream: how long to wait for the status after the first message.
 const STATUS_WITHIN: Duration = Duration::from_millis(100);
@@ -89,9 +89,10 @@ impl From<Status> for Unread {
 /// Reads `response` to its end. Its messages may have `bound` bytes in total. `stream` is set if
 /// the batch method answers with a stream, whose messages are then joined.
 ///
-/// The status comes from the trailers, or from the headers of a trailers-only response. There it
-/// overrides the HTTP status, unless the response shows that a proxy lost the call. Under
-/// `rules.may_stream`, this also detects a response that is not unary.
+/// The status comes from the trailers, or from the headers of a trailers-only response. A gRPC
+/// status in the headers overrides the HTTP status, unless the response shows that a proxy lost the
+/// call or a gateway failed it. Under `rules.may_stream`, this also detects a response that is not
+/// unary.
 pub(super) async fn read<B>(
     response: &mut Response<B>,
     bound: usize,

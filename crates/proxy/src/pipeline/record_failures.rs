@@ -1,6 +1,6 @@
 //! The layer that records the status code of each failed batch, for `/debug/recent`.
 //!
-//! No other place can do this: the windows know nothing of gRPC statuses, and in an outage every
+//! This needs a layer of its own: the windows know nothing of gRPC statuses, and in an outage every
 //! caller may have left before the status arrives.
 
 use std::{

@@ -65,8 +65,8 @@ impl BatchTimeout {
         }
     }
 
-    /// Awaits the `answer` to `batch`, and fails with DEADLINE_EXCEEDED if it is late. To keep the
-    /// permit while the upstream works, this waits for a late answer for up to twice the timeout.
+    /// Awaits the `answer` to `batch`. A late success, or no answer, becomes DEADLINE_EXCEEDED. To
+    /// keep the permit while the upstream works, this waits for up to twice the timeout.
     pub async fn wait<T>(
         self,
         batch: &Batch<Call>,

@@ -25,8 +25,8 @@ use crate::call::{Call, Identity};
 static IDLE: Mutex<Vec<(u128, u64)>> = Mutex::new(Vec::new());
 
 /// How far a session's numbers may be ahead of the clock, in microseconds. Large batches and small
-/// clock corrections stay below this. It is far less than the one hour ahead at which nodes may
-/// ignore an id.
+/// clock corrections stay below this. The store's nodes may ignore an id that is an hour ahead, so
+/// this must be far less.
 const AHEAD_MAX_MICROS: u64 = 60_000_000;
 
 /// Takes an idle session, discarding any that are too far ahead because the clock was set back.

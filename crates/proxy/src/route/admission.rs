@@ -4,8 +4,8 @@
 //!
 //! - A call of a method under `limited` queues a *ticket*, which stands in for the call as a batch
 //!   of one.
-//! - A call of a batched method joins its window after all. That keeps the flows' shares fair, and
-//!   lets the worker notice when calls can merge again.
+//! - A call of a batched method joins its window after all. That keeps the queueing fair between
+//!   identities, and lets the worker notice when calls can merge again.
 //! - A *distinct* call queues a ticket too. That is a call of an equal read which has no identical
 //!   call to merge with, and so would need a window of its own.
 
@@ -174,9 +174,8 @@ impl Admission {
         self.counts_forwarded.then(|| self.limit.forwarded())
     }
 
-    /// Returns the index of the method with this `path`, as [`Ticket::new`] needs it.
-    /// `merges_equal` selects the method's entry as an equal read, instead of its entry as a
-    /// limited method.
+    /// Returns the index of the method with this `path`, as [`Ticket::new`] needs it. Looks among
+    /// the equal reads if `merges_equal` is set, and otherwise among the limited methods.
     pub(super) fn place_of(&self, path: &str, merges_equal: bool) -> Option<usize> {
         self.methods
             .0

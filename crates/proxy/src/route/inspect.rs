@@ -65,9 +65,9 @@ impl Inspected {
         )
     }
 
-    /// Returns the framed batch form of a call that arrived in the single form, or `None` for any
-    /// other call. An unbatched call is sent with this body, because newer services know only the
-    /// batch form.
+    /// Returns the framed batch form of a call that was scanned as `Form::Single`, or `None` for
+    /// any other call. Such a call is sent with this body even if it is unbatched, because the
+    /// upstream may know only the batch form.
     pub(crate) fn lifted(&self, plan: &Plan) -> Option<Bytes> {
         let piece = self.call.as_ref().map(|(piece, _)| piece);
         let single = piece.filter(|piece| piece.form() == Form::Single);

@@ -1,6 +1,6 @@
 //! Creates the tonic channel over which `traces.rs` exports spans to an OpenTelemetry collector.
 //!
-//! TLS uses the same reloading configuration as for the upstream, so a renewed certificate applies
+//! The TLS files are reloaded in the same way as the upstream's, so a renewed certificate applies
 //! from the next connection on. tonic's own TLS would read the files only once.
 
 use std::{io, sync::Arc, time::Duration};

@@ -154,8 +154,9 @@ impl<S: Below> Recovering<S> {
     }
 }
 
-/// Waits for the delay that `status` asks for, before the parts of its batch are sent. Ignores a
-/// negative pushback: it forbids repeating the request, but each part is a new request.
+/// Waits for the delay that `status` asks for, at most until `share.end`, before the batch is
+/// split. Ignores a negative pushback: it forbids repeating the request, but each half or single
+/// call is a new request.
 pub(super) async fn obey(status: &Status, share: &Share) {
     if let Throttle::After(delay) = Throttle::of(status)
         && !delay.is_zero()

@@ -140,7 +140,7 @@ impl<S: Below> Recovering<S> {
 }
 
 /// Returns the status code to report for an upstream request. A request that ferry stopped waiting
-/// for counts as DEADLINE_EXCEEDED, although its callers get UNKNOWN.
+/// for counts as DEADLINE_EXCEEDED, although its status (`given_up`) is UNKNOWN.
 pub(super) fn code_of(answer: &Result<BatchReply, Status>) -> Code {
     match answer {
         Ok(_) => Code::Ok,

@@ -234,14 +234,14 @@ fn asks_to_wait(part: &Result<Bytes, BatchError<Status>>) -> bool {
 
 /// Returns the index of the first failure in `found`, whose answers are in the order of sending.
 /// Returns `None` if nothing failed, or if several failures look like overload: more than half of
-/// the calls failed, or all calls after some point did, as when a quota runs out.
+/// the calls failed, or all calls from the first failure on did, as when a quota runs out.
 fn suspect(found: &Parts) -> Option<usize> {
     let (first, failed) = (
         found.iter().position(is_down)?,
         found.iter().filter(|it| is_down(it)).count(),
     );
-    // A failure with pushback is not resent, so it cannot be confirmed. Accept at most one such
-    // failure in five calls.
+    // A call that failed with pushback is not resent, so its failure cannot be confirmed. In that
+    // case, several failures already look like overload if they exceed a fifth of the calls.
     let one_in = if asks_to_wait(&found[first]) { 5 } else { 2 };
     (failed == 1 || one_in * failed <= found.len() && first + failed < found.len()).then_some(first)
 }
