@@ -63,7 +63,8 @@ impl Knowledge {
         }
     }
 
-    /// Returns which guessed fields can be trusted as keys. Without tests, their names decide.
+    /// Returns which guessed fields can be trusted as keys. If the method has no tests of its keys,
+    /// the fields' names decide.
     pub(crate) fn trust(&self) -> Trust {
         match &self.keys {
             Some(keys) => keys.trust(),

@@ -82,7 +82,8 @@ impl Methods {
                 .with(|presence, _| presence.needs_trial(scope()))
     }
 
-    /// Claims the right to send a trial. Returns `false` if another trial is in flight.
+    /// Claims the right to send a trial, as `presence.rs` defines it. Returns `false` if another
+    /// trial is in flight.
     pub(super) fn begin_trial(&self) -> bool {
         self.presence.with(Presence::begin_trial)
     }
@@ -124,7 +125,7 @@ impl Methods {
 
     /// Handles an UNIMPLEMENTED `status` from the batch method for calls of `scope`. Depending on
     /// `refusal`, this reports to the breaker, or requires a trial before writes merge again, or
-    /// both.
+    /// both. If the policy bisects UNIMPLEMENTED, only `Refusal::Absent` has an effect.
     pub(crate) fn on_refusal(&self, scope: Scope, refusal: Refusal, status: &Status) {
         let doubt_writes = || {
             if !self.subject.plan.rules().read {

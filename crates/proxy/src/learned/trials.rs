@@ -2,9 +2,10 @@
 //! `keys.rs` drives it. Pure logic, with no clock or IO.
 //!
 //! A test of a field is an *echo* if the part repeats the entry's value, and a *difference* if it
-//! does not. A field's last 32 tests classify it. For example, an id with 29 echoes and 3
-//! differences is a key: those three calls may have used an *alias*, another name for the same
-//! record. Any other field needs 16 echoes and no difference.
+//! does not. A field's last 32 tests classify it. An *id* is the `entry_key`, or a field that is
+//! named like an id. For example, an id with 29 echoes and 3 differences is a key: those three
+//! calls may have used an *alias*, another name for the same record. A field that is not an id
+//! needs 16 echoes and no difference.
 //!
 //! A *dispute* begins when a shared reply seems reordered by a field that is not a proven key. A
 //! read in doubt can be resent, so reads merge until there is a dispute. A write in doubt fails, so
@@ -23,8 +24,8 @@ const FEW_TESTS: u32 = 3;
 /// An id may have one difference for this many echoes, and still be a key. Such differences are
 /// attributed to aliases.
 const ECHOES_AN_ALIAS: u32 = 8;
-/// The number of echoes that makes a key of a field that is not an id. Also the number of
-/// differences that makes a result of a field that has never echoed.
+/// A field that is not an id needs this many echoes to be a key. A field with this many differences
+/// and no echo is taken for a value that the server produces (`is_result`).
 const MANY: u32 = 16;
 /// A field that is not an id, and has echoes but also this many differences, is taken for a
 /// previous value rather than a key with aliases.
@@ -47,9 +48,9 @@ impl Trial {
         self.differences = self.differences << 1 | u32::from(!is_echo);
     }
 
-    /// Returns whether the field has echoed fewer than `MANY` times, and only ever permuted. That
-    /// is weak evidence: each of those calls may have named two records whose parts refer to each
-    /// other.
+    /// Returns whether the field has some echoes, but fewer than `MANY`, and all of them were
+    /// permuted: the parts had each other's values. That is weak evidence, since each of those
+    /// calls may have named two records whose parts refer to each other.
     fn is_ambiguous(&self) -> bool {
         !self.has_echoed_in_order && (1..MANY).contains(&self.echoes.count_ones())
     }
@@ -99,8 +100,8 @@ pub(super) enum Urgency {
 pub(super) struct Trials {
     fields: Vec<Trial>,
     is_read: bool,
-    /// Whether the only field is a key with `inferred: true`. Parts cannot be matched by position
-    /// instead then.
+    /// Whether the only field is a key with `inferred: true`. In that case, there is no fallback to
+    /// matching parts by position.
     is_inferred: bool,
     /// Tests since the start, or since the latest dispute.
     tests: u32,
@@ -114,8 +115,7 @@ pub(super) struct Trials {
 }
 
 impl Trials {
-    /// Creates untested histories. `identifies` says for each guessed field whether it is an id:
-    /// the `entry_key`, or named like an id.
+    /// Creates untested histories. `identifies` says for each guessed field whether it is an id.
     pub(super) fn new(identifies: Vec<bool>, is_read: bool, is_inferred: bool) -> Self {
         let untested = |identifies| Trial {
             identifies,

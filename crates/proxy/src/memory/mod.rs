@@ -4,8 +4,8 @@
 //! Each open call is *charged* an estimate of the memory that it holds. The budget is *spent* while
 //! the charges exceed the allowance that `rule.rs` computes. Clients that hold more than their
 //! share are then *held back*, which means that ferry stops reading from them. If that does not
-//! help, their calls are shed. Flow-control windows shrink too. A call that has been sent to the
-//! upstream is never dropped.
+//! help, their calls are shed. Flow-control windows shrink too. A request that is in flight to the
+//! upstream is never dropped, but its resend may be shed.
 
 mod account;
 mod replies;

@@ -46,9 +46,10 @@ pub(super) const fn is_near(limit: usize, resident: usize) -> bool {
     resident > limit / 4 * 3
 }
 
-/// Returns the bytes that may be charged in all, which is twice the free memory. Messages are
-/// charged at twice their size, so each can still be copied into a batch. The last fifth of `limit`
-/// is left for the program's code and the kernel's socket buffers.
+/// Returns the bytes that may be charged in all: unbounded while less than half of `limit` is
+/// resident, and otherwise twice the free memory, but at least `floor`. Messages are charged at
+/// twice their size, so each can still be copied into a batch. The last fifth of `limit` does not
+/// count as free: it is left for the program's code and the kernel's socket buffers.
 pub(super) fn allowance(limit: usize, resident: usize) -> usize {
     if resident < limit / 2 {
         return usize::MAX;

@@ -54,8 +54,8 @@ use crate::{
     },
 };
 
-/// How much shorter than the batch's real time the upstream's timeout can be. `grpc-timeout` is a
-/// whole number of microseconds, or of milliseconds if it is long.
+/// The most by which rounding shortens the timeout that is sent to the upstream. `grpc-timeout` is
+/// a whole number of microseconds, or of milliseconds if it is long.
 const ROUNDED: Duration = Duration::from_millis(1);
 
 /// Returns a service that sends batches to a remote upstream. With a `tracker`, they go to the
@@ -304,7 +304,7 @@ fn report_single(call: &Call, answer: &Result<BatchReply, Status>) {
 ///
 /// tonic and Java servers report an expired deadline as CANCELLED. No caller has cancelled, and the
 /// limit would take that status for an answer. The upstream's DEADLINE_EXCEEDED is replaced too,
-/// because its message cannot say that the deadline may be the policy's timeout.
+/// because only ferry's message mentions that `upstream.batch_timeout` may have set the deadline.
 fn unless_expired(status: Status, deadline: Instant) -> Status {
     let is_over = deadline <= Instant::now() + ROUNDED;
     match is_over && matches!(status.code(), Code::Cancelled | Code::DeadlineExceeded) {

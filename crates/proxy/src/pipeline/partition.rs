@@ -28,7 +28,7 @@ use crate::{
 };
 
 /// The key under which calls may share a batch. Such calls have the same method, Raft group,
-/// identity and other request fields, and a compatible encoding and host.
+/// identity, host and other request fields, and a compatible compression.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Partition {
     method: usize,
