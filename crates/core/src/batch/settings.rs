@@ -53,8 +53,9 @@ pub struct QueueSettings {
     /// bound rises to 2.5 times a batch's latency.
     pub max_wait: Duration,
     /// The most bytes that the waiting entries of one kind may hold,
-    /// [`Weight::overhead`](super::Weight::overhead) included. If no entry of its kind is waiting,
-    /// an entry is admitted whatever its size.
+    /// [`Weight::overhead`](super::Weight::overhead) included. A [flow](super::Coalesce::flow) that
+    /// uses at most half of its fair share may exceed this by a quarter. If no entry of its kind is
+    /// waiting, an entry is admitted whatever its size.
     pub max_bytes: usize,
 }
 
@@ -70,8 +71,8 @@ impl Default for QueueSettings {
 /// How long the requests of a kind may wait.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Wait {
-    /// Up to [`QueueSettings::max_wait`], where that is only a default. It does not cut short a
-    /// wait for the pace.
+    /// Up to [`QueueSettings::max_wait`], which the operator has left at its default. A wait for
+    /// the pace may last longer.
     #[default]
     Default,
     /// Up to `max_wait`, which the operator has set explicitly. It also bounds a wait for the pace.
@@ -120,7 +121,8 @@ pub struct KindSettings {
     /// The estimates from which the default limit algorithm starts.
     #[doc(hidden)]
     pub profile: Option<Profile>,
-    /// Whether only equal requests are merged, so that a batch is sent as one request.
+    /// Whether only equal requests are merged. A batch is then one request, whose reply all of its
+    /// callers share.
     #[doc(hidden)]
     pub merges_equal: bool,
 }

@@ -84,7 +84,8 @@ pub struct Amount {
     pub(super) bytes: u64,
     /// The fraction of a batch, where [`FULL`] is one batch.
     pub(super) batches: u64,
-    /// The flow that the requests belong to. Sums and differences keep the left operand's flow.
+    /// The flow (`admit/flows.rs`) that the requests belong to. Sums and differences keep the left
+    /// operand's flow.
     pub(super) flow: u8,
 }
 

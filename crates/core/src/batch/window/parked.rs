@@ -1,10 +1,11 @@
-//! Keeps *parked* windows in order of age. These are due and only wait for a permit, so the
-//! scheduler's poll need not visit them all. PURE.
+//! Keeps *parked* windows in order of age. A parked window is due and only waits for a permit, so
+//! the scheduler's poll can skip it. PURE.
 //!
 //! If all calls are in different partitions, each has a window of its own. A poll precedes every
 //! batch, so visiting all windows would make the cost of a call grow with the backlog. Instead,
 //! parked windows are grouped into *lanes*, by kind, class and flow. A poll visits only the oldest
-//! and the newest window of each lane, as it does with the calls in one window.
+//! and the newest window of each lane. It goes on to the next oldest only while it finds calls to
+//! remove.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
