@@ -41,7 +41,8 @@ pub struct Entry<Req, P, E> {
 /// Clones share the requests, so a batch can be sent again without copying any of them.
 #[derive(Debug)]
 pub struct Batch<Req> {
-    /// The requests, oldest first unless a policy sorts them; never empty.
+    /// The requests; never empty. The oldest comes first, unless a policy sorts them or a request
+    /// was held back because of its [keys](Coalesce::keys).
     pub requests: Arc<Vec<Req>>,
     /// The number of entries. One request may hold several.
     pub entries: u32,
@@ -140,8 +141,8 @@ impl HandedOver {
         *lock(&self.0.kept) = Some(Box::new(what));
     }
 
-    /// Reports that the batch has taken too long to keep its permit. Call this while the batch's
-    /// future is being polled.
+    /// Reports that the batch has hung, so that the limit layer releases its permit while the call
+    /// continues. Call this while the batch's future is being polled.
     #[doc(hidden)]
     pub fn on_hung(&self) {
         self.0.hung.set();
@@ -361,8 +362,9 @@ pub trait Coalesce<Req>: Send + Sync + 'static {
     }
 
     /// Returns the partition's *flow*, which must never change. Flows take turns at the permits,
-    /// and each has a fair share of the queue. Within a flow, the oldest request is sent first.
-    /// Hash callers into flows, as stochastic fair queueing does. By default there is one flow.
+    /// and each has a fair share of the queue. Within a flow, the oldest request is sent first,
+    /// except under overload. Hash callers into flows, as stochastic fair queueing does. By default
+    /// there is one flow.
     fn flow(&self, _partition: &Self::Partition) -> u8 {
         0
     }

@@ -129,8 +129,8 @@ impl<K: Clone, P, E: Clone> InFlightBatch<K, P, E> {
                 let measures = outcome.as_ref().is_ok_and(Split::measures_work);
                 report.rtt = self.rtt(measures, answered);
                 let is_alone = self.arrivals.len() == 1 && report.can_wait();
-                // Unless the caller is alone, this drops the report, so that the worker can send
-                // the next batch during the fan-out.
+                // Keep the report only for a batch of one on which no other batch waits. Otherwise
+                // drop it now, so that the worker can send the next batch during the fan-out.
                 let report = is_alone.then_some(report);
                 (outcome.map_err(BatchError::Upstream), report)
             }

@@ -83,7 +83,8 @@ impl Flows {
     }
 
     /// Returns the batches and bytes that would be queued if every active flow held as much as
-    /// `flow` does. `batches` and `bytes` are the actual totals.
+    /// `flow` does. `batches` and `bytes` are the totals from which flow 0's share is derived.
+    /// Admission passes the bytes of only one kind, whereas the flows' counts cover all kinds.
     ///
     /// For example, if one flow holds 90 bytes and another holds 10, the first gets 180 and the
     /// second 20.

@@ -1,5 +1,6 @@
 //! Detects *late* calls, which were sent but failed only because the limit had delayed them.
-//! `in_flight.rs` counts them for warnings and metrics; scheduling does not use the result.
+//! `in_flight.rs` counts them for the proxy's warnings and `/plan`; scheduling does not use the
+//! result.
 //!
 //! A call's *hold* is its wait in the window beyond the linger. Suppose that a call with a timeout
 //! of 100 ms is held for 80 ms, and a reply takes 50 ms. The call is late, because it would have

@@ -6,7 +6,8 @@
 //! between two finished batches.
 //!
 //! The spacing predicts a call's wait. With 30 full batches queued and a spacing of 50 ms, a new
-//! call would wait for 1.5 s, so it is shed if `max_wait` is 1 s.
+//! call would wait for 1.5 s, so it is shed if `max_wait` is 1 s. The limit's default algorithm
+//! turns this prediction off; see `Queue::set_predicts`.
 
 use std::{
     collections::BTreeMap,
@@ -569,15 +570,16 @@ impl Queue {
     /// of the entry needs `drain`, and then the entry's own batch has to be answered.
     ///
     /// That batch's latency depends on the partition, and is only known when the window is sealed.
-    /// So an entry is *borderline* if `slack` covers the backlog, but not the estimated latency
-    /// too. A borderline entry is admitted if nothing of its kind is queued, and one more is
-    /// admitted for each answered batch: an estimate that shed every call would never be corrected.
-    /// Only an entry that `enters` a window uses up that allowance; a reservation does not.
+    /// So an entry is *borderline* if `drain` is not zero and `slack` covers it, but not the
+    /// estimated latency too. A borderline entry is admitted if nothing of its kind is queued, and
+    /// one more is admitted for each answered batch: an estimate that shed every call would never
+    /// be corrected. Only an entry that `enters` a window uses up that allowance; a reservation
+    /// does not.
     ///
-    /// If both this entry and the latest batch's callers can wait for fewer than `FEW_BATCHES`, the
-    /// entry is admitted whatever the backlog. The older entries have less time left, and sealing
-    /// drops them in favour of entries that can still be served. Otherwise the first calls to
-    /// arrive after one batch would fill the next, and would all be answered too late.
+    /// If both this entry and the latest batch's callers can wait for fewer than `FEW_BATCHES`
+    /// batches, the entry is admitted whatever the backlog. The older entries have less time left,
+    /// and sealing drops them in favour of entries that can still be served. Otherwise the first
+    /// calls to arrive after one batch would fill the next, and would all be answered too late.
     fn may_answer_in_time(
         &self,
         kind: usize,

@@ -26,7 +26,7 @@ const QUEUED_SHARE: f64 = 0.25;
 /// A key is also hot if this share of all batches is `repeated`, even if no calls queue on it.
 const REPEATED_SHARE: f64 = 0.75;
 
-/// What has prevented a method's calls from merging in the last 30 seconds.
+/// The obstacles that have prevented a method's calls from merging in the last 30 seconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Obstacles {

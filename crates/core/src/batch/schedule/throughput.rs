@@ -11,7 +11,8 @@ use std::time::{Duration, Instant};
 
 use crate::batch::{settings::after, window::latency::WARM_UP};
 
-/// Estimates the time between the finished batches of one upstream.
+/// Estimates the spacing of one upstream. Despite the name, this is not the pace at which the
+/// limit's algorithm lets partial batches follow each other.
 #[derive(Debug, Default)]
 pub struct Pace {
     /// The number of finished batches, capped at `WARM_UP + 1`.

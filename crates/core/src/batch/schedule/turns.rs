@@ -4,9 +4,10 @@
 //! The highest priority goes first, and flows take turns. Within a flow, the window whose next
 //! entry has waited longest goes first, so that none starves.
 //!
-//! A window is *busy* if repeated keys kept entries out of its last batch. It sends few entries at
-//! a time, so it would always have the oldest entry and win. While other windows wait, busy windows
-//! therefore get at most every second permit, and take turns with each other.
+//! A window is *busy* if its last batch had room left, but repeated keys kept entries out of it.
+//! Such a window sends few entries at a time, so it would always have the oldest entry and win.
+//! While other windows wait, busy windows therefore get at most every second permit, and take turns
+//! with each other.
 
 use std::{cmp::Reverse, time::Instant};
 

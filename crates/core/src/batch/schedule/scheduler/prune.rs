@@ -43,8 +43,8 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
             let mut gone = Vec::new();
 
             window.is_late = false;
-            // For other calls, admission predicts the wait and sheds on arrival, so that none waits
-            // until it is late.
+            // Check lateness only for patient kinds and paced classes. Any other call is shed on
+            // arrival if its predicted wait is too long, so it does not wait until it is late.
             if (is_patient || class.discipline.is_paced()) && class.is_backlogged(window) {
                 let lateness = class.lateness.entry(method).or_default();
                 window.is_late = window.front().is_some_and(|held| lateness.judge(now, held));
