@@ -1,4 +1,7 @@
-//! Logs why calls fail: the first time at once, and then now and then, with how many there were.
+//! Logs why a method's calls fail, at a bounded rate. `MethodMetrics` has one log for each method.
+//!
+//! The first failure is logged at once. Later failures are counted by kind, and logged every
+//! [`LOG_EVERY`].
 
 use std::{
     collections::BTreeMap,
@@ -12,7 +15,7 @@ use tokio::runtime::Handle;
 /// How often the failures of one method are logged.
 const LOG_EVERY: Duration = Duration::from_secs(10);
 
-/// Failures of different kinds are counted apart.
+/// The key by which failures are grouped. Each kind gets its own log line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Kind {
     pub(super) code: Option<i32>,
@@ -23,7 +26,7 @@ pub(super) struct Kind {
 #[derive(Debug)]
 struct Held {
     entries: u64,
-    /// What the first of them was told.
+    /// The error that the caller of the first of these entries received.
     told: String,
 }
 
@@ -31,7 +34,7 @@ struct Held {
 #[derive(Clone, Debug)]
 pub(super) struct FailureLog {
     method: Arc<str>,
-    /// `None` unless one was logged lately.
+    /// The failures that wait to be logged. `None` if the next failure may be logged at once.
     held: Arc<Mutex<Option<BTreeMap<Kind, Held>>>>,
 }
 
@@ -43,8 +46,8 @@ impl FailureLog {
         }
     }
 
-    /// Logs that this number of `entries` failed, or counts them if a failure was logged lately.
-    /// `told` returns the error that their callers got.
+    /// Logs that this number of `entries` failed, or only counts them if a failure was logged
+    /// recently. `told` returns the error that their callers received.
     pub(super) fn on_failed(&self, kind: Kind, entries: u32, told: impl FnOnce() -> String) {
         let mut held = lock(&self.held);
         if let Some(held) = &mut *held {
@@ -62,7 +65,7 @@ impl FailureLog {
         }
     }
 
-    /// Logs what was held back, until nothing fails any more.
+    /// Logs the held failures every [`LOG_EVERY`], until a whole interval passes without a failure.
     async fn log_held(self) {
         loop {
             tokio::time::sleep(LOG_EVERY).await;

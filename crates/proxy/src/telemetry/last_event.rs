@@ -1,13 +1,14 @@
-//! The last event of a kind, in words.
+//! Keeps the text of the latest event of one kind, such as a refusal. A method's metrics use it for
+//! details that `/plan` shows, but that cannot be a label.
 
 use std::sync::Mutex;
 
 use ferry_layers::lock::lock;
 
-/// The most bytes that are kept of it.
+/// The maximum length of the stored text, in bytes.
 const KEPT: usize = 200;
 
-/// The last event; `None` until there is one.
+/// The text of the latest event; `None` until there is an event.
 #[derive(Debug, Default)]
 pub(super) struct LastEvent(Mutex<Option<String>>);
 

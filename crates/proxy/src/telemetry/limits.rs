@@ -1,4 +1,5 @@
-//! The gauges of a limiter and its queue. They are read from both when somebody asks.
+//! The gauges of a limiter and its queue. The stack refreshes them on demand, so calls do not
+//! update them.
 
 use std::sync::Arc;
 
@@ -24,7 +25,7 @@ pub struct LimitMetrics {
 }
 
 impl LimitMetrics {
-    /// Sets the gauges to the present values.
+    /// Sets the gauges to the current values of the limiter and the queue.
     pub fn refresh(&self) {
         let whole = |value: u64| i64::try_from(value).unwrap_or(i64::MAX);
         let bounds = self.view.settings();
@@ -42,7 +43,7 @@ impl LimitMetrics {
 impl Metrics {
     /// Registers the gauges of one limiter and the queue in front of it.
     ///
-    /// If they belong to a `group`, that is their label.
+    /// If a `group` is given, the gauges carry it as a label.
     ///
     /// # Errors
     /// If this registry already has them.

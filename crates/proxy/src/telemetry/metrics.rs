@@ -1,6 +1,8 @@
-//! The sidecar's metrics: registered once, kept as handles, and mostly updated once per batch.
+//! Registers the proxy's Prometheus metrics, and provides the handles through which the request
+//! path updates them.
 //!
-//! Each call measures its own latency, since its caller may leave long before its batch ends.
+//! Most of a method's metrics are updated once per batch. Latency is measured for each call, since
+//! a caller may leave long before its batch ends.
 
 use std::{
     collections::BTreeMap,
@@ -32,7 +34,7 @@ use super::{
     recent::Recent,
 };
 
-/// The most bytes of the upstream's words that it repeats.
+/// The maximum length of an error's text in the log, in bytes.
 const REPEATED: usize = 200;
 
 /// All metrics of one batched method.
@@ -42,7 +44,8 @@ pub struct MethodMetrics {
     shed: IntCounterVec,
     alone: IntCounterVec,
     alone_key: LastEvent,
-    /// Set once calls measure their own latency. In a program without a dispatcher, batches do.
+    /// Set once a call has measured its own latency. Until then, as in a program without a
+    /// dispatcher, `on_answered` records the latency for each call of a batch.
     times_calls: OnceLock<()>,
     mostly_unbatched: MostlyUnbatched,
     cancelled: IntCounter,
@@ -69,11 +72,11 @@ pub struct MethodMetrics {
 pub struct ForwardedMetrics {
     /// Calls by gRPC status code.
     pub calls: IntCounterVec,
-    /// Seconds from a call's arrival to the head of its reply.
+    /// Seconds from a call's arrival to its response headers.
     pub seconds: Histogram,
 }
 
-/// A registry, and what all methods share.
+/// A Prometheus registry, and the telemetry state that all methods share.
 #[derive(Clone, Debug)]
 pub struct Metrics {
     registry: Registry,
@@ -92,7 +95,8 @@ impl Default for Metrics {
 }
 
 impl Metrics {
-    /// Metrics that calls and batches do not update: to measure what recording costs.
+    /// Creates metrics that skip the usual updates for each call and batch, so that a benchmark can
+    /// measure their cost.
     #[must_use]
     pub fn unrecorded() -> Self {
         Self {
@@ -101,13 +105,13 @@ impl Metrics {
         }
     }
 
-    /// The slow and failed batches, of all methods.
+    /// Returns the list of recent slow and failed batches, of all methods.
     #[must_use]
     pub fn recent(&self) -> &Arc<Recent> {
         &self.recent
     }
 
-    /// The registry, for scraping and for programs that add metrics of their own.
+    /// Returns the registry, for scraping and for programs that add metrics of their own.
     #[must_use]
     pub fn registry(&self) -> &Registry {
         &self.registry
@@ -115,7 +119,7 @@ impl Metrics {
 
     /// Registers the metrics of a batched method.
     ///
-    /// `path` is its label.
+    /// `path` becomes the value of the label `method`.
     ///
     /// # Errors
     /// If this registry already has the method.
@@ -164,10 +168,8 @@ impl Metrics {
         })
     }
 
-    /// Registers what every process shows: its version, and its memory, CPU time and descriptors.
-    ///
-    /// # Errors
-    /// If this registry already has them.
+    /// Registers the metrics of the process: its version and memory budget and, on Linux, its
+    /// memory, CPU time and file descriptors.
     pub fn register_process(&self) -> prometheus::Result<()> {
         let build = opts(names::BUILD_INFO).const_label("version", env!("CARGO_PKG_VERSION"));
         self.keep(IntGauge::with_opts(build)?)?.set(1);
@@ -179,10 +181,7 @@ impl Metrics {
         Ok(())
     }
 
-    /// Registers the gauge that shows what `/ready` says.
-    ///
-    /// # Errors
-    /// If this registry already has it.
+    /// Registers the gauge that mirrors `/ready`.
     pub fn ready(&self) -> prometheus::Result<IntGauge> {
         self.keep(IntGauge::with_opts(opts(names::READY))?)
     }
@@ -200,8 +199,8 @@ impl Metrics {
         })
     }
 
-    /// Registers the counters of what guards refuse, by reason, and of connections that could
-    /// not be accepted at all.
+    /// Registers the counters of the guards' refusals, by reason, and of connections that could not
+    /// be accepted at all.
     ///
     /// # Errors
     /// If this registry already has them.
@@ -209,10 +208,7 @@ impl Metrics {
         Refusals::register(&self.registry)
     }
 
-    /// Registers the counter of batches that were sent again or had to wait for their turn.
-    ///
-    /// # Errors
-    /// If this registry already has it.
+    /// Registers the counter of batches that were resent, or that had to wait for the retry budget.
     pub fn retries(&self) -> prometheus::Result<IntCounterVec> {
         let again = IntCounterVec::new(opts(names::BATCHES_AGAIN), &["reason"])?;
         for reason in ["retry", "bisect", "no_budget"] {
@@ -230,10 +226,8 @@ impl Metrics {
         self.keep(failures)
     }
 
-    /// Registers the counter of calls that wait for the limit without being batched.
-    ///
-    /// # Errors
-    /// If this registry already has it.
+    /// Registers the counter of calls of `limited` methods, which wait for the limit but are not
+    /// batched.
     #[doc(hidden)]
     pub fn limited_calls(&self) -> prometheus::Result<IntCounterVec> {
         let labels = ["method", "outcome"];
@@ -264,10 +258,8 @@ impl Metrics {
         Ok((self.keep(reloads)?, self.keep(refused)?))
     }
 
-    /// Registers the gauge that shows whether reflection `is_pending`.
-    ///
-    /// # Errors
-    /// If this registry already has it.
+    /// Registers the gauge that shows whether reflection is pending. Each scrape calls
+    /// `is_pending`.
     #[doc(hidden)]
     pub fn reflection(
         &self,
@@ -278,10 +270,7 @@ impl Metrics {
         })
     }
 
-    /// Registers the gauge that shows whether ferry `is_bypassed`.
-    ///
-    /// # Errors
-    /// If this registry already has it.
+    /// Registers the gauge that shows whether ferry is bypassed. Each scrape calls `is_bypassed`.
     #[doc(hidden)]
     pub fn bypass(
         &self,
@@ -292,7 +281,8 @@ impl Metrics {
         })
     }
 
-    /// Shows for the path of each enforced rule whether it is stopped.
+    /// Registers the gauge that shows whether each enforced rule is stopped. Each scrape calls
+    /// `rules`, which returns each rule's path and whether the rule is stopped.
     #[doc(hidden)]
     pub fn stopped_rules(
         &self,
@@ -301,12 +291,15 @@ impl Metrics {
         on_scrape::flags(&self.registry, names::RULE_STOPPED, rules)
     }
 
+    /// Registers `histogram` so that it is exported only after its first observation, and returns
+    /// it.
     pub(super) fn once_used(&self, histogram: Histogram) -> prometheus::Result<Histogram> {
         self.registry
             .register(Box::new(OnceUsed(histogram.clone())))?;
         Ok(histogram)
     }
 
+    /// Registers `collector`, and returns it.
     pub(super) fn keep<C: Collector + Clone + 'static>(
         &self,
         collector: C,
@@ -316,30 +309,31 @@ impl Metrics {
     }
 }
 
-/// Buckets from 50 µs to 13 s, each √2 times the one before.
+/// Returns latency buckets from 50 µs to 13 s, each √2 times the previous one.
 fn seconds() -> prometheus::Result<Vec<f64>> {
     exponential_buckets(50e-6, std::f64::consts::SQRT_2, 37)
 }
 
-/// This number of `buckets`, from `first` up, each twice the one before. The last must hold the
-/// largest batch that a policy may allow: 100,000 entries, 256 MiB.
+/// Returns this number of `buckets`, which start at `first` and double. The last must hold the
+/// largest batch that a policy may allow: 100,000 entries, or 256 MiB.
 pub(super) fn sizes(first: f64, buckets: usize) -> prometheus::Result<Vec<f64>> {
     exponential_buckets(first, 2.0, buckets)
 }
 
 impl MethodMetrics {
-    /// Counts entries that were refused for load.
+    /// Counts entries that were shed.
     pub fn on_shed(&self, entries: u32, reason: ShedReason) {
         let shed = self.shed.with_label_values(&[reason.name()]);
         shed.inc_by(u64::from(entries));
     }
 
-    /// Counts entries that go alone, with their reason.
+    /// Counts unbatched entries by their `reason`.
     pub fn on_alone(&self, reason: &str, entries: u32) {
         self.on_unbatched(reason, entries, None);
     }
 
-    /// Counts unbatched entries by their `reason`. If it warns, the advice fits the method's `plan`.
+    /// Counts unbatched entries by their `reason`, and warns if nearly all calls are unbatched.
+    /// `plan` lets the warning give advice that fits the method's rule.
     pub(crate) fn on_unbatched(&self, reason: &str, entries: u32, plan: Option<&Plan>) {
         let alone = self.alone.with_label_values(&[reason]);
         alone.inc_by(u64::from(entries));
@@ -357,24 +351,25 @@ impl MethodMetrics {
         self.mostly_unbatched.on_mergeable();
     }
 
-    /// Records the metadata key that kept a call alone.
+    /// Records the metadata key because of which a call was unbatched.
     pub fn on_alone_key(&self, key: &str) {
         self.alone_key.set(key);
     }
 
-    /// The metadata key that kept the last such call alone.
+    /// Returns the metadata key that most recently caused a call to be unbatched.
     #[must_use]
     pub fn last_key(&self) -> Option<String> {
         self.alone_key.text()
     }
 
-    /// How many entries went alone so far, by reason.
+    /// Returns the number of unbatched entries so far, by reason.
     #[must_use]
     pub fn alone(&self) -> BTreeMap<String, u64> {
         by_label(&self.alone)
     }
 
-    /// Measures the latency of one call, until the timer is dropped.
+    /// Starts a timer that records one call's latency when it is dropped. Returns `None` if
+    /// recording is off.
     #[inline]
     pub(crate) fn time_call(&self) -> Option<HistogramTimer> {
         self.times_calls.get_or_init(|| ());
@@ -398,7 +393,8 @@ impl MethodMetrics {
         observe_since(&self.queue_seconds, sealing.arrivals, sealing.now);
     }
 
-    /// Records the `code` of the batch that was `handed_over` then, before it is answered.
+    /// Records a failed batch's `code` for `/debug/recent`. Must be called before
+    /// [`Self::on_answered`]. The time `handed_over` identifies the batch.
     pub(crate) fn on_batch_failed(&self, handed_over: Option<Instant>, code: Code) {
         self.recent.on_failed(&self.path, handed_over, code);
     }
@@ -408,7 +404,7 @@ impl MethodMetrics {
         if !self.recorded {
             return;
         }
-        // Of a batch that found no connection, nothing was sent for anybody.
+        // A batch that never got a connection was not sent, so it has no ghosts.
         if answering.handed_over.is_some() {
             self.ghosts.inc_by(answering.ghosts as u64);
         }
@@ -427,18 +423,19 @@ impl MethodMetrics {
         self.unmatched.inc_by(u64::from(entries));
     }
 
-    /// Counts a call whose caller left before the answer came.
+    /// Counts a call whose caller left while it waited for the upstream's answer.
     pub fn on_abandoned(&self) {
         self.abandoned.inc();
     }
 
-    /// Counts `entries` whose caller was told an error instead of an answer of their own.
+    /// Counts `entries` whose caller received `error`, by outcome. Also logs the error if the
+    /// outcome is `refused` or `unknown`.
     pub fn on_error(&self, error: &BatchError<Status>, definitely_not_applied: bool, entries: u32) {
         let outcome = outcome_name(error, definitely_not_applied);
         let counted = self.entries.with_label_values(&[outcome]);
         counted.inc_by(u64::from(entries));
         if matches!(outcome, "refused" | "unknown") {
-            // The counters do not say what is wrong, and otherwise only the callers would know.
+            // Log the error: the counters do not say what is wrong, so only the callers would know.
             let kind = super::failure_log::Kind {
                 code: match error {
                     BatchError::Upstream(status) => Some(status.code().into()),
@@ -450,20 +447,22 @@ impl MethodMetrics {
         }
     }
 
-    /// Counts a single call that the upstream refused as a quota would.
+    /// Counts a request with only one call that the upstream rejected with RESOURCE_EXHAUSTED,
+    /// which suggests a quota on requests.
     pub(crate) fn on_quota_error(&self) {
         self.quota.add(now());
     }
 
-    /// Whether the upstream has lately kept refusing batches of one call with RESOURCE_EXHAUSTED.
+    /// Returns whether the upstream has recently rejected several batches of one with
+    /// RESOURCE_EXHAUSTED.
     #[doc(hidden)]
     #[must_use]
     pub fn is_over_quota(&self) -> bool {
         self.quota.are_repeated(now())
     }
 
-    /// Counts a call that the dispatcher answered with `code`, because its message cannot be
-    /// an entry or because its caller left before the message was complete.
+    /// Counts a call that the dispatcher ended with `code` before it became an entry, for example
+    /// because its message was invalid or its caller left while sending it.
     pub fn on_refused(&self, code: Code) {
         let outcome = match code {
             Code::Cancelled => return self.cancelled.inc(),
@@ -474,14 +473,14 @@ impl MethodMetrics {
         self.entries.with_label_values(&[outcome]).inc();
     }
 
-    /// How many entries were proposed although their callers had already left.
+    /// Returns the number of entries that were sent although their callers had already left.
     #[must_use]
     pub fn ghosts(&self) -> u64 {
         self.ghosts.get()
     }
 }
 
-/// The value of the `outcome` label for an entry whose caller was told `error`.
+/// Returns the value of the `outcome` label for an entry whose caller received `error`.
 pub const fn outcome_name<E>(error: &BatchError<E>, definitely_not_applied: bool) -> &'static str {
     match error {
         BatchError::Shed { .. } | BatchError::Closed => "shed",
@@ -492,7 +491,7 @@ pub const fn outcome_name<E>(error: &BatchError<E>, definitely_not_applied: bool
     }
 }
 
-/// What a caller was told, shortened.
+/// Returns the text of `error` for the log, truncated to [`REPEATED`] bytes.
 fn told(error: &BatchError<Status>) -> String {
     let mut told = match error {
         BatchError::Upstream(status) => format!("{:?}: {}", status.code(), status.message()),
@@ -502,6 +501,7 @@ fn told(error: &BatchError<Status>) -> String {
     told
 }
 
+/// Records the time from each of `arrivals` to `now`, with a single update of the shared histogram.
 fn observe_since(histogram: &Histogram, arrivals: &[Instant], now: Instant) {
     let local = histogram.local();
     for arrived in arrivals {

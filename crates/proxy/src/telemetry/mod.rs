@@ -1,4 +1,5 @@
-//! What ferry shows of itself: metrics, logs and traces.
+//! The proxy's metrics, diagnostic logs and traces. The request path updates them, and the admin
+//! server reads them.
 
 mod breakers;
 mod calls;

@@ -1,4 +1,9 @@
-//! Warns once if nearly all calls of a method go unbatched, for a reason that a setting cures.
+//! Warns if nearly all calls of a method are unbatched for a reason that the operator can fix.
+//! `MethodMetrics` reports the calls. Each warning is logged once per method and reason.
+//!
+//! An unbatched call adds 1 to a score, and a mergeable call subtracts 9. The score therefore rises
+//! only while more than nine calls in ten are unbatched, and 50 unbatched calls in a row cause a
+//! warning.
 
 use std::sync::{
     Once,
@@ -7,14 +12,16 @@ use std::sync::{
 
 use ferry_layers::wire::{Plan, rules::OldReply};
 
-/// The score at which the warning comes. Each unbatched call adds one, and a few may be an operator's own.
+/// The score at which to warn. It is high enough that an operator's few test calls cause no
+/// warning.
 const WARN_AT: u32 = 50;
-/// What a mergeable call takes off, so the score rises only while nine calls in ten are unbatched.
+/// The amount that a mergeable call subtracts from the score.
 const MERGEABLE_WEIGHT: u32 = 9;
+/// The share of entries that must overflow `queue.max_partitions` to cause a warning.
 const NEARLY_ALL: f64 = 0.9;
 
-/// Reasons, as in metrics, and their cures. Metadata that keeps calls apart,
-/// suspensions and resent reads have their own warnings.
+/// The reasons to warn about, by their labels in metrics, each with its advice. Metadata that keeps
+/// calls apart, suspensions and resent reads have their own warnings.
 const CURES: [(&str, &str); 5] = [
     (
         "unknown_field",
@@ -52,7 +59,7 @@ impl MostlyUnbatched {
 
     #[inline]
     pub(super) fn on_mergeable(&self) {
-        // While all calls merge, none writes to the counter that all threads share.
+        // Skip the write at 0, so that threads do not contend for the score while all calls merge.
         let lowered = |score: u32| (score > 0).then(|| score.saturating_sub(MERGEABLE_WEIGHT));
         _ = self.score.fetch_update(Relaxed, Relaxed, lowered);
     }
@@ -72,7 +79,9 @@ impl MostlyUnbatched {
         });
     }
 
-    /// Entries that overflow their method's partitions have counted as mergeable, so their totals decide.
+    /// Warns if nearly all entries overflow `queue.max_partitions`. The score cannot show that,
+    /// because such entries have already counted as mergeable. So this compares the totals of
+    /// `overflowed` and `sent` entries.
     pub(super) fn on_overflow(&self, path: &str, overflowed: u64, sent: f64) {
         if sent >= f64::from(WARN_AT) && overflowed as f64 >= NEARLY_ALL * sent {
             let cure =
@@ -83,7 +92,8 @@ impl MostlyUnbatched {
     }
 }
 
-/// What can be done if the calls come from old clients. A rule that already converts calls takes no other lift.
+/// Returns extra advice for the case that the calls come from legacy clients. Returns `None` if the
+/// rule already converts calls or merges equal reads, since it then cannot take another lift.
 fn for_old_clients(reason: &str, plan: &Plan) -> Option<String> {
     if plan.lift().is_some() || plan.wrap().is_some() || plan.rules().merges_equal {
         return None;

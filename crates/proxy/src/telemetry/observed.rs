@@ -1,5 +1,6 @@
-//! What batching would have done for observed methods, had the policy been enforced: as
-//! metrics, and read back for the log and for `/plan`.
+//! The metrics of observe mode: what batching would have done for a method if its rule were
+//! enforced. The log and `/plan` read the counts back, and show forecasts that are derived from
+//! them.
 
 use std::{
     collections::BTreeMap,
@@ -33,36 +34,39 @@ pub struct ObservedMetrics {
     saved: IntCounter,
     refusal: LastEvent,
     alone_key: LastEvent,
-    /// The calls and the batches of the model with one batch in flight.
+    /// The numbers of calls and of batches in the model that allows only one batch in flight.
     backlogged: [AtomicU64; 2],
-    /// The calls that the model with a fixed linger has saved, and that linger in microseconds.
+    /// The upstream calls saved in the model with a fixed linger. `linger_micros` is that linger.
     lingering_saved: AtomicU64,
     linger_micros: AtomicU64,
-    /// The calls that the upstream has answered, and those whose error would fail a whole batch.
+    /// The calls that the upstream has answered. `failed` counts the answers whose error would have
+    /// failed a whole batch.
     answered: AtomicU64,
     failed: AtomicU64,
 }
 
-/// What `enforce` would have done. Each pair has the smaller figure first: one is for the present load,
-/// and the other for an upstream that is the bottleneck.
+/// A forecast of what `enforce` would have done.
+///
+/// Each pair is a range, with the smaller figure first. One end is for the present load, and the
+/// other for an upstream that is the bottleneck.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Forecast {
     /// The calls that would have been batched.
     pub calls: u64,
-    /// The batches that they would have made.
+    /// The batches that those calls would have formed.
     pub batches: [u64; 2],
-    /// Calls in a batch, on average.
+    /// The mean number of calls in a batch.
     pub calls_per_batch: [f64; 2],
-    /// Calls that the upstream would have been spared.
+    /// The upstream calls that batching would have saved.
     pub calls_saved: [u64; 2],
-    /// What the figures assume.
+    /// The assumptions behind the figures, as text for the user.
     pub assumption: &'static str,
 }
 
-/// What a method would have saved with `window.close: fixed`.
+/// A forecast of what a method would have saved with `window.close: fixed`.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub struct LingerForecast {
-    /// Its `window.linger`, in milliseconds.
+    /// The method's `window.linger`, in milliseconds.
     linger_ms: f64,
     calls_saved: u64,
 }
@@ -107,31 +111,32 @@ impl std::fmt::Display for LingerForecast {
     }
 }
 
-/// The counts so far.
+/// A snapshot of an observed method's counters.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct ObservedCounts {
-    /// Calls, by what would have become of them.
+    /// Calls, by verdict: `batched`, `alone`, `refused`, `expired` or `unseen`.
     pub calls: BTreeMap<String, u64>,
     /// Entries that would have been unbatched, by reason.
     pub alone: BTreeMap<String, u64>,
-    /// The metadata key because of which the last one would have been unbatched.
+    /// The metadata key that would most recently have caused a call to be unbatched.
     pub last_key: Option<String>,
-    /// Batches that would have been sent, by what would have closed their windows.
+    /// Batches that would have been sent, by the reason for which their windows would have closed.
     pub batches: BTreeMap<String, u64>,
-    /// Calls that batching would have spared the upstream.
+    /// The upstream calls that batching would have saved.
     pub calls_saved: u64,
-    /// The entries in those batches.
+    /// The total number of entries in `batches`.
     pub entries: u64,
-    /// Batches by size. Each pair is the most entries of a histogram bucket and its count.
+    /// Batches by size. Each pair is a histogram bucket's upper bound, in entries, and the number
+    /// of batches in that bucket.
     pub sizes: Vec<(u64, u64)>,
-    /// The error that the last call would have got that the dispatcher would have refused.
+    /// The error of the latest call that the dispatcher would have refused.
     pub last_refusal: Option<String>,
 }
 
 impl Metrics {
     /// Registers the metrics of an observed method.
     ///
-    /// `path` is its label.
+    /// `path` becomes the value of the label `method`.
     ///
     /// # Errors
     /// If this registry already has the method.
@@ -170,7 +175,7 @@ const EXPIRED: &str = "expired";
 const UNSEEN: &str = "unseen";
 
 impl ObservedMetrics {
-    /// The method's path.
+    /// Returns the method's path.
     #[must_use]
     pub fn path(&self) -> &str {
         &self.path
@@ -187,13 +192,13 @@ impl ObservedMetrics {
         self.on_entries_alone(reason, entries);
     }
 
-    /// Records the metadata key that would have kept a call alone.
+    /// Records the metadata key because of which a call would have been unbatched.
     pub fn on_alone_key(&self, key: &str) {
         self.alone_key.set(key);
     }
 
-    /// Counts the entries of a call that would have found no room for another partition, and so
-    /// would have been a batch by itself.
+    /// Counts the entries of a call that would have exceeded `queue.max_partitions`, and so would
+    /// have been a batch of one.
     pub fn on_overflowed(&self, entries: u32) {
         self.on_entries_alone("partitions", entries);
     }
@@ -209,24 +214,26 @@ impl ObservedMetrics {
         self.refusal.set(why);
     }
 
-    /// Counts a call that was not examined to its end.
+    /// Counts a call that could not be examined completely.
     pub fn on_unseen(&self) {
         self.on_calls(UNSEEN, 1);
     }
 
-    /// Counts an answer of the upstream, which `would_fail_batch` or would not.
+    /// Counts an answer from the upstream, and whether it was an error that would have failed a
+    /// whole batch.
     pub(crate) fn on_answer(&self, would_fail_batch: bool) {
         self.answered.fetch_add(1, Relaxed);
         self.failed.fetch_add(would_fail_batch.into(), Relaxed);
     }
 
-    /// The calls whose error would have failed their whole batch.
+    /// Returns the number of calls whose error would have failed their whole batch.
     #[doc(hidden)]
     pub fn failed_calls(&self) -> u64 {
         self.failed.load(Relaxed)
     }
 
-    /// The calls that batches save if so many `calls` make so many `batches`, less their resends.
+    /// Returns the upstream calls saved by sending `calls` in this number of `batches`, less the
+    /// requests that bisection would add at the observed failure rate.
     fn saved_by(&self, calls: u64, batches: u64) -> u64 {
         let share = self.failed_calls() as f64 / self.answered.load(Relaxed).max(1) as f64;
         let size = calls as f64 / batches.max(1) as f64;
@@ -254,14 +261,15 @@ impl ObservedMetrics {
         batches.fetch_add(u64::from(batch.calls > 0), Relaxed);
     }
 
-    /// Counts a batch that would have been sent if windows always waited for this `linger`.
+    /// Counts a batch that would have been sent with `window.close: fixed` and this `linger`.
     pub(crate) fn on_lingering_batch(&self, batch: &ShadowBatch, linger: Duration) {
         let saved = batch.calls.saturating_sub(1) as u64;
         self.lingering_saved.fetch_add(saved, Relaxed);
         self.linger_micros.store(linger.as_micros() as u64, Relaxed);
     }
 
-    /// What a fixed linger would have saved so far; `None` until a call would have been batched.
+    /// Returns what a fixed linger would have saved so far; `None` until a call would have been
+    /// batched.
     #[doc(hidden)]
     pub fn linger_forecast(&self) -> Option<LingerForecast> {
         let calls = self.batch_entries.get_sample_count() + self.saved.get();
@@ -278,7 +286,7 @@ impl ObservedMetrics {
         })
     }
 
-    /// What `enforce` would have done so far; `None` until a call would have been batched.
+    /// Returns what `enforce` would have done so far; `None` until a call would have been batched.
     #[doc(hidden)]
     pub fn forecast(&self) -> Option<Forecast> {
         let many = self.batch_entries.get_sample_count();
@@ -303,7 +311,7 @@ impl ObservedMetrics {
         })
     }
 
-    /// Reads all counts back.
+    /// Returns a snapshot of the counters.
     #[must_use]
     pub fn counts(&self) -> ObservedCounts {
         let sized = self.batch_entries.metric();
@@ -330,7 +338,8 @@ impl ObservedMetrics {
     }
 }
 
-/// The counts of a vector, by the value of its variable label. Zero counts are left out.
+/// Returns the counts in `counted` by the value of its label other than `method`. Omits zero
+/// counts.
 pub(super) fn by_label(counted: &IntCounterVec) -> BTreeMap<String, u64> {
     let families = counted.collect();
     let metrics = families.iter().flat_map(|family| family.get_metric());
@@ -342,7 +351,9 @@ pub(super) fn by_label(counted: &IntCounterVec) -> BTreeMap<String, u64> {
     counts.filter(|(_, count)| *count > 0).collect()
 }
 
-/// Why entries went `alone` and how many, and the last metadata `key` that caused some of it.
+/// Formats the counts of unbatched entries by reason, such as
+/// `metadata 3, the last for x-real-ip; partitions 1`. `key` is the metadata key that most recently
+/// caused a call to be unbatched.
 pub fn reasons(alone: &BTreeMap<String, u64>, key: Option<&str>) -> String {
     let reasons = alone.iter().map(|(why, n)| match key {
         Some(key) if why == "metadata" => format!("{why} {n}, the last for {key}"),
@@ -352,7 +363,8 @@ pub fn reasons(alone: &BTreeMap<String, u64>, key: Option<&str>) -> String {
 }
 
 impl ObservedCounts {
-    /// What was seen since `before`, in one line; `None` if nothing was.
+    /// Formats the increase since the snapshot `before` as one line; `None` if there was no new
+    /// call.
     #[must_use]
     pub fn since(&self, before: &Self) -> Option<String> {
         let less = |now: &BTreeMap<String, u64>, before: &BTreeMap<String, u64>| {
@@ -374,7 +386,7 @@ impl ObservedCounts {
         (!seen.calls.is_empty()).then(|| seen.line())
     }
 
-    /// All counts in one line.
+    /// Formats the counts as one line.
     #[must_use]
     pub fn line(&self) -> String {
         let calls: u64 = self.calls.values().sum();

@@ -1,4 +1,4 @@
-//! Collectors that decide at each scrape what they show.
+//! Prometheus collectors that compute their output at each scrape. `metrics.rs` registers them.
 
 use std::sync::Mutex;
 
@@ -12,7 +12,7 @@ use prometheus::{
 
 use crate::memory;
 
-/// A histogram that is exported from its first observation on. Each bucket is a series.
+/// A histogram that is exported only after its first observation, since each bucket costs a series.
 pub(super) struct OnceUsed(pub(super) prometheus::Histogram);
 
 impl Collector for OnceUsed {
@@ -28,7 +28,7 @@ impl Collector for OnceUsed {
     }
 }
 
-/// A metric, and what brings it up to date.
+/// A metric, and a function that updates it before each scrape.
 struct Refreshed<M, F>(M, Mutex<F>);
 
 impl<M: Collector, F: Fn(&M) + Send> Collector for Refreshed<M, F> {
@@ -37,14 +37,15 @@ impl<M: Collector, F: Fn(&M) + Send> Collector for Refreshed<M, F> {
     }
 
     fn collect(&self) -> Vec<MetricFamily> {
-        // Held to the end, so that another scrape does not refresh it meanwhile.
+        // Hold the lock while collecting, so that a concurrent scrape cannot update the metric
+        // meanwhile.
         let refresh = lock(&self.1);
         refresh(&self.0);
         self.0.collect()
     }
 }
 
-/// Registers a gauge that is `read` at each scrape.
+/// Registers a gauge that gets its value from `read` at each scrape.
 pub(super) fn gauge(
     registry: &Registry,
     name: &'static str,
@@ -57,7 +58,8 @@ pub(super) fn gauge(
     )))
 }
 
-/// Registers a gauge with a series for each method that is `read` at a scrape.
+/// Registers a gauge that is 0 or 1 for each method. At each scrape, `read` returns the methods and
+/// their flags.
 pub(super) fn flags(
     registry: &Registry,
     name: &'static str,

@@ -1,4 +1,5 @@
-//! The gauges of each method's pace. A scrape reads them from the limiter, so calls pay nothing.
+//! The gauges of each method's pace, which `limits.rs` registers. A scrape reads them from the
+//! limiter, so they add no cost to calls.
 
 use std::{
     collections::BTreeMap,
@@ -17,10 +18,12 @@ use prometheus::{
     proto::MetricFamily,
 };
 
-/// Follows a method's path in the name of the queue's kind for its `limited` calls.
+/// The queue names each kind of call by its method's path. This suffix marks the kind that holds
+/// the method's `limited` calls.
 pub(crate) const UNBATCHED_SUFFIX: &str = " unbatched";
 
-/// A method without an estimate has no series, since 0 would claim that nothing queues.
+/// Collects the pace of each method. A method without an estimate has no series, since 0 would
+/// claim that there is no queueing delay.
 pub(super) struct PaceGauges {
     view: LimitView,
     queue: Arc<Queue>,
@@ -60,7 +63,7 @@ impl PaceGauges {
                 continue;
             };
             if kind.ends_with(UNBATCHED_SUFFIX) {
-                // These calls wait only for a permit.
+                // `limited` calls are not paced: they wait only for a permit.
                 pace.gap = Duration::ZERO;
                 pace.is_at_floor = false;
             }

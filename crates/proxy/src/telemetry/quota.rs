@@ -1,4 +1,6 @@
-//! Notices that the upstream keeps refusing single calls for a quota, which larger batches would spare.
+//! Detects that the upstream keeps rejecting batches of one with RESOURCE_EXHAUSTED. That suggests
+//! a quota on requests, of which larger batches would use less, so `/plan` can advise a fixed
+//! linger.
 
 use std::{
     sync::Mutex,
@@ -7,11 +9,12 @@ use std::{
 
 use ferry_layers::lock::lock;
 
-/// The errors that count as repeated, if none follows the last by more than the time below.
+/// The number of errors from which they count as repeated.
 const REPEATED: u32 = 5;
+/// The count restarts after this long without an error.
 const REMEMBERED: Duration = Duration::from_secs(60);
 
-/// The number of recent errors, and the time of the last.
+/// The number of recent errors, and the time of the latest.
 #[derive(Debug, Default)]
 pub(super) struct QuotaErrors(Mutex<Option<(u32, Instant)>>);
 

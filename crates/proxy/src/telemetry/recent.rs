@@ -1,6 +1,7 @@
-//! The batches that an operator asks about: those that failed or took long, and where their
-//! time went. They are kept in memory and bounded in number. Only such a batch takes the lock;
-//! all others cost nothing here.
+//! Keeps a bounded list of the latest slow or failed batches for `/debug/recent`, with the time
+//! that each spent in each stage. It also logs them, at a bounded rate.
+//!
+//! Batches that succeed in time take no lock here.
 
 use std::{
     collections::VecDeque,
@@ -21,26 +22,26 @@ use ferry_layers::{
 use serde::{Serialize, Serializer};
 use tonic::Code;
 
-/// A batch that takes longer than this is slow, until a policy says otherwise.
+/// The default threshold for a slow batch, until the policy sets `telemetry.slow_batch`.
 const SLOW: Duration = Duration::from_millis(500);
 /// The most batches to keep; the oldest are dropped first.
 const KEEP: usize = 128;
-/// At most one line is logged in this time. Otherwise a slow disk would be filled by
-/// log lines about itself.
+/// The minimum time between two log lines. Otherwise a slow disk would fill up with warnings about
+/// the batches that it delays.
 const LOG_EVERY: Duration = Duration::from_secs(1);
 
 /// One slow or failed batch.
 #[derive(Clone, Debug, Serialize)]
 pub struct RecentBatch {
-    /// When its answers went out, in seconds before this list was requested.
+    /// How long ago its callers were answered, in seconds before the list was requested.
     pub seconds_ago: f64,
     /// Its method's path.
     pub method: String,
-    /// The entries that it held.
+    /// The number of entries that it held.
     pub entries: u32,
-    /// `committed`, or `failed` if any caller was told an error that was not its entry's own.
+    /// `committed`, or `failed` if any caller received an error that was not specific to its entry.
     pub outcome: &'static str,
-    /// Where its time went.
+    /// The time that it spent in each stage.
     #[serde(rename = "seconds", serialize_with = "in_seconds")]
     pub stages: Stages,
 }
@@ -50,7 +51,8 @@ pub struct RecentBatch {
 pub struct ListedBatch {
     #[serde(flatten)]
     batch: RecentBatch,
-    /// The code of a failed batch. The message may quote a request, and the route is open to all.
+    /// The status code of a failed batch. The status message is left out, because it may quote a
+    /// request, and the route needs no authentication.
     #[serde(skip_serializing_if = "Option::is_none")]
     status: Option<&'static str>,
 }
@@ -59,13 +61,13 @@ pub struct ListedBatch {
 #[derive(Debug)]
 struct Failed {
     method: String,
-    /// Identifies the batch, unless it was never sent.
+    /// When the batch was handed to the upstream, which identifies it; `None` if it was never sent.
     handed_over: Option<Instant>,
     at: Instant,
     code: Code,
 }
 
-/// The time of each stage, in seconds.
+/// Serializes `stages` as a map from each stage's name to its time in seconds.
 fn in_seconds<S: Serializer>(stages: &Stages, to: S) -> Result<S::Ok, S::Error> {
     let stages = [
         ("queue", stages.queue),
@@ -83,12 +85,12 @@ pub struct Recent {
     ring: Mutex<VecDeque<(Instant, ListedBatch)>>,
     failures: Mutex<VecDeque<Failed>>,
     log_limit: Mutex<LogLimit>,
-    /// A batch is slow if it takes longer than this, in nanoseconds.
+    /// The threshold for a slow batch, in nanoseconds.
     slow: AtomicU64,
 }
 
 impl Default for Recent {
-    /// An empty ring.
+    /// Creates an empty list with the default threshold.
     fn default() -> Self {
         Self {
             ring: Mutex::default(),
@@ -105,7 +107,8 @@ impl Recent {
         self.slow.store(nanoseconds(bound), Ordering::Relaxed);
     }
 
-    /// Keeps a batch's `code` for [`Self::on_answered`], whose argument has none.
+    /// Stores a failed batch's `code` until [`Self::on_answered`] needs it, since `Answering` has
+    /// no code.
     pub(super) fn on_failed(&self, method: &str, handed_over: Option<Instant>, code: Code) {
         let mut failures = lock(&self.failures);
         failures.truncate(KEEP - 1);
@@ -117,7 +120,8 @@ impl Recent {
         });
     }
 
-    /// The status of a failed batch. One that got no error has timed out.
+    /// Removes the code that `on_failed` stored for this batch, and returns its name. A failed
+    /// batch without a stored code has timed out, so it gets DEADLINE_EXCEEDED.
     fn status_of(&self, method: &str, answering: &Answering<'_>) -> &'static str {
         let mut failures = lock(&self.failures);
         let place = failures.iter().position(|failed| {
@@ -129,7 +133,8 @@ impl Recent {
         STATUS_NAMES[failed.map_or(Code::DeadlineExceeded, |failed| failed.code) as usize]
     }
 
-    /// Keeps the batch if it failed or was slow.
+    /// Adds the batch to the list if it failed or was slow, and logs it unless another was just
+    /// logged.
     pub fn on_answered(&self, method: &str, answering: &Answering<'_>) {
         let oldest = answering.arrivals.iter().min().copied();
         let oldest = oldest.unwrap_or(answering.sent);
@@ -176,14 +181,14 @@ impl Recent {
         ring.push_back((answering.now, ListedBatch { batch, status }));
     }
 
-    /// The batches that are kept, newest first.
+    /// Returns the listed batches, newest first.
     #[must_use]
     pub fn batches(&self, now: Instant) -> Vec<RecentBatch> {
         let all = self.listed(now).into_iter();
         all.map(|listed| listed.batch).collect()
     }
 
-    /// The batches that are kept, with their statuses, newest first.
+    /// Returns the listed batches with their status codes, newest first.
     #[doc(hidden)]
     #[must_use]
     pub fn listed(&self, now: Instant) -> Vec<ListedBatch> {

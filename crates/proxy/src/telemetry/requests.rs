@@ -1,5 +1,11 @@
-//! Watches the requests that hold a permit, for two causes that the limit cannot tell from overload: an
-//! upstream that answers nothing, and bisection that takes most of the requests. It serves only reports.
+//! Tracks the upstream requests that hold a permit, to detect two causes of failing calls that the
+//! limit cannot distinguish from overload:
+//!
+//! - *silence*: requests are in flight, but the upstream answers none;
+//! - *bisection*: more than half of the requests are halves of failed batches.
+//!
+//! A *loss* is a call that failed behind the limit, or a request that was given up. `unsent.rs`
+//! reports the causes. They do not affect how calls are handled.
 
 use std::{
     collections::BTreeMap,
@@ -12,22 +18,24 @@ use tonic::Code;
 
 use super::cause::Cause;
 
-/// Silence is a cause after this time, if calls have failed meanwhile.
+/// The shortest silence that is reported if there were recent losses.
 const SILENCE_WITH_LOSSES: Duration = Duration::from_secs(3);
-/// Silence is a cause after this time although all callers still wait, unless the method is that slow.
+/// The shortest silence that is reported if there were no recent losses.
 const SILENCE_WITHOUT_LOSSES: Duration = Duration::from_secs(10);
-/// A method may be silent for this multiple of its slow answers' latency.
+/// A silence shorter than this multiple of `History::slow` is normal for the method.
 const SILENT_LATENCIES: u32 = 3;
-/// A slow answer fades over about this number of quicker ones.
+/// Each answer lowers `History::slow` by one part in this number, so a slow answer is gradually
+/// forgotten.
 const FADE_ANSWERS: u32 = 64;
-/// A cause ends this long after the last call that it cost.
+/// How long a loss counts as recent.
 const LOSSES_COUNT_FOR: Duration = Duration::from_secs(10);
-/// Bisection's share is taken over the present period of this length and the one before.
+/// Bisection's share of the requests is measured over the current period of this length and the
+/// previous one.
 const PERIOD: Duration = Duration::from_secs(5);
-/// Bisection is no cause with fewer requests in those periods.
+/// The fewest requests in those two periods for which bisection is reported.
 const MIN_REQUESTS: u32 = 10;
 
-/// The requests of all methods, by path. It outlives reloads.
+/// The request history of each method, by path. It outlives reloads.
 #[derive(Debug, Default)]
 pub struct Requests(Mutex<BTreeMap<String, Arc<MethodRequests>>>);
 
@@ -36,7 +44,7 @@ impl Requests {
         Arc::clone(lock(&self.0).entry(path.to_owned()).or_default())
     }
 
-    /// The present causes, by path.
+    /// Returns the current cause for each method that has one, by path.
     pub(super) fn causes(&self, now: Instant) -> BTreeMap<String, Cause> {
         let cause = |(path, method): (&String, &Arc<MethodRequests>)| {
             Some((path.clone(), lock(&method.0).cause(now)?))
@@ -45,12 +53,13 @@ impl Requests {
     }
 }
 
-/// The requests of one method.
+/// The request history of one method.
 #[derive(Debug, Default)]
 pub(crate) struct MethodRequests(Mutex<History>);
 
 impl MethodRequests {
-    /// Counts a request that leaves now. It may be half of a batch that was `bisected_on` a status.
+    /// Records that a request is being sent. If the request is a half of a bisected batch,
+    /// `bisected_on` is the code with which that batch failed.
     pub(crate) fn on_sent(self: &Arc<Self>, bisected_on: Option<Code>) -> OpenRequest {
         let sent = now();
         lock(&self.0).on_sent(sent, bisected_on);
@@ -72,7 +81,7 @@ impl MethodRequests {
     }
 }
 
-/// A request at the upstream. Dropping it means that it was given up.
+/// A request in flight. If it is dropped without [`end`](Self::end), it counts as given up.
 #[derive(Debug)]
 pub(crate) struct OpenRequest {
     method: Arc<MethodRequests>,
@@ -81,7 +90,8 @@ pub(crate) struct OpenRequest {
 }
 
 impl OpenRequest {
-    /// Ends the request with `code`. A timeout or a cancellation is no answer.
+    /// Ends the request with `code`. After a timeout or a cancellation, it counts as given up
+    /// instead of answered.
     pub(crate) fn end(mut self, code: Code) {
         self.is_answered = !matches!(code, Code::Cancelled | Code::DeadlineExceeded);
     }
@@ -101,14 +111,15 @@ impl Drop for OpenRequest {
 
 #[derive(Debug, Default)]
 struct History {
+    /// The number of requests in flight.
     open: u32,
-    /// When `open` last changed.
+    /// When `advance` last ran.
     changed: Option<Instant>,
-    /// For how long requests have been open since the last answer, up to `changed`.
+    /// The time since the last answer during which requests were in flight, up to `changed`.
     silent_for: Duration,
-    /// The latency of the slower recent answers.
+    /// A decaying maximum of the answers' latencies.
     slow: Duration,
-    /// When a call last failed unsent, or a request was given up.
+    /// The time of the latest loss.
     lost_at: Option<Instant>,
     /// Whether calls were seen in the queue since the last answer.
     has_queued: bool,
@@ -149,7 +160,7 @@ impl History {
         self.lost_at = Some(now);
     }
 
-    /// Accounts for the time up to `now`.
+    /// Brings `silent_for` and the periods up to `now`.
     fn advance(&mut self, now: Instant) {
         let passed = now.saturating_duration_since(self.changed.replace(now).unwrap_or(now));
         if self.open > 0 {
@@ -181,10 +192,11 @@ impl History {
         } else {
             SILENCE_WITHOUT_LOSSES
         };
-        // Past both bounds, a method is silent however slow it once was.
+        // With recent losses, a silence of `SILENCE_WITHOUT_LOSSES` is unusual however slow the
+        // method has been.
         let is_unusual = self.silent_for >= self.slow.saturating_mul(SILENT_LATENCIES)
             || has_losses && self.silent_for >= SILENCE_WITHOUT_LOSSES;
-        // One open request may be a long job or a long poll.
+        // A single request in flight may be a long job or a long poll, so require another sign.
         let has_company = has_losses || self.open > 1 || self.has_queued;
         if self.silent_for >= least && is_unusual && has_company {
             return Some(Cause::Silence(self.silent_for));

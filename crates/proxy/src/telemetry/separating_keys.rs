@@ -1,5 +1,8 @@
-//! Finds the metadata keys that keep calls out of each other's batches, and says which YAML would
-//! help. Values are only ever hashed.
+//! Finds the metadata keys that keep calls from sharing a batch, and suggests a setting for each.
+//! The log and `/plan` show the findings.
+//!
+//! A key is *per call* if nearly every call has its own value for it. Values may be secrets, so
+//! only their hashes are kept.
 
 use std::{
     collections::{BTreeMap, HashSet},
@@ -18,41 +21,47 @@ use ferry_policy::{
 use http::HeaderMap;
 use serde::Serialize;
 
-/// The number of initial calls that are all inspected. After them, one in [`SAMPLED_ONE_IN`] is.
+/// The number of initial calls that are all inspected. After them, one call in [`SAMPLED_ONE_IN`]
+/// is.
 const FIRST_CALLS: u32 = 1_024;
 const SAMPLED_ONE_IN: u32 = 64;
-/// Callers choose the names, so their number and length are bounded.
+/// Callers choose the keys' names, so the number and the length of the tracked names are bounded.
 const MAX_KEYS: usize = 64;
 const MAX_NAME_BYTES: usize = 128;
-/// A key is per call if this many calls in a row had different values.
+/// A key is per call once this many inspected calls in a row have had distinct values.
 const PER_CALL_RUN: usize = 32;
 const PER_CALL: &str = "nearly every call has its own value, so none share a batch";
-/// A key is constant, and so names no single write, if this many calls had the same value and none another.
+/// A key counts as constant once this many calls have all had the same value. Such a key is
+/// unlikely to be an idempotency key.
 const CONSTANT_RUN: usize = 32;
-/// Words in the names of credentials. Idempotency keys have such names too, as in `x-payment-key`.
+/// Words that occur in the names of credentials. They also occur in idempotency keys, such as
+/// `x-payment-key`.
 const OF_CREDENTIALS: [&str; 8] = [
     "auth", "token", "key", "secret", "cookie", "session", "password", "cert",
 ];
-/// Words in the names of other keys that say who is calling.
+/// Words that occur in the names of other keys that identify the caller.
 const OF_CALLERS: [&str; 2] = ["tenant", "user"];
 
-/// How the names of call ids end. A server may require such a key, so batches should carry one.
+/// Typical endings of the names of call ids. A server may require such a key, so the advice is
+/// `call_ids`, with which a batch still carries it, and not `ignore`.
 const ID_ENDINGS: [&str; 3] = ["id", "id-bin", "ref"];
 
-/// Watches the metadata of the calls of batched and observed methods.
+/// Samples the metadata of the calls of batched and observed methods.
 #[derive(Debug)]
 pub struct SeparatingKeys {
     rules: MetadataRules,
     calls: AtomicU32,
     hasher: RandomState,
     keys: Mutex<BTreeMap<String, Seen>>,
-    /// By path: a key of the method's latest sampled call that has a new value in each call.
+    /// For each method's path, the name of a per-call key in its latest inspected call, if there
+    /// was one.
     per_call: Mutex<BTreeMap<String, Option<String>>>,
 }
 
+/// The observations of one metadata key.
 #[derive(Debug, Default)]
 struct Seen {
-    /// The hashes of its latest values, as long as none has come again.
+    /// The hashes of the key's latest values, all distinct. A repeated value restarts the run.
     run: HashSet<u64>,
     calls: usize,
     varies: bool,
@@ -63,18 +72,19 @@ struct Seen {
 /// A key that keeps calls apart.
 #[derive(Clone, Debug, Serialize)]
 pub struct SeparatingKey {
-    /// Its name.
+    /// The key's name.
     pub key: String,
-    /// What it does to calls.
+    /// How the key affects batching, as text for the user.
     pub effect: &'static str,
-    /// What to do, in words.
+    /// The advice for the user.
     pub advice: &'static str,
-    /// What to add to the policy, if anything helps.
+    /// The YAML to add to the policy, if a setting can help.
     pub yaml: Option<String>,
 }
 
 impl SeparatingKey {
-    /// Whether it keeps all calls apart, however long they wait.
+    /// Returns whether nearly every call has its own value, so that no amount of waiting would let
+    /// calls merge.
     #[doc(hidden)]
     pub fn is_per_call(&self) -> bool {
         self.effect == PER_CALL
@@ -89,7 +99,7 @@ impl std::fmt::Display for SeparatingKey {
 }
 
 impl SeparatingKeys {
-    /// Has seen no call yet.
+    /// Creates a tracker that classifies keys by `rules`.
     pub fn new(rules: MetadataRules) -> Self {
         Self {
             rules,
@@ -100,12 +110,12 @@ impl SeparatingKeys {
         }
     }
 
-    /// Whether it goes by these `rules`.
+    /// Returns whether this tracker was created with these `rules`.
     pub fn follows(&self, rules: &MetadataRules) -> bool {
         self.rules == *rules
     }
 
-    /// Takes note of a call of this `path` with these `headers`, if it is in the sample.
+    /// Inspects the `headers` of a call of the method at `path`, if the call is sampled.
     #[inline]
     pub(crate) fn on_call(&self, path: &str, headers: &HeaderMap) {
         if self.calls.load(Relaxed) < FIRST_CALLS {
@@ -117,7 +127,8 @@ impl SeparatingKeys {
         lock(&self.per_call).insert(path.to_owned(), per_call);
     }
 
-    /// Returns one of the keys that are per call.
+    /// Records the value of each key in `headers`, and logs each key's first finding. Returns the
+    /// name of a per-call key among them, if there is one.
     #[cold]
     fn look_at(&self, headers: &HeaderMap) -> Option<String> {
         let mut per_call = None;
@@ -147,7 +158,7 @@ impl SeparatingKeys {
         per_call
     }
 
-    /// A key that keeps the latest calls of `path` apart, however long they wait.
+    /// Returns a per-call key that the latest inspected call of the method at `path` carried.
     #[doc(hidden)]
     pub fn per_call_key(&self, path: &str) -> Option<SeparatingKey> {
         let name = lock(&self.per_call).get(path)?.clone()?;
@@ -155,7 +166,7 @@ impl SeparatingKeys {
         finding.is_per_call().then_some(finding)
     }
 
-    /// All keys that have kept calls apart.
+    /// Returns the finding for each key that keeps calls apart.
     pub fn found(&self) -> Vec<SeparatingKey> {
         let keys = lock(&self.keys);
         let found = keys
@@ -169,7 +180,7 @@ impl SeparatingKeys {
         let effect = match () {
             () if is_alone => "a call with this key is forwarded unbatched",
             () if seen.is_per_call => PER_CALL,
-            // The policy's author has said that these differ.
+            // If the policy lists the key, its author expects the values to differ.
             () if seen.varies && !self.rules.lists(name) => {
                 "calls with different values never share a batch"
             }
@@ -195,7 +206,7 @@ impl SeparatingKeys {
                 "Its value has not changed so far. If it is no idempotency key, batch calls with equal values:",
                 Some(identity()),
             ),
-            // `other: alone` is how a policy protects an idempotency key, which may have any name.
+            // A policy uses `other: alone` to protect an idempotency key, which may have any name.
             () if is_alone => (
                 "If it is an idempotency key, by which the upstream recognises a retry, change nothing. \
                  For any other header, see docs/troubleshooting.md#a-header-keeps-calls-apart.",
@@ -252,7 +263,7 @@ mod tests {
 
     use super::*;
 
-    /// What is found after 100 calls, as text.
+    /// Returns the findings after 100 calls, as text.
     fn found(other: OtherMetadata) -> Vec<String> {
         let keys = SeparatingKeys::new(MetadataRules::new(&["authorization", "x-org"], &[], other));
         for n in 0..100 {

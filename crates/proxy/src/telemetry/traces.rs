@@ -1,15 +1,15 @@
-//! Spans for batches, sent to an OpenTelemetry collector over OTLP.
+//! Creates a span for each traced batch, and exports the spans to an OpenTelemetry collector over
+//! OTLP.
 //!
-//! A batch has a span if one of its callers has a recorded one, so whoever starts a trace
-//! decides what is traced. If the policy says so, one in N of the other batches has a span as
-//! well.
+//! A batch is traced if one of its callers has a sampled span, so the service that starts a trace
+//! makes the sampling decision. The policy may also have one in N of the other batches traced.
 //!
-//! A span has only one parent, but a batch has many callers. So its span is a child of the
-//! oldest such caller's span, and has links to the spans of all of them. A call that was alone
-//! in its batch is therefore complete in a single trace.
+//! A span has only one parent, but a batch has many callers. The batch's span is therefore a child
+//! of the oldest traced caller's span, and links to the spans of the traced callers. A call in a
+//! batch of one thus appears completely in a single trace.
 //!
-//! A thread of the SDK sends the spans that have ended. If it cannot keep up, spans are dropped
-//! and calls go on.
+//! A thread of the SDK exports the finished spans. If it cannot keep up, spans are dropped, and
+//! calls are not delayed.
 
 use std::{num::NonZeroU32, thread, time::Duration};
 
@@ -38,15 +38,15 @@ use super::{
     sent::Sent,
 };
 
-/// The most links of a span, which is OpenTelemetry's own bound. If a batch has more traced
-/// callers, the oldest are linked, and an attribute says how many there were.
+/// The most links of a span, as in OpenTelemetry's default limit. If a batch has more traced
+/// callers, the oldest are linked, and an attribute gives the total.
 const LINKS_MAX: usize = 128;
-/// How long sending the last spans may take when a policy no longer wants them …
+/// The time allowed for exporting the remaining spans when a reload replaces or disables tracing.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(6);
-/// … and when ferry ends.
+/// The time allowed for exporting the remaining spans at shutdown.
 const LAST_FLUSH: Duration = Duration::from_secs(1);
 
-/// Why there are no traces.
+/// Why tracing could not be set up.
 #[derive(Debug, thiserror::Error)]
 pub enum TracesError {
     /// The collector's endpoint or TLS files cannot be used.
@@ -57,7 +57,7 @@ pub enum TracesError {
     Exporter(#[from] ExporterBuildError),
 }
 
-/// Makes spans and sends them.
+/// Creates the spans of batches, and exports them.
 #[derive(Debug)]
 pub struct Traces {
     provider: SdkTracerProvider,
@@ -67,9 +67,9 @@ pub struct Traces {
 }
 
 impl Traces {
-    /// Sends spans to the collector `to`.
+    /// Creates an exporter for the collector `to`.
     ///
-    /// It must be called inside a tokio runtime, which drives the connection.
+    /// Must be called inside a tokio runtime, which drives the connection.
     ///
     /// # Errors
     /// If the endpoint is invalid, or if its TLS files hold no usable certificates.
@@ -83,7 +83,7 @@ impl Traces {
             .build()?;
         let endpoint = to.endpoint.to_string();
         let provider = SdkTracerProvider::builder()
-            // What to record was decided before the span begins.
+            // `begin` makes the sampling decision, so the SDK must record every span.
             .with_sampler(Sampler::AlwaysOn)
             .with_max_links_per_span(LINKS_MAX as u32)
             .with_resource(named(Resource::builder().build()))
@@ -98,7 +98,7 @@ impl Traces {
         })
     }
 
-    /// When the certificate expires that the collector is shown, if it is shown one.
+    /// Returns when ferry's client certificate for the collector expires, if there is one.
     pub fn certificate_expiry(&self) -> Option<CertificateExpiry> {
         self.tls.as_ref()?.expiry()
     }
@@ -106,7 +106,7 @@ impl Traces {
     /// Begins the span of a batch of `method` that has just been sealed; `None` if the batch is
     /// not traced.
     ///
-    /// `callers` are the recorded spans of its callers, oldest first.
+    /// `callers` are the sampled spans of the batch's callers, oldest first.
     #[must_use]
     pub fn begin(
         &self,
@@ -144,17 +144,18 @@ impl Traces {
         Some(BatchSpan(self.tracer.build_with_context(builder, &parent)))
     }
 
-    /// Sends the spans that have ended; later ones are dropped.
+    /// Exports the finished spans, and shuts the exporter down. Spans that end later are dropped.
     ///
-    /// It blocks for at most a second, while the runtime sends. The process ends then: nobody is
-    /// served any more, and the next one waits for its data directory.
+    /// Blocks for at most a second, while the runtime sends. The wait is short because this runs at
+    /// shutdown: the process no longer serves calls, and its successor may be waiting for the data
+    /// directory.
     pub fn finish(&self) {
         finish(&self.provider, LAST_FLUSH);
     }
 }
 
-/// The service name that spans carry: ferry, unless the environment sets another one in
-/// OpenTelemetry's variables, which `detected` reflects.
+/// Returns the resource that spans carry. Its service name is `ferry`, unless OpenTelemetry's
+/// environment variables have set another in `detected`.
 fn named(detected: Resource) -> Resource {
     let name = detected.get(&Key::from_static_str("service.name"));
     match name.is_some_and(|name| !name.as_str().starts_with("unknown_service")) {
@@ -165,7 +166,7 @@ fn named(detected: Resource) -> Resource {
 
 impl Drop for Traces {
     fn drop(&mut self) {
-        // Not on this thread, which may have calls to answer.
+        // Flush on a new thread, since the flush blocks and this thread may be serving calls.
         let provider = self.provider.clone();
         let finishing = thread::Builder::new().name("ferry-traces".to_owned());
         if let Err(error) = finishing.spawn(move || finish(&provider, FLUSH_TIMEOUT)) {
@@ -184,12 +185,12 @@ fn finish(provider: &SdkTracerProvider, within: Duration) {
 
 /// The span of a batch.
 ///
-/// If it is dropped before its end, it ends without a status.
+/// If it is dropped without a call of [`end`](Self::end), the span ends without a status.
 #[derive(Debug)]
 pub struct BatchSpan(Span);
 
 impl BatchSpan {
-    /// The span's context, which the upstream can continue from.
+    /// Returns the span's context, from which the upstream can continue the trace.
     #[must_use]
     pub fn context(&self) -> TraceContext {
         let context = self.0.span_context();
@@ -199,9 +200,8 @@ impl BatchSpan {
         }
     }
 
-    /// Ends the span with the batch's answer.
-    ///
-    /// `wire` is the time spent on merging the batch, if known.
+    /// Ends the span. `failed` is the batch's status if it failed, and `wire` is the time spent on
+    /// merging the batch, if known.
     pub fn end(mut self, failed: Option<&Status>, wire: Option<Duration>) {
         if let Some(wire) = wire {
             let micros = i64::try_from(wire.as_micros()).unwrap_or(i64::MAX);

@@ -1,4 +1,10 @@
-//! What the log and `/plan` say about calls that failed behind the limit, unsent or sent too late, and about their cause.
+//! Reports the calls that failed behind the limit, and the likely cause, for the log and `/plan`.
+//! These calls were shed, expired or cancelled in the queue, or were sent too late to be answered
+//! in time.
+//!
+//! Calls are counted by the queue's *kind*: a method's batched calls are one kind, and its
+//! `limited` calls another. The stack polls [`UnsentCalls`], which takes the new counts from the
+//! queue.
 
 use std::{
     collections::BTreeMap,
@@ -21,35 +27,38 @@ use super::{
 
 /// Minimum time between two warnings about one kind of call.
 const WARN_EVERY: Duration = Duration::from_secs(10);
-/// A warning waits this long after its first call, so that an outage has shown as one.
+/// How long a warning is delayed after its first failed call, so that an outage can be recognized
+/// as the cause.
 const GATHER_FOR: Duration = Duration::from_millis(500);
-/// Fewer cancellations within [`WARN_EVERY`] cause no warning: callers also leave for their own reasons.
+/// The fewest cancellations within [`WARN_EVERY`] that cause a warning without other failures.
+/// Callers also leave for reasons of their own.
 const MIN_CANCELLED: u64 = 5;
 
-/// How long a cause outlasts its last sign. Calls that waited through a stall still fail just after it.
+/// How long a cause still applies after it was last seen. Calls that waited through a stall still
+/// fail just after it ends.
 const CAUSE_LASTS: Duration = Duration::from_secs(3);
 
-/// The unsent calls of all methods. It outlives reloads.
+/// The counts and causes of all methods' unsent calls. It outlives reloads.
 #[derive(Debug, Default)]
 pub struct UnsentCalls {
     by_kind: BTreeMap<String, Record>,
     requests: Arc<Requests>,
-    /// When the log last named a cause of each path, and which.
+    /// For each method's path, when the log last reported a cause, and which cause.
     named: BTreeMap<String, (Instant, Discriminant<Cause>)>,
 }
 
-/// Why the calls of a method fail at present.
+/// The reason why a method's calls are failing now.
 #[derive(Clone, Debug)]
 pub struct Incident {
     /// The method's path.
     pub path: String,
-    /// Its name, the cause and the advice.
+    /// The method's name, the cause and the advice, as one line.
     pub line: String,
     /// Whether no setting of the window or the limit can help.
     pub is_beyond_tuning: bool,
 }
 
-/// The calls that the limit has cost.
+/// The numbers of calls that failed behind the limit.
 #[derive(Clone, Copy, Debug, Default)]
 struct Lost {
     unsent: Unsent,
@@ -63,10 +72,11 @@ impl Lost {
     }
 }
 
+/// The history of one kind of call.
 #[derive(Debug)]
 struct Record {
     total: Lost,
-    /// When calls were last added, and the limit at that time.
+    /// When calls were last added. `diagnosis` is the limit's state at that time.
     latest: Instant,
     diagnosis: Diagnosis,
     cause: Cause,
@@ -78,16 +88,17 @@ struct Record {
     warned: Option<(Instant, Cause)>,
 }
 
-/// Unsent calls of one method, and its limit when the last of them ended.
+/// A report of one method's unsent calls, with the limit's state when the latest of them were
+/// collected.
 #[derive(Clone, Debug, Serialize)]
 pub struct UnsentReport {
     method: String,
-    /// Whether these are its calls under `limited`, which have a limit of their own.
+    /// Whether the report is about the method's `limited` calls, which have a limit of their own.
     limited: bool,
     shed: u64,
     expired: u64,
     cancelled: u64,
-    /// Calls that were sent too late. Unlike the others, they may have been applied.
+    /// Calls that were sent too late. Unlike the unsent calls, they may have been applied.
     sent_late: u64,
     seconds_ago: u64,
     limit: u32,
@@ -99,10 +110,10 @@ pub struct UnsentReport {
 }
 
 impl UnsentCalls {
-    /// How often to [`collect`](Self::collect) and to ask for [`warnings`](Self::warnings).
+    /// How often to call [`collect`](Self::collect) and [`warnings`](Self::warnings).
     pub const POLL_EVERY: Duration = GATHER_FOR;
 
-    /// Where the pipeline and the routes report their requests.
+    /// Returns the history to which the pipeline and the routes report their upstream requests.
     #[must_use]
     pub const fn requests(&self) -> &Arc<Requests> {
         &self.requests
@@ -127,7 +138,8 @@ impl UnsentCalls {
         for kind in queue.waiting_kinds() {
             self.requests.of(path_of(&kind)).on_waiting();
         }
-        // What the requests show is the deeper cause: the limit only reacts to it.
+        // Silence or bisection replaces the limit as the cause, since the limit only reacts to
+        // them.
         let causes = self.requests.causes(now);
         for (kind, record) in &mut self.by_kind {
             if let Some(cause) = causes.get(path_of(kind))
@@ -156,7 +168,8 @@ impl UnsentCalls {
         pending.add(calls);
     }
 
-    /// The warnings that are due, each with the calls since the one before.
+    /// Returns the warnings that are due. Each counts the calls since the previous warning for its
+    /// kind.
     pub fn warnings(&mut self, now: Instant) -> Vec<UnsentReport> {
         let mut warnings = Vec::new();
         for (kind, record) in &mut self.by_kind {
@@ -169,11 +182,13 @@ impl UnsentCalls {
         warnings
     }
 
-    /// A warning for each cause that the requests show, unless the log has named it lately.
+    /// Returns a warning for each method that currently shows silence or bisection, unless the log
+    /// has reported that cause recently.
     pub fn new_causes(&mut self, now: Instant) -> Vec<String> {
         let mut lines = Vec::new();
         for (path, cause) in self.requests.causes(now) {
-            // The next warning about unsent calls is due a moment earlier, and takes its place.
+            // The margin of `2 * GATHER_FOR` lets the next warning about unsent calls come first.
+            // It reports the same cause, so this warning is then skipped.
             let is_named = self.named.get(&path).is_some_and(|(at, named)| {
                 *named == discriminant(&cause) && now < *at + WARN_EVERY + 2 * GATHER_FOR
             });
@@ -185,7 +200,7 @@ impl UnsentCalls {
         lines
     }
 
-    /// The methods whose calls fail at present, each with the cause that the log gives.
+    /// Returns the methods whose calls are failing now, each with the cause that the log reports.
     #[must_use]
     pub fn incidents(&self, now: Instant) -> Vec<Incident> {
         let mut causes = self.requests.causes(now);
@@ -205,7 +220,7 @@ impl UnsentCalls {
         causes.into_iter().map(incident).collect()
     }
 
-    /// The calls since the start.
+    /// Returns a report for each kind of call, with its totals since ferry started.
     #[must_use]
     pub fn totals(&self, now: Instant) -> Vec<UnsentReport> {
         let records = self.by_kind.iter();
@@ -216,6 +231,7 @@ impl UnsentCalls {
 }
 
 impl Record {
+    /// Records `cause`, unless a deeper cause was seen within [`CAUSE_LASTS`].
     fn on_cause(&mut self, now: Instant, cause: Cause) {
         let is_aftermath =
             self.cause.depth() > cause.depth() && now < self.cause_seen + CAUSE_LASTS;
@@ -225,6 +241,7 @@ impl Record {
         }
     }
 
+    /// Takes the pending calls if a warning about them is due.
     fn take_due(&mut self, now: Instant) -> Option<Lost> {
         let (calls, since) = self.pending?;
         let unsent = calls.unsent;
@@ -263,7 +280,7 @@ impl Record {
     }
 }
 
-/// The path of the method that a `kind` of call belongs to.
+/// Returns the path of the method that a `kind` of call belongs to.
 fn path_of(kind: &str) -> &str {
     kind.trim_end_matches(UNBATCHED_SUFFIX)
 }
@@ -338,7 +355,8 @@ mod tests {
         may_declare_alone: true,
     };
 
-    /// The warnings of two minutes, in the first of which `calls` end at each `nth` poll.
+    /// Returns the warnings from two minutes of polls. During the first minute, `calls` are added
+    /// at every `nth` poll.
     fn warnings(calls: Unsent, nth: u32) -> Vec<UnsentReport> {
         let mut unsent = UnsentCalls::default();
         let began = ferry_layers::clock::now();

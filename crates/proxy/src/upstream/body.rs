@@ -1,12 +1,12 @@
-//! One call on a connection: its request on the way out, its reply on the way back.
+//! The bodies of a call to the upstream: [`RequestBody`], which `client.rs` sends, and
+//! [`ReplyBody`], which it returns.
 //!
-//! The body of a unary call is there when its headers are, and leaves together with
-//! them. Any other body is passed on by a task of its own, message by message, so that
-//! neither direction waits for the other.
+//! A request body that has arrived completely, as that of a unary call usually has, is written
+//! together with the headers. Any other body is forwarded frame by frame by a task of its own, the
+//! *pump*, so that neither direction waits for the other.
 //!
-//! A request ends with its last message, and trailers behind it are dropped: gRPC has
-//! none there, and a server may answer one caller's trailers by closing the connection,
-//! which others share.
+//! A request's trailers are dropped. gRPC defines none, and a server may react to one caller's
+//! trailers by closing the connection, which other callers share.
 
 use std::{
     error::Error,
@@ -33,22 +33,24 @@ use crate::{
     upstream::pool::{Backpressure, CallError, CallGuard, ConnectionState, HealthSignal},
 };
 
-/// What went wrong with a body that is being passed on.
+/// An error from reading a body that is being forwarded.
 pub(super) type BodyError = Box<dyn Error + Send + Sync>;
 
-/// As much of a request's body as had come when the call was to be sent.
+/// A request's body: up to two frames that had arrived when the call was to be sent, and the rest.
 pub(crate) struct RequestBody<B> {
     first: Option<Bytes>,
-    /// Came after `first`, and goes before `rest`.
+    /// The frame between `first` and `rest`.
     second: Option<Bytes>,
-    /// What is still to come.
+    /// The part of the body that has not been read yet. `None` if there is none, or while the pump
+    /// has it.
     pub(super) rest: Option<Box<Replayable<B>>>,
+    /// Whether `first` and `second` hold the entire body.
     whole: bool,
-    /// The rest while a task passes it on.
+    /// Set while the pump has the rest of the body.
     lent: Option<Lent<B>>,
 }
 
-/// The means to get the rest of a body back from its task.
+/// The handles for getting the rest of a body back from the pump.
 struct Lent<B> {
     recording: Arc<Recording>,
     ask: oneshot::Sender<oneshot::Sender<Box<Replayable<B>>>>,
@@ -58,7 +60,7 @@ impl<B> RequestBody<B>
 where
     B: Body<Data = Bytes> + Unpin,
 {
-    /// Takes what has come already, without waiting for more.
+    /// Takes up to two frames that `body` already has, without waiting for more.
     pub(super) async fn of(mut body: B) -> Result<Self, B::Error> {
         let mut taken = Self {
             first: None,
@@ -89,8 +91,9 @@ where
         Ok(taken)
     }
 
-    /// An empty frame counts if nothing else comes. gRPC ends a call without messages with one,
-    /// and servers in Go wait for it, for ever if the call's head ends the call instead.
+    /// Stores a frame. An empty frame is kept only if there is no other. A gRPC client ends a call
+    /// without messages with an empty DATA frame, and Go servers wait for it forever if the HEADERS
+    /// frame ends the stream instead.
     fn keep(&mut self, bytes: Bytes) {
         match &self.first {
             Some(_) if bytes.is_empty() => {}
@@ -101,7 +104,7 @@ where
 }
 
 impl<B> RequestBody<B> {
-    /// A complete body of these bytes.
+    /// Creates a complete body from `bytes`.
     pub(crate) fn whole(bytes: Bytes) -> Self {
         Self {
             first: Some(bytes),
@@ -112,19 +115,20 @@ impl<B> RequestBody<B> {
         }
     }
 
-    /// Whether the request has no body at all.
+    /// Returns whether the request has no body, not even an empty frame.
     pub(super) fn is_empty(&self) -> bool {
         self.whole && self.first.is_none()
     }
 
-    /// Whether the whole body is still here, so that it can be sent a second time:
-    /// either all of it has come, or nobody has begun to pass on the rest.
+    /// Returns whether the body can be sent from its start: either it was complete from the outset,
+    /// or no pump has the rest.
     pub(super) fn is_here(&self) -> bool {
         self.whole || self.rest.is_some()
     }
 
-    /// Takes the body back from the task that passes it on, whose [`Pump`] has been dropped.
-    /// Afterwards it is here, unless more has been sent than could be kept.
+    /// Takes the rest of the body back from the pump, and rewinds it for a retry. The [`Pump`] must
+    /// have been dropped. Afterwards `is_here` returns true, unless more was sent than could be
+    /// recorded.
     pub(super) async fn take_back(&mut self) {
         let Some(Lent { recording, ask }) = self.lent.take() else {
             return;
@@ -143,8 +147,8 @@ where
     B: Body<Data = Bytes> + Send + Unpin + 'static,
     B::Error: Into<BodyError>,
 {
-    /// Writes the body. What is still to come is passed on by a task, which ends when
-    /// the returned [`Pump`] is dropped.
+    /// Writes the body to `to`. If the body is incomplete, spawns a pump, which stops forwarding
+    /// when the returned [`Pump`] is dropped.
     pub(super) fn send(
         &mut self,
         mut to: SendStream<Bytes>,
@@ -184,10 +188,11 @@ where
     }
 }
 
-/// A request's body on its way. Dropping this ends the upstream's stream.
+/// A handle that keeps the pump forwarding. Dropping it makes the pump drop the upstream's stream.
 pub(super) type Pump = oneshot::Sender<()>;
 
-/// An upload whose caller has left. Dropping it resets its stream with the caller's reason.
+/// The upstream stream of an upload whose caller has left. Dropping it resets the stream with the
+/// caller's reason.
 struct Left(SendStream<Bytes>, Reason);
 
 impl Drop for Left {
@@ -196,7 +201,8 @@ impl Drop for Left {
     }
 }
 
-/// Passes the body on, and ends it as its caller did. Returns the stream if the caller leaves.
+/// Forwards the `early` frames, and then `body` to its end. If the caller leaves first, returns the
+/// stream, which still has to be reset.
 async fn pump<B>(
     early: [Option<Bytes>; 2],
     body: &mut B,
@@ -207,8 +213,8 @@ where
     B: Body<Data = Bytes> + Unpin,
     B::Error: Into<BodyError>,
 {
-    // An error here means that the upstream has ended the call: nothing more needs to
-    // be sent, and the reply tells why.
+    // An error here means that the upstream has ended the call. Nothing more needs to be sent, and
+    // the response reports why.
     for bytes in early.into_iter().flatten() {
         write(&mut to, bytes, false, backpressure).await.ok()?;
     }
@@ -227,15 +233,13 @@ where
     }
 }
 
-/// What a body yields next, if it has not ended: a frame, or the reason why its caller
-/// left.
+/// The next item of a body: a frame, the reason why its caller left, or `None` at the end.
 type Step = Option<Result<Frame<Bytes>, Reason>>;
 
-/// The other side has ended the stream.
+/// The error that the upstream has ended the stream.
 struct Ended;
 
-/// The next part of the body, or why its caller left. Fails if the upstream resets the
-/// stream first.
+/// Waits for the next item of `body`. Fails if the upstream resets the stream first.
 async fn next<B>(body: &mut B, to: &mut SendStream<Bytes>) -> Result<Step, Ended>
 where
     B: Body<Data = Bytes> + Unpin,
@@ -252,8 +256,8 @@ where
     .await
 }
 
-/// Writes only as the upstream's window opens, so that no more is buffered than has
-/// come.
+/// Writes `bytes` as fast as the upstream's flow-control window allows. The pump reads nothing more
+/// meanwhile, so data does not pile up in h2's send buffer.
 async fn write(
     to: &mut SendStream<Bytes>,
     mut bytes: Bytes,
@@ -276,8 +280,8 @@ async fn write(
     Ok(())
 }
 
-/// The reason to reset a call with whose caller left: the caller's own if it gave one,
-/// else CANCEL.
+/// Returns the reason with which to reset the upstream's stream after the caller's body failed with
+/// `error`. This is the caller's own HTTP/2 error code, or CANCEL if it gave none or NO_ERROR.
 fn reason_of(error: &(dyn Error + 'static)) -> Reason {
     let mut cause = Some(error);
     while let Some(error) = cause {
@@ -290,15 +294,16 @@ fn reason_of(error: &(dyn Error + 'static)) -> Reason {
     Reason::CANCEL
 }
 
-/// A reply's body as it comes: small frames joined, trailers last.
-///
-/// If it is dropped before its end, the upstream's stream is reset.
+/// The body of an upstream's response. It yields data as it arrives, with small frames joined, and
+/// then the trailers.
 #[derive(Debug)]
 pub struct ReplyBody {
     inbox: Inbox,
     carried: CallGuard,
     pub(crate) origin: Origin,
-    /// Its first data will show that the endpoint serves: it is no page of a proxy.
+    /// Whether the first frame, if it has data, should be reported as proof that the endpoint is
+    /// serving. Set only for a successful HTTP status, since any other body may be a proxy's error
+    /// page.
     is_news: bool,
     _pump: Option<Pump>,
 }
@@ -325,19 +330,19 @@ impl ReplyBody {
         &self.carried.connection
     }
 
-    /// Takes in what the upstream sends while nobody reads it.
+    /// Buffers the data that the upstream sends while the client is not reading.
     pub(crate) fn park(&mut self, cx: &mut Context<'_>) {
         self.inbox.park(cx, &self.carried.connection.unread);
     }
 
-    /// The status of a reply that broke off. If the upstream reset the stream on purpose,
-    /// its error is kept as the status' source, so that a server can pass the same reset
-    /// on.
+    /// Returns the status for a response that failed midway. If the upstream reset the stream with
+    /// an error code, the h2 error becomes the status's source, so that the server side can send
+    /// the caller the same reset.
     fn broken(&self, error: h2::Error) -> Status {
         let upstream = &self.origin.picked.pool.target.name;
         let mut status = CallError::of(upstream, &error, &self.carried.connection).status;
-        // Envoy breaks replies off with NO_ERROR, which some clients take for a good end. So
-        // callers get the status instead.
+        // Envoy aborts responses with NO_ERROR, which some clients mistake for success. Do not
+        // forward such a reset, so that the caller gets the status instead.
         let is_error = error.reason() != Some(Reason::NO_ERROR);
         if error.is_reset() && error.is_remote() && is_error {
             status.set_source(Arc::new(error));
@@ -345,6 +350,8 @@ impl ReplyBody {
         status
     }
 
+    /// Updates the endpoint's health from `frame`, and returns the frame. Fails on malformed
+    /// trailers.
     fn checked(&mut self, frame: Frame<Bytes>) -> Result<Frame<Bytes>, Status> {
         if let Some(trailers) = frame.trailers_ref() {
             if let Some(error) =
@@ -354,7 +361,7 @@ impl ReplyBody {
             }
             self.origin.picked.learn_from(StatusCode::OK, trailers);
         } else if std::mem::take(&mut self.is_news) {
-            // Its trailers say so too, but a stream may go on for days before they come.
+            // Do not wait for the trailers to report health: a stream may run for days.
             if frame.data_ref().is_some_and(|part| !part.is_empty()) {
                 self.origin.picked.pool.report(HealthSignal::Serving);
             }

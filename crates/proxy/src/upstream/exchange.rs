@@ -1,4 +1,5 @@
-//! Calls that ferry makes for itself, with messages as bytes.
+//! Makes gRPC calls on ferry's own behalf, such as for reflection and `ferry verify`. Messages are
+//! passed as encoded bytes.
 
 use std::{
     sync::{Arc, OnceLock},
@@ -19,23 +20,20 @@ use tonic::{
 use super::{RemoteClient, origin::Origin};
 use crate::call::{Asked, Cause, codes::code_in};
 
-/// The most bytes that all replies of one call may have.
+/// The maximum total size of one call's reply messages, in bytes.
 const MAX_REPLY_BYTES: usize = 64 << 20;
 
-/// The answer to a call that succeeded.
+/// The response to a successful call.
 #[derive(Debug, Default)]
 pub struct Replies {
-    /// Its messages.
+    /// The reply messages, still encoded.
     pub messages: Vec<Bytes>,
-    /// Its headers and trailers.
+    /// The response's headers and trailers.
     pub metadata: HeaderMap,
 }
 
 impl RemoteClient {
-    /// Sends one `request` to `path`, and reads the replies to their end.
-    ///
-    /// # Errors
-    /// The status of the call, unless it is OK.
+    /// Sends one `request` message to the method at `path`, and collects all reply messages.
     #[doc(hidden)]
     pub async fn exchange(
         &self,
@@ -48,7 +46,8 @@ impl RemoteClient {
             .await
     }
 
-    /// Like `exchange`, but uses the connection of `origin` while that takes calls.
+    /// Makes a call as `exchange` does, but on the connection of `origin` if that connection can
+    /// take it.
     pub(super) async fn exchange_with(
         &self,
         origin: Option<&Origin>,
@@ -61,7 +60,7 @@ impl RemoteClient {
         let path = path.map_err(|error| Status::invalid_argument(error.to_string()))?;
         let deadline = Instant::now() + timeout;
         let client = self.clone();
-        // tonic turns a code that is the service's own into UNKNOWN.
+        // Record the raw `grpc-status`, since tonic turns a nonstandard code into UNKNOWN.
         let sent_code = Arc::new(OnceLock::new());
         let noted = sent_code.clone();
         let note = move |headers: &HeaderMap| {
@@ -131,7 +130,7 @@ impl RemoteClient {
     }
 }
 
-/// Leaves messages encoded.
+/// A codec that passes messages through as bytes.
 struct Raw;
 
 impl Codec for Raw {

@@ -1,12 +1,12 @@
-//! Finds the endpoint that leads an upstream, from what the upstream itself says in the
-//! text of its errors.
+//! Tracks which endpoint is an upstream's leader, for batches and forwarded calls. A *hint* is an
+//! error whose message matches the policy's pattern, and may name the leader.
 //!
-//! The hint is followed here, and only to endpoints that the policy names. Callers
-//! never see it, since the address that they know is the sidecar's.
+//! ferry follows hints itself, and only to endpoints that the policy lists. Callers never see a
+//! hint, since the only address that they know is ferry's.
 //!
-//! All calls of a method go to one endpoint at any time, whether or not it has proved
-//! to lead: the other endpoints may lag behind, so reads must not be spread over them.
-//! An endpoint that fails, falls silent or cannot be reached is replaced by the next.
+//! All calls of a method go to one endpoint at a time, even before it is confirmed as the leader.
+//! Reads must not be spread over the other endpoints, which may lag behind. If the endpoint fails,
+//! stalls or is unreachable, calls fail over to the next.
 
 use std::{
     pin::pin,
@@ -31,50 +31,51 @@ use super::{
 };
 use crate::upstream::pool::{Activity, HealthSignal, LogOnChange, RECENT, status_in};
 
-/// How many endpoints one call is sent to in turn. A second hint means that the leader
-/// has just changed; a third means that the hints go round in a circle.
+/// The most attempts for one batch while following hints. A second hint means that the leader has
+/// just changed; a third means that the hints form a loop.
 pub(crate) const MAX_REDIRECTS: usize = 3;
 
-/// What openraft says, besides naming the new leader, of a log entry that it had begun
-/// to replicate.
+/// The text that openraft adds to its hint if it had already begun to replicate the call's log
+/// entry.
 const DISCARDED: &str = "log entry discarded";
 
-/// An upstream whose leader is found from its errors.
+/// A client of an upstream that sends each call to the leader, which it learns from the upstream's
+/// errors.
 #[derive(Clone, Debug)]
 pub struct LeaderTracker(Arc<Endpoints>);
 
 #[derive(Debug)]
 struct Endpoints {
-    /// All of its calls of a method go to one endpoint.
+    /// A client that sends all calls of a method to one endpoint.
     client: RemoteClient,
     hint: Regex,
-    /// The leaders logged so far that are none of the endpoints.
+    /// Limits the warnings about leaders that are not among the endpoints.
     log: Mutex<LogOnChange>,
-    /// The tracker that a reload has put in its place.
+    /// The tracker that has replaced this one in a policy reload.
     successor: OnceLock<LeaderTracker>,
 }
 
-/// What an error that says who leads means for its call.
+/// The meaning of a hint for the call that received it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LeaderHint {
-    /// It was refused. An endpoint that the policy allows leads, and calls go there from
+    /// The call was refused, and the hint names one of the policy's endpoints. Calls go there from
     /// now on.
     Known,
-    /// It was refused. Nobody leads, or nobody whom the policy allows.
+    /// The call was refused, and the hint names no leader, or one that the policy does not list.
     NoLeader,
-    /// It was taken by an endpoint that has lost the lead since, so it may yet take
-    /// effect.
+    /// The endpoint accepted the call, or a part of it, and then lost its leadership. The call may
+    /// still take effect.
     LostLead,
 }
 
 impl LeaderTracker {
-    /// Follows the leader among the endpoints of `client`.
+    /// Creates a tracker for the endpoints of `client`.
     ///
-    /// `hint` matches the text of an error that says who leads; its first group is the
-    /// leader's `HOST:PORT`.
+    /// `hint` matches the message of an error that redirects to the leader. Its first capture group
+    /// is the leader's `HOST:PORT`.
     ///
     /// # Errors
-    /// If an endpoint is of `https` and the files cannot be used.
+    /// If an endpoint uses `https` and the TLS files cannot be used.
     pub fn new(client: &RemoteClient, hint: Regex) -> Result<Self, TlsError> {
         Ok(Self(Arc::new(Endpoints {
             client: client.to_one()?,
@@ -84,14 +85,16 @@ impl LeaderTracker {
         })))
     }
 
-    /// Begins with the endpoint that was taken for the leader `before`, if it still is one of the
-    /// endpoints: any other may refuse writes, and lag behind with reads.
+    /// Starts at the presumed leader of the tracker `before`, which this one replaces, if that
+    /// leader is still among the endpoints. Any other endpoint may refuse writes and serve stale
+    /// reads.
     #[must_use]
     pub fn after(self, before: Option<&Self>) -> Self {
         let own = &self.0.client;
         let known = before.and_then(|before| {
             let client = &before.0.client;
-            // No method has this name, so this is where calls go of which nothing else is known.
+            // No method has the empty path, so this gives the endpoint for methods without a known
+            // leader.
             let leader = &client.endpoints()[client.picker().at("")];
             own.endpoints().iter().position(|own| own == leader)
         });
@@ -101,8 +104,8 @@ impl LeaderTracker {
         self
     }
 
-    /// Picks the endpoint for a call of `method`, a path: the leader, as far as is
-    /// known.
+    /// Prepares a call of the method with the path `method`, to the endpoint that is presumed to be
+    /// its leader.
     #[must_use]
     pub fn pick(&self, method: &str) -> LeaderCall {
         if let Some(next) = self.0.successor.get() {
@@ -117,7 +120,8 @@ impl LeaderTracker {
         }
     }
 
-    /// Has the `next` tracker, or else `client`, send the calls that this one has not sent yet.
+    /// Redirects the calls that this tracker has not sent yet to the tracker `next`, or to `client`
+    /// if `next` is `None`.
     pub(crate) fn hand_over(&self, client: &RemoteClient, next: Option<&Self>) {
         self.0
             .client
@@ -127,7 +131,8 @@ impl LeaderTracker {
         }
     }
 
-    /// Like `pick`, for a batch.
+    /// Prepares a batch as `pick` prepares a call. Only the acceptance of other batches then shows
+    /// that the endpoint has not stalled.
     pub(crate) fn pick_for_batch(&self, method: &str) -> LeaderCall {
         LeaderCall {
             activity: Activity::Batches,
@@ -135,27 +140,30 @@ impl LeaderTracker {
         }
     }
 
-    /// Whether leaders are found by this `hint`.
+    /// Returns whether this tracker uses the same pattern as `hint`.
     #[must_use]
     pub fn uses_hint(&self, hint: &Regex) -> bool {
         self.0.hint.as_str() == hint.as_str()
     }
 }
 
-/// The endpoint that is taken for the leader, and asked.
+/// One call to the presumed leader.
 #[derive(Debug)]
 pub struct LeaderCall {
     tracker: LeaderTracker,
     method: Box<str>,
-    /// Which one that is, and since when. An answer that names another one changes both.
+    /// The index of the endpoint that is being called, and since when. Following a hint updates
+    /// both.
     asked: Mutex<(usize, Instant)>,
-    /// What shows that it is merely slow while its answer is awaited.
+    /// The activity that shows that the endpoint is merely slow, and not stalled, while this call
+    /// waits.
     activity: Activity,
     is_stepwise: bool,
 }
 
 impl LeaderCall {
-    /// If the call writes to several groups in turn, a hint does not prove that nothing was done.
+    /// Sets whether the call writes to several Raft groups in turn. For such a call, a hint does
+    /// not prove that nothing was applied.
     pub(crate) fn stepwise(self, is_stepwise: bool) -> Self {
         Self {
             is_stepwise,
@@ -163,9 +171,11 @@ impl LeaderCall {
         }
     }
 
-    /// Forwards `request`. An endpoint that does not lead took nothing, so the request goes on to
-    /// the leader that the refusal names. It does not if a part of it is still to come, or if the
-    /// refusal is in trailers: by then the caller has the answer's head.
+    /// Forwards `request`, and resends it if the response is a hint that names a known leader. That
+    /// is safe, because a follower applies nothing.
+    ///
+    /// The request is not resent if its body was still arriving, or if the hint is in the trailers,
+    /// since the caller has received the response headers by then.
     pub(crate) fn forward<B>(
         &self,
         request: Request<B>,
@@ -184,14 +194,13 @@ impl LeaderCall {
         })
     }
 
-    /// Makes `call` and returns its answer, however late that is.
+    /// Makes `call`, and returns its answer, however late that is. Fails over if the endpoint seems
+    /// to have stalled.
     ///
-    /// An endpoint that seems to have stalled is no longer taken for the leader.
-    ///
-    /// That is the case if it has not answered by `stall_deadline`, and has answered nobody else
-    /// in the second half of the time until then: a process that stands still breaks no
-    /// connection, while one that answers others is merely slow. For a batch only other
-    /// batches count. An answer that only says that the time was up counts as none.
+    /// An endpoint has stalled if it has not answered by `stall_deadline`, and has answered no
+    /// other call in the second half of that wait. A frozen process breaks no connection, so
+    /// silence is the only sign, whereas an endpoint that answers others is merely slow. For a
+    /// batch, only other batches count. An answer that only reports a timeout counts as no answer.
     pub async fn make<'a, F, T>(
         &'a self,
         stall_deadline: Option<Instant>,
@@ -223,7 +232,7 @@ impl LeaderCall {
         answer.await
     }
 
-    /// Records that the endpoint has taken the batch that it was sent.
+    /// Records that the endpoint has accepted this batch.
     pub(crate) fn took(&self) {
         self.tracker
             .0
@@ -236,8 +245,8 @@ impl LeaderCall {
         lock(&self.asked).0
     }
 
-    /// Reads who leads from `status`, the endpoint's answer, and remembers it; `None`
-    /// if the status says nothing of a leader.
+    /// Follows the hint in `status`, the endpoint's answer, and returns what it means for this
+    /// call. Returns `None` if `status` is not a hint.
     pub(crate) fn learn(&self, status: &Status) -> Option<LeaderHint> {
         let text = status.message();
         let named = self.tracker.0.hint.captures(text)?.get(1);
@@ -248,8 +257,8 @@ impl LeaderCall {
         })
     }
 
-    /// Sends calls to the leader that is `named`, or to the next endpoint, which may
-    /// know it.
+    /// Moves the method to the leader that is `named`. If the hint names none of the endpoints,
+    /// moves the method to the next endpoint, which may know the leader.
     fn follow(&self, named: Option<&str>) -> LeaderHint {
         let client = &self.tracker.0.client;
         let known = |named: &str| {
@@ -273,10 +282,11 @@ impl LeaderCall {
         LeaderHint::NoLeader
     }
 
-    /// What the caller is told instead of `status`, if that says who leads.
+    /// If `status` is a hint, follows it, and returns the status that the caller should get
+    /// instead.
     ///
-    /// `was_answered` is whether the caller has already received a message: then part of
-    /// the call is done.
+    /// `was_answered` is whether the caller has already received a message. If so, a part of the
+    /// call is done, and the outcome is reported as unknown.
     #[must_use]
     pub fn status_for_caller(&self, status: &Status, was_answered: bool) -> Option<Status> {
         self.learn(status).map(|hint| match hint {
@@ -287,18 +297,19 @@ impl LeaderCall {
 }
 
 impl Endpoints {
-    /// Whether to log a leader that is none of the endpoints. Each call that is refused
-    /// names it again.
+    /// Returns whether to warn about the leader at `place`, which is not among the endpoints. Every
+    /// refused call names it again, so most warnings are suppressed.
     fn should_log(&self, place: &str) -> bool {
         let mut log = lock(&self.log);
         log.should_log(place, Instant::now())
     }
 }
 
-/// An endpoint that was asked and has not answered yet.
+/// Fails over when it is dropped, if the endpoint has stalled. As a guard, it also covers a call
+/// that is cancelled while it waits.
 struct StallGuard<'a> {
     leader_call: &'a LeaderCall,
-    /// Until when its answer is waited for; `None` once it has come.
+    /// When the endpoint should have answered; `None` once it has.
     stall_deadline: Option<Instant>,
 }
 
@@ -312,13 +323,15 @@ impl Drop for StallGuard<'_> {
         let now = Instant::now();
         let time = stall_deadline.saturating_duration_since(since);
         let waited = now.saturating_duration_since(since);
-        // A caller that leaves just before that has run out of time too: its clock began
-        // earlier.
+        // A caller that leaves just before the deadline has timed out too, since its clock started
+        // earlier than ferry's.
         let is_over = stall_deadline <= now + RECENT.min(time / 10);
-        // Otherwise ferry itself stood still, and the answer may be there, unread.
+        // If the deadline is long past, ferry itself was paused, and the answer may be waiting
+        // unread.
         let was_awaited = stall_deadline.elapsed() < STANDSTILL;
         let second_half = waited.saturating_sub(time / 2);
-        // A caller may have less time than any leader needs.
+        // Require a wait of at least `RECENT`, since a caller's timeout may be too short for any
+        // leader.
         if is_over
             && was_awaited
             && waited >= RECENT
@@ -329,21 +342,20 @@ impl Drop for StallGuard<'_> {
     }
 }
 
-/// What a caller is told if no leader took its call. Nothing was done, so trying again
-/// is safe.
+/// Returns the status for a call that no leader accepted. Nothing was applied, so a retry is safe.
 pub(crate) fn no_leader() -> Status {
     Status::unavailable(
         "the upstream has no leader at the moment and did not take the call: try again",
     )
 }
 
-/// What a caller is told if a leader took its call and then lost the lead.
+/// Returns the status for a call whose leader accepted it and then lost its leadership.
 pub(crate) fn lost_leader() -> Status {
     Status::unknown("the upstream's leader changed during the call, which may have taken effect")
 }
 
-/// An endpoint in the form in which a leader's address is named. That is never a socket
-/// file.
+/// Returns `endpoint` as `HOST:PORT`, the form in which hints name a leader. Returns an empty
+/// string for a Unix socket, which no hint names.
 fn place(endpoint: &Endpoint) -> String {
     match endpoint {
         Endpoint::Url(uri) => uri.authority().map(ToString::to_string).unwrap_or_default(),

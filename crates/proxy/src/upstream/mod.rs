@@ -1,4 +1,5 @@
-//! Calls to a remote service, whether batches or forwarded, and the search for its leader.
+//! The client side of the proxy: connections to a remote upstream, load balancing, transparent
+//! retries, leader tracking and reflection. Both batches and forwarded calls are sent through it.
 
 mod body;
 mod client;

@@ -1,6 +1,8 @@
-//! Asks a replica what it means by leaving a number out of a reply.
+//! Finds out by reflection what it means that a replica has left a count out of a reply.
+//! `pipeline/absent_count.rs` uses it.
 //!
-//! proto3 does not encode a 0, so the reply looks like that of a release without the field.
+//! proto3 does not encode a 0, so a count of 0 looks the same as a reply from a release that lacks
+//! the field.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -18,29 +20,31 @@ use tokio::{
 
 use super::{Origin, RemoteClient};
 
-/// How long an answer holds for its connection.
+/// How long a result is cached for its connection.
 const HOLDS_FOR: Duration = Duration::from_secs(10);
 
+/// The meaning of an absent count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Omitted {
     Zero,
     /// The replica does not have the field, or may leave it unset.
     NotReported,
-    /// Its descriptors could not be read.
+    /// The replica's descriptors could not be read.
     Unknown,
 }
 
-/// What one connection has shown.
+/// The knowledge about counts that is cached for one connection.
 #[derive(Debug, Default)]
 pub(crate) struct Answers {
-    /// By the method's path and the field's number.
+    /// The latest result and its time, by the method's path and the field's number.
     latest: Mutex<HashMap<(String, u32), (Omitted, Instant)>>,
-    /// The counts that replies have had, each by the method's path and the field's number.
+    /// The counts that have occurred in a reply, each as the method's path and the field's number.
     counted: std::sync::Mutex<HashSet<(String, u32)>>,
 }
 
 impl Origin {
-    /// A reply of the method at `path` had the count `number`, so this connection reaches a replica that has it.
+    /// Records that a reply of the method at `path` had the count with the field `number`, so this
+    /// connection reaches a replica that reports it.
     pub(crate) fn on_count(&self, path: &str, number: u32) {
         if let Some(connection) = self.connection.upgrade() {
             lock(&connection.omitted.counted).insert((path.to_owned(), number));
@@ -48,19 +52,21 @@ impl Origin {
     }
 }
 
-/// A field that a reply from `origin` has left out.
+/// A count that is absent from a reply from `origin`.
 pub(crate) struct Omission {
     pub(crate) origin: Origin,
     pub(crate) path: String,
     pub(crate) number: u32,
-    /// Whether a known release does not report it. An answer that says the same then does not expire.
+    /// Whether a known release may not report the count. If so, a result of `NotReported` does not
+    /// expire.
     pub(crate) is_expected: bool,
-    /// Whether a known release encodes no 0 for it.
+    /// Whether a known release omits the count when it is 0.
     pub(crate) omits_zero: bool,
 }
 
 impl Omission {
-    /// Batches that wait for the same connection share one answer.
+    /// Returns the meaning of the omission, or `Unknown` if it cannot be found by `until`. Batches
+    /// that ask about the same connection share one lookup.
     pub(crate) async fn meaning(
         &self,
         client: &RemoteClient,
@@ -71,7 +77,8 @@ impl Omission {
             return Omitted::Unknown;
         };
         let field = (self.path.clone(), self.number);
-        // A balancer may pick a replica for each request, so no read could show that none of them counts.
+        // This connection has reached a replica that reports the count, so assume 0. Reflection
+        // could not disprove that: a load balancer may pick another replica for each request.
         if self.omits_zero && lock(&connection.omitted.counted).contains(&field) {
             return Omitted::Zero;
         }
@@ -90,7 +97,8 @@ impl Omission {
     }
 
     async fn read(&self, client: &RemoteClient, headers: &HeaderMap) -> Option<Omitted> {
-        // Unless the connection takes calls throughout, another replica may answer.
+        // Check the connection before and after the lookup. If it cannot take calls, the lookup
+        // uses another connection, and so may reach another replica.
         self.origin.ready()?;
         let read = client.reflect_at(Some(self.origin.clone()), headers);
         let (set, _) = read.await.ok()?;

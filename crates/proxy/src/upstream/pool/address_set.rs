@@ -1,8 +1,8 @@
-//! The connection pools of all addresses of an upstream, as its names resolve to them.
+//! Keeps a connection pool for each address that a set of endpoints resolves to, and chooses among
+//! those pools for `EndpointPicker`.
 //!
-//! Services move by changing what their name stands for. So names are looked up again
-//! and again, and soon when an address is down, and pools are added and dropped as the
-//! addresses change.
+//! A service moves by changing its DNS records. Each name is therefore resolved periodically, and
+//! sooner when one of its addresses is down. Pools are added and dropped as the addresses change.
 
 use std::{
     collections::BTreeSet,
@@ -31,34 +31,37 @@ use super::{
     log_on_change::LogOnChange,
 };
 
-/// How often a name is looked up, how soon again if that failed or one of its addresses
-/// is down, and how long callers wait for the answer.
+/// How often a name is resolved while all its addresses are connected.
 const RESOLVE_EVERY: Duration = Duration::from_secs(30);
+/// The shortest pause between lookups. It applies after a lookup fails or an address goes down.
 const RESOLVE_AGAIN: Duration = Duration::from_secs(1);
+/// How long calls wait for a lookup before they fail. The lookup itself continues.
 const RESOLVE_WITHIN: Duration = Duration::from_secs(10);
-/// How C libraries say that a name does not exist (`EAI_NONAME`). glibc says otherwise if a name server
-/// fails, or if only some kinds of address are missing. The standard library passes on the text,
-/// but not the code behind it; with another text, addresses are kept.
+/// The messages with which C libraries report that a name does not exist (`EAI_NONAME`). glibc has
+/// other messages if a name server fails, or if only some address families are missing. The
+/// standard library exposes the message but not the code. After any other message, the known
+/// addresses are kept.
 const NO_SUCH_NAME: [&str; 3] = [
     "Name or service not known",                    // glibc
     "Name does not resolve",                        // musl
     "nodename nor servname provided, or not known", // macOS
 ];
-/// How often a call that waits at a full address checks whether another has room.
+/// How often a call that waits for a full pool checks whether another pool has room.
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
 
-/// All pools of an upstream, and the tasks that maintain them.
+/// The pools of some endpoints' addresses, and the tasks that maintain them.
 #[derive(Debug)]
 pub(super) struct AddressSet {
     pools: ArcSwap<Vec<Arc<MaintainedPool>>>,
-    /// The name whose lookup failed last, and why. It changes whenever `pools` does.
+    /// The endpoint whose lookup failed last, and why. It is also written whenever `pools` changes,
+    /// to wake the waiting calls.
     unresolved: watch::Sender<Option<(Arc<str>, String)>>,
-    /// Reports when any pool has lost its last connection, or has got one.
+    /// Reports when any pool loses its last connection, or gains a connection.
     events: PoolEvents,
     settings: PoolSettings,
 }
 
-/// A pool and the task that maintains it, for as long as the pool is in a list.
+/// A pool and the task that maintains it. Dropping this stops the task and retires the pool.
 #[derive(Debug)]
 struct MaintainedPool {
     pool: Arc<ConnectionPool>,
@@ -107,8 +110,8 @@ impl AddressSet {
         set
     }
 
-    /// Replaces the addresses of `endpoint` by `targets`; pools to unchanged addresses
-    /// stay.
+    /// Replaces the addresses of `endpoint` with `targets`, and keeps the pools of unchanged
+    /// addresses.
     fn replace(&self, endpoint: &Target, targets: impl IntoIterator<Item = Target>) {
         let targets: Vec<_> = targets.into_iter().collect();
         self.pools.rcu(|pools| {
@@ -142,17 +145,17 @@ impl AddressSet {
         }
     }
 
-    /// Lets the polls fall back on Watch, because a client calls it.
+    /// Lets the health polls fall back on Watch, because a client has called that method.
     pub(super) fn on_watch(&self) {
         self.events.polled.on_watch();
     }
 
-    /// Keeps the polls frequent, because a call or a client's Watch depends on them.
+    /// Keeps the health polls frequent, because a call or a client's Watch depends on them.
     pub(super) fn on_use(&self) {
         self.events.polled.on_use();
     }
 
-    /// Whether the health verdict of an address is stale.
+    /// Returns whether the health status of some address is stale.
     pub(super) fn has_stale_health(&self) -> bool {
         self.events.polled.has_stale()
     }
@@ -162,37 +165,38 @@ impl AddressSet {
         pools.iter().map(|it| Arc::clone(&it.pool)).collect()
     }
 
-    /// Whether an address that is connected, or may be soon, does not say NOT_SERVING of
-    /// `service`. That may be a method's path too.
+    /// Returns whether some address is connected, or making its first attempt, and has not reported
+    /// `service` as NOT_SERVING. `service` may also be a method's path.
     pub(super) fn serves(&self, service: &str) -> bool {
         let pools = self.pools.load();
         let mut pools = pools.iter().map(|maintained| &maintained.pool);
         pools.any(|pool| pool.down().is_none() && !pool.not_serving.covers(service))
     }
 
-    /// Whether every address says NOT_SERVING of the service of `method`.
+    /// Returns whether there are addresses, and all report the service of `method` as NOT_SERVING.
     pub(super) fn refuses(&self, method: &str) -> bool {
         let pools = self.pools.load();
         let says = |maintained: &Arc<MaintainedPool>| maintained.pool.not_serving.covers(method);
         !pools.is_empty() && pools.iter().all(says)
     }
 
-    /// A pool with a connection for one call of `method`, if there is one right now.
+    /// Returns a pool and a connection for one call of `method`, if one is available without
+    /// waiting.
     pub(super) fn ready(&self, method: &str) -> Option<(Arc<ConnectionPool>, Arc<Connection>)> {
         let pools = self.pools.load();
         let chosen = &choose(&pools, method)?.pool;
-        // If that one is full, any other with room will do.
+        // If the chosen pool is full, fall back on any healthy pool with room.
         let others = pools.iter().map(|maintained| &maintained.pool);
         let others = others.filter(|pool| matches!(pool.load(method).ready, Ready::Yes));
         let mut pools = std::iter::once(chosen).chain(others);
         pools.find_map(|pool| Some((Arc::clone(pool), pool.connection()?)))
     }
 
-    /// A pool with a connection for one call of `method`. Waits for one on any pool if need be.
+    /// Returns a pool and a connection for one call of `method`, and waits for one if necessary.
     ///
     /// # Errors
-    /// Why there is none on the pool tried last, once no pool is left that might get
-    /// one.
+    /// If all pools are down, with the cause of the pool that was tried last. If there is no pool,
+    /// with the error of the DNS lookup.
     pub(super) async fn connected(
         &self,
         method: &str,
@@ -210,15 +214,16 @@ impl AddressSet {
             match (pool, why) {
                 (Some(pool), _) => {
                     if !pool.is_open() {
-                        // No pool is open: the first that can be reached will do.
+                        // No pool has a connection, so let all of them reconnect, and use the first
+                        // that succeeds.
                         self.reconnect_soon();
                     }
                     let connection = tokio::select! {
-                        biased; // its own connection is no reason to choose again
+                        biased; // if this pool has connected, use it instead of choosing again
                         connection = pool.connected() => connection,
-                        // The sender is part of this address set.
+                        // This cannot fail, since `self` owns the sender.
                         _ = availability.changed() => continue,
-                        // Another pool that was full as well may have room again.
+                        // Another pool that was also full may have room by now.
                         () = sleep(LOOK_AGAIN) => match self.ready(method) {
                             Some(ready) => return Ok(ready),
                             None => {
@@ -229,8 +234,8 @@ impl AddressSet {
                     };
                     match (connection, self.hope()) {
                         (Ok(connection), _) => return Ok((pool, connection)),
-                        // An address that refuses connections fails long before a
-                        // slower one answers.
+                        // Try another pool, since an address that refuses connections fails long
+                        // before a slower one has connected.
                         (Err(_), Some(other)) => next = Some(other),
                         (Err(why), None) => {
                             return Err(CallError::unreachable(&pool.target.name, &why));
@@ -238,14 +243,13 @@ impl AddressSet {
                     }
                 }
                 (None, Some((name, why))) => return Err(CallError::unreachable(&name, &why)),
-                // The sender is part of this address set.
+                // This cannot fail, since `self` owns the sender.
                 (None, None) => drop(unresolved.changed().await),
             }
         }
     }
 
-    /// Asks for the pools that are down to be tried soon, because a call would take any
-    /// of them.
+    /// Asks all pools that are down to reconnect soon, because a call could use any of them.
     pub(super) fn reconnect_soon(&self) {
         self.pools
             .load()
@@ -253,7 +257,7 @@ impl AddressSet {
             .for_each(|maintained| maintained.pool.reconnect_soon());
     }
 
-    /// Whether a pool has a connection that takes calls.
+    /// Returns whether some pool has a connection that takes calls.
     pub(super) fn is_open(&self) -> bool {
         self.pools
             .load()
@@ -261,7 +265,7 @@ impl AddressSet {
             .any(|maintained| maintained.pool.is_open())
     }
 
-    /// A pool that has a connection, or may soon get its first.
+    /// Returns a pool that has a connection, or is making its first attempt to connect.
     fn hope(&self) -> Option<Arc<ConnectionPool>> {
         let pools = self.pools.load();
         let maintained = pools
@@ -270,7 +274,8 @@ impl AddressSet {
         Some(Arc::clone(&maintained.pool))
     }
 
-    /// The name of each endpoint that can be reached, once for each such address.
+    /// Returns the endpoint's name for each address that is not down. A name may occur several
+    /// times.
     pub(super) fn reachable(&self) -> Vec<Arc<str>> {
         let pools = self.pools.load();
         let pools = pools.iter().map(|maintained| &maintained.pool);
@@ -278,8 +283,8 @@ impl AddressSet {
         up.map(|pool| Arc::clone(&pool.target.name)).collect()
     }
 
-    /// Why no call can be sent now; `None` if one can, or if a connection is about to
-    /// be tried.
+    /// Returns why no call can be sent now. Returns `None` if some pool is not down, or if the
+    /// first lookup is still pending.
     pub(super) fn unreachable(&self) -> Option<String> {
         let pools = self.pools.load();
         let mut why = None;
@@ -320,7 +325,7 @@ async fn look_up(host: Arc<str>, port: u16) -> io::Result<BTreeSet<SocketAddr>> 
     Ok(lookup_host((&*host, port)).await?.collect())
 }
 
-/// Looks a name up for as long as its address set exists.
+/// Resolves the name of `endpoint` repeatedly, and updates its pools, until `set` is dropped.
 async fn resolve<F>(set: Weak<AddressSet>, endpoint: Target, look_up: impl Fn(Arc<str>, u16) -> F)
 where
     F: Future<Output = io::Result<BTreeSet<SocketAddr>>>,
@@ -342,8 +347,8 @@ where
                     let why = format!("no answer within {RESOLVE_WITHIN:?}");
                     live.cannot_resolve(&endpoint, why, &mut log);
                 }
-                // Where the first of two name servers is gone, every lookup may take as long as
-                // this one, so another would know no more.
+                // Keep waiting for this lookup. If the first of two name servers is down, every
+                // lookup may be this slow, so starting another would not help.
                 lookup.await
             }
         };
@@ -357,8 +362,9 @@ where
                 live.replace(&endpoint, addresses.into_iter().map(target));
                 log = LogOnChange::default();
                 match live.misses(&endpoint) {
-                    // An attempt at an address that nobody has any more may take long to fail, and
-                    // by then the name has stood for another one for as long.
+                    // An address has no connection, so resolve again soon, with backoff. The name
+                    // may have moved, and an attempt to connect to its old address may take long to
+                    // fail.
                     true => (pause * 2).min(RESOLVE_EVERY),
                     false => RESOLVE_EVERY,
                 }
@@ -372,8 +378,7 @@ where
             }
         };
         drop(live);
-        // However often a pool goes down, the name server is not asked more often than
-        // this.
+        // However often a pool goes down, pause at least this long between lookups.
         sleep(RESOLVE_AGAIN).await;
         let one_is_down = async {
             while lost.changed().await.is_ok() {
@@ -390,7 +395,7 @@ where
 }
 
 impl AddressSet {
-    /// Whether an address of `endpoint` has no connection.
+    /// Returns whether some address of `endpoint` has no connection.
     fn misses(&self, endpoint: &Target) -> bool {
         let pools = self.pools.load();
         let mut own = pools
@@ -399,8 +404,8 @@ impl AddressSet {
         own.any(|maintained| !maintained.pool.is_open())
     }
 
-    /// Drops the addresses of `endpoint` that have no connection. Its name is gone, so whoever
-    /// gets such an address next may be a stranger.
+    /// Drops the addresses of `endpoint` that have no connection. Its name no longer exists, so
+    /// such an address may be reassigned to an unrelated server.
     fn drop_unconnected(&self, endpoint: &Target) {
         self.pools.rcu(|pools| {
             let stays = |maintained: &&Arc<MaintainedPool>| {
@@ -410,8 +415,8 @@ impl AddressSet {
         });
     }
 
-    /// The addresses known so far are kept: a failing name server does not mean a
-    /// failing upstream.
+    /// Logs and publishes a failed lookup, and returns the pause before the next. Keeps the known
+    /// addresses, since a failing name server does not mean a failing upstream.
     fn cannot_resolve(&self, endpoint: &Target, why: String, log: &mut LogOnChange) -> Duration {
         let why = endpoint.with_hint(why);
         if log.should_log(&why, Instant::now()) {
@@ -424,7 +429,7 @@ impl AddressSet {
     }
 }
 
-/// Whether the text of a lookup's `error` says that the name does not exist.
+/// Returns whether the message of a lookup's `error` says that the name does not exist.
 fn is_no_such_name(error: &str) -> bool {
     NO_SUCH_NAME.iter().any(|text| error.ends_with(text))
 }

@@ -1,5 +1,6 @@
 //! Tracks the uploads that wait for flow control on one connection. They may have used up the
-//! connection's window, and then no other request gets through (`connection_pool/uploads.rs`).
+//! connection's window, which blocks all other requests, so the pool avoids such a connection
+//! (`connection_pool/uploads.rs`).
 
 use std::{
     future::poll_fn,
@@ -14,13 +15,14 @@ use std::{
 use ferry_layers::lock::lock;
 use tokio::time::Instant;
 
-/// Longer than a round trip, so that an upload that is being read never counts as stalled.
+/// How long uploads must wait without progress to count as stalled. It exceeds a round trip, so
+/// that an upload that the upstream is reading does not count.
 pub(super) const STALLED_AFTER: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(crate) struct Backpressure {
     waiting: AtomicUsize,
-    /// When the first upload began to wait, or one last got capacity.
+    /// When the first upload began to wait, or when a waiting upload last got capacity.
     since: Mutex<Option<Instant>>,
 }
 
@@ -33,7 +35,7 @@ impl Drop for Waiting<'_> {
 }
 
 impl Backpressure {
-    /// Counts an upload as waiting while `capacity` is pending.
+    /// Polls `capacity` until it is ready, and counts an upload as waiting meanwhile.
     pub(crate) async fn during<T>(
         &self,
         mut capacity: impl FnMut(&mut Context<'_>) -> Poll<T>,

@@ -1,69 +1,82 @@
-//! Chooses the pool that a call takes: of two pools picked at random, the one with fewer calls
-//! that have no answer yet. PURE.
+//! Chooses the pool for a call by least-request balancing: of two random pools, the one with fewer
+//! unanswered calls wins. `address_set.rs` uses it. PURE.
 //!
-//! Choosing the least loaded of all would draw every sidecar of a fleet to the same
-//! upstream at once, and taking turns would send as much to an upstream that has become
-//! slow as to the others. Two random choices avoid both.
+//! Choosing the least loaded of all pools would send every sidecar of a fleet to the same server at
+//! once. Round robin would send as much to a slow server as to the others. Two random choices avoid
+//! both problems.
 //!
-//! Streams that go on after their answer has begun do not count. Where one of two upstreams has
-//! restarted, the other keeps all the watches, and the restarted one would get all other calls.
-//! Many servers, grpc-go among them, begin the answer only with its first message, so a call counts
-//! for some seconds only (`recent_calls.rs`).
+//! A stream stops counting once its response has begun. Otherwise, after one of two servers
+//! restarts, the other would still hold all the watches, and the restarted one would get all new
+//! calls. Many servers, including grpc-go, send their response headers only with the first message,
+//! so a call also stops counting after a few seconds (`recent_calls.rs`).
 //!
-//! An upstream that fails every call at once always has the fewest. So a pool that has
-//! answered UNAVAILABLE, whose connection broke under a call, or that has failed several calls
-//! in a row, is ejected for a while and then given one call, whose answer decides whether it
-//! gets more. Other errors may be the callers' fault, so they eject nothing. But a pool with clearly more of
-//! them than its rival gains nothing by the calls that those errors have spared it, unless the rival
-//! now returns the same errors about as often (`shared_errors.rs`).
+//! A server that fails every call at once always has the fewest unanswered calls. A pool is
+//! therefore *ejected* if it answers UNAVAILABLE, if its connection breaks during a call, or if it
+//! fails several calls in a row. After a while it gets one test call, whose answer decides whether
+//! the ejection ends.
 //!
-//! A frozen upstream fails no call, so it is never ejected. If it led a cluster, its followers are,
-//! during the election. So while most pools are unhealthy, one that has stalled ranks below them.
-//! Envoy's panic mode has the same threshold, but also diverts calls from a host that still answers.
+//! Other errors may be the callers' fault, so they eject nothing. But a pool with clearly more of
+//! them than its rival must not win by failing quickly. Suppose that a pool has 1 unanswered call
+//! and 80 % errors, and its rival 5 and none. If errors took as long as successes, the next call
+//! would bring the first pool to 2 / 0.2 = 10 calls, and the rival to 6. The first pool then wins
+//! only 40 % of their draws, unless the rival has begun to return the same errors about as often
+//! (`shared_errors.rs`).
+//!
+//! A frozen server fails no call, so it is never ejected. If it was a cluster's leader, its
+//! followers are ejected instead, because they fail calls during the election. So while most
+//! connected pools are unhealthy, a stalled pool ranks below them. Envoy's panic mode has the same
+//! threshold, but also diverts calls from a host that still answers.
 
 use std::time::{Duration, Instant};
 
-/// How long a pool is ejected at first, and at most. Where all pools fail, as between
-/// two leaders, the first to recover takes all calls for as long.
+/// The length of the first ejection, which then doubles up to `EJECTION_MAX`. Both are short: if
+/// all pools fail, as during an election, the first to recover gets all calls until the other
+/// ejections expire.
 const EJECTION_FIRST: Duration = Duration::from_secs(1);
 const EJECTION_MAX: Duration = Duration::from_secs(4);
 
-/// A pool fails clearly more than another if their shares of errors differ by this many percentage points.
+/// A pool fails clearly more than another if its error rate is at least this many percentage points
+/// higher.
 const MORE_ERRORS: u32 = 15;
-/// Or if it alone has reached this share, since callers may get mostly NOT_FOUND from a healthy pool.
+/// A pool also fails clearly more if only it has reached this error rate, in percent. The rates may
+/// then be close, since even a healthy pool may answer most calls with NOT_FOUND.
 const ONLY_ERRORS: u32 = 99;
-/// It then wins this percentage of their draws at most: a little less than is fair, since it has had more.
+/// The percentage of draws that a pool wins if it is ahead only by its errors. This is a little
+/// below half, since it has already had more than its share of calls.
 const FAILING_WINS: usize = 40;
 
-/// Whether a pool can take a call now, from worst to best.
+/// How ready a pool is to take a call, from worst to best.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Ready {
-    /// It has no connection.
+    /// The pool has no connection.
     No,
-    /// It has stalled while most pools are unhealthy. Only [`choose`] can know both.
+    /// The pool has stalled while most pools are unhealthy. Only [`choose`] assigns this rank,
+    /// since it depends on the other pools.
     Stalled,
-    /// It has one, and its health service says NOT_SERVING.
+    /// The pool is connected, but its health service reports NOT_SERVING.
     NotServing,
-    /// It has one, and is ejected: it is left alone for a while.
+    /// The pool is connected, but ejected.
     Ejected,
     Yes,
 }
 
-/// What a pool is chosen by.
+/// The state by which a pool is ranked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Load {
     pub(crate) ready: Ready,
-    /// Calls of the last seconds that have no answer yet.
+    /// The number of calls from the last few seconds that have no answer yet.
     pub(super) unanswered: u64,
-    /// It has answered none of them for unusually long.
+    /// Whether the pool has several unanswered calls, and has answered nothing for unusually long.
     pub(super) is_stalled: bool,
-    /// The percentage of errors among its latest answers; `None` before the first.
+    /// The percentage of errors among the pool's latest answers; `None` before the first answer.
     pub(super) errors: Option<u32>,
 }
 
-/// Chooses an index below `count`; `None` if `count` is 0. A readier pool wins however many
-/// calls it has. `are_errors_shared(a, b)` is whether pool `b` returns the errors of pool `a` about as often.
-/// `below(n)` returns a random number below `n`.
+/// Chooses one of `count` pools, and returns its index; `None` if `count` is 0. A pool with a
+/// higher [`Ready`] rank wins however many calls it has.
+///
+/// `are_errors_shared(a, b)` returns whether pool `b` returns the errors of pool `a` about as
+/// often. `below(n)` returns a random number below `n`.
 pub(super) fn choose(
     count: usize,
     load: impl Fn(usize) -> Load,
@@ -76,7 +89,8 @@ pub(super) fn choose(
     let mut drawn = draw_two(count, &mut below).map(|place| (place, load(place)));
     let is_healthy = |(_, load): &(usize, Load)| load.ready == Ready::Yes && !load.is_stalled;
     if !drawn.iter().all(is_healthy) {
-        // Otherwise a pool would win against every unhealthy one, however many calls it has.
+        // Draw again among the readiest pools. Otherwise a healthy pool would win every draw
+        // against an unhealthy one, however many calls it has.
         let readiest = readiest((0..count).map(load).enumerate().collect());
         drawn = draw_two(readiest.len(), &mut below).map(|place| readiest[place]);
     }
@@ -92,9 +106,11 @@ pub(super) fn choose(
     Some(least)
 }
 
-/// Whether a pool has fewer unanswered calls than its `rival` only because it fails more of them quickly.
+/// Returns whether the pool `own` has fewer unanswered calls than its `rival` only because it fails
+/// more calls quickly.
 ///
-/// An overloaded rival answers seldom, so its share of errors may be outdated. Its queue still counts.
+/// An overloaded rival rarely answers, so its error rate may be outdated. The numbers of unanswered
+/// calls are therefore compared too, and a rival with a long queue still loses.
 fn is_ahead_by_errors(own: Load, rival: Load) -> bool {
     let (Some(errors), Some(rival_errors)) = (own.errors, rival.errors) else {
         return false;
@@ -105,12 +121,13 @@ fn is_ahead_by_errors(own: Load, rival: Load) -> bool {
     if errors >= ONLY_ERRORS {
         return rival_errors < ONLY_ERRORS;
     }
-    // The calls that a pool would have with the next one, if its errors took as long as its successes.
+    // Proportional to the calls that a pool would have, including the next one, if its errors took
+    // as long as its successes.
     let calls = |load: Load, errors: u32| (load.unanswered + 1) as f64 / f64::from(100 - errors);
     errors >= rival_errors + MORE_ERRORS && calls(own, errors) >= calls(rival, rival_errors)
 }
 
-/// Two indices below `count`, which differ unless there is only one.
+/// Returns two random indices below `count`, which differ unless `count` is 1.
 fn draw_two(count: usize, mut below: impl FnMut(usize) -> usize) -> [usize; 2] {
     if count == 1 {
         return [0, 0];
@@ -119,7 +136,8 @@ fn draw_two(count: usize, mut below: impl FnMut(usize) -> usize) -> [usize; 2] {
     [first, (first + 1 + below(count - 1)) % count]
 }
 
-/// The `pools` of the highest rank among them.
+/// Returns the `pools` with the highest rank. First demotes the stalled pools if most connected
+/// pools are ejected or not serving.
 fn readiest(mut pools: Vec<(usize, Load)>) -> Vec<(usize, Load)> {
     let count = |ready: Ready| pools.iter().filter(|(_, it)| it.ready == ready).count();
     if count(Ready::Yes) < count(Ready::Ejected) + count(Ready::NotServing) {
@@ -132,7 +150,8 @@ fn readiest(mut pools: Vec<(usize, Load)>) -> Vec<(usize, Load)> {
     pools
 }
 
-/// A pool that has answered UNAVAILABLE, and nothing else since.
+/// The ejection of a pool that has failed calls. The pool keeps it, also after `until`, until a
+/// response shows that the pool is serving.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Ejection {
     until: Instant,
@@ -140,7 +159,7 @@ pub(super) struct Ejection {
 }
 
 impl Ejection {
-    /// Starts with the first such answer.
+    /// Starts the first ejection at `now`.
     pub(super) fn since(now: Instant) -> Self {
         Self {
             until: now + EJECTION_FIRST,
@@ -148,13 +167,13 @@ impl Ejection {
         }
     }
 
-    /// Whether the pool gets no call that can go elsewhere.
+    /// Returns whether the ejection is in force, so that calls prefer healthy pools.
     pub(super) fn is_on(&self, now: Instant) -> bool {
         now < self.until
     }
 
-    /// The pool has been given its one call, and is ejected for twice as long before the
-    /// next.
+    /// Returns the next ejection, which starts when the pool gets its test call. It lasts twice as
+    /// long, up to [`EJECTION_MAX`].
     pub(super) fn again(&self, now: Instant) -> Self {
         let lasts = (self.lasts * 2).min(EJECTION_MAX);
         Self {
@@ -188,7 +207,7 @@ mod tests {
         }
     }
 
-    /// Every pair of random numbers that a choice among `pools` can draw.
+    /// Returns the choice among `pools` for every pair of random numbers that can be drawn.
     fn all(pools: &[Load]) -> Vec<usize> {
         let count = pools.len();
         let draws = (0..count).flat_map(|a| (0..count - 1).map(move |b| [a, b]));
