@@ -1,7 +1,10 @@
-//! Removes the fields that are unsafe to copy from a batch's reply to its callers.
+//! Checks and cleans the fields of a batch's reply that are copied to every caller. `split.rs` uses
+//! this to remove dropped fields and unsafe unknown fields, and to check the dropped counts.
 //!
-//! In a reply of the callers' own type, only an unknown list is unsafe: it may have an element for each entry.
-//! Other unknown fields are usual there, since descriptors may be partial.
+//! If the reply has the callers' own type, the only unsafe unknown field is a list in a shared
+//! reply, because it may have an element for each entry. Other unknown fields are normal there,
+//! since descriptors may be partial. If callers decode the copy as another type, every unknown
+//! field is unsafe: its number may mean something else in that type.
 
 use bytes::Bytes;
 
@@ -13,7 +16,7 @@ use crate::wire::{
 };
 
 impl Plan {
-    /// The doubt that a count in the `reply` to `pieces` raises, unless all entries have succeeded.
+    /// Returns a doubt if a count in `reply` does not show that all entries of `pieces` succeeded.
     pub(super) fn wrong_count(
         &self,
         reply: &[u8],
@@ -38,7 +41,7 @@ impl Plan {
         Ok(None)
     }
 
-    /// `reply` without the fields that the rule drops.
+    /// Returns `reply` without the top-level fields that the rule drops.
     pub(super) fn without_dropped_fields(&self, reply: &Bytes) -> Result<Bytes, SplitError> {
         let dropped = &self.rules.known.dropped;
         if dropped.is_empty() {
@@ -54,7 +57,8 @@ impl Plan {
         Ok(rest.into())
     }
 
-    /// The `reply` to `pieces` without unsafe unknown fields, and the doubt that they raise. `None` if it has none.
+    /// Returns `reply` without its unsafe unknown fields, and the doubt that those fields raise.
+    /// Returns `None` if it has no such field.
     pub(super) fn without_unsafe_fields(
         &self,
         reply: &[u8],
@@ -77,7 +81,8 @@ impl Plan {
             unknown.sort_unstable_by_key(|field| field.number);
             let mut numbers = Vec::new();
             for run in unknown.chunk_by(|one, next| one.number == next.number) {
-                // A packed list is one record, and cannot be told from opaque bytes.
+                // Only a number that repeats is taken for a list. A packed list is a single record,
+                // and looks like any other bytes.
                 if is_retyped || run.len() > 1 {
                     numbers.push(run[0].number);
                 }

@@ -1,4 +1,5 @@
-//! The ways in which a reply shows that the policy does not describe its upstream.
+//! Defines [`Doubt`], the ways in which a reply can show that the policy does not describe its
+//! upstream. Splitting a reply raises a doubt, and the proxy passes it on to its run-time checks.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -8,25 +9,30 @@ use crate::wire::{
     plan::{Learned, Plan},
 };
 
-/// Why a reply may not give each caller what a direct call would.
+/// The reason why a reply may not give each caller the answer that a direct call would.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Doubt {
-    /// The upstream may have answered two spellings of a key under one.
+    /// A key has more parts than entries. The upstream may have answered two spellings of a key
+    /// under one of them.
     #[error("a reply has more parts for a key than were asked for")]
     Repeated,
-    /// It may have answered an entry under another key.
+    /// One part matches no entry, and one entry has no part. The upstream may have answered that
+    /// entry under another key.
     #[error("a reply has a part that nobody asked for, beside an entry without one")]
     Unasked,
-    /// These fields may be results, and no keys.
+    /// The parts seem reordered, judging by these guessed fields. But the fields may hold results
+    /// rather than keys.
     #[error(
         "parts seem reordered, by a field that single calls have not shown to be their key; if the \
          server keeps the order of entries, set match: position"
     )]
     Reordered(Fields),
-    /// The upstream may have paged, deferred or truncated its answer.
+    /// Parts are missing, and the named field of the reply is set. The upstream may have paged,
+    /// deferred or truncated its answer.
     #[error("a reply lacks parts, and its {0} may mean that there are more")]
     More(String),
-    /// The upstream is newer than the descriptors.
+    /// The reply has a field with this number, which the descriptors lack. The upstream is probably
+    /// newer than the descriptors.
     #[error(
         "a reply has field {0}, which the descriptors lack and callers would not get; update them"
     )]
@@ -38,7 +44,7 @@ pub enum Doubt {
          callers' values; update them"
     )]
     UnknownList(u32),
-    /// Some entries may have failed, and nothing says which.
+    /// A count suggests that some entries failed, and the reply does not say which.
     #[error(
         "the reply to a batch of {entries} has {name} = {value}, so an entry may have failed; if that \
          field reports no failures, write under reply: drop: [{name}]"
@@ -66,16 +72,16 @@ pub enum Doubt {
         /// The number of the batch's entries.
         entries: i64,
     },
-    /// A row may belong to another caller.
+    /// The reply's rows do not correspond to the request's, so a row may belong to another caller.
     #[error("a reply does not have one row for each row of its request")]
     Rows,
-    /// The reply fits no rule, for this reason.
+    /// The reply does not fit the rule, for the given reason.
     #[error("{0}")]
     Unmatched(String),
 }
 
 impl Doubt {
-    /// The key of the policy that would help.
+    /// Returns the setting of the policy that the user should look at to resolve this doubt.
     pub const fn key(&self) -> &'static str {
         match self {
             Self::UnknownField(_) | Self::UnknownList(_) => "descriptors",
@@ -89,7 +95,12 @@ impl Doubt {
         }
     }
 
-    /// For a `reply` that `has_gaps`. One that has none shows which fields mean nothing of the kind.
+    /// Returns [`Doubt::More`] if `reply` lacks parts (`has_gaps`), and has a field set that may
+    /// mean that more parts exist.
+    ///
+    /// Such a field is either named like a page token, or is unexplained by the policy and has
+    /// never been set in a complete reply. For a reply without gaps, this records in `learned`
+    /// which unexplained fields are set, and returns `None`.
     pub(super) fn of_silence(
         plan: &Plan,
         learned: &Learned,
@@ -120,13 +131,15 @@ impl Doubt {
         sign.map(|path| Self::More(path.name.clone()))
     }
 
-    /// For the messages of a `reply` around the one that holds its parts.
+    /// Returns a doubt if an envelope of `reply` has an unknown field. An envelope is a message
+    /// around the one that holds the parts.
     pub(super) fn of_envelope(plan: &Plan, reply: &[u8]) -> Option<Self> {
         let mut levels = plan.rules.known.around.iter();
         levels.find_map(|(path, known)| Self::of_fields(&path.find(reply).ok()??, Some(known)))
     }
 
-    /// For a `message` of which only the `known` fields would be kept.
+    /// Returns a doubt if `message` has a field outside `known`, which callers would not get. If
+    /// `known` is `None`, callers get all fields, so there is no doubt.
     pub(super) fn of_fields(message: &[u8], known: Option<&Vec<u32>>) -> Option<Self> {
         let known = known?;
         let mut numbers = records(message).flatten().map(|record| record.number);

@@ -1,8 +1,12 @@
-//! Checks the order of a reply's parts by keys that ferry only guesses.
+//! Checks the order of a reply's parts by guessed keys. `opened.rs` uses this when the policy
+//! matches parts by position, or by an inferred key.
 //!
-//! No check of one reply is enough. If the entries `a, b` get the parts `b, a`, the server may have
-//! reordered them, or may answer in order with each record's partner. Single calls decide that, and
-//! [`Trust`] is what they have shown.
+//! A *guessed field* (a `Clue`) is a field that entries and parts both have, although the policy
+//! does not confirm it as their key. It is an *id* if the clue's `identifies` flag is set.
+//!
+//! One reply cannot prove that such a field is a key. If the entries `a, b` get the parts `b, a`,
+//! the server may have reordered the parts, or may have answered in order with each record's
+//! partner. Only the replies to single calls can decide that, and [`Trust`] holds their verdict.
 
 use super::pairing::{Column, Owned, Paired, pair};
 use crate::wire::{
@@ -10,17 +14,17 @@ use crate::wire::{
     plan::{Clue, Matching, Rules},
 };
 
-/// A set of a plan's guessed fields, with a bit for each.
+/// A set of a plan's guessed fields, with one bit for each. It can hold only the first 32.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Fields(u32);
 
 impl Fields {
-    /// Whether it has the field at this `place`.
+    /// Returns whether the set contains the field with the index `place`.
     pub const fn has(self, place: usize) -> bool {
         place < u32::BITS as usize && self.0 >> place & 1 == 1
     }
 
-    /// Whether it has none.
+    /// Returns whether the set is empty.
     pub const fn is_empty(self) -> bool {
         self.0 == 0
     }
@@ -33,19 +37,22 @@ impl FromIterator<usize> for Fields {
     }
 }
 
-/// What single calls have shown of the guessed fields. A field in none of the sets is undecided.
+/// The classification of the guessed fields, from the replies to single calls. A field in none of
+/// the sets is undecided.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Trust {
-    /// Parts repeat these, so they may reorder parts.
+    /// Fields whose value a part repeats from its entry. Reordered parts may be matched by them.
     pub keys: Fields,
-    /// These have never been repeated, so they hold results, such as an assigned id.
+    /// Fields that recent parts have never repeated. They hold results, such as an assigned id.
     pub results: Fields,
-    /// These are no ids, and often repeated and often not, as a previous value is. They say nothing of the order.
+    /// Fields that are not ids, and that parts repeat only sometimes, such as a record's previous
+    /// value. They say nothing about the order.
     pub unrelated: Fields,
 }
 
 impl Trust {
-    /// For a program that tests nothing: the fields that identify count as keys.
+    /// Returns a trust that takes every id for a key. It is for callers that do not test the
+    /// fields.
     pub fn by_names(rules: &Rules) -> Self {
         let keys = match &rules.matching {
             Matching::Position(clues) => {
@@ -61,17 +68,17 @@ impl Trust {
     }
 }
 
-/// How the parts of a reply fit its entries.
+/// The verdict on the order of a reply's parts.
 pub(super) enum Fit {
-    /// Nothing speaks against their positions.
+    /// No field suggests that the parts have moved, so they are matched by position.
     InPlace,
-    /// They have moved, and trusted keys say where.
+    /// The parts are matched by key.
     ByKey(Paired),
-    /// They seem to have moved, by these fields, which are not known to be keys.
+    /// These fields suggest that the parts have moved, but are not known to be keys.
     Unclear(Fields),
 }
 
-/// One guessed field, in one batch.
+/// A guessed field, with its values in one batch and its reply.
 struct Guessed<'a> {
     place: usize,
     identifies: bool,
@@ -79,13 +86,17 @@ struct Guessed<'a> {
 }
 
 impl Guessed<'_> {
-    /// A number that does not identify may be a position, which is in place in any order.
+    /// Returns whether this field proves that every part is at its entry's position. A number that
+    /// is not an id proves nothing: it may be the position itself, which fits in any order.
     fn proves_positions(&self) -> bool {
         (self.identifies || !self.column.is_number()) && self.column.is_in_place()
     }
 
-    /// Whether a field that has held results looks like a key in this reply. The calls that tested it
-    /// may all have used aliases. A result may equal another entry's value by chance, so that is not enough.
+    /// Returns whether a field that is classified as a result looks like a key in this reply. That
+    /// can happen if all the calls that tested it used aliases.
+    ///
+    /// One moved value is not enough, since a result may equal another entry's value by chance. The
+    /// values of an id must form a cycle, and those of any other field a full permutation.
     fn permutes(&self) -> bool {
         if self.identifies {
             self.column.has_cycle()
@@ -95,8 +106,10 @@ impl Guessed<'_> {
     }
 }
 
-/// How `parts` fit `entries`, by the fields that they have in common. A server that is known to reorder
-/// may also swap the parts of two entries with one key.
+/// Judges the order of `parts` by the guessed fields in `clues`.
+///
+/// If the server `is_known_to_reorder`, it may also swap the parts of two entries with the same
+/// key. Positions are then not trusted if every relevant field has a duplicate value.
 pub(super) fn fit(
     clues: &[Clue],
     trust: Trust,
@@ -149,8 +162,8 @@ fn unclear<'a>(fields: impl IntoIterator<Item = &'a Guessed<'a>>) -> Fit {
     Fit::Unclear(fields.into_iter().map(|field| field.place).collect())
 }
 
-/// How parts fit their entries by an inferred key, which has `paired` them as a named key would. A
-/// reordering is unclear until that key is trusted.
+/// Judges a pairing that was made with an inferred key. Until that key is trusted, the pairing is
+/// accepted only if every entry has the part at its own position.
 pub(super) fn fit_inferred(trust: Trust, paired: Paired) -> Fit {
     let in_place = |(entry, owned): (usize, &Owned)| *owned == Owned::Part(entry);
     if trust.keys.has(0) || paired.owned.iter().enumerate().all(in_place) {

@@ -1,5 +1,6 @@
-//! Compares what a plan only guesses with the replies to single calls, all of whose parts are
-//! certainly their caller's.
+//! Extracts evidence about a plan's guesses from the replies to single calls. All parts of such a
+//! reply certainly belong to its one caller, so they show whether a guessed key is really repeated.
+//! The proxy's run-time checks collect the evidence.
 
 use super::{
     doubt::Doubt,
@@ -14,10 +15,10 @@ use crate::wire::{
     },
 };
 
-/// What a plan assumes of its upstream.
+/// An assumption that a plan makes about its upstream, and that the policy does not confirm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Guess {
-    /// If parts are reordered, the fields that they have in common with entries say how.
+    /// If parts are reordered, the fields that they share with their entries identify them.
     Clues,
     /// Each part repeats the key of its entry.
     Key,
@@ -25,24 +26,26 @@ pub enum Guess {
     Rows,
 }
 
-/// Whether the parts of one call repeat a field of its entries, from the weakest sign of a key to the strongest.
+/// How the parts of one call repeat a field of its entries. The variants are ordered from the
+/// weakest sign of a key to the strongest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Echo {
     /// Some part has a value that no entry has.
     Different,
-    /// They have each other's values, and none has its own. They may be reordered, or may name their partners.
+    /// The parts have the values of other entries, and none has that of the entry at its own
+    /// position. They may be reordered, or each may name its record's partner.
     Permuted,
-    /// They repeat it.
+    /// The parts repeat the entries' values.
     Same,
 }
 
-/// The `Echo` of each guessed field; `None` if either side lacks the field. It is empty if the call
-/// has no part.
+/// The `Echo` of each guessed field, or `None` for a field that the entries or the parts lack. The
+/// list is empty if the reply has no part.
 pub type Echoes = Vec<Option<Echo>>;
 
 #[doc(hidden)]
 impl Plan {
-    /// What the policy leaves to guess.
+    /// Returns the assumption that this plan makes, if any.
     pub fn guess(&self) -> Option<Guess> {
         match &self.rules.matching {
             _ if self.rules.has_models => Some(Guess::Rows),
@@ -52,7 +55,7 @@ impl Plan {
         }
     }
 
-    /// For each guessed field, whether it identifies. An inferred key counts as one field.
+    /// Returns, for each guessed field, whether it is an id. An inferred key counts as one field.
     pub fn guessed_fields(&self) -> Vec<bool> {
         match &self.rules.matching {
             Matching::Position(clues) => clues.iter().map(|clue| clue.identifies).collect(),
@@ -61,8 +64,11 @@ impl Plan {
         }
     }
 
-    /// What the batch method's `reply` to one `piece` repeats; `None` if it is a miss, where the policy
-    /// expects a part.
+    /// Returns how the batch method's `reply` to one `piece` repeats the guessed fields.
+    ///
+    /// Returns `None` if the list of parts cannot be read, or if parts are matched by key, the
+    /// reply has none, and the policy resends such a call unbatched. A complete reply also updates
+    /// the piece's record of which fields are set in complete replies.
     pub fn echoes(&self, reply: &[u8], piece: &Piece) -> Option<Echoes> {
         let list = self.reply.split.as_ref().map(|shape| shape.subresponse);
         let mut parts = Vec::new();
@@ -89,8 +95,8 @@ impl Plan {
         Some(self.echoes_in(&parts, piece))
     }
 
-    /// Which guessed fields of `piece` the `reply` of the caller's own method repeats; `None`
-    /// unless that reply has the type of a part.
+    /// Returns how the `reply` of the caller's own method repeats the guessed fields of `piece`.
+    /// Returns `None` unless that reply has the type of a part.
     pub fn own_echoes(&self, reply: &[u8], piece: &Piece) -> Option<Echoes> {
         let is_part = self.rules.own_reply_is_part;
         is_part.then(|| self.echoes_in(&[reply], piece))
@@ -117,8 +123,8 @@ impl Plan {
         }
     }
 
-    /// A hash of the shapes that one row has in the tensors of `reply`; `None` unless it has so many
-    /// `rows`.
+    /// Returns a hash of the shapes that one row has in the tensors of `reply`. Returns `None`
+    /// unless the reply has exactly `rows` rows.
     pub fn row_shapes(&self, reply: &[u8], rows: u32) -> Option<u64> {
         let (_, tree) = read::tree(
             &self.rules.table.as_ref()?.reply,
@@ -129,7 +135,8 @@ impl Plan {
     }
 }
 
-/// A sum, since servers list their outputs in any order.
+/// Hashes the shapes in `tree`. The hashes are summed, because servers list their outputs in any
+/// order.
 fn shapes(tree: &[Node<'_>]) -> u64 {
     let hashes = tree.iter().map(|node| match node {
         Node::Shape(_, sizes) => {

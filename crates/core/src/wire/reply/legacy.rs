@@ -1,4 +1,5 @@
-//! Writes the reply of an old client, which reads its part in a singular field and knows no list.
+//! Writes the reply for a legacy client, which reads its part from a singular field and does not
+//! know the list of parts. `split.rs` uses this if the rule names such a field.
 
 use bytes::BytesMut;
 
@@ -13,7 +14,8 @@ use crate::wire::{
 };
 
 impl Plan {
-    /// Writes the part of `entry` as this `field`, and the rest of the reply without its lists.
+    /// Writes the part of `entry` to `out` as the singular `field`, followed by the fields of the
+    /// reply that belong to no entry. The inner error concerns only this caller.
     pub(super) fn in_legacy_field(
         &self,
         field: &LegacyReply,
@@ -41,7 +43,8 @@ impl Plan {
             part.is_empty() || !may_be_unset && !has_failed && has_only_empty_messages(part)
         });
         if is_placeholder && self.rules.read && !may_be_unset {
-            // A list cannot tell an empty answer from an absent one, but the old form can.
+            // A list cannot distinguish an empty answer from an absent one, but the singular field
+            // can. Resend the read unbatched to find out.
             return Ok(Err(Failure::Alone));
         }
         let is_absent =
@@ -53,12 +56,14 @@ impl Plan {
         } else if !may_be_unset {
             return Ok(Err(absent(missing)));
         }
-        // These come last, so that an error in the field's oneof replaces the part.
+        // Write the other fields last, so that an error in the same oneof replaces the part.
         opened.write_others(out);
         Ok(Ok(()))
     }
 
-    /// Whether the part of an entry that succeeded repeats its key, by the policy or by these `parts`.
+    /// Returns whether the part of a successful entry is expected to repeat its key, so that an
+    /// empty part cannot be a success. Either the policy matches by key, or one of `parts` shows
+    /// it.
     fn successes_have_keys(&self, parts: &[&[u8]]) -> bool {
         let is_repeated = |clue: &Clue| {
             parts.iter().any(|part| {
@@ -76,7 +81,7 @@ impl Plan {
     }
 }
 
-/// Whether `part` is like `{item: {}}`.
+/// Returns whether every field of `part` is empty and length-delimited, as in `{item: {}}`.
 fn has_only_empty_messages(part: &[u8]) -> bool {
     records(part).all(|field| {
         field.is_ok_and(|field| field.wire == WireType::Len && field.payload(part).is_empty())

@@ -1,4 +1,7 @@
-//! From one reply to each caller's answer: open, pair, split.
+//! Turns the reply to a batch into an answer for each caller.
+//!
+//! `split.rs` has the entry points. It has `opened.rs` parse the reply into its lists, and
+//! `pairing.rs` match the parts with the entries. It then writes each caller's reply.
 
 mod copied;
 mod doubt;

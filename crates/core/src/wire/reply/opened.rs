@@ -1,4 +1,11 @@
-//! A reply taken apart: its lists of parts and statuses, and which entry each element belongs to.
+//! Parses a reply into its lists of parts and statuses, and assigns each element to an entry.
+//! `split.rs` writes the callers' replies from the resulting [`Opened`].
+//!
+//! Entries are numbered in two ways. A *caller entry* is an index into the entries of all calls, in
+//! batch order. A *sent entry* is an index into the entries of the upstream request. They differ if
+//! equal reads were sent once: the caller entries `a, b, a` are the sent entries 0, 1, 0.
+//!
+//! A *placeholder* is an empty part that a server returns in place of an absent record.
 
 use std::{
     borrow::Cow, cell::OnceCell, collections::HashSet, ops::Range, sync::atomic::Ordering::Relaxed,
@@ -21,32 +28,35 @@ use crate::wire::{
     request::{Entries, Piece},
 };
 
-/// For so many replies after one that had a rewritten key, ferry expects another.
+/// After a reply that seems to have a rewritten key, ferry suspects the same of this many further
+/// replies. In those replies, a read without a part is in doubt rather than missing.
 const WARY_REPLIES: u32 = 256;
 
-/// A reply, and the message in it that holds the list of parts. Mostly they are the same.
+/// A reply (`whole`), and the message in it that holds the list of parts (`within`). Usually both
+/// are the same.
 #[derive(Clone, Copy)]
 pub(super) struct Replies<'a> {
     pub(super) whole: &'a [u8],
     pub(super) within: &'a [u8],
 }
 
-/// A reply, and who owns what in it.
+/// A parsed reply, with the assignment of its parts and statuses to entries.
 pub(super) struct Opened<'a> {
     pub(super) reply: &'a [u8],
     pub(super) parts: Vec<&'a [u8]>,
-    /// The top-level fields that belong to no entry.
+    /// The fields beside the list of parts that belong to no entry.
     pub(super) others: Vec<Record>,
     number: u32,
     wire: WireType,
     matching: &'a Matching,
-    /// The parts of each entry that was sent; `None` if they go by position.
+    /// The parts of each sent entry; `None` if parts are matched by position.
     owned: Option<Vec<Owned>>,
     keeps_order: bool,
-    /// Whether empty parts are out of order. That says nothing of the order of other callers' parts.
+    /// Whether the assigned placeholders are out of order. That affects only callers that get a
+    /// placeholder, and says nothing about the order of the others' parts.
     has_moved_placeholders: bool,
     statuses: Vec<Statuses<'a>>,
-    /// Which entry was sent for each of the callers'; `None` if all of them were.
+    /// The sent entry for each caller entry; `None` if the method does not deduplicate.
     places: Option<Vec<usize>>,
 }
 
@@ -54,15 +64,17 @@ pub(super) struct Opened<'a> {
 struct Statuses<'a> {
     list: &'a StatusList,
     elements: Vec<&'a [u8]>,
-    /// The failure that each element reports.
+    /// The failure that each element reports, if any.
     failures: Vec<Option<EntryStatus>>,
-    /// The elements of each entry that was sent.
+    /// The elements of each sent entry.
     owned: Vec<Owned>,
     keeps_order: bool,
 }
 
 impl<'a> Opened<'a> {
-    /// Opens the `reply` to `pieces`. If it `has_failed` as a whole, it may lack all parts.
+    /// Parses the `reply` to `pieces`, and assigns its parts and statuses to the entries. Sets
+    /// `doubt` if the assignment is uncertain. A reply that `has_failed` as a whole may lack all
+    /// parts.
     pub(super) fn of(
         plan: &'a Plan,
         shape: &SplitShape,
@@ -90,7 +102,7 @@ impl<'a> Opened<'a> {
             statuses.read(sent, all).map_err(malformed)?;
         }
         let parts = &opened.parts;
-        // Some services leave out the parts of entries that a list of statuses reports.
+        // Some services omit the parts of the entries that a list of statuses reports as failed.
         let survivors = || opened.survivors(sent).filter(|s| s.len() == parts.len());
         let answered = |survivors: &Option<Vec<usize>>| {
             let all = all();
@@ -107,7 +119,8 @@ impl<'a> Opened<'a> {
                     of_all: plan.rules.is_in_order,
                     of_each_key: plan.rules.is_sequential,
                 };
-                // Entries of one key take its parts in turn, so a refused one without a part has no turn.
+                // Entries with the same key take that key's parts in order, so skip the failed
+                // entries, which have no part.
                 let survivors = order.of_each_key.then(survivors).flatten();
                 let mut owned = by_key(key, &answered(&survivors), parts, may_fail, order, doubt)
                     .map_err(malformed)?;
@@ -163,12 +176,14 @@ impl<'a> Opened<'a> {
                 && statuses.elements.len() == opened.parts.len()
                 && !opened.parts.is_empty()
             {
-                // As long as the list of parts, it is parallel to that, wherever they have moved.
+                // A positional list of statuses as long as the list of parts runs parallel to the
+                // parts, even if those have moved.
                 statuses.owned.clone_from(owned);
             }
             statuses.keeps_order = keeps_order(&statuses.owned);
         }
-        // A caller of the list's own method gets its placeholder, as it would directly.
+        // Placeholders are treated as missing only if the batch went to another method. A caller of
+        // the batch method itself gets its placeholder, as in a direct call.
         let record = shape
             .unwrap
             .as_ref()
@@ -192,8 +207,9 @@ impl<'a> Opened<'a> {
         Ok(opened)
     }
 
-    /// Gives a wholly empty part to each entry without a part, if exactly as many are left over.
-    /// They differ only in their places, unless a list of statuses runs parallel to them.
+    /// Assigns the leftover parts to the entries without a part, if all leftover parts are empty
+    /// and the two numbers are equal. Empty parts are interchangeable, unless a list of statuses
+    /// runs parallel to them.
     fn assign_placeholders(&mut self) {
         let Some(owned) = &mut self.owned else { return };
         if self.statuses.iter().any(|list| !list.elements.is_empty()) {
@@ -215,7 +231,8 @@ impl<'a> Opened<'a> {
         }
     }
 
-    /// Counts a part that `is_blank` as missing, if it should have repeated a key of its entry.
+    /// Treats a part that `is_blank` as missing, if a real part would have repeated its entry's
+    /// key.
     fn drop_placeholders(
         &mut self,
         trust: Trust,
@@ -251,7 +268,8 @@ impl<'a> Opened<'a> {
         }
     }
 
-    /// The parts of `reply`, and the number of failures in its lists of statuses.
+    /// Returns the parts of `reply`, and the number of failures in its lists of statuses, without
+    /// matching either with entries.
     pub(super) fn unpaired(
         plan: &'a Plan,
         shape: &SplitShape,
@@ -271,7 +289,7 @@ impl<'a> Opened<'a> {
         Ok((opened.parts, failures))
     }
 
-    /// How many failures the lists of statuses have for the callers' `entry`.
+    /// Returns how many failures the lists of statuses report for the caller entry `entry`.
     pub(super) fn listed_failures(&self, entry: usize) -> usize {
         let count = |statuses: &Statuses<'_>| {
             let own = statuses.owned[self.sent(entry)].parts().iter();
@@ -281,7 +299,8 @@ impl<'a> Opened<'a> {
         self.statuses.iter().map(count).sum()
     }
 
-    /// Withholds each part that may be another entry's.
+    /// Marks as unclear each entry whose part may be wrong or wrongly missing. That applies if the
+    /// reply is in `doubt`, or if a read lacks a part soon after a rewritten key (`WARY_REPLIES`).
     fn withhold(&mut self, plan: &Plan, learned: &Learned, doubt: &mut Option<Doubt>) {
         let Some(owned) = &mut self.owned else { return };
         let (rewrites, is_read) = (&learned.rewrites, plan.rules.read);
@@ -296,11 +315,12 @@ impl<'a> Opened<'a> {
         if doubt.is_none() && !(is_wary && is_read && owned.contains(&Owned::Nothing)) {
             return;
         }
-        // Where key and position agree for all others, the one part that is left is certain too.
+        // Every entry has the part at its own position. Position and keys agree, so even a part
+        // that was paired by elimination is certain.
         if owned.iter().enumerate().all(in_place) {
             *doubt = None;
         }
-        // A write cannot be resent, and the parts of a first page are right.
+        // The parts on a first page are correct. Keep them for a write, which cannot be resent.
         let keeps_parts = !is_read && matches!(doubt, Some(Doubt::More(_)));
         for (entry, owned) in owned.iter_mut().enumerate() {
             if *owned == Owned::Nothing || !keeps_parts && !in_place((entry, owned)) {
@@ -309,7 +329,7 @@ impl<'a> Opened<'a> {
         }
     }
 
-    /// Sorts the top-level fields of `reply` into its lists.
+    /// Sorts the top-level fields of `reply` into parts, statuses and other fields.
     fn lists(plan: &'a Plan, shape: &SplitShape, reply: &'a [u8]) -> Result<Self, SplitError> {
         let statuses = plan.rules.status_lists.iter().map(|list| Statuses {
             list,
@@ -345,7 +365,8 @@ impl<'a> Opened<'a> {
                     .map_err(|why| plan.no_reply(why))?;
                 continue;
             }
-            // A server may repeat one entry's part there, which other callers must not get.
+            // A server may repeat one entry's part in the legacy field, and other callers must not
+            // get that part.
             if legacy_field == Some(record.number) {
                 continue;
             }
@@ -358,7 +379,8 @@ impl<'a> Opened<'a> {
         Ok(opened)
     }
 
-    /// The entries that no list of statuses reports as failed, unless that is all of them.
+    /// Returns the sent entries that no list of statuses reports as failed, or `None` if no entry
+    /// is reported.
     fn survivors(&self, sent: usize) -> Option<Vec<usize>> {
         if self.statuses.is_empty() {
             return None;
@@ -368,13 +390,13 @@ impl<'a> Opened<'a> {
         (survivors.len() < sent).then_some(survivors)
     }
 
-    /// The entry that was sent for the callers' `entry`.
+    /// Maps a caller entry to its sent entry.
     #[inline]
     fn sent(&self, entry: usize) -> usize {
         self.places.as_ref().map_or(entry, |places| places[entry])
     }
 
-    /// The parts of the callers' `entry`.
+    /// Returns the parts of the caller entry `entry`.
     #[inline]
     pub(super) fn owned(&self, entry: usize) -> Cow<'_, Owned> {
         let sent = self.sent(entry);
@@ -384,7 +406,8 @@ impl<'a> Opened<'a> {
         }
     }
 
-    /// How the callers' `entry` failed, if a status says that it did or may have.
+    /// Returns the failure that a list of statuses or a part reports for the caller entry `entry`.
+    /// The entry also fails if it is unclear which status belongs to it.
     #[inline]
     pub(super) fn failure(&self, plan: &Plan, entry: usize) -> Result<Option<Failure>, SplitError> {
         let sent = self.sent(entry);
@@ -407,8 +430,8 @@ impl<'a> Opened<'a> {
         Ok(None)
     }
 
-    /// The code of the first error that the reply reports for one of the callers' `entries`, also
-    /// where the policy does not read it.
+    /// Returns the code of the first error that the reply reports for any of the caller entries
+    /// `entries`. This includes fields that only look like errors, and that callers get unchanged.
     pub(super) fn error_code(&self, plan: &Plan, entries: Range<usize>) -> Option<i32> {
         let rules = || {
             plan.rules
@@ -431,7 +454,8 @@ impl<'a> Opened<'a> {
         }
     }
 
-    /// Writes the reply with the elements of the callers' entries `own`, and no others.
+    /// Writes the reply for one caller: the fields that belong to no entry, and then the parts and
+    /// statuses of its caller entries `own`.
     pub(super) fn write_own(&self, own: Range<usize>, out: &mut BytesMut) {
         self.write_others(out);
         let has_placeholder =
@@ -456,7 +480,8 @@ impl<'a> Opened<'a> {
         }
     }
 
-    /// Reduces the lists of statuses elsewhere in a caller's `reply` to those of its entries `own`.
+    /// Filters the lists of statuses that lie in other messages than the parts, so that a caller's
+    /// `reply` keeps only the statuses of its caller entries `own`.
     pub(super) fn keep_own_statuses(&self, own: Range<usize>, reply: &mut Bytes) {
         for statuses in &self.statuses {
             let Some(holder) = &statuses.list.holder else {
@@ -477,7 +502,7 @@ impl<'a> Opened<'a> {
     }
 }
 
-/// Whether `part` has nothing but an empty value in its field `number`.
+/// Returns whether `part` has no content other than an empty value in its field `number`.
 fn holds_only_empty(part: &[u8], number: u32) -> bool {
     records(part).all(|field| {
         field.is_ok_and(|it| {
@@ -486,7 +511,8 @@ fn holds_only_empty(part: &[u8], number: u32) -> bool {
     })
 }
 
-/// The parts of all `sent` entries, of which only the `survivors` have these.
+/// Expands `owned`, which covers only the `survivors`, to all `sent` entries. The other entries get
+/// no part.
 fn spread(owned: Vec<Owned>, survivors: &[usize], sent: usize) -> Vec<Owned> {
     let mut all = vec![Owned::Nothing; sent];
     for (entry, own) in survivors.iter().zip(owned) {
@@ -495,8 +521,9 @@ fn spread(owned: Vec<Owned>, survivors: &[usize], sent: usize) -> Vec<Owned> {
     all
 }
 
-/// The parts of each entry, if the `clues` say more than the positions do. `entries` is called
-/// only if a part has a clue.
+/// Checks the order of `parts` by the guessed fields in `clues`. Returns the parts of each entry,
+/// or `None` if parts should be matched by position. `entries` is lazy, because rebuilding the
+/// entries is unnecessary if no part has a guessed field.
 fn by_clues<'a>(
     clues: &[Clue],
     learned: &Learned,
@@ -532,7 +559,8 @@ fn has_clue(clues: &[Clue], parts: &[&[u8]]) -> Result<bool, Malformed> {
     Ok(false)
 }
 
-/// The parts of so many `entries` under this `fit`.
+/// Converts `fit` into the parts of each entry, and sets `doubt` accordingly. `entries` is the
+/// number of entries.
 fn owned_by(fit: Fit, entries: usize, doubt: &mut Option<Doubt>) -> Vec<Owned> {
     match fit {
         Fit::InPlace => (0..entries).map(Owned::Part).collect(),
@@ -564,7 +592,7 @@ impl<'r> Statuses<'r> {
         Ok(())
     }
 
-    /// Adds the elements of the list whose holder lies these `steps` below `message`.
+    /// Follows `steps` down from `message` to the holder of the list, and adds the list's elements.
     fn gather(&mut self, plan: &Plan, steps: &[Step], message: &'r [u8]) -> Result<(), SplitError> {
         for record in records(message) {
             let record = record.map_err(|why| plan.no_reply(why))?;
@@ -579,7 +607,7 @@ impl<'r> Statuses<'r> {
         Ok(())
     }
 
-    /// Writes the elements of one caller's entries.
+    /// Writes the elements of the `sent` entries, which belong to one caller.
     fn write(&self, sent: impl Iterator<Item = usize>, out: &mut BytesMut) {
         let list = List {
             number: self.list.number,
@@ -591,7 +619,8 @@ impl<'r> Statuses<'r> {
         list.write_all(sent, &self.owned, out);
     }
 
-    /// Reads the elements, and finds out which of the `sent` entries they belong to.
+    /// Reads the failure in each element, and assigns the elements to the entries. `sent` is the
+    /// number of sent entries.
     fn read<'a>(
         &mut self,
         sent: usize,
@@ -625,13 +654,14 @@ impl<'r> Statuses<'r> {
         Ok(())
     }
 
+    /// Returns the first failure among the elements of the sent entry `sent`.
     fn failure(&self, sent: usize) -> Option<&EntryStatus> {
         let mut own = self.owned[sent].parts().iter();
         own.find_map(|element| self.failures[*element].as_ref())
     }
 }
 
-/// A list of the reply, from which callers get their elements.
+/// A list of parts or statuses, from which each caller's elements are written.
 struct List<'a> {
     number: u32,
     wire: WireType,
@@ -640,22 +670,23 @@ struct List<'a> {
     keeps_order: bool,
 }
 
-/// Whether the elements of a list are in the order of their entries, each with one entry.
+/// Returns whether the elements are in the order of their entries, and no two entries share one.
 fn keeps_order(owned: &[Owned]) -> bool {
     let elements = owned.iter().flat_map(Owned::parts);
     elements.is_sorted_by(|one, next| one < next)
 }
 
 impl List<'_> {
-    /// Writes the elements of one caller's entries.
+    /// Writes the elements of the `sent` entries, which belong to one caller.
     fn write_all(&self, sent: impl Iterator<Item = usize>, owned: &[Owned], out: &mut BytesMut) {
         let own = sent.enumerate().flat_map(|(index, entry)| {
             let elements = owned[entry].parts().iter();
             elements.map(move |element| (*element, index))
         });
         let mut own: Vec<_> = own.collect();
-        // As in a direct call: the order of the caller's entries if the upstream keeps that of the
-        // batch, and else the upstream's own, in which it may have answered a repeated key once.
+        // Imitate a direct call. If the upstream kept the batch's order, use the order of the
+        // caller's entries. Otherwise use the upstream's order, and write each element once, since
+        // the upstream may have answered a repeated key once.
         if !self.keeps_order {
             own.sort_unstable();
             own.dedup_by_key(|(element, _)| *element);
@@ -665,7 +696,7 @@ impl List<'_> {
         }
     }
 
-    /// Writes an element that belongs to its caller's entry at `index`.
+    /// Writes one element, which answers the entry at `index` in its caller's request.
     #[inline]
     fn write(&self, element: usize, index: usize, out: &mut BytesMut) {
         let element = at_index(self.matching, self.elements[element], index);
@@ -673,7 +704,8 @@ impl List<'_> {
     }
 }
 
-/// `element` as it answers the entry at `index` of its caller's own request.
+/// Returns `element` with its index field set to `index`, the position of its entry in the caller's
+/// own request. The element is unchanged unless the list is matched by index.
 #[inline]
 pub(super) fn at_index<'a>(matching: &Matching, element: &'a [u8], index: usize) -> Cow<'a, [u8]> {
     let Matching::Index(path) = matching else {
@@ -685,7 +717,8 @@ pub(super) fn at_index<'a>(matching: &Matching, element: &'a [u8], index: usize)
     })
 }
 
-/// `element` with `index` in its field `number`; the bare index if `number` is 0.
+/// Returns `element` with `index` in its field `number`. A `number` of 0 yields the bare index, for
+/// a list whose elements are indexes.
 fn reindexed(element: &[u8], number: u32, index: usize) -> Vec<u8> {
     let mut out = Vec::with_capacity(element.len() + 4);
     if number > 0 {

@@ -1,7 +1,11 @@
-//! Decides which part of a reply belongs to which entry.
+//! Decides which part of a reply belongs to which entry, by index or by key. `opened.rs` uses this
+//! for the keys that the policy names, and `fit.rs` for guessed keys that are trusted.
 //!
-//! A policy that matches by key or index says how, and `fit.rs` says when a guessed key may.
-//! Whatever the keys leave open is [`Owned::Unclear`], never a guess.
+//! Keys are compared exactly first. Text keys that remain are then compared more loosely, as
+//! [`Likeness`] describes. For example, the entries `a, B, c` and the parts `users/c, b, a` are
+//! paired in three rounds: `a` exactly, `B` ignoring case, and `c` by the last path segment.
+//!
+//! If the keys do not determine an entry's part, the entry is [`Owned::Unclear`].
 
 use std::{
     borrow::Cow,
@@ -14,12 +18,14 @@ use crate::wire::{
     plan::KeyPair,
 };
 
-/// Which parts an entry has.
+/// The parts that belong to an entry, as indexes into the list of parts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Owned {
     Part(usize),
     Parts(Vec<usize>),
+    /// The reply has no part for the entry.
     Nothing,
+    /// It is not known which part, if any, belongs to the entry.
     Unclear,
 }
 
@@ -33,7 +39,8 @@ impl Owned {
     }
 }
 
-/// The parts of each of `entries`, by the position that their field `index` names.
+/// Assigns `parts` to entries by their field `index`, which holds an entry's position. `entries` is
+/// the number of entries.
 pub(super) fn by_index(
     index: &Path,
     entries: usize,
@@ -42,7 +49,8 @@ pub(super) fn by_index(
     let mut owned = vec![Owned::Nothing; entries];
     for (place, part) in parts.iter().enumerate() {
         let named = usize::try_from(index.number(part)?).ok();
-        // The upstream counts in another way, so no index can be trusted.
+        // An index out of range means that the upstream counts differently, so no index can be
+        // trusted.
         let Some(own) = named.and_then(|named| owned.get_mut(named)) else {
             return Ok(vec![Owned::Unclear; entries]);
         };
@@ -54,18 +62,20 @@ pub(super) fn by_index(
     Ok(owned)
 }
 
-/// Which parts the policy expects in the order of their entries.
+/// Which parts the policy expects to be in the order of their entries.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Order {
-    /// All parts, so that a part with an unknown key answers the entry in its place.
+    /// All parts are in order, so a part with an unknown key answers the entry at its position.
     pub(super) of_all: bool,
-    /// The parts with equal keys.
+    /// Parts with equal keys are in order.
     pub(super) of_each_key: bool,
 }
 
-/// The parts of each of `entries`, by the key that the policy names. `may_fail` says whether a
-/// part can report a failure, which must not be overlooked for lack of a key. Sets `doubt` if the
-/// keys do not add up.
+/// Assigns `parts` to `entries` by the `key` that the policy names. Sets `doubt` if the parts' keys
+/// contradict the entries'.
+///
+/// `may_fail` says whether a part can report a failure. If so, parts without a key are matched too,
+/// so that no failure is overlooked.
 pub(super) fn by_key(
     key: &[KeyPair],
     entries: &[&[u8]],
@@ -90,14 +100,15 @@ pub(super) fn by_key(
     };
     let has_moved_part = || match key {
         [_] => column.has_moved_part(),
-        // Joined fields have no likeness, so another spelling would pass for a move.
+        // A composite key is compared only exactly, so `has_moved_part` would mistake a normalised
+        // spelling for a move.
         _ => column.has_displaced_key(),
     };
     let has_no_ties = || order.of_each_key || column.is_distinct();
     if order.of_all && entries.len() == parts.len() && has_no_ties() && !has_moved_part() {
         return Ok((0..entries.len()).map(Owned::Part).collect());
     }
-    // Parts without a key that stand in the places of their entries are placeholders.
+    // Match by position if every part has either its entry's key or, as a placeholder, none.
     let in_place = |(entry, part): (&Key<'_>, &Key<'_>)| part.is_empty() || entry == part;
     if entries.len() == parts.len()
         && column.pairs().all(in_place)
@@ -118,7 +129,8 @@ pub(super) fn by_key(
         return Ok(pairing.owned);
     }
     *doubt = pairing.doubt(&[&column]);
-    // Of two entries with one key, an upstream may look at only one. Only reads can get here.
+    // Given two entries with the same key, an upstream may process only one, so both are unclear.
+    // (`Plan::match_keys` keeps writes with equal match keys out of the same batch.)
     let mut first = HashMap::new();
     for (entry, key) in column.entries.iter().enumerate() {
         if let Some(other) = first.insert(key, entry) {
@@ -128,13 +140,14 @@ pub(super) fn by_key(
     Ok(pairing.owned)
 }
 
-/// The parts of each entry, and whether their keys fail to add up.
+/// The parts of each entry, and the doubt that the keys raise, if any.
 pub(super) struct Paired {
     pub(super) owned: Vec<Owned>,
     pub(super) doubt: Option<Doubt>,
 }
 
-/// Pairs `entries` with `parts` by the first of `columns`, and what that leaves open by the others.
+/// Pairs `entries` with `parts` by the first of `columns`. The other columns resolve what remains
+/// ambiguous.
 pub(super) fn pair(columns: &[&Column<'_>], entries: &[&[u8]], parts: &[&[u8]]) -> Paired {
     let mut pairing = Pairing::new(entries, parts);
     let all = |len| (0..len).collect();
@@ -145,7 +158,8 @@ pub(super) fn pair(columns: &[&Column<'_>], entries: &[&[u8]], parts: &[&[u8]]) 
     }
 }
 
-/// Whether all `parts` repeat this `key` of some of the `entries`; `None` if either side lacks it.
+/// Returns whether every part that has `key` repeats the value of some entry. Returns `None` if no
+/// part has the key, if an entry lacks it, or if a message is malformed.
 pub(super) fn is_echoed(key: &KeyPair, entries: &[&[u8]], parts: &[&[u8]]) -> Option<bool> {
     let column = Column::of(key, entries, parts).ok()?;
     let matches = column.matches();
@@ -153,8 +167,8 @@ pub(super) fn is_echoed(key: &KeyPair, entries: &[&[u8]], parts: &[&[u8]]) -> Op
     has_keys.then(|| matches.iter().all(|(_, matched)| *matched))
 }
 
-/// Marks the entries whose keys differ only in their spelling, if one of them has no part: the
-/// upstream may have answered them once.
+/// Marks as unclear each group of entries whose keys differ only in case or surrounding spaces, if
+/// one of them has no part. The upstream may have answered the whole group once.
 pub(super) fn mark_spellings(key: &[KeyPair], entries: &[&[u8]], owned: &mut [Owned]) {
     let spelling = |entry: &[u8]| -> Vec<Vec<u8>> {
         let values = key.iter().map(|pair| {
@@ -180,17 +194,18 @@ pub(super) fn mark_spellings(key: &[KeyPair], entries: &[&[u8]], owned: &mut [Ow
 
 type Key<'a> = Cow<'a, [u8]>;
 
-/// How alike two keys must be.
+/// How closely a part's key must resemble an entry's.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Likeness {
     Equal,
-    /// Equal but for case and surrounding spaces, as servers normalise them.
+    /// Equal apart from case and surrounding spaces, which servers often normalise.
     Normalised,
-    /// The part's key is a resource name that ends with the entry's.
+    /// The part's key is a resource name, such as `users/c`, whose last segment is the entry's key.
     LastSegment,
 }
 
-/// The values that one key has in all entries and in all parts.
+/// The values of one key in all entries and in all parts. An empty value means that the message has
+/// no key.
 pub(super) struct Column<'a> {
     entries: Vec<Key<'a>>,
     parts: Vec<Key<'a>>,
@@ -203,7 +218,7 @@ impl<'a> Column<'a> {
         entries: &[&'a [u8]],
         parts: &[&'a [u8]],
     ) -> Result<Self, Malformed> {
-        // In a list of numbers, 0 is a key like any other, and no placeholder.
+        // If the parts are bare numbers, 0 is an ordinary key and not a placeholder.
         let has_zero = key.part.steps.is_empty() && matches!(key.part.value, ValueType::Number(_));
         let of = |path: &Path, messages: &[&'a [u8]]| -> Result<_, _> {
             let keys = messages.iter().map(|message| path.key(message));
@@ -252,7 +267,7 @@ impl<'a> Column<'a> {
         }
     }
 
-    /// For each part that has a key, whether some entry has a like one.
+    /// Returns the index of each part that has a key, and whether that key resembles some entry's.
     fn matches(&self) -> Vec<(usize, bool)> {
         let keyed = (0..self.parts.len()).filter(|part| !self.parts[*part].is_empty());
         let mut matches: Vec<_> = keyed.map(|part| (part, false)).collect();
@@ -269,6 +284,7 @@ impl<'a> Column<'a> {
         matches
     }
 
+    /// Returns whether at least one part's key resembles some entry's.
     pub(super) fn has_one_match(&self) -> bool {
         self.matches().iter().any(|(_, matched)| *matched)
     }
@@ -278,7 +294,8 @@ impl<'a> Column<'a> {
         self.entries.iter().all(|key| seen.insert(key))
     }
 
-    /// Whether the entries have distinct keys, and the parts have exactly those.
+    /// Returns whether the entries have distinct keys, and the parts have exactly those keys, in
+    /// any order.
     pub(super) fn pairs_off(&self) -> bool {
         let count = self.entries.len();
         count == self.parts.len()
@@ -290,7 +307,7 @@ impl<'a> Column<'a> {
             })
     }
 
-    /// Whether two entries have the same key, other than the empty one.
+    /// Returns whether two entries have the same non-empty key.
     pub(super) fn has_ties(&self) -> bool {
         let mut seen = HashSet::with_capacity(self.entries.len());
         (self.entries.iter()).any(|key| !key.is_empty() && !seen.insert(key))
@@ -300,16 +317,18 @@ impl<'a> Column<'a> {
         matches!(self.value, ValueType::Number(_))
     }
 
-    /// Whether the entries have distinct keys, and each part has that of the entry in its place.
+    /// Returns whether the entries have distinct keys, and each part has the key of the entry at
+    /// its position.
     pub(super) fn is_in_place(&self) -> bool {
         self.entries == self.parts && self.is_distinct()
     }
 
-    /// Whether some parts have each other's keys, directly or in a longer ring.
+    /// Returns whether the keys of some parts form a cycle: two parts are swapped, or more are
+    /// rotated.
     pub(super) fn has_cycle(&self) -> bool {
         let count = self.entries.len().min(self.parts.len());
         self.likenesses().iter().any(|&likeness| {
-            // From each entry's key to the key of the part in its place.
+            // Maps each entry's key to the key of the part at the same position.
             let steps = (0..count).map(|at| (self.entry(at, likeness), self.part(at, likeness)));
             let mut steps: HashMap<_, _> = steps
                 .filter(|(from, to)| from != to && !from.is_empty())
@@ -324,20 +343,22 @@ impl<'a> Column<'a> {
         })
     }
 
-    /// Whether some parts have each other's keys, and none has that of the entry in its place.
+    /// Returns whether some keys form a cycle, and no part has the key of the entry at its
+    /// position.
     pub(super) fn is_deranged(&self) -> bool {
         let has_own = |part: usize| !self.parts[part].is_empty() && self.is_like_own(part);
         self.has_cycle() && !(0..self.parts.len()).any(has_own)
     }
 
-    /// Whether a `part` has a key like that of the entry in its place.
+    /// Returns whether the key of `part` resembles that of the entry at the same position.
     fn is_like_own(&self, part: usize) -> bool {
         let is_like =
             |likeness: &Likeness| self.entry(part, *likeness) == self.part(part, *likeness);
         part < self.entries.len() && self.likenesses().iter().any(is_like)
     }
 
-    /// Whether the parts have no value more often than the entries have it.
+    /// Returns whether every non-empty value occurs at most as often in the parts as in the
+    /// entries.
     pub(super) fn only_repeats(&self) -> bool {
         self.likenesses().iter().any(|&likeness| {
             let mut left: HashMap<_, usize> = HashMap::new();
@@ -352,13 +373,14 @@ impl<'a> Column<'a> {
         })
     }
 
-    /// Whether a part has the key of an entry in another place.
+    /// Returns whether some part has the key of an entry at another position.
     pub(super) fn has_moved_part(&self) -> bool {
         let is_anothers = |(part, matched)| matched && !self.is_like_own(part);
         self.has_displaced_key() || self.matches().into_iter().any(is_anothers)
     }
 
-    /// Whether an entry finds its key in another place, and not in its own.
+    /// Returns whether some entry's exact key is absent from the part at its position, and present
+    /// in another part.
     fn has_displaced_key(&self) -> bool {
         let wanted = self.pairs().filter(|(entry, part)| entry != part);
         let wanted: HashSet<_> = wanted.map(|(entry, _)| entry).collect();
@@ -367,8 +389,9 @@ impl<'a> Column<'a> {
         })
     }
 
-    /// Whether the upstream has replaced a key by a number of its own. Such numbers may equal the
-    /// keys of other entries by chance.
+    /// Returns whether the upstream seems to have replaced a key with a number of its own: there
+    /// are more unmatched numbers than entries without a key. Such numbers may equal the keys of
+    /// other entries by chance.
     pub(super) fn has_assigned_number(&self) -> bool {
         let is_number = |part: usize| match self.value {
             ValueType::Number(_) => true,
@@ -388,7 +411,7 @@ fn normalised(key: &[u8]) -> Key<'_> {
     }
 }
 
-/// Entries and parts while they are being paired.
+/// The state of a pairing in progress. Every entry starts as unclear.
 struct Pairing<'a> {
     entries: &'a [&'a [u8]],
     parts: &'a [&'a [u8]],
@@ -404,7 +427,9 @@ impl<'a> Pairing<'a> {
         }
     }
 
-    /// Gives the entries of a repeated key its parts in turn. If some are missing, nothing says whose.
+    /// Gives the entries that share a key the parts with that key, in order. If their numbers
+    /// differ, nothing shows whose part is missing, so the entries become unclear. Entries that are
+    /// already known to have no part stay so.
     fn pair_ties_in_order(&mut self, column: &Column<'_>) {
         let mut groups: HashMap<_, (Vec<_>, Vec<_>)> = HashMap::new();
         for (entry, key) in column.entries.iter().enumerate() {
@@ -429,7 +454,9 @@ impl<'a> Pairing<'a> {
         }
     }
 
-    /// Whether the keys in `columns` fail to add up. A part may then carry another entry's key.
+    /// Returns a doubt if the keys in `columns` contradict the entries: an entry has several parts,
+    /// or a part matches no entry while an entry lacks a part. A part may then carry another
+    /// entry's key.
     fn doubt(&self, columns: &[&Column<'_>]) -> Option<Doubt> {
         let is_exact = |(entry, owned): (usize, &Owned)| match owned {
             Owned::Part(part) => columns
@@ -454,8 +481,9 @@ impl<'a> Pairing<'a> {
         (lacks && is_asked.contains(&false)).then_some(Doubt::Unasked)
     }
 
-    /// Divides `parts` among `entries` by the first of `columns`, and what is left open by the
-    /// others. `share_key` says whether an earlier column has put them together.
+    /// Groups `entries` and `parts` by the first of `columns`, and recurses into each group with
+    /// the remaining columns. `share_key` says whether an earlier column has matched them as a
+    /// group.
     fn refine(
         &mut self,
         mut entries: Vec<usize>,
@@ -481,7 +509,8 @@ impl<'a> Pairing<'a> {
                     self.owned[entry] = Owned::Part(part);
                 }
             }
-            // All others have found their parts.
+            // Pair the last entry and part by elimination, if the reply has as many parts as
+            // entries.
             ([entry], [part], []) if self.entries.len() == self.parts.len() => {
                 self.owned[*entry] = Owned::Part(*part);
             }
@@ -513,8 +542,8 @@ impl<'a> Pairing<'a> {
         }
     }
 
-    /// Pairs what `column` has left: entries and parts without a key, or with one that the other
-    /// side lacks.
+    /// Pairs the entries and parts that `column` left unmatched, because they have no key or one
+    /// that the other side lacks.
     fn refine_rest(
         &mut self,
         entries: Vec<usize>,
@@ -522,7 +551,7 @@ impl<'a> Pairing<'a> {
         (column, rest): (&Column<'_>, &[&Column<'_>]),
         share_key: bool,
     ) {
-        // An entry whose key is the default, such as 0, is answered with that key too.
+        // A default key, such as 0, looks absent in both the entry and its part, so pair those two.
         let (keyless, keyed): (Vec<_>, Vec<_>) =
             entries.iter().partition(|e| column.entries[**e].is_empty());
         if let ([entry], [part]) = (&keyless[..], &parts[..])

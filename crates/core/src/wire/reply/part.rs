@@ -1,5 +1,6 @@
-//! Writes the reply of a caller whose batch called another method: its part, unwrapped, under the
-//! field numbers that it knows, and filled in from the rest of the batch's reply.
+//! Writes the reply for a caller whose batch went to another method. The caller's part is
+//! renumbered to the fields of its own reply type, and completed with fields of the batch's reply.
+//! `split.rs` finds and unwraps the part first.
 
 use std::borrow::Cow;
 
@@ -11,7 +12,8 @@ use crate::wire::{
 };
 
 impl Plan {
-    /// Writes `part`, and those fields of the reply that it lacks.
+    /// Writes `part` to `out` as the caller's reply. Each field under `shape.fill` that the part
+    /// lacks is taken from `others`, the fields of `reply` that belong to no entry.
     pub(super) fn fill(
         &self,
         shape: &SplitShape,
@@ -48,7 +50,7 @@ impl Plan {
         Ok(())
     }
 
-    /// The `part` with the numbers that its fields have in the caller's reply.
+    /// Returns `part` with its fields renumbered to those of the caller's reply type.
     fn as_the_caller_knows_it<'a>(
         &self,
         shape: &SplitShape,
@@ -60,7 +62,7 @@ impl Plan {
         let mut renumbered = Vec::with_capacity(part.len());
         for record in records(part) {
             let record = record.map_err(|why| self.no_reply(why))?;
-            // A field that the descriptors do not know has no number there.
+            // Drop a field that the descriptors lack: it has no number in the caller's type.
             let known = numbers.iter().find(|(from, _)| *from == record.number);
             if let Some(&(_, to)) = known {
                 put_tag(&mut renumbered, to, record.wire);
@@ -70,8 +72,8 @@ impl Plan {
         Ok(Cow::Owned(renumbered))
     }
 
-    /// Writes one message, made of the fields that the part has and, where it lacks one, that
-    /// of the reply.
+    /// Writes the message field `fill.to`, merged from two sources: the part's own message, and the
+    /// `outer` one in the reply. For a field that both have, the part's value wins.
     fn fill_message<'a>(
         &self,
         fill: &Fill,

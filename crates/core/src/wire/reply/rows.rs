@@ -1,4 +1,5 @@
-//! Splits a reply by the number of rows that each caller sent.
+//! Splits a reply whose rows lie in columns or tensors, by the number of rows that each caller
+//! sent. `split.rs` uses this for a plan with a [`Table`].
 
 use bytes::Bytes;
 
@@ -19,8 +20,11 @@ use crate::wire::{
 };
 
 impl Table {
-    /// Gives each of `pieces` its rows of the `reply`. A reply that reports an `error` need not
-    /// have any.
+    /// Gives each of `pieces` its own rows of `reply`.
+    ///
+    /// `error` is the rule of the batch-wide error that the reply reports, if any. Such a reply may
+    /// lack rows, and all callers then get just the error's field. Any other mismatch of rows sets
+    /// `doubt`, and fails every call.
     pub(super) fn split(
         &self,
         reply: &Bytes,
@@ -30,7 +34,8 @@ impl Table {
     ) -> Divided {
         let rows = rows_of(pieces);
         let Some((_, tree)) = read::tree(&self.reply, reply, Some(rows)) else {
-            // The message around a nested error may hold the rows of all callers.
+            // Do not copy an error that is nested in a field with rows: that field may hold the
+            // rows of all callers.
             let is_among_rows = |rule: &ErrorRule| {
                 rule.numbers.len() > 1 && self.reply.iter().any(|(own, _)| *own == rule.numbers[0])
             };
@@ -74,8 +79,9 @@ impl Table {
     }
 }
 
-/// The `tree` with only these `rows`, which are the next ones. `read_up_to` has the offset of
-/// the next row in each column, and `column` is the place of the next column in it.
+/// Returns a copy of `tree` with only `rows`, which must directly follow the rows taken before.
+/// `read_up_to` holds the byte offset of the next row in each column, and `column` is the index of
+/// the next column.
 fn take<'a>(
     tree: &'a [Node<'a>],
     rows: &std::ops::Range<usize>,

@@ -1,9 +1,11 @@
-//! Splits one reply into an answer for each caller.
+//! Splits a batch's reply into an answer for each caller. Programs call [`Plan::split`], and the
+//! proxy calls `Plan::examine`, which also reports what the reply shows about the upstream.
 //!
-//! A caller gets a part only if it is known to be its own (`pairing.rs`). If that is open for one
-//! entry, its caller alone gets an error; if the reply does not add up at all, every caller does.
+//! A caller gets a part only if that part is known to be its own (see `pairing.rs`). If one entry's
+//! part is uncertain, only its caller gets an error. If the reply as a whole does not fit the
+//! batch, every caller does.
 //!
-//! All parts of a reply lie in one buffer, so a batch costs one allocation.
+//! The callers' replies are written into one buffer, which saves an allocation for each.
 
 use std::{borrow::Cow, ops::Range};
 
@@ -24,12 +26,13 @@ use crate::wire::{
 
 /// The gRPC code for a caller whose part cannot be found.
 const INTERNAL: i32 = 13;
-/// The most memory for copies of one reply that differ only in their callers' ids.
+/// The most bytes spent on copies of one reply to equal reads, which differ only in their call ids.
+/// Above this, the reads are resent unbatched.
 const MAX_COPIED_BYTES: usize = 64 << 20;
-/// The number of the value in an entry of a map.
+/// The field number of the value in a protobuf map entry.
 const MAP_VALUE: u32 = 2;
 
-/// What a batch's callers get.
+/// The answers for a batch's callers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Parts {
     /// Every caller gets the whole reply.
@@ -38,25 +41,26 @@ pub enum Parts {
     Each(Vec<Result<Bytes, EntryStatus>>),
 }
 
-/// How one entry failed, as its sub-response says.
+/// The status of a failed entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EntryStatus {
     /// The gRPC code; never 0.
     pub code: i32,
-    /// The text.
+    /// The status message.
     pub message: String,
-    /// The whole status as it was encoded, if it has details.
+    /// The whole encoded status if it has details, and otherwise empty.
     pub details: Bytes,
 }
 
-/// What becomes of a reply.
+/// The outcome of splitting a reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Divided {
     /// Every caller gets the whole reply.
     Same(Bytes),
-    /// Each caller gets its own part, or does not, in the order of the pieces.
+    /// Each caller's part or failure, in the order of the pieces.
     Each(Vec<Result<Bytes, Failure>>),
-    /// The reply rejects the batch because of some of its entries, so it is to be bisected.
+    /// The reply reports an error that only some entries may have caused, so the batch should be
+    /// bisected.
     Rejected(EntryStatus),
 }
 
@@ -65,31 +69,33 @@ pub enum Divided {
 pub enum Failure {
     /// Its entry failed.
     Status(EntryStatus),
-    /// The reply fits no rule, for this reason.
+    /// The reply does not fit the rule, for the given reason.
     Unmatched(String),
-    /// The policy has its own call sent instead.
+    /// The caller's own call should be resent unbatched.
     Alone,
 }
 
-/// What a reply shows beside its parts.
+/// Observations about a reply, apart from its parts.
 #[derive(Debug, Default)]
 pub struct Findings {
-    /// How it contradicts the policy.
+    /// How the reply contradicts the policy, if it does.
     pub doubt: Option<Doubt>,
-    /// The places of the reads for which it reports an error, each with that error's code.
+    /// The reads for which the reply reports an error: each one's index among the pieces, and the
+    /// error's code.
     pub errors: Vec<(usize, i32)>,
-    /// How many calls have an empty part or none, where `reply.missing` promises no answer.
+    /// The number of calls that failed for lack of a part, or with a placeholder, because
+    /// `reply.missing` gives no answer for that case.
     pub unanswered: usize,
 }
 
-/// A part, while others are still being written to the same buffer.
+/// A caller's reply as a range of the shared buffer, which is still being written, or its failure.
 pub(super) type Draft = Result<Range<usize>, Failure>;
 
 impl Plan {
     /// Splits the `reply` to a batch that was merged from `pieces`.
     ///
     /// # Errors
-    /// If the reply does not fall into one part for each entry, or says that the batch did not
+    /// If the reply does not divide into one part for each entry, or says that the batch did not
     /// take effect. The error concerns every caller.
     pub fn split<'a>(
         &self,
@@ -111,8 +117,11 @@ impl Plan {
         })
     }
 
-    /// [`Plan::split`], with all that its [`Rules`](crate::wire::rules::Rules) can ask for. Unless the
-    /// reply `is_whole`, the lack of a part means nothing: its stream broke off.
+    /// Splits `reply` like [`Plan::split`], but also returns the outcomes that
+    /// [`Rules`](crate::wire::rules::Rules) can ask for, such as bisecting or resending.
+    ///
+    /// `is_whole` is false if the reply's stream broke off. A missing part then says nothing about
+    /// its entry.
     ///
     /// # Errors
     /// As for `split`.
@@ -127,7 +136,8 @@ impl Plan {
         self.examine(reply, pieces, is_whole, trust, &mut Findings::default())
     }
 
-    /// Like `divide`, with this `trust` in guessed keys. Records what the reply shows in `findings`.
+    /// Splits `reply` like `divide`, with the given `trust` in guessed keys. Records its
+    /// observations about the reply in `findings`.
     ///
     /// # Errors
     /// As for `split`.
@@ -143,7 +153,8 @@ impl Plan {
         let divided = match self.without_unsafe_fields(reply, pieces) {
             None => self.parts(reply, pieces, is_whole, trust, findings)?,
             Some((rest, doubt)) => {
-                // A read is resent. A write cannot be, so its caller gets the rest.
+                // Reads fail here, so that they are resent. A write cannot be resent, so its caller
+                // gets the reply without the unsafe fields.
                 let divided = if self.rules.read {
                     Divided::Each(vec![Err(unclear()); pieces.len()])
                 } else {
@@ -174,6 +185,7 @@ impl Plan {
         ))
     }
 
+    /// Does the work of `examine`, apart from removing unsafe fields and restoring call ids.
     fn parts(
         &self,
         reply: &Bytes,
@@ -221,7 +233,7 @@ impl Plan {
             return Ok(table.split(reply, pieces, failed.map(|failed| failed.rule), doubt));
         }
         let Some(shape) = &self.reply.split else {
-            // An error that callers get explains any count.
+            // Check the counts only if the reply has no error, which would explain any count.
             if failed.is_none()
                 && let Some(count) = self.wrong_count(reply, pieces)?
             {
@@ -251,7 +263,8 @@ impl Plan {
             {
                 Cow::default()
             }
-            // Another member of its oneof may hold the answers of all callers.
+            // The holder of the parts is absent. Another member of its oneof may hold the answers
+            // of all callers, so no caller can be given the reply.
             Some(None) => return Ok(Divided::Each(vec![Err(unclear()); pieces.len()])),
         };
         let replies = Replies {
@@ -313,7 +326,8 @@ impl Plan {
         let out = out.freeze();
         let parts = drafts.into_iter().map(|draft| Ok(out.slice(draft?)));
         let mut parts: Vec<Result<Bytes, Failure>> = parts.collect();
-        // Callers of the batch's own method get their parts in the same envelope.
+        // Callers of the batch method itself get their parts in the reply's own envelope, and only
+        // their own statuses.
         if self.wrap().is_none() && (holder.is_some() || !self.rules.status_lists.is_empty()) {
             let mut next = 0;
             for (part, piece) in parts.iter_mut().zip(pieces) {
@@ -331,7 +345,8 @@ impl Plan {
         Ok(Divided::Each(parts))
     }
 
-    /// The error of the whole batch that `reply` reports.
+    /// Returns the error of the whole batch that `reply` reports, if any. A summary of failures
+    /// that the parts do not account for is such an error too.
     fn error_in(&self, reply: &[u8], pieces: &[&Piece]) -> Result<Option<Failed<'_>>, SplitError> {
         for rule in &self.rules.errors {
             let failure = rule.status.failure(reply);
@@ -347,8 +362,9 @@ impl Plan {
         self.unexplained_summary(reply, pieces)
     }
 
-    /// Whether the part of `entry` holds no record, and its flag gives only the `code` that `reply.missing`
-    /// promises for that. Such an error needs no confirmation by a single call.
+    /// Returns whether the error `code` of `entry` only means that the record is absent: its part
+    /// holds no record, reports errors only by flags, and `reply.missing` names the same code. Such
+    /// an error need not be confirmed by an unbatched call.
     fn is_plain_miss(
         &self,
         shape: &SplitShape,
@@ -367,7 +383,7 @@ impl Plan {
             && self.part_in(opened.parts[*part]).is_ok_and(lacks_record)
     }
 
-    /// Checks that a field of the reply is what it must be.
+    /// Checks that a top-level field of `reply` has the state that `held` requires.
     fn check(&self, held: &ReplyCheck, reply: &Bytes) -> Result<(), SplitError> {
         let mut last = None;
         for record in records(reply) {
@@ -393,7 +409,7 @@ impl Plan {
         }
     }
 
-    /// The type of a part, and the encoding of its default value.
+    /// Returns the type of a part, and the encoding of that type's default value.
     pub(super) fn part_type(&self) -> (ValueType, &'static [u8]) {
         match self.rules.part_numbers {
             None => (ValueType::Message(Vec::new()), &[]),
@@ -403,7 +419,8 @@ impl Plan {
         }
     }
 
-    /// The part in an `element` of the list: all of it, or its value if the list is a map.
+    /// Returns the part in an `element` of the list: the whole element, or its value if the list is
+    /// a map.
     pub(super) fn part_in<'a>(&self, element: &'a [u8]) -> Result<Cow<'a, [u8]>, SplitError> {
         if !self.rules.is_map {
             return Ok(Cow::Borrowed(element));
@@ -414,7 +431,7 @@ impl Plan {
             .unwrap_or(Cow::Borrowed(default)))
     }
 
-    /// The field `number` of an `element`, which is encoded like a part.
+    /// Returns the field `number` of `element`, read as a value of the parts' type.
     fn field_of<'a>(
         &self,
         element: &'a [u8],
@@ -426,7 +443,9 @@ impl Plan {
         found.map_err(|why| self.no_reply(why))
     }
 
-    /// Writes the reply of a caller whose method answers with the part of its one `entry`.
+    /// Writes the reply for a caller whose batch went to another method. That reply is built from
+    /// the part of its one `entry`. Sets `unknown` if the part has a field that the descriptors
+    /// lack.
     fn unwrapped(
         &self,
         shape: &SplitShape,
@@ -478,8 +497,8 @@ impl Plan {
             .map(Ok)
     }
 
-    /// Writes the reply of a caller whose method answers with the same type as the batch: the
-    /// reply, without what belongs to other entries than its `own`.
+    /// Writes the reply for a caller whose method has the same reply type as the batch. It gets the
+    /// batch's reply with only the parts and statuses of its `own` entries.
     fn alike(
         &self,
         opened: &Opened<'_>,
@@ -489,9 +508,8 @@ impl Plan {
         out: &mut BytesMut,
     ) -> Result<Result<(), Failure>, SplitError> {
         for entry in own.clone() {
-            // A caller that knows only the older single form would not look for a status in the
-            // reply, so its call ends with that status. One that knows the batch form finds it
-            // there.
+            // A legacy client would not look for a status inside the reply, so its call fails with
+            // that status. A caller that knows the batch form reads the status from its reply.
             let has_failed = match opened.failure(self, entry)? {
                 Some(Failure::Status(_)) if form != Form::Single => true,
                 Some(failure) => return Ok(Err(failure)),
@@ -509,14 +527,15 @@ impl Plan {
         Ok(Ok(()))
     }
 
-    /// Whether a batch of these `pieces` is the caller's own call, so that its reply is what a
-    /// direct call gets.
+    /// Returns whether a batch of `pieces` equals one caller's own call, so that its reply is that
+    /// of a direct call.
     #[doc(hidden)]
     #[must_use]
     pub fn is_direct(&self, pieces: &[&Piece]) -> bool {
         matches!(pieces, [piece] if matches!(piece.form(), Form::Batch | Form::Nested))
     }
 
+    /// Returns the error for a reply that is not valid protobuf.
     #[cold]
     pub(super) fn no_reply(&self, why: Malformed) -> SplitError {
         SplitError::Malformed {
@@ -526,11 +545,13 @@ impl Plan {
     }
 }
 
-/// The rule for an entry without a part; `Err` if the reply broke off.
+/// The `reply.missing` setting that applies to an entry without a part. `Err` means that the reply
+/// broke off, so the setting does not apply.
 pub(super) type IfMissing = Result<Option<Missing>, ()>;
 
 const NO_PART: &str = "the upstream's reply has nothing for this call";
 
+/// Returns the failure for a caller whose entry has no part.
 pub(super) fn absent(missing: IfMissing) -> Failure {
     match missing {
         Ok(Some(Missing::Status(code))) => Failure::Status(plain(code, NO_PART.into())),
@@ -541,6 +562,7 @@ pub(super) fn absent(missing: IfMissing) -> Failure {
     }
 }
 
+/// Returns the failure for a caller whose part cannot be identified.
 pub(super) fn unclear() -> Failure {
     Failure::Unmatched(
         "ferry cannot tell which part of the upstream's reply answers this call, which may have \

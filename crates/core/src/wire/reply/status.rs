@@ -1,4 +1,5 @@
-//! Reads a status that a reply holds, for one entry or for the whole batch.
+//! Reads a status that a service puts inside its reply, for one entry or for the whole batch, and
+//! converts it to a gRPC status. A status in the form of a text is classified by its words.
 
 use std::num::NonZeroU64;
 
@@ -10,14 +11,15 @@ use crate::wire::{
     plan::{Fails, StatusRule, SuccessCode},
 };
 
+/// The gRPC code for a failure that has no code of its own.
 const UNKNOWN: i32 = 2;
-/// A word that contains one of these reports a failure.
+/// A word that contains one of these stems reports a failure.
 const FAILURE_STEMS: [&str; 8] = [
     "err", "fail", "invalid", "denied", "reject", "not", "conflict", "exists",
 ];
-/// Parts of words that contain such a stem by chance, as "transferred" and "notified" do.
+/// Stems of words that contain a failure stem by chance, such as "transferred" and "notified".
 const HARMLESS_STEMS: [&str; 4] = ["ferr", "notif", "noted", "overrid"];
-/// Further words by which a text reports a failure.
+/// More words that suggest a failure. They only keep a text from being judged harmless.
 const TROUBLE_WORDS: [&str; 12] = [
     "rolled",
     "rollback",
@@ -47,7 +49,7 @@ const SUCCESS_WORDS: [&str; 13] = [
     "200",
     "成功",
 ];
-/// Further words by which a text reports that the work is done.
+/// Words that report completed work, in addition to `SUCCESS_WORDS`.
 const DONE_WORDS: [&str; 17] = [
     "accepted",
     "applied",
@@ -67,9 +69,9 @@ const DONE_WORDS: [&str; 17] = [
     "updated",
     "written",
 ];
-/// What such a text may be about.
+/// Nouns that may occur in a report of completed work, as in "records saved".
 const PLURALS: [&str; 4] = ["entries", "items", "records", "rows"];
-/// Words that may stand beside those of success.
+/// Words that may accompany a word of success without changing its meaning.
 const NEUTRAL_WORDS: [&str; 13] = [
     "all",
     "the",
@@ -86,7 +88,7 @@ const NEUTRAL_WORDS: [&str; 13] = [
     "created",
 ];
 
-/// The lower-case words of `text`. A phrase such as "no errors" is the word "ok".
+/// Returns the words of `text` in lower case. A phrase such as "no errors" becomes the word "ok".
 fn words(text: &[u8]) -> Vec<String> {
     let text = String::from_utf8_lossy(text).to_lowercase();
     let mut words: Vec<String> = Vec::new();
@@ -111,7 +113,7 @@ fn says_failure(text: &[u8]) -> bool {
     words(text).iter().any(is_failure)
 }
 
-/// Whether `text` says nothing but that the call succeeded.
+/// Returns whether `text` says that the call succeeded, and nothing else.
 fn says_success(text: &[u8]) -> bool {
     let words = words(text);
     let is_success = |word: &String| SUCCESS_WORDS.contains(&&**word);
@@ -126,8 +128,9 @@ fn says_trouble(text: &[u8]) -> bool {
             .any(|word| TROUBLE_WORDS.contains(&&**word))
 }
 
-/// Whether `text` says at most that the work is done. No list of words covers all errors of a database,
-/// so each word must be known, apart from one count such as "2 letters".
+/// Returns whether `text` is empty, or reports only success or completed work. No list could cover
+/// every error of a database, so each word must be known to be harmless, apart from one count such
+/// as "2 letters".
 fn is_harmless(text: &[u8]) -> bool {
     let is_done = |word: &str| {
         DONE_WORDS.contains(&word) || SUCCESS_WORDS.contains(&word) && !matches!(word, "0" | "none")
@@ -146,7 +149,8 @@ fn is_harmless(text: &[u8]) -> bool {
 }
 
 impl SuccessCode {
-    /// A code of 0 may just be unset, so it overrules only a harmless `text`.
+    /// Returns whether this code in `holder` means success, despite the error `text`. A code of 0
+    /// may just be unset, so it overrules only a harmless text.
     fn overrules(&self, holder: &[u8], text: &[u8]) -> Result<bool, Malformed> {
         Ok(match self.at.value {
             ValueType::Text => self
@@ -162,13 +166,14 @@ impl SuccessCode {
 }
 
 impl StatusRule {
-    /// The number of the holder's field that the status is in.
+    /// Returns the number of the holder's top-level field that contains the status.
     pub(crate) fn field(&self) -> Option<u32> {
         let paths = std::iter::once(&self.at).chain(&self.codes);
         let mut paths = paths.chain(&self.message);
         paths.find_map(|path| Some(path.steps.first()?.number))
     }
 
+    /// Returns whether the rule has codes that can overrule the error `text`, and all of them do.
     fn is_overruled(&self, holder: &[u8], text: &[u8]) -> Result<bool, Malformed> {
         for code in &self.overruled_by {
             if !code.overrules(holder, text)? {
@@ -178,7 +183,8 @@ impl StatusRule {
         Ok(!self.overruled_by.is_empty())
     }
 
-    /// The failure that `holder` reports, if any: the service's own code, and the gRPC status.
+    /// Returns the failure that `holder` reports, if any, as the service's own code and a gRPC
+    /// status.
     #[doc(hidden)]
     pub fn failure(&self, holder: &[u8]) -> Result<Option<(i64, EntryStatus)>, Malformed> {
         let Some(status) = self.at.find(holder)? else {
@@ -211,7 +217,8 @@ impl StatusRule {
         let mapped = self.mapped.iter().find(|(from, _)| *from == own);
         let kept = i32::try_from(own).ok().filter(|code| *code != 0);
         let code = mapped.map(|(_, to)| *to).or(self.otherwise).or(kept);
-        // Clients reject details that name another code than the status does.
+        // Keep the details only if the code is unchanged. Clients reject details whose code differs
+        // from the status's.
         let has_details = code == kept
             && self.details.is_some()
             && (records(&status).flatten()).any(|record| Some(record.number) == self.details);

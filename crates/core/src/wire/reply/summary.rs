@@ -1,7 +1,10 @@
-//! Reads the flags and counts by which a reply sums up the failures of its entries.
+//! Reads a reply's *summaries* for `split.rs`: flags and counts, such as `has_errors` or
+//! `error_count`, that sum up the failures of its entries.
 //!
-//! A summary fails no call while the parts account for it, and each caller that gets the field gets
-//! the value for its own entries. If they do not, any call may be the one that failed.
+//! If the parts and statuses account for a summary, it fails no call, and each caller that gets the
+//! field gets the value for its own entries. For example, with `error_count: 1` and one failed
+//! part, that part's caller gets 1 and the others get 0. If they do not account for it, any call
+//! may be the one that failed, so the summary is an error of the whole batch.
 
 use std::ops::Range;
 
@@ -24,21 +27,22 @@ pub(super) struct Failed<'a> {
     /// The service's own code.
     pub(super) code: i64,
     pub(super) status: EntryStatus,
-    /// Callers get the field, and not the status.
+    /// Whether callers get the field in their replies, rather than a gRPC status.
     pub(super) is_copied: bool,
 }
 
-/// What a reply reports for single entries.
+/// The failures that a reply reports for individual entries.
 #[derive(Default)]
 struct Reported {
     has_parts: bool,
     failures: usize,
-    /// The parts that show one of a summary's `refusals`.
+    /// The number of parts that match one of the summary's `refusals`.
     refusals: usize,
 }
 
 impl Plan {
-    /// The first summary in `reply` that reports more failures than its parts and statuses do.
+    /// Returns the first summary in `reply` that reports more failures than the parts and statuses
+    /// do. Considers only the summaries that may fail calls.
     pub(super) fn unexplained_summary(
         &self,
         reply: &[u8],
@@ -52,7 +56,8 @@ impl Plan {
             };
             let reported = self.reported_failures(reply, pieces, &summary.refusals)?;
             let claimed = if summary.is_count { code.max(1) } else { 1 };
-            // More refusals than it counts suggest that their field means something else.
+            // Refusals explain the summary only if their number matches exactly. A larger number
+            // suggests that their field means something else.
             if (reported.failures as i64) < claimed && reported.refusals as i64 != claimed {
                 let is_true_of_all = pieces.len() == 1 || !reported.has_parts && !summary.is_count;
                 return Ok(Some(Failed {
@@ -86,7 +91,7 @@ impl Plan {
         };
         let (parts, listed) = Opened::unpaired(self, shape, replies)?;
         let in_parts: usize = parts.iter().map(|part| self.failures_in(part)).sum();
-        // A part and a list may report the same failure.
+        // Take the maximum, since a part and a list of statuses may report the same failure.
         let mut reported = listed.max(in_parts);
         if self.omits_failed_parts() && !parts.is_empty() {
             let sent: usize = pieces.iter().map(|piece| piece.entries() as usize).sum();
@@ -105,7 +110,7 @@ impl Plan {
         })
     }
 
-    /// Whether the lack of a part is the only way in which a reply shows that an entry failed.
+    /// Returns whether a missing part is the only way in which a reply shows that an entry failed.
     fn omits_failed_parts(&self) -> bool {
         let rules = &self.rules;
         !rules.read
@@ -114,7 +119,7 @@ impl Plan {
             && !matches!(rules.matching, Matching::Position(_))
     }
 
-    /// How many failures `part` reports: one, unless it has a list of them.
+    /// Returns how many failures `part` reports: 0 or 1, or more if it has a list of errors.
     pub(super) fn failures_in(&self, part: &[u8]) -> usize {
         let count = |rule: &StatusRule| {
             let all = records(part).flatten();
@@ -126,7 +131,8 @@ impl Plan {
         failed.map(count).max().unwrap_or(0)
     }
 
-    /// Gives each caller's reply in `own_replies` the summaries of its own entries.
+    /// Rewrites the summaries in each of `own_replies`, so that they cover only that caller's
+    /// entries.
     pub(super) fn keep_own_summaries<E>(
         &self,
         reply: &[u8],
@@ -147,7 +153,8 @@ impl Plan {
             });
             let counts: Vec<_> = counts.collect();
             if counts.iter().all(|count| *count == 0) {
-                // It is about the whole batch, then.
+                // No entry accounts for the summary, so it concerns the whole batch and stays as it
+                // is.
                 continue;
             }
             for (own_reply, count) in own_replies.iter_mut().zip(counts) {
@@ -162,7 +169,7 @@ impl Plan {
         }
     }
 
-    /// How many failures the reply reports for these `entries` of the callers.
+    /// Returns how many failures the reply reports for the caller entries `entries`.
     pub(super) fn failures_of(&self, opened: &Opened<'_>, entries: Range<usize>) -> usize {
         let of_entry = |entry| {
             let in_parts = match opened.owned(entry).as_ref() {

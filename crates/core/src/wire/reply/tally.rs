@@ -1,4 +1,5 @@
-//! Compares the counts under `reply.counts` with the parts that they sum up.
+//! Compares the counts under `reply.counts` with the parts that they sum up. If they disagree,
+//! `split.rs` lets no call of the batch succeed.
 
 use super::{
     doubt::Doubt,
@@ -11,7 +12,7 @@ use crate::wire::{
 };
 
 impl Plan {
-    /// The doubt that a count in `reply` raises if it disagrees with the `drafts` for these `pieces`.
+    /// Returns a doubt if a count in `reply` disagrees with `drafts`, the outcomes for `pieces`.
     pub(super) fn wrong_tally(
         &self,
         reply: &[u8],
@@ -22,7 +23,7 @@ impl Plan {
         if self.rules.tallies.is_empty() {
             return Ok(None);
         }
-        // The server may count an entry whose part is unclear as stored or as failed.
+        // The server may have counted an entry with an unclear part as either stored or failed.
         let (mut entries, mut stored, mut unclear) = (0, 0, 0);
         for (piece, draft) in pieces.iter().zip(drafts) {
             for _ in 0..piece.entries() {

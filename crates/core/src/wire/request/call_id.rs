@@ -1,4 +1,6 @@
-//! A field that only names its call. It differs within a batch, which has a name of its own.
+//! Handles a call id that is a field of the request, such as `request_id`. The scan keeps it out of
+//! the partition, the merge gives the batch an id of its own, and the split returns each caller's
+//! id in its reply.
 
 use std::{borrow::Cow, sync::Arc};
 
@@ -19,7 +21,9 @@ impl Plan {
                 .is_some_and(|id| id.request == record.number)
     }
 
-    /// Scans a `message` whose call `id` lies within a field that is part of the partition.
+    /// Scans a `message` whose call `id` is nested in a field of the partition. The first scan
+    /// validates the whole message. The second omits the id, so that calls with different ids get
+    /// the same partition.
     #[inline(never)]
     pub(super) fn scan_without(
         &self,
@@ -48,8 +52,9 @@ impl Plan {
             .map(|record| record.payload(&piece.message).into())
     }
 
-    /// Adds the id of the batch of `pieces` to its `message`. A server may take it for an idempotency
-    /// key, so it depends only on their messages.
+    /// Adds an id to `message`, the request of the batch of `pieces`. A batch of one keeps its
+    /// call's id. A shared batch gets an id that depends only on the calls' messages, because a
+    /// server may use it as an idempotency key.
     pub(super) fn with_batch_id(&self, mut message: Vec<u8>, pieces: &[&Piece]) -> Vec<u8> {
         if !self.rules.has_call_id() {
             return message;
@@ -69,7 +74,8 @@ impl Plan {
         if let Some(number) = self.rules.call_id.and_then(|it| it.batch) {
             put_record(&mut message, number, WireType::Len, &id);
         }
-        // Of two records of one message field, grpc-js keeps only the last.
+        // Rewrite the enclosing message instead of appending a second record of it. grpc-js does
+        // not merge such records, and keeps only the last.
         let nested = self.rules.nested_call_id.as_ref();
         match nested.and_then(|id| id.batch.as_ref()) {
             Some(path) => path.replace(&message, Some(&id)),
@@ -77,14 +83,14 @@ impl Plan {
         }
     }
 
-    /// Whether replies have a field for the id of their call.
+    /// Returns whether replies have a field for the call id.
     pub(crate) fn returns_call_id(&self) -> bool {
         let nested = self.rules.nested_call_id.as_ref();
         self.rules.call_id.is_some_and(|id| id.reply.is_some())
             || nested.is_some_and(|id| id.reply.is_some())
     }
 
-    /// The `reply` for the caller of `piece`, with its own id.
+    /// Returns `reply` with the call id of `piece` in place of the batch's.
     pub(crate) fn with_call_id(&self, reply: Bytes, piece: &Piece) -> Bytes {
         let own = self.call_id(piece);
         if let Some(number) = self.rules.call_id.and_then(|id| id.reply) {

@@ -1,5 +1,6 @@
-//! The entries of a batch as the upstream gets them: equal reads once, and each with its
-//! generated id.
+//! Builds the entries of a batch as the upstream receives them: equal reads are deduplicated, and
+//! generated ids are added. The merge sends these entries, and the split rebuilds them to match the
+//! reply's parts.
 
 use std::{collections::HashMap, ops::Range};
 
@@ -11,18 +12,18 @@ use crate::wire::{
     plan::{Matching, Plan},
 };
 
-/// The most bytes that a generated id adds to an entry: a tag, a length and six digits, and one
-/// more for the entry's own length.
+/// The most bytes that a generated id adds to an entry: 5 for its tag, 1 for its length, 6 digits,
+/// and 1 by which the entry's own length may grow.
 pub(crate) const ID_BYTES: usize = 13;
 
-/// The entries that are sent.
+/// The entries of an upstream request.
 #[derive(Debug, Default)]
 pub(crate) struct Entries {
-    /// Their records, one after the other.
+    /// The entries' records, concatenated.
     pub(crate) encoded: BytesMut,
-    /// Where each one's payload is.
+    /// The range of each entry's payload in `encoded`.
     spans: Vec<Range<usize>>,
-    /// For each entry of each call, which of those that are sent it is.
+    /// For each entry of each call, the index of the entry that is sent for it.
     pub(crate) places: Vec<usize>,
 }
 
@@ -37,7 +38,8 @@ impl Entries {
 }
 
 impl Plan {
-    /// Whether a batch has other entries than those of its calls.
+    /// Returns whether a batch needs more than copying the calls' entries: deduplication, generated
+    /// ids, a call id, or an enclosing message.
     #[inline]
     pub(crate) fn rewrites_entries(&self) -> bool {
         self.rules.deduplicates()
@@ -46,8 +48,8 @@ impl Plan {
             || self.rules.entries_holder.is_some()
     }
 
-    /// A hash by which a call is recognised when it is made again: that of its entries' keys, or else
-    /// of its entries.
+    /// Returns a hash by which a retry of the call is recognised. It covers the keys of the
+    /// entries, or the whole entries if the scan notes no keys.
     #[doc(hidden)]
     #[must_use]
     pub fn entries_hash(&self, piece: &Piece) -> u64 {
@@ -74,7 +76,7 @@ impl Plan {
             Vec::new(),
         );
         for record in records(&all).flatten() {
-            // The scan has found it well-formed.
+            // The scan has already validated the record.
             _ = elements_of(&record, &all, wire, &mut elements);
         }
         for entry in elements {
@@ -99,7 +101,8 @@ impl Plan {
         entries
     }
 
-    /// The record with the id of the entry at `place`. Ids begin at 1, since 0 reads as absent.
+    /// Encodes the generated id of the entry at `place`, or nothing if the rule generates no ids.
+    /// Ids begin at 1, because 0 would read as absent.
     fn id_field(&self, place: usize) -> Vec<u8> {
         let mut record = Vec::new();
         if let Some((number, wire)) = self.rules.generated_id {
@@ -115,8 +118,9 @@ impl Plan {
         record
     }
 
-    /// The hashes of the keys by which the parts of `piece` will be found, if a batch must not
-    /// have one of them twice: the reply could not tell such entries apart.
+    /// Returns the hashes of the keys by which the parts of `piece` will be matched. A batch must
+    /// not contain such a key twice, because the reply could not distinguish the two entries.
+    /// Returns `None` if the method allows repeated keys.
     pub(crate) fn match_keys(&self, piece: &Piece) -> Option<Keys> {
         let (fields, is_guessed): (Vec<_>, _) = match &self.rules.matching {
             Matching::Key(_) if self.rules.generated_id.is_some() || self.rules.is_sequential => {
@@ -133,7 +137,7 @@ impl Plan {
         let entries = self.entries(&[piece]);
         let mut keys = Keys::default();
         for entry in entries.iter() {
-            // The scan has found the entry well-formed.
+            // The scan has already validated the entry.
             let key = composite(fields.iter().copied(), entry).unwrap_or_default();
             if !(is_guessed && key.is_empty()) {
                 keys.push(key_hash([&key[..]]));

@@ -1,14 +1,14 @@
-//! Writes many messages as one.
+//! Merges the pieces of a batch into one request, without decoding them.
 //!
-//! Pieces of the batch form are copied, since concatenated protobuf messages append their
-//! repeated fields. A piece of the single form becomes one entry: a tag, a length, and its
-//! records under their new numbers. The records keep their order, since a decoder takes the
-//! last of two equal ones. A whole request is copied behind the tags and lengths of the other
-//! method's entry.
+//! The entries of a batch-form piece are copied, since concatenating protobuf messages appends
+//! their repeated fields. A single-form piece becomes one entry: a tag, a length, and its records
+//! under their new numbers. The records keep their order, because a decoder takes the last value of
+//! a field that occurs twice. A request that is a whole entry of another method is copied after
+//! that entry's tags and lengths.
 //!
-//! Everything else at the top level is the partition. It is equal in all pieces and written
-//! once: a second copy would double any list in it. So are the messages around a list of entries
-//! that is not at the top level.
+//! All other top-level fields belong to the partition. They are equal in all pieces, and are
+//! written once, since a second copy would double any list among them. The messages that enclose a
+//! nested list of entries are also written once.
 
 use std::borrow::Cow;
 
@@ -24,11 +24,11 @@ use crate::wire::{
 
 /// The wire type of a group's end tag.
 const END_GROUP: usize = 4;
-/// Most bytes of a tag and a length.
+/// The most bytes that a tag and a length take together.
 const HEAD: usize = 10;
 
 impl Plan {
-    /// Bytes that [`Plan::merge`] appends for these pieces.
+    /// Returns the number of bytes that [`Plan::merge`] appends for `pieces`.
     pub fn merged_len<'a>(&self, pieces: impl IntoIterator<Item = &'a Piece>) -> usize {
         if self.rules.table.is_some() || self.rewrites_entries() {
             return self
@@ -46,8 +46,7 @@ impl Plan {
 
     /// Appends one message with all entries of `pieces`, in order, to `out`.
     ///
-    /// The pieces must come from this plan and be of one partition. Space is made once, so
-    /// that only copying is left to do.
+    /// The pieces must come from this plan, and belong to one partition. `out` is grown only once.
     ///
     /// # Panics
     /// If the pieces are of different partitions.
@@ -69,7 +68,7 @@ impl Plan {
             .map_or(&[][..], |piece| piece.shared());
         let entries = pieces.clone().fold(0, |len, piece| len + piece.merged_len);
         let head = self.head(first, entries);
-        // Written through a slice, since appending would check for room at every field.
+        // Write through a slice, because appending would check the capacity at every field.
         out.resize(start + head.len() + entries, 0);
         let mut rest = &mut out[start..];
         rest.put_slice(&head);
@@ -77,7 +76,9 @@ impl Plan {
         debug_assert_eq!(unused, 0, "the scans counted these bytes");
     }
 
-    /// The message of a batch that has rows, or other entries than its calls have.
+    /// Returns the request for a batch of `pieces` by the general, slower path. That path handles
+    /// rows, equal reads, and entries that must be rewritten. If `deduplicates` is set, equal
+    /// entries are sent once.
     ///
     /// # Panics
     /// If the pieces are of different partitions.
@@ -111,7 +112,8 @@ impl Plan {
         self.with_batch_id(message, pieces)
     }
 
-    /// Writes the entries of `pieces` to `rest`, and returns how many of its bytes are left.
+    /// Writes the entries of `pieces` to `rest`, and returns how many bytes of `rest` remain
+    /// unused.
     #[inline]
     pub(super) fn write_entries<'a>(
         &self,
@@ -121,7 +123,7 @@ impl Plan {
         let mut partition: Option<&Bytes> = None;
         for piece in pieces {
             let first = *partition.get_or_insert(&piece.partition);
-            // One comparison for each piece keeps one caller's fields from leaking to another.
+            // One comparison per piece ensures that one caller's fields never leak to another.
             assert!(
                 same(&piece.partition, first),
                 "pieces of one batch are of one partition"
@@ -143,9 +145,9 @@ impl Plan {
         rest.len()
     }
 
-    /// Rewrites a message of the single form that shares no batch into one of the batch form:
-    /// its entry comes first, then everything else in it. Fields that ferry does not know are
-    /// left to the upstream, which finds them where the caller wrote them.
+    /// Converts an unbatched message from the single form to the batch form. The result has the
+    /// entry first, and then all other fields. Unknown fields stay at the top level, where the
+    /// caller wrote them, for the upstream to judge.
     #[must_use]
     pub fn lifted(&self, message: &[u8]) -> Bytes {
         let (mut entry, mut rest) = (BytesMut::new(), BytesMut::new());
@@ -163,7 +165,8 @@ impl Plan {
                     }
                 }
                 Some(Role::Element(list)) => {
-                    // A decoder joins the parts of a message, and takes the last of other values.
+                    // If the field occurs twice, a decoder merges messages, and takes the last of
+                    // any other type.
                     let list = &self.messages[self.request].fields[*list].field;
                     if !matches!(list.kind, Kind::Message(_)) {
                         entry.clear();
@@ -180,8 +183,8 @@ impl Plan {
         lifted.freeze()
     }
 
-    /// What a batch has before its entries, which take `entries` bytes: the fields that its calls
-    /// share, and the messages around the list.
+    /// Returns the bytes that precede a batch's entries: the fields that its calls share, and the
+    /// tags and lengths of any messages around the list. `entries` is the entries' size in bytes.
     #[inline]
     fn head<'a>(&self, shared: &'a [u8], entries: usize) -> Cow<'a, [u8]> {
         match self.takes {
@@ -191,7 +194,7 @@ impl Plan {
         }
     }
 
-    /// The shared fields under their numbers in the other method's request.
+    /// Returns the `shared` fields under their numbers in the other method's request.
     fn renumbered(&self, shared: &[u8]) -> Vec<u8> {
         let mut head = Vec::with_capacity(shared.len() + HEAD);
         for record in records(shared).flatten() {
@@ -203,10 +206,11 @@ impl Plan {
         head
     }
 
-    /// The messages around the list, each with its other fields and its length in this batch.
+    /// Encodes the messages around a nested list, up to its first entry. Each message gets its
+    /// shared fields, and a length that includes the `entries` bytes of this batch.
     fn around(&self, shared: &[u8], entries: usize) -> Vec<u8> {
-        // The partition has the fields level by level. Between two levels stands the tag of the
-        // next message.
+        // `shared` holds the fields level by level, outermost first. The bare tag of the next
+        // message separates two levels.
         let (mut levels, mut begin, mut at) = (Vec::with_capacity(self.levels.len()), 0, 0);
         while let Ok((number, _, value)) = tag(shared, at) {
             match self.levels.get(levels.len()) {
@@ -228,7 +232,8 @@ impl Plan {
         head
     }
 
-    /// Copies the entries out of the message at `level` of those around their list.
+    /// Copies the entries of a nested list out of `message`, which is the enclosing message at
+    /// `level`.
     #[inline(never)]
     fn merge_nested(&self, level: usize, message: &[u8], rest: &mut &mut [u8]) {
         let inner = self.levels[level].inner;
@@ -262,7 +267,7 @@ impl Plan {
         rest.put_slice(message);
     }
 
-    /// The length of the other method's entry around a request of `len` bytes.
+    /// Returns the length of the other method's entry that wraps a request of `len` bytes.
     #[inline]
     pub(super) fn wrapped_entry_len(&self, len: usize) -> usize {
         self.wrapped_in().map_or(len, |field| {
@@ -270,15 +275,15 @@ impl Plan {
         })
     }
 
-    /// The number of the entry's field that holds the request, unless the request is the
-    /// entry.
+    /// Returns the number of the entry's field that holds the request, or `None` if the request
+    /// itself is the entry.
     #[inline]
     fn wrapped_in(&self) -> Option<u32> {
         let field = self.wrap.as_ref()?.field.as_ref();
         field.map(|&(number, _)| number)
     }
 
-    /// Writes the one value of a message that is an entry.
+    /// Writes one field's value from `message` as an entry of another method.
     #[inline(never)]
     fn merge_value(&self, message: &[u8], rest: &mut &mut [u8]) {
         if let Some(value) = self.lone_value(message) {
@@ -286,7 +291,7 @@ impl Plan {
         }
     }
 
-    /// Writes the field of a single form that is a whole entry.
+    /// Writes the entry of a single form that holds its whole entry in one field.
     #[inline(never)]
     fn merge_element(&self, message: &[u8], rest: &mut &mut [u8]) {
         for record in records(message).flatten() {
@@ -296,7 +301,7 @@ impl Plan {
         }
     }
 
-    /// Writes the fields of a message that an entry is made of as that entry.
+    /// Writes the lifted fields of `piece` as one entry, under their numbers in the entry's type.
     #[inline]
     fn merge_single(&self, piece: &Piece, rest: &mut &mut [u8]) {
         let message = &piece.message[..];
@@ -311,7 +316,8 @@ impl Plan {
     }
 }
 
-/// Where the end tag of `group` begins, which has the group's number too and is written anew.
+/// Returns the offset of the end tag of `group`. That tag holds the group's number too, so
+/// renumbering must rewrite it.
 fn group_content_end(message: &[u8], group: &Record) -> usize {
     let mut at = group.value;
     while let Ok(record) = read(message, at) {
@@ -320,9 +326,9 @@ fn group_content_end(message: &[u8], group: &Record) -> usize {
     at
 }
 
-/// Whether both are the same bytes. In nearly all calls both are empty, and then they are not
-/// compared: with AVX-512, that is a load of nothing from no address, and costs more than
-/// everything else that is done with an entry.
+/// Returns whether two partitions are equal. Nearly all partitions are empty, and those skip the
+/// comparison: with AVX-512, a zero-length load from a dangling address costs more than all other
+/// work on an entry.
 #[inline]
 fn same(one: &Bytes, other: &Bytes) -> bool {
     one.len() == other.len() && (one.is_empty() || one == other)

@@ -1,4 +1,7 @@
-//! From callers' messages to one request: scan, partition, merge.
+//! Turns the callers' messages into one upstream request.
+//!
+//! `scan.rs` validates each message and makes a [`Piece`] of it. `partition.rs` computes the bytes
+//! that decide which pieces may share a batch, and `merge.rs` writes those pieces as one message.
 
 mod call_id;
 mod entries;

@@ -1,18 +1,23 @@
-//! A call's partition as bytes: only calls for which these are equal may share a batch.
+//! Encodes the message's share of a call's partition, for the scan. Calls may share a batch only if
+//! these bytes are equal.
+//!
+//! A *discriminator* is a field inside the entries that must be equal in all entries of a batch.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::wire::plan::Plan;
 
-/// Where a value is in the message; both are 0 if there is none.
+/// The start and end of a value in the message. Both are 0 if the value is absent.
 pub(super) type Span = (u32, u32);
-/// A top-level record that is not an entry: its number, where it begins and where it ends.
+/// A record outside the entries: its field number, its start and its end.
 pub(super) type Other = (u32, usize, usize);
 
 impl Plan {
-    /// The bytes of a call's partition: the values that the plan's discriminators have, then
-    /// the call's other top-level fields, with their maps in order. Only the latter are written
-    /// to a batch; the second part of the result is where they begin.
+    /// Returns the bytes of a call's partition, and the offset at which its shared fields begin.
+    ///
+    /// The discriminators come first, with their values in the `first` entry. The shared fields,
+    /// `others`, follow in order of their numbers, with their maps sorted. Only the shared fields
+    /// are written to a batch.
     #[inline]
     pub(super) fn partition(
         &self,
@@ -44,14 +49,15 @@ impl Plan {
     }
 }
 
-/// The value at `span`, if there is one: no payload begins at 0, where the first tag is.
+/// Returns the value at `span`, or `None` if it is absent. A start of 0 can mark absence, because
+/// offset 0 holds the first tag and never a payload.
 #[inline]
 pub(super) fn value_at(buf: &[u8], span: Span) -> Option<&[u8]> {
     (span.0 > 0).then(|| &buf[span.0 as usize..span.1 as usize])
 }
 
-/// The bytes of `others` in the order of their numbers. Records with the same number keep
-/// their order, since it is that of a repeated field's elements.
+/// Returns the bytes of `others`, sorted by field number. The sort is stable, to keep the order of
+/// a repeated field's elements.
 #[inline]
 fn ordered(message: &Bytes, mut others: Vec<Other>) -> Bytes {
     if others.is_empty() {

@@ -1,4 +1,5 @@
-//! What a scan finds out about a message.
+//! The results of scanning a call's message. A *piece* is a scanned message that may be merged: the
+//! merge builds a batch from pieces, and the split uses them to divide the reply.
 
 use std::sync::Arc;
 
@@ -9,12 +10,12 @@ use crate::wire::{
     plan::{Learned, LearnedSize},
 };
 
-/// What a scan says of a valid message.
+/// The result of scanning a valid message.
 #[derive(Clone, Debug)]
 pub enum Scan {
-    /// It may share a batch with others of its partition.
+    /// The message may share a batch with others of its partition.
     Merge(Piece),
-    /// It must be sent by itself: as it came or, if it has the single form, lifted by
+    /// The message must be sent unbatched: unchanged or, if it has the single form, lifted by
     /// [`Plan::lifted`](crate::wire::Plan::lifted).
     Alone(Reason, Form),
 }
@@ -22,31 +23,34 @@ pub enum Scan {
 /// Why a valid message is not merged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Reason {
-    /// It has no entries. Whether that is allowed is for the upstream to judge.
+    /// The message has no entries, or an empty value in place of one. Only the upstream can judge
+    /// whether that is allowed.
     Empty,
-    /// It has a proto2 string that is not UTF-8, which some upstreams take.
+    /// The message has a proto2 string that is not UTF-8, which only some upstreams accept.
     NotUtf8,
-    /// It has a field that the descriptors do not know, or a value that its proto2 enumeration
-    /// does not have.
+    /// The message has a field that the descriptors lack, or a value that its proto2 enum does not
+    /// define.
     UnknownField,
-    /// It has a proto2 group.
+    /// The message has a proto2 group.
     Group,
-    /// It has more top-level fields beside its entries, or more bytes of them, than a partition
-    /// may consist of.
+    /// The fields outside the entries are too many or too large for a partition. Also used if a
+    /// single form repeats the field that holds its entry.
     ManyFields,
-    /// It has two members of one oneof outside its entries. The later one counts, and a
-    /// partition does not say which that is. Or it has both the single form and the list.
+    /// The message sets two members of one oneof outside its entries. The later member wins, but a
+    /// partition does not record which that is. Also used if the message has both the single form
+    /// and the list.
     Oneof,
-    /// A condition of the policy holds.
+    /// The message meets a condition under which the policy forbids batching.
     Condition,
-    /// Two of its entries have the same key, and a batch may have each key only once.
+    /// Two of the message's entries have the same key, and a batch may have each key only once.
     DuplicateKey,
-    /// Its entries differ in a field that must be equal in a batch.
+    /// The message's entries differ in a field that must be equal within a batch. Also used if its
+    /// columns or tensors disagree on the number of rows.
     MixedDiscriminator,
 }
 
 impl Reason {
-    /// The reason as a metric label.
+    /// Returns the reason as a metric label.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -70,13 +74,13 @@ pub enum Form {
     Batch,
     /// One entry, whose fields are at the top level of the message.
     Single,
-    /// One entry, which is the message as a whole.
+    /// One entry, which is the whole message.
     Whole,
     /// One entry, made of some of the message's fields. Unlike `Single`, it is lifted only in a batch.
     Fields,
-    /// One entry of another method, which is the value of one of the message's fields.
+    /// One entry of another method, which is the value of one field of the message.
     Value,
-    /// Any number of entries in a list that lies in another message.
+    /// Any number of entries, in a list inside a nested message.
     Nested,
 }
 
@@ -85,85 +89,86 @@ pub enum Form {
 pub struct Piece {
     pub(crate) message: Bytes,
     pub(crate) partition: Bytes,
-    /// Where in the partition the fields begin that are written to a batch.
+    /// The offset in `partition` of the shared fields, which are written to a batch.
     pub(crate) shared_at: u32,
     pub(crate) merged_len: usize,
-    /// Length of the entry that is made of the message's fields; 0 for the other forms.
+    /// The length of the entry that is lifted from the message's fields; 0 if nothing is lifted.
     pub(crate) lifted_len: u32,
     pub(crate) entries: u32,
     pub(crate) form: Form,
     pub(crate) keys: Keys,
-    /// The hashes that must not occur twice in a batch, if they are not just `keys`.
+    /// The hashes that must not occur twice in a batch, if `keys` alone does not cover them.
     pub(crate) apart: Option<Box<Keys>>,
     pub(crate) learned: Arc<Learned>,
 }
 
-// Every call moves its piece many times, and a larger one would be moved by calls of memcpy.
+// Every call moves its piece many times, and a larger piece would be moved by calling memcpy.
 const _: () = assert!(size_of::<Piece>() <= 128);
 
 impl Piece {
-    /// The message as it came.
+    /// Returns the message as the caller sent it.
     #[must_use]
     pub fn message(&self) -> &Bytes {
         &self.message
     }
 
-    /// The values of the plan's discriminators, then the top-level fields other than entries,
-    /// in the order of their numbers. Whether a field is present counts too. Only pieces whose
-    /// partitions are equal may be merged.
+    /// Returns the bytes of the partition: the values of the plan's discriminators, and then the
+    /// fields outside the entries, in order of their numbers. An absent field differs from one that
+    /// is present with its default. Only pieces with equal partitions may be merged.
     #[must_use]
     pub fn partition(&self) -> &Bytes {
         &self.partition
     }
 
-    /// How many bytes this piece adds to a merged message. The bytes of the partition come on
-    /// top, once for all pieces.
+    /// Returns how many bytes this piece adds to a merged message. That excludes the partition's
+    /// fields, which are written once for all pieces.
     #[must_use]
     pub fn merged_len(&self) -> usize {
         self.merged_len
     }
 
-    /// The top-level fields other than entries, which are written once for all pieces.
+    /// Returns the fields outside the entries, which are written once for all pieces.
     pub(crate) fn shared(&self) -> &[u8] {
         &self.partition[self.shared_at as usize..]
     }
 
-    /// The hashes of its entries' keys, in order (see [`key_hash`](crate::wire::key_hash)). Empty if
-    /// the plan notes none.
+    /// Returns the hashes of the entries' keys, in order (see [`key_hash`](crate::wire::key_hash)).
+    /// The slice is empty if the plan notes no keys.
     #[must_use]
     pub fn key_hashes(&self) -> &[u64] {
         self.keys.as_slice()
     }
 
-    /// The hashes of the keys that no other entry of its batch may have, if its parts are found
-    /// by key.
+    /// Returns the hashes of the keys that no other entry of the batch may have, because parts are
+    /// matched by key. If this is `None`, the plan may still require distinct `key_hashes`.
     #[doc(hidden)]
     #[must_use]
     pub fn match_keys(&self) -> Option<&[u64]> {
         self.apart.as_deref().map(Keys::as_slice)
     }
 
-    /// What is known of the size that its method's batches may have.
+    /// Returns the bound on batch size that was learned from the method's replies, or `None` if
+    /// those replies have no parts.
     #[doc(hidden)]
     #[must_use]
     pub fn learned_size(&self) -> Option<&LearnedSize> {
         self.learned.size.as_ref()
     }
 
-    /// What replies have shown of its method.
+    /// Returns the state that has been learned from the method's replies.
     #[doc(hidden)]
     #[must_use]
     pub fn learned(&self) -> &Arc<Learned> {
         &self.learned
     }
 
-    /// How many entries it holds; at least one.
+    /// Returns the number of entries, which is at least one.
     #[must_use]
     pub fn entries(&self) -> u32 {
         self.entries
     }
 
-    /// The form in which it came.
+    /// Returns the form in which the message holds its entries.
     #[must_use]
     pub fn form(&self) -> Form {
         self.form

@@ -1,9 +1,13 @@
-//! Joins requests whose rows lie in parallel columns or in tensors.
+//! Merges requests whose rows lie in parallel columns or in tensors. `reply/rows.rs` uses the same
+//! tree to split their replies.
 //!
-//! A [`Table`] says which fields hold rows, and which count them. A message is read into a tree
-//! of [`Node`]s. Everything in the tree but the rows is its skeleton, which is the call's
-//! partition: calls share a batch only if their names, types and other dimensions are equal. A
-//! message whose sizes disagree with its count has no tree, and shares no batch.
+//! A [`Table`] says which fields hold rows, and which count them. A message is read into a tree of
+//! [`Node`]s. The tree without its rows is the *skeleton*, and serves as the call's partition:
+//! calls share a batch only if their names, types and other dimensions are equal. For example,
+//! tensors of the shapes `[2, 8]` and `[3, 8]` merge into one of `[5, 8]`, but `[2, 8]` and
+//! `[2, 4]` do not merge.
+//!
+//! A message whose sizes disagree with its row count has no tree, and is sent unbatched.
 
 pub(crate) mod read;
 
@@ -18,7 +22,7 @@ use crate::wire::{
 };
 
 impl Element {
-    /// How many values `encoded` has.
+    /// Returns the number of values in `encoded`, or `None` if this encoding cannot be counted.
     fn count(self, encoded: &[u8]) -> Option<usize> {
         match self {
             Self::Fixed(size) => encoded.len().checked_div(size),
@@ -29,7 +33,8 @@ impl Element {
         }
     }
 
-    /// Where the first `count` values of `encoded` end; `None` if it has fewer.
+    /// Returns the offset at which the first `count` values of `encoded` end, or `None` if it has
+    /// fewer.
     pub(crate) fn end_of(self, encoded: &[u8], count: usize) -> Option<usize> {
         let end = match self {
             _ if count == 0 => 0,
@@ -49,23 +54,23 @@ impl Element {
     }
 }
 
-/// One field of a message that has rows.
+/// One field of a message that has rows. A variant's `u32` is the field number.
 #[derive(Clone, Debug)]
 pub(crate) enum Node<'a> {
     /// A whole record that does not depend on the rows.
     Same(&'a [u8]),
-    /// The whole record of a map's entry, which does not depend on the rows. Map entries may come
-    /// in any order.
+    /// The whole record of a map entry that does not depend on the rows. Map entries may be in any
+    /// order.
     MapEntry(&'a [u8]),
     CallId(u32, &'a [u8]),
     Count(u32),
     Largest(u32, usize),
-    /// The dimensions after the first.
+    /// A tensor's dimensions after the first, which is the number of rows.
     Shape(u32, Vec<usize>),
     Values {
         number: u32,
         element: Element,
-        /// Values in one row.
+        /// The number of values in one row.
         width: usize,
         encoded: Cow<'a, [u8]>,
     },
@@ -74,8 +79,8 @@ pub(crate) enum Node<'a> {
 }
 
 impl Table {
-    /// The number of rows and the skeleton of a request, unless its sizes disagree, or it has
-    /// `max_parts` fields and dimensions or more.
+    /// Returns the number of rows and the skeleton of `request`. Fails if its sizes disagree, or if
+    /// it has at least `max_parts` fields and dimensions.
     pub(super) fn measure(&self, request: &[u8], max_parts: usize) -> Result<(u32, Bytes), Reason> {
         let (rows, tree) = read::bounded_tree(&self.request, request, None, max_parts)?;
         let rows = u32::try_from(rows).map_err(|_| Reason::MixedDiscriminator)?;
@@ -84,7 +89,7 @@ impl Table {
         Ok((rows, partition.into()))
     }
 
-    /// One request with the rows of all `pieces`, which have one skeleton.
+    /// Returns one request with the rows of all `pieces`, which must have the same skeleton.
     pub(super) fn join(&self, pieces: &[&Piece]) -> Vec<u8> {
         if let [piece] = pieces {
             return piece.message.to_vec();
@@ -107,7 +112,8 @@ pub(crate) fn rows_of(pieces: &[&Piece]) -> usize {
     pieces.iter().map(|piece| piece.entries as usize).sum()
 }
 
-/// Writes bytes that are equal for two trees exactly if they differ in nothing but their rows.
+/// Writes the skeleton of `tree`. Two trees yield equal bytes exactly if they differ only in their
+/// rows and call ids.
 fn skeleton(tree: &[Node<'_>], out: &mut Vec<u8>) {
     let mut maps = Vec::new();
     for node in tree {
@@ -135,7 +141,7 @@ fn skeleton(tree: &[Node<'_>], out: &mut Vec<u8>) {
             }
         }
     }
-    // Stable, since the later of two entries with one key counts.
+    // The sort must be stable, because the later of two entries with the same key wins.
     maps.sort_by_key(|record| map_key(record));
     for record in maps {
         out.put_u8(0);
@@ -144,7 +150,7 @@ fn skeleton(tree: &[Node<'_>], out: &mut Vec<u8>) {
     out.put_u8(5);
 }
 
-/// The number of a map, and the key of this entry of it.
+/// Returns the field number and the key of the map entry in `record`.
 fn map_key(record: &[u8]) -> Option<(u32, &[u8])> {
     let outer = records(record).next()?.ok()?;
     let entry = outer.payload(record);
@@ -152,9 +158,10 @@ fn map_key(record: &[u8]) -> Option<(u32, &[u8])> {
     Some((outer.number, key.map_or(&[], |key| key.payload(entry))))
 }
 
-/// Writes the first of `trees` with the values of all of them, which have `rows` together.
+/// Writes one message with the structure of the first of `trees`, and the values of all of them.
+/// `rows` is their total number of rows.
 pub(crate) fn write(trees: &[&[Node<'_>]], rows: usize, out: &mut Vec<u8>) {
-    // The nodes that the skeleton has in order are at the same places in all trees.
+    // Equal skeletons put every node at the same position in all trees, except for map entries.
     let is_ordered = |node: &&Node<'_>| !matches!(node, Node::MapEntry(_));
     let mut others: Vec<_> = trees.iter().map(|t| t.iter().filter(is_ordered)).collect();
     for node in trees[0] {

@@ -1,14 +1,15 @@
-//! One pass over a call's message: may it share a batch, and with whom?
+//! Scans a call's message in one pass, to decide whether it may share a batch and to find its
+//! partition.
 //!
-//! This is where a call is validated. Whatever could make an upstream refuse or misread a
-//! whole batch is found here and reported to its sender alone: bytes that do not parse at any
-//! depth, wrong wire types, strings that are not UTF-8, required fields that are empty,
-//! over-long keys, both forms at once. What is valid but not understood (an unknown field, a
-//! group), or accepted by some upstreams only (no entries), goes alone, since nobody can say
-//! what merging it would mean.
+//! The scan also validates the call. Anything that could make an upstream reject or misread a whole
+//! batch is reported as an error to its sender only: bytes that do not parse at any depth, wrong
+//! wire types, strings that are not UTF-8, empty required fields, over-long keys, and both forms at
+//! once. A call is sent unbatched if the effect of merging it is unknown. That covers valid content
+//! that ferry does not understand (an unknown field, a group), and content that only some upstreams
+//! accept (no entries).
 //!
-//! A [`Piece`] refers to the caller's own bytes. Only its partition may be a copy: if the
-//! other top-level fields are scattered, or the plan has discriminators.
+//! A [`Piece`] refers to the caller's own bytes. Only its partition may be a copy, for example if
+//! the fields outside the entries are scattered, or if the plan has discriminators.
 
 mod equal;
 mod forms;
@@ -29,53 +30,55 @@ use crate::wire::{
     },
 };
 
-/// The length in a gRPC frame has 32 bits.
+/// The largest message, since the length in a gRPC frame has 32 bits.
 const MAX_MESSAGE: usize = u32::MAX as usize;
-/// Most records outside the batched field that a mergeable message may have. Real requests
-/// have a handful, and each costs the scan memory.
+/// The most records outside the batched field that a mergeable message may have. Real requests have
+/// a handful, and the scan needs memory for each.
 const MAX_OTHERS: usize = 64;
-/// Most bytes of a mergeable message's partition. The one task that forms the batches of all
-/// callers hashes it several times, and a few kilobytes may decode to megabytes of it.
+/// The most bytes in a mergeable message's partition. The single task that forms all callers'
+/// batches hashes each partition several times, and a few compressed kilobytes may expand to
+/// megabytes.
 const MAX_PARTITION: usize = 16 << 10;
 
-/// What one pass gathers.
+/// The state that a scan accumulates.
 #[derive(Default)]
 struct Tally {
     alone: Option<Reason>,
     entries: u32,
     batched_len: usize,
-    /// Length of the single form's fields once they are renumbered.
+    /// The length of the single form's fields after renumbering.
     lifted_len: usize,
     lifted: Lifted,
     others: Vec<Other>,
-    /// Which required or expected fields have been met outside the entries.
+    /// A bit for each required or expected field that has been seen outside the entries.
     held: u64,
-    /// The values of the current entry that the plan wants remembered.
+    /// The current entry's values of the key fields and discriminators.
     slots: [Span; SLOTS],
-    /// The values of the first entry that the plan wants remembered.
+    /// The first entry's `slots`, with which the discriminators of later entries are compared.
     first: [Span; SLOTS],
     keys: Keys,
 }
 
 impl Tally {
+    /// Marks the call as unbatched. The first reason is kept.
     #[inline]
     fn alone(&mut self, reason: Reason) {
         self.alone = self.alone.or(Some(reason));
     }
 }
 
-/// Whether any field of the single form was met, and which required ones.
+/// Whether the scan has seen any field of the single form, and which of the required ones.
 #[derive(Default)]
 struct Lifted {
     any: bool,
-    /// How many of the entries came in a field of the single form.
+    /// The number of entries that were given whole in a field of the single form.
     elements: u32,
     held: u64,
 }
 
 impl Plan {
-    /// Reads `message` once. `Ok` means that it is valid, and can harm no batch that it joins.
-    /// `Err` is for its sender alone.
+    /// Validates `message`, and decides whether it may be merged. `Ok` means that the message is
+    /// valid, and cannot harm a batch that it joins. An error concerns only its sender.
     ///
     /// # Errors
     /// If the bytes are not a message of the request's type, or hold a value that the plan
@@ -84,7 +87,8 @@ impl Plan {
         self.scan_with(message, self.of_program.get_or_init(|| Learned::new(self)))
     }
 
-    /// Like `scan`, using what has been `learned` of the method. The reply to the piece adds to that.
+    /// Scans `message` like `scan`, with the method's own `learned` state. The piece keeps that
+    /// state, so that splitting its reply can update it.
     ///
     /// # Errors
     /// If the bytes are not a message of the request's type, or hold a value that the plan refuses.
@@ -135,7 +139,7 @@ impl Plan {
         }
         let (entries, merged_len) = match form {
             Form::Batch | Form::Nested => (tally.entries, tally.batched_len),
-            // A number has no length.
+            // A numeric entry has no length prefix.
             Form::Single | Form::Fields | Form::Value if self.rules.entry_numbers.is_some() => {
                 (1, self.entry_len(tally.lifted_len) - 1)
             }
@@ -166,7 +170,7 @@ impl Plan {
         })
     }
 
-    /// Reads a request that holds entries, or has the single form.
+    /// Scans a request that has a top-level list of entries, or the single form.
     #[inline]
     fn top(&self, buf: &[u8], tally: &mut Tally) -> Result<Form, Refusal> {
         let mut at = 0;
@@ -189,10 +193,10 @@ impl Plan {
         Ok(form)
     }
 
-    /// Reads a request that is an entry as a whole.
+    /// Scans a request that is one entry as a whole.
     #[inline]
     fn whole(&self, buf: &[u8], tally: &mut Tally) -> Result<Form, Refusal> {
-        // Depth 2, since that is how deep it will lie in the other method's request.
+        // Start at depth 2, where the message will lie in the other method's request.
         self.message(self.entry, buf, 0, buf.len(), 2, tally)?;
         self.end_entry(buf, tally);
         Ok(Form::Whole)
@@ -231,7 +235,8 @@ impl Plan {
                 let known = &self.messages[self.request].fields[*index];
                 self.value(known, &known.field.name, buf, read, 1, tally)?;
                 tally.held = hold(tally.held, known, read, buf);
-                // Not asked again once the call goes alone: each answer takes a walk.
+                // `contends` walks all earlier fields, so skip it once the call is unbatched
+                // anyway.
                 let may_merge = tally.alone.is_none();
                 if may_merge && known.field.choice.is_some() && self.contends(0, known, tally) {
                     tally.alone(Reason::Oneof);
@@ -260,8 +265,8 @@ impl Plan {
         Ok(())
     }
 
-    /// Evaluates what was remembered of an entry: its key, and the values that must be equal
-    /// in a batch.
+    /// Finishes an entry: records the hash of its key, and compares its discriminators with the
+    /// first entry's.
     #[inline]
     fn end_entry(&self, buf: &[u8], tally: &mut Tally) {
         if !self.remembers {
@@ -282,7 +287,7 @@ impl Plan {
         }
     }
 
-    /// Checks the message of type `index` that lies at `at..end`.
+    /// Checks the message at `at..end` of `buf`, whose type is `self.messages[index]`.
     fn message(
         &self,
         index: usize,
@@ -319,7 +324,7 @@ impl Plan {
         }
     }
 
-    /// Checks one value of a known field; `depth` is that of a message inside it.
+    /// Checks one value of a known field. `depth` is the value's nesting depth, if it is a message.
     #[inline]
     fn value(
         &self,
@@ -355,7 +360,7 @@ impl Plan {
             _ => {}
         }
         if mark.slot > 0 {
-            // No offset is cut off, since the length of a frame has 32 bits.
+            // The offsets fit, since the length of a frame has 32 bits.
             tally.slots[usize::from(mark.slot) - 1] = (read.payload as u32, read.end as u32);
         }
         match field.kind {
@@ -407,7 +412,8 @@ impl Plan {
         Ok(())
     }
 
-    /// Which form the message has, once it has been read to its end.
+    /// Returns the form of a fully scanned message, and checks the required fields of a single
+    /// form.
     #[inline]
     fn form(&self, tally: &mut Tally) -> Result<Form, Refusal> {
         if tally.entries > 0 {
@@ -418,8 +424,8 @@ impl Plan {
             };
         }
         let entry = &self.messages[self.entry];
-        // A message without any field may be a single form whose fields all have their
-        // defaults.
+        // Check the required fields even if no field was seen: the message may be a single form
+        // whose fields all have their defaults.
         if self.lift().is_some()
             && let Some(field) = entry.missing(tally.lifted.held)
         {
@@ -435,13 +441,13 @@ impl Plan {
         Ok(Form::Single)
     }
 
-    /// Bytes that an entry of `len` bytes takes in a merged message.
+    /// Returns the size in a merged message of an entry of `len` bytes, with its tag and length.
     #[inline]
     fn entry_len(&self, len: usize) -> usize {
         varint_len(u64::from(self.batched) << 3) + varint_len(len as u64) + len
     }
 
-    /// Bytes that a whole request of `len` bytes takes in a merged message.
+    /// Returns the size in a merged message of a whole request of `len` bytes, wrapped as an entry.
     #[inline]
     fn wrapped_len(&self, len: usize) -> usize {
         self.entry_len(self.wrapped_entry_len(len))
@@ -456,7 +462,8 @@ impl Plan {
     }
 }
 
-/// Brings `held` up to date with `read`, a record of `known`.
+/// Returns the bits `held`, updated for `read`, a record of the field `known`. The bits say which
+/// required or expected fields are present, and which have a value other than the default.
 #[inline]
 fn hold(held: u64, known: &KnownField, read: &Record, buf: &[u8]) -> u64 {
     let field = &known.field;
@@ -464,7 +471,7 @@ fn hold(held: u64, known: &KnownField, read: &Record, buf: &[u8]) -> u64 {
     if known.filled == 0 {
         return held;
     }
-    // If a scalar occurs twice, the last one counts, as for any decoder.
+    // If a scalar occurs twice, the last value wins, as in any decoder.
     let default = match field.kind {
         Kind::Varint32 => read.varint(buf) as u32 == 0,
         _ => read.is_default(buf),

@@ -1,10 +1,10 @@
-//! Decides which Raft group an entry belongs to: the number of its key, modulo the number of
-//! groups.
+//! Decides which Raft group an entry belongs to: the hash of its key, modulo the number of groups.
+//! The proxy's sharding layer and the store both use this.
 //!
-//! Data lies where this puts it, so it never changes. Which fields make the key is fixed by
-//! the services of the groups, not by the policy, since one method must find what another has
-//! written. So the key is found by a second walk over the message, and only if there are
-//! several groups: a lone group costs nothing.
+//! The mapping must never change, because stored data is placed by it. The groups' services, and
+//! not the policy, fix which fields form the key, since one method must find what another has
+//! written. The key is therefore found by a second pass over the message, which is skipped if there
+//! is only one group.
 
 use std::{num::NonZeroU32, sync::Arc};
 
@@ -16,25 +16,25 @@ use crate::wire::{
     plan::{Plan, Role},
 };
 
-/// The group, from 0, that entries with this key belong to.
+/// Returns the zero-based index of the group that holds the entries with this `key`.
 #[must_use]
 pub fn group_of<'a>(key: impl IntoIterator<Item = &'a [u8]>, groups: NonZeroU32) -> u32 {
-    // The remainder of a division by a u32 fits into one.
+    // The remainder of a division by a u32 fits into a u32.
     (key_hash(key) % u64::from(groups.get())) as u32
 }
 
-/// Where the entries of a piece belong.
+/// The groups to which the entries of a piece belong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Placement {
-    /// All to this group.
+    /// All entries belong to this group.
     One(u32),
-    /// Not all to the same one; see [`Plan::by_group`].
+    /// The entries belong to different groups; see [`Plan::by_group`].
     Several,
 }
 
 impl Plan {
-    /// Where the entries of `piece` belong. `key` lists the entry's fields that decide it,
-    /// which must all be strings or bytes.
+    /// Returns where the entries of `piece` belong. `key` lists the numbers of the entry's key
+    /// fields, which must all be strings or bytes.
     #[must_use]
     pub fn place(&self, piece: &Piece, key: &[u32], groups: NonZeroU32) -> Placement {
         if groups == NonZeroU32::MIN {
@@ -51,8 +51,8 @@ impl Plan {
         }
     }
 
-    /// Splits a piece of the batch form into one for each group that any of its entries
-    /// belongs to, in the order of the groups. Within a group, the entries keep their order.
+    /// Splits a batch-form `piece` into one piece for each group that has any of its entries, in
+    /// the order of the groups. Within a group, the entries keep their order.
     #[must_use]
     pub fn by_group(&self, piece: &Piece, key: &[u32], groups: NonZeroU32) -> Vec<(u32, Piece)> {
         let mut parts = vec![(0_u32, BytesMut::new(), Keys::default()); groups.get() as usize];
@@ -86,7 +86,7 @@ impl Plan {
             .collect()
     }
 
-    /// Each entry of the batch form with its group.
+    /// Returns each entry of a batch-form `message`, with its group.
     fn placed(
         &self,
         message: &Bytes,
@@ -99,7 +99,7 @@ impl Plan {
             .map(move |record| {
                 let entry = record.payload(message);
                 let fields = key.iter().map(|&number| {
-                    // If a field occurs twice, the last one counts, as for any decoder.
+                    // If a field occurs twice, the last value wins, as in any decoder.
                     let found = records(entry).flatten().filter(|r| r.number == number);
                     found.last().map_or(&[][..], |found| found.payload(entry))
                 });
@@ -107,7 +107,7 @@ impl Plan {
             })
     }
 
-    /// The group of a message that is a single entry.
+    /// Returns the group of a piece that is a single entry.
     fn place_lone(&self, piece: &Piece, key: &[u32], groups: NonZeroU32) -> u32 {
         let message = &piece.message[..];
         let becomes = |record: &Record| match (piece.form, self.top.at(record.number)) {

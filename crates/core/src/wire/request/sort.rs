@@ -1,6 +1,8 @@
-//! The order of a sorted batch.
+//! Computes the key by which the calls of a batch are sorted, so that concurrent batches lock the
+//! upstream's records in the same order.
 //!
-//! It must never change: while a fleet is upgraded, two orders would deadlock with each other.
+//! The order must never change. During an upgrade of a fleet, batches in two different orders could
+//! deadlock with each other.
 
 use super::Piece;
 use crate::wire::{
@@ -9,7 +11,8 @@ use crate::wire::{
 };
 
 impl Plan {
-    /// What the first entry of `piece` is sorted by, field by field; `None` if the method does not sort.
+    /// Returns the sort key of the first entry of `piece`, with one byte string for each field.
+    /// Returns `None` if the method does not sort.
     #[doc(hidden)]
     #[must_use]
     pub fn sort_key(&self, piece: &Piece) -> Option<Vec<Vec<u8>>> {
@@ -26,10 +29,11 @@ impl Plan {
     }
 }
 
-/// Strings and bytes compare bytewise, and numbers as signed integers. An absent value is its default.
+/// Appends the values of `fields` in `message` to `key`. Strings and bytes compare bytewise, and
+/// numbers as signed integers. An absent value compares as its default.
 fn append(fields: &[Path], message: &[u8], key: &mut Vec<Vec<u8>>) {
     for field in fields {
-        // The scan has found the entry well-formed.
+        // The scan has already validated the entry.
         let value = || field.find(message).ok().flatten().unwrap_or_default();
         match &field.value {
             ValueType::Text | ValueType::Bytes => key.push(value().into_owned()),

@@ -1,4 +1,5 @@
-//! Reads a message into a tree of rows, and checks that all of its sizes agree.
+//! Reads a request or reply with rows into a tree of [`Node`]s, and checks that all its sizes
+//! agree. Both merging and splitting rows start from that tree.
 
 use std::borrow::Cow;
 
@@ -8,8 +9,8 @@ use crate::wire::{
     plan::table::{Element, Layout, Role},
 };
 
-/// The number of rows and the tree of `message`; `None` if its sizes disagree with each other, or
-/// with the number of `rows` that it must have.
+/// Returns the number of rows and the tree of `message`. Returns `None` if it has no rows, or if
+/// its sizes disagree with each other or with the expected number of `rows`.
 pub(crate) fn tree<'a>(
     layout: &Layout,
     message: &'a [u8],
@@ -18,8 +19,8 @@ pub(crate) fn tree<'a>(
     bounded_tree(layout, message, rows, usize::MAX).ok()
 }
 
-/// Like `tree`, but stops at `max_parts` fields and dimensions, which take far more memory in the
-/// tree than on the wire. A list of values is one part.
+/// Reads `message` like `tree`, but gives up once it reaches `max_parts` fields and dimensions.
+/// Those take far more memory in the tree than on the wire. A list of values counts as one field.
 pub(super) fn bounded_tree<'a>(
     layout: &Layout,
     message: &'a [u8],
@@ -51,11 +52,11 @@ fn has_count(layout: &Layout) -> bool {
     })
 }
 
-/// What the fields around a column say of it.
+/// The properties of a column that the fields around it declare.
 #[derive(Clone, Copy, Default)]
 struct Scope {
     width: Option<usize>,
-    /// How many rows have values, if not all do.
+    /// The number of rows that have values, if validity flags say so.
     valid: Option<usize>,
     /// How raw contents are encoded.
     raw: Option<Element>,
@@ -64,21 +65,23 @@ struct Scope {
 struct Reader {
     parts_left: usize,
     rows: Option<usize>,
-    /// No field has the number of rows, so the first column shows it.
+    /// Whether the number of rows must be derived from the first column, because no field states
+    /// it.
     counts_values: bool,
-    /// How many fields of values have been read.
+    /// The number of value fields read so far.
     filled: usize,
-    /// The tensors that have no values of their own, and need raw contents.
+    /// The tensors that have no values of their own, and so need raw contents.
     unfilled: Vec<Scope>,
 }
 
 impl Reader {
+    /// Takes `parts` from the budget of fields and dimensions. Returns `None` once it is used up.
     fn spend(&mut self, parts: usize) -> Option<()> {
         self.parts_left = self.parts_left.saturating_sub(parts);
         (self.parts_left > 0).then_some(())
     }
 
-    /// The records of `message`, with only the first of each list.
+    /// Returns the records of `message`. A list of values is represented by its first record only.
     fn fields(&mut self, layout: &Layout, message: &[u8]) -> Option<Vec<Record>> {
         let (mut fields, mut lists) = (Vec::new(), Vec::new());
         for record in records(message) {
@@ -106,7 +109,7 @@ impl Reader {
         let mut fields = self.fields(layout, message)?;
         let is_map = |(_, role): &&(u32, Role)| matches!(role, Role::Columns(it) if it.contains(&(1, Role::Key)));
         for (number, _) in layout.iter().filter(is_map) {
-            // Clients write a map in any order.
+            // Sort a map of columns by key, because clients write maps in any order.
             fields.sort_by_key(|it| {
                 (it.number == *number).then(|| super::map_key(&message[it.start..it.end]))
             });
@@ -166,7 +169,7 @@ impl Reader {
                 Role::Unknown | Role::CallId | Role::Message(_) | Role::Columns(_) => return None,
             });
         }
-        // A column whose rows are all null has an empty list, which is not on the wire.
+        // If all rows of a column are null, its list is empty and so is absent on the wire.
         if let ([(number, Role::Values { element, is_wide })], true, Some(0)) =
             (&layout[..], tree.is_empty(), scope.valid)
         {
@@ -176,7 +179,8 @@ impl Reader {
         Some((tree, scope))
     }
 
-    /// Reads one column or tensor, which must have values for its rows.
+    /// Reads one column or tensor. Unless all its rows are null, it must have values, either of its
+    /// own or in the raw contents.
     fn column<'a>(
         &mut self,
         layout: &Layout,
@@ -189,7 +193,7 @@ impl Reader {
             0 if scope.valid == Some(0) => {}
             0 => self.unfilled.push(scope),
             1 => {}
-            // Lists side by side in the column, such as values and their statuses.
+            // Several parallel lists in one column, such as values and their statuses.
             lists
                 if lists
                     == tree
@@ -202,7 +206,8 @@ impl Reader {
         Some(tree)
     }
 
-    /// Reads the fields of a message that give the sizes of its others.
+    /// Returns `scope`, updated from the fields of `message` that declare the sizes and types of
+    /// the other fields.
     fn scope(
         &mut self,
         layout: &Layout,
@@ -224,7 +229,8 @@ impl Reader {
                 Role::Width => scope.width = Some(size()?),
                 Role::Datatype => scope.raw = raw_element(record.payload(message)),
                 Role::Valid => {
-                    // A column may have its flags at two levels, of which a server reads one.
+                    // A column may have validity flags at two levels, of which a server reads only
+                    // one. Both must give the same count.
                     let valid = varints(&list()?)
                         .try_fold(0, |valid, flag| Some(valid + usize::from(flag? != 0)))?;
                     (*scope.valid.get_or_insert(valid) == valid).then_some(())?;
@@ -246,11 +252,12 @@ impl Reader {
         Some(scope)
     }
 
+    /// Records the number of `rows`. Returns `None` if it contradicts an earlier number.
     fn agree(&mut self, rows: usize) -> Option<()> {
         (*self.rows.get_or_insert(rows) == rows).then_some(())
     }
 
-    /// Adds the raw contents, which stand for the values of all tensors or of none.
+    /// Adds the raw contents to `tree`. They must supply the values of either all tensors or none.
     fn raw<'a>(&self, layout: &Layout, message: &'a [u8], tree: &mut Vec<Node<'a>>) -> Option<()> {
         let is_raw = |record: &Record| layout.contains(&(record.number, Role::Raw));
         let raw: Vec<_> = records(message).flatten().filter(is_raw).collect();
@@ -272,7 +279,8 @@ impl Reader {
     }
 }
 
-/// A node of values, if `encoded` has `width` of them for each of `rows`.
+/// Returns a node of values, or `None` unless `encoded` has exactly `width` values for each of
+/// `rows`.
 fn values(
     number: u32,
     element: Element,
@@ -293,7 +301,8 @@ fn values(
     })
 }
 
-/// The values of the field `number`, one after the other: packed, if they are numbers.
+/// Returns the concatenated values of the field `number`, with numbers in packed form. Returns
+/// `None` if the field is absent or wrongly encoded.
 fn list<'a>(message: &'a [u8], number: u32, element: Element) -> Option<Cow<'a, [u8]>> {
     let mut all: Option<Cow<'a, [u8]>> = None;
     for record in records(message)
@@ -302,7 +311,7 @@ fn list<'a>(message: &'a [u8], number: u32, element: Element) -> Option<Cow<'a, 
     {
         let more = match (element, record.wire) {
             (Element::Record, WireType::Len) => &message[record.start..record.end],
-            // A later field of bytes would replace the earlier one.
+            // A second record of a `bytes` field would replace the first, not extend it.
             (Element::Bits(_) | Element::Prefixed, _) if all.is_some() => return None,
             (_, WireType::Len)
             | (Element::Varint, WireType::Varint)
@@ -322,13 +331,13 @@ fn numbers(packed: &[u8]) -> Option<Vec<usize>> {
     varints(packed).collect()
 }
 
-/// The numbers in `packed`, with `None` for a malformed one.
+/// Returns the numbers in `packed`, with `None` for a malformed one.
 fn varints(packed: &[u8]) -> impl Iterator<Item = Option<usize>> {
     let number = |element| usize::try_from(varint(element, 0, 0).ok()?.0).ok();
     packed.split_inclusive(|byte| *byte < 0x80).map(number)
 }
 
-/// How raw contents of a datatype are encoded, by KServe's "Tensor Data Types".
+/// Returns the encoding of raw contents of `datatype`, as KServe's "Tensor Data Types" defines it.
 fn raw_element(datatype: &[u8]) -> Option<Element> {
     Some(match datatype {
         b"BOOL" | b"UINT8" | b"INT8" => Element::Bits(8),

@@ -1,4 +1,5 @@
-//! Scans a read without a batch form. Its whole request is its partition, and it adds nothing to a batch.
+//! Scans a read that has no batch form, so that only equal requests merge. The whole request is the
+//! partition, and a further call adds no bytes to the batch.
 
 use std::sync::Arc;
 
@@ -14,7 +15,8 @@ impl Plan {
         mut tally: Tally,
         learned: &Arc<Learned>,
     ) -> Result<Scan, ScanError> {
-        // Otherwise the bytes are only compared. If they are invalid, they are so for all of their callers.
+        // Parse the request only if the rule needs one of its fields. Invalid bytes harm no other
+        // caller, since all calls of the batch have the same bytes.
         if self.rules.has_call_id() || !self.alone_if().is_empty() {
             self.whole(message, &mut tally)
                 .map_err(|refusal| *refusal)?;
@@ -39,7 +41,8 @@ impl Plan {
         }))
     }
 
-    /// A message that does not fit its descriptor stays as it is.
+    /// Returns `message` with its maps sorted, so that their order does not separate equal
+    /// requests. A message that does not fit its descriptor is returned unchanged.
     fn with_sorted_maps(&self, message: &Bytes) -> Bytes {
         let mut tally = Tally::default();
         match &self.maps {

@@ -1,8 +1,9 @@
-//! The rarer forms of a request: entries in a list that lies in another message, entries that
-//! are strings or bytes, rows in columns, and requests that share fields with the other method
-//! that is called.
+//! Scans the rarer forms of a request: entries in a nested list, entries that are strings, bytes or
+//! numbers, rows in columns, and requests that share fields with the batch method.
 //!
-//! They are apart from the usual forms, which cost nothing more for them.
+//! This code is kept apart from `scan.rs`, so that it adds no cost to the usual forms.
+//!
+//! A *level* is one of the messages around a nested list. The request itself is level 0.
 
 use std::sync::Arc;
 
@@ -18,22 +19,23 @@ use crate::wire::{
     request::{Form, ID_BYTES, Piece, Scan},
 };
 
-/// How many bits a field's number has. The three above them say at which level the field is.
+/// The number of bits in a field number. The three bits above them hold the field's level.
 const NUMBER_BITS: u32 = 29;
 
-/// The number of a field at `level`, as it stands among a scan's others: they are sorted by
-/// level, then by number. A message around the entries comes first at its own level, as 0.
+/// Combines a field's `level` and `number` into its sort key in `Tally::others`, so that fields
+/// sort by level and then by number. The tag that opens a level uses the number 0, and so sorts
+/// first in that level.
 fn at_level(level: usize, number: u32) -> u32 {
     (level as u32) << NUMBER_BITS | number // there are at most MAX_LEVELS
 }
 
-/// The number of a field, if it is at this `level`.
+/// Returns the field number in the sort key `other`, or `None` if the field is not at `level`.
 fn number_at(level: usize, other: u32) -> Option<u32> {
     (other >> NUMBER_BITS == level as u32).then_some(other & ((1 << NUMBER_BITS) - 1))
 }
 
 impl Plan {
-    /// Reads a request whose entries are rows in columns or tensors.
+    /// Scans a request whose entries are rows in columns or tensors.
     #[inline(never)]
     pub(super) fn rows(
         &self,
@@ -48,7 +50,8 @@ impl Plan {
         if let Some(reason) = tally.alone {
             return alone(reason);
         }
-        // A field or a dimension takes at least one byte of the partition.
+        // Each field or dimension takes at least one byte of the partition, so the bound on bytes
+        // also bounds their number.
         let (entries, partition) = match table.measure(message, MAX_PARTITION) {
             Ok(measured) => measured,
             Err(reason) => return alone(reason),
@@ -70,7 +73,7 @@ impl Plan {
         }))
     }
 
-    /// The metric label for a call that goes alone for `reason`.
+    /// Returns the metric label for a call that is unbatched for `reason`.
     #[doc(hidden)]
     #[must_use]
     pub fn label(&self, reason: Reason) -> &'static str {
@@ -80,17 +83,20 @@ impl Plan {
         }
     }
 
-    /// Adds what a `piece` needs if its caller gets a part of the reply.
+    /// Finishes a `piece` whose caller gets a part of the reply. Reserves room for generated ids,
+    /// and records the keys that must be unique in its batch. A call that repeats such a key is
+    /// unbatched.
     #[inline(never)]
     pub(super) fn with_parts(&self, mut piece: Piece) -> Scan {
         if self.rules.generated_id.is_some() {
             piece.merged_len += ID_BYTES * piece.entries as usize;
         }
-        // Equal reads become one entry, and a read whose part is in doubt is sent again.
+        // A read of one entry needs no unique keys: equal reads become one entry, and a read whose
+        // part is in doubt is resent.
         if self.rules.deduplicates() && piece.entries == 1 {
             return Scan::Merge(piece);
         }
-        // Only the upstream knows how it answers a key that one call has twice.
+        // Only the upstream knows how it answers a call that has the same entry twice.
         if self.rules.deduplicates() && self.entries(&[&piece]).len() < piece.entries as usize {
             return Scan::Alone(Reason::DuplicateKey, piece.form);
         }
@@ -106,7 +112,7 @@ impl Plan {
         Scan::Merge(piece)
     }
 
-    /// Reads a request whose entries are in a list that lies in another message.
+    /// Scans a request whose entries are in a list inside a nested message.
     pub(super) fn nested(&self, buf: &[u8], tally: &mut Tally) -> Result<Form, Refusal> {
         self.level(0, buf, (0, buf.len()), tally)?;
         if tally.entries == 0 {
@@ -115,7 +121,7 @@ impl Plan {
         Ok(Form::Nested)
     }
 
-    /// Reads the message at `level`, which lies at `at..end`.
+    /// Scans the message at `level`, which lies at `at..end` of `buf`.
     fn level(
         &self,
         level: usize,
@@ -145,7 +151,7 @@ impl Plan {
                 self.value(known, &known.field.name, within, &read, depth, tally)
                     .map_err(|refusal| seen_from_request(refusal, path))?;
                 let may_merge = tally.alone.is_none();
-                // It may replace the message that holds the list.
+                // A field in the same oneof as the list's holder may replace that holder.
                 let displaces = || {
                     let holder = message.by_number.at(*inner);
                     holder.is_some_and(|at| message.fields[*at].field.choice == known.field.choice)
@@ -167,8 +173,9 @@ impl Plan {
                 if known.mark.alone {
                     tally.alone(Reason::Condition);
                 }
-                // Only its tag: its length is another in each batch. A message that comes in two
-                // parts is one message.
+                // Only the tag joins the partition, because the length differs in each batch. A
+                // message that is split over several records is still one message, so note its tag
+                // once.
                 let begins = at_level(level + 1, 0);
                 if tally.others.iter().all(|other| other.0 != begins) {
                     note(tally, (begins, read.start, read.value));
@@ -186,7 +193,7 @@ impl Plan {
         }
     }
 
-    /// Checks one record of a list of entries, which lies at this `depth`.
+    /// Checks one record of a list of entries. `depth` is the entries' nesting depth.
     fn one_of_list(
         &self,
         known: &KnownField,
@@ -212,7 +219,7 @@ impl Plan {
         Ok(())
     }
 
-    /// Checks an entry that is no message, or a packed list of such entries.
+    /// Checks an entry that is not a message, or a packed list of such entries.
     #[inline(never)]
     pub(super) fn one_value(
         &self,
@@ -240,11 +247,11 @@ impl Plan {
         Ok(())
     }
 
-    /// Notes the keys of the entries in `read`, each of which is its own key.
+    /// Records the key hashes of the entries in `read`. Each such entry is its own key.
     fn note_values(&self, buf: &[u8], read: &Record, tally: &mut Tally) {
         let wire = self.rules.entry_numbers.unwrap_or(WireType::Len);
         let mut values = Vec::new();
-        // The record has been checked.
+        // The record has already been validated.
         _ = elements_of(read, buf, wire, &mut values);
         for value in values {
             let whole = [(0, value.len() as u32)];
@@ -254,8 +261,8 @@ impl Plan {
         }
     }
 
-    /// Whether another member of the same oneof as `known` is there too. Both are fields of the
-    /// message at `level`.
+    /// Returns whether the scan has seen another member of the oneof of `known`, which is a field
+    /// of the message at `level`.
     #[cold]
     pub(super) fn contends(&self, level: usize, known: &KnownField, tally: &Tally) -> bool {
         let message = self.levels.get(level).map_or(self.request, |l| l.message);
@@ -269,7 +276,7 @@ impl Plan {
         others.any(|other| other != known.field.number && choice(other) == known.field.choice)
     }
 
-    /// Checks a field of the single form that is a whole entry of `list`.
+    /// Checks a field of the single form that holds a whole entry of `list`.
     #[inline(never)]
     pub(super) fn element(
         &self,
@@ -278,7 +285,7 @@ impl Plan {
         read: &Record,
         tally: &mut Tally,
     ) -> Result<(), Refusal> {
-        // Unlike its list, it cannot be packed.
+        // The field is singular, so unlike the list it cannot be packed.
         let wire = self.rules.entry_numbers.unwrap_or(WireType::Len);
         if read.wire != wire {
             return Err(wire_type(self.single_name(&list.field), read.wire, wire));
@@ -286,7 +293,7 @@ impl Plan {
         if tally.lifted.any {
             tally.alone(Reason::ManyFields);
         }
-        // A server may take an empty value for no entry at all.
+        // A server may treat an empty value as no entry at all.
         if read.is_default(buf) {
             tally.alone(Reason::Empty);
         }
@@ -296,7 +303,9 @@ impl Plan {
         self.one_of_list(list, buf, read, 1, tally)
     }
 
-    /// Only the upstream knows what a call with both forms means. It must not bypass the policy's checks.
+    /// Handles a call that has both the single form and the list. Only the upstream knows what that
+    /// means, so the call is sent unbatched if the upstream takes both forms. It is refused
+    /// otherwise, or if sending it would bypass the policy's checks.
     #[cold]
     pub(super) fn both_forms(&self, tally: &mut Tally) -> Result<Form, Refusal> {
         if self.rules.takes_both_forms && self.rules.forwards_unreadable {
@@ -312,8 +321,8 @@ impl Plan {
         }))
     }
 
-    /// The single form's name for `field`, or the entry's if the single form has no such
-    /// field.
+    /// Returns the single form's name for the entry's `field`, or the field's own name if the
+    /// single form lacks it.
     #[cold]
     pub(super) fn single_name<'a>(&'a self, field: &'a Field) -> &'a str {
         self.lift()
@@ -321,8 +330,9 @@ impl Plan {
             .map_or(&field.name, |lifted| &lifted.name)
     }
 
-    /// Does what is left to do for a request whose batch also takes some of its fields, or
-    /// nothing else of it. Returns the form that it has then.
+    /// Finishes the scan of a request for another method, and returns its final form. Either the
+    /// request is a whole entry and shares some fields with the batch, or its entry is made of some
+    /// of its fields.
     #[inline(never)]
     pub(super) fn for_another(&self, form: Form, buf: &[u8], tally: &mut Tally) -> Form {
         match form {
@@ -334,7 +344,7 @@ impl Plan {
                 }
                 Form::Whole
             }
-            // No longer a single form, which would be rewritten even if it went alone.
+            // Return `Fields`, because a `Single` would be lifted even though it is unbatched.
             Form::Single if self.lacks_one_message(buf) => {
                 tally.alone(Reason::Empty);
                 Form::Fields
@@ -350,8 +360,9 @@ impl Plan {
         }
     }
 
-    /// Whether a message that is the whole entry is absent, which an entry cannot be, or comes in
-    /// parts.
+    /// Returns whether the entry is the value of one message field, and `message` does not have
+    /// exactly one record of that field. An entry can be neither absent nor split over several
+    /// records.
     fn lacks_one_message(&self, message: &[u8]) -> bool {
         let Some(Made::Value(_)) = self.wrap.as_ref().and_then(|wrap| wrap.entry) else {
             return false;
@@ -362,11 +373,11 @@ impl Plan {
             && record::records(message).flatten().filter(lifted).count() != 1
     }
 
-    /// The value that is an entry by itself, if entries are made of one field.
+    /// Returns the record whose value is the entry, if the plan makes entries from a single field.
     pub(in crate::wire) fn lone_value(&self, message: &[u8]) -> Option<Record> {
         let made = self.wrap.as_ref()?.entry?;
         let lifted = |read: &Record| matches!(self.top.at(read.number), Some(Role::Lifted { .. }));
-        // If it stands twice, the last one counts, as for any decoder.
+        // If the field occurs twice, the last value wins, as in any decoder.
         match made {
             Made::Message(_) => None,
             Made::Value(_) => record::records(message).flatten().filter(lifted).last(),
@@ -374,7 +385,7 @@ impl Plan {
     }
 }
 
-/// Notes a record that is part of the partition, unless there are too many.
+/// Adds a record to the partition, or marks the call as unbatched if the partition has too many.
 fn note(tally: &mut Tally, other: (u32, usize, usize)) {
     match tally.others.len() < MAX_OTHERS {
         true => tally.others.push(other),
