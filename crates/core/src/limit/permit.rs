@@ -1,9 +1,9 @@
 //! Permits, and the queue of services that wait for one. The `Limit` service in `service.rs` gets a
 //! [`Permit`] from the [`SharedLimiter`] for each batch that it sends.
 //!
-//! A permit counts against the limit from when it is granted until its batch is answered or the
-//! permit is dropped. It belongs to the batch and not to any caller, so a caller that cancels
-//! cannot free a slot that the upstream still occupies.
+//! A permit is held from when it is granted until its batch is answered or the permit is dropped.
+//! It belongs to the batch and not to any caller, so a caller that cancels cannot free a slot that
+//! the upstream still occupies.
 //!
 //! A *waiter* is a service in the queue. A waiter can stop polling without being dropped, for
 //! example after a timeout, so the queue evicts waiters that seem abandoned. A *class* is a kind of

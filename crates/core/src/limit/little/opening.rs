@@ -1,6 +1,9 @@
-//! Computes the default rule's higher limits for full batches and for calls that cannot merge.
-//! Neither gains anything by waiting in ferry, so the limit *opens* for them while the upstream is
-//! not congested. PURE (no clock, IO or async).
+//! Computes the default rule's higher limits for full batches and for calls that cannot merge. PURE
+//! (no clock, IO or async).
+//!
+//! Neither gains anything by waiting in ferry. So for calls that cannot merge, the limit *opens*
+//! while the upstream is not congested: they may exceed it. Full batches may exceed it only if
+//! entries have a cost and the upstream works in parallel.
 
 use super::{FLAT_REPLIES, Little, silence::WITNESSES};
 use crate::limit::{Profile, Rule as _};

@@ -16,8 +16,8 @@ const EARLY_MIN_LEAST: f64 = 0.03;
 /// The first scouts follow single calls only while the latest latency is below this multiple of the
 /// least latency.
 const EARLY_OF_LEAST: f64 = 2.5;
-/// Fraction of the timeout above which a doubled latency would make calls fail, given that a call
-/// may wait for one round trip before its own.
+/// Fraction of the timeout above which calls are expected to fail if their latency doubles, as it
+/// would if a whole fleet sent scouts.
 const DOUBLED_FAILS_OF_TIMEOUT: f64 = 0.26;
 
 impl Little {

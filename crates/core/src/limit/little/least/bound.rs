@@ -41,7 +41,8 @@ pub(in crate::limit::little) enum Correction {
 #[derive(Clone, Copy, Debug)]
 pub(in crate::limit::little) struct Expected {
     pub(in crate::limit::little) least: f64,
-    /// The minimum latency that justifies a rise. Waiting for a quicker reply costs callers little.
+    /// The minimum latency that justifies a rise. Below it, waiting for a reply costs callers
+    /// little.
     pub(in crate::limit::little) slow: f64,
     /// Whether the upstream seems to have one worker. A rise gains nothing there, and the estimate
     /// would only follow jitter and the size of batches.

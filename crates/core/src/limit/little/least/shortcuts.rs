@@ -2,10 +2,10 @@
 //! *shortcuts*, which `LeastLatency` ignores. PURE (no clock, IO or async).
 //!
 //! Such *quick* replies may have skipped the work, as cache hits do, or the upstream may have
-//! become faster. In the second case hardly any slow replies arrive, so the number of quick replies
-//! decides. For example, if the least latency is 100 ms and replies begin to take 5 ms, the eighth
-//! in a row lowers the estimate. If quick replies have overtaken older requests, as cache hits
-//! would, up to 64 are needed.
+//! become faster. In the second case hardly any slow replies arrive, so the number of consecutive
+//! quick replies decides. For example, if many replies have taken 100 ms and they begin to take 5
+//! ms, the eighth quick one in a row lowers the estimate. If quick replies have overtaken older
+//! requests, as cache hits would, up to 64 are needed.
 
 use std::time::{Duration, Instant};
 
@@ -23,9 +23,11 @@ const FIRST_REPLIES: u32 = 8;
 /// Number of consecutive quick replies at which they stop counting as shortcuts.
 const LONG_RUN: u32 = 64;
 /// Minimum number of consecutive quick successes needed to count as the work, while none has
-/// overtaken an older request. Between this and `MAX_SHORT_RUN`, the number equals that of the
-/// replies that have done the work, since the first few may have been slowed by a cold start or a
-/// fleet's queue.
+/// overtaken an older request.
+///
+/// The number needed equals the number of replies that have done the work, clamped between this and
+/// `MAX_SHORT_RUN`. An estimate from few replies is thus easier to refute, since a cold start or a
+/// fleet's queue may have slowed them.
 const MIN_SHORT_RUN: u32 = 2;
 /// Maximum number of consecutive quick successes needed to count as the work, while none has
 /// overtaken an older request.
