@@ -79,8 +79,8 @@ pub trait Load {
     fn set_shortcut_below(&self, _latency: Duration) {}
 }
 
-/// A flag that is set when a call has taken too long to keep its permit. [`Limited`] then releases
-/// the permit, and the call continues without one.
+/// A flag by which the inner service reports that a call hangs. [`Limited`] then releases the
+/// call's permit, and the call continues without one.
 #[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct Hung(Arc<AtomicBool>);

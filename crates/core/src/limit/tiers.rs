@@ -2,7 +2,8 @@
 //! and the scheduler reads the resulting `Sorting`. PURE.
 //!
 //! Each method has its own classes, so its latency and its rejections do not hold up other methods.
-//! A method's classes are its *tiers*, ordered from slowest to quickest.
+//! A method's classes are its *tiers*, ordered from slowest to quickest. This applies only to rules
+//! that provide `Rule::for_other_kinds`; under any other rule, all calls share one class.
 //!
 //! Partitions that wait in the same queue at the upstream have similar latencies. A partition that
 //! is answered far sooner than the others in its tier does not queue behind them at the upstream,

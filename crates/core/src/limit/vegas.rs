@@ -27,7 +27,8 @@ const BETA: f64 = 6.0;
 /// Maximum number of samples between two probes, as a multiple of the limit.
 const PROBE_MULTIPLIER: f64 = 30.0;
 /// 1/φ. Its multiples modulo 1 are evenly spread, so they give jitter without a random number
-/// generator. The jitter is meant to keep sidecars from probing in step.
+/// generator. The jitter is meant to keep sidecars from probing in step, but every process draws
+/// the same sequence.
 const GOLDEN: f64 = 0.618_033_988_749_894_9;
 
 /// The Vegas rule, which keeps a few batches queued at the upstream.

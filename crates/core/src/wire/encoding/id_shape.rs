@@ -129,8 +129,8 @@ impl IdShape {
     /// Returns whether the model fits in an `i64` or a `u64`, and the number `id` overflows that
     /// type.
     fn overflows(&self, id: &[u8]) -> bool {
-        // Accept an id with letters. The model may be the only caller's id without a letter. The
-        // alphabet then includes letters, and hardly any generated id would be a number.
+        // Accept an id with letters. If the model is a number but other callers' ids have letters,
+        // the alphabet includes letters, and hardly any generated id would be a number.
         if id.iter().any(u8::is_ascii_alphabetic) {
             return false;
         }

@@ -34,7 +34,7 @@ pub fn key_hash<'a>(parts: impl IntoIterator<Item = &'a [u8]>) -> u64 {
     })
 }
 
-/// Multiplies `a` by `b`, and XORs the two halves of the 128-bit product.
+/// Multiplies `a ^ SALT` by `b | 1`, and XORs the two halves of the 128-bit product.
 #[inline]
 fn fold(a: u64, b: u64) -> u64 {
     let wide = u128::from(a ^ SALT) * u128::from(b | 1);

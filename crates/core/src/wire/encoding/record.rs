@@ -117,8 +117,8 @@ pub struct Record {
 }
 
 impl Record {
-    /// Returns the value without its tag and length prefix. `message` must be the buffer from which
-    /// the record was read.
+    /// Returns the value without its tag and length prefix. A group's value includes its end tag.
+    /// `message` must be the buffer from which the record was read.
     #[must_use]
     pub fn payload<'a>(&self, message: &'a [u8]) -> &'a [u8] {
         &message[self.payload..self.end]
@@ -131,7 +131,8 @@ impl Record {
         varint(message, self.value, self.start).map_or(0, |(value, _)| value)
     }
 
-    /// Returns whether the value is its type's default: zero, or no bytes.
+    /// Returns whether the value is its type's default: zero, or no bytes. Always false for a
+    /// group, whose payload includes its end tag.
     pub(crate) fn is_default(&self, message: &[u8]) -> bool {
         let payload = self.payload(message);
         match self.wire {

@@ -257,7 +257,7 @@ pub enum PlanError {
     /// The batched field is nested too deeply.
     #[error("the batched field lies in {bound} messages or more: must be in fewer")]
     DeepList {
-        /// The number of enclosing messages must be below this.
+        /// The number of enclosing messages, not counting the request, must be below this.
         bound: usize,
     },
     /// The single form uses a field number that the request uses too.

@@ -17,8 +17,8 @@ use crate::wire::encoding::ValueType;
 /// Batches are sized so that the expected reply is the size limit divided by this. Parts vary in
 /// size, so a reply needs headroom.
 const HEADROOM: usize = 2;
-/// After a full batch with a small reply, the bound on entries grows by itself divided by this, and
-/// by at least one.
+/// After a full batch with a small reply, the bound on entries grows by `1 / GROWTH` of its value,
+/// and by at least one.
 const GROWTH: u32 = 16;
 
 /// The state that ferry has learned about one method from its replies.
@@ -101,17 +101,17 @@ impl LearnedSize {
         self.replied.load(Relaxed)
     }
 
-    /// Updates the bound from a reply of `bytes` to `entries` calls of one entry each. `bound` is
-    /// the reply's size limit, in bytes.
+    /// Updates `max_entries` from a reply of `bytes` to `entries` calls of one entry each. `bound`
+    /// is the reply's size limit, in bytes.
     pub fn on_reply(&self, entries: u32, bytes: usize, bound: usize) {
         self.on_reply_to_calls(entries, entries as usize, bytes, bound);
     }
 
-    /// Updates the bound from a reply of `bytes` to a batch of `calls` calls with `entries` entries
-    /// in total. `bound` is the reply's size limit, in bytes.
+    /// Updates `max_entries` from a reply of `bytes` to a batch of `calls` calls with `entries`
+    /// entries in total. `bound` is the reply's size limit, in bytes.
     ///
-    /// The bound falls at once, and rises slowly. For example, with a limit of 64 KiB, parts of 1
-    /// KiB lower it to 32 entries. A small reply to 32 entries then raises it to 34.
+    /// `max_entries` falls at once, and rises slowly. For example, if `bound` is 64 KiB and each
+    /// part has 1 KiB, it falls to 32. A small reply to 32 entries then raises it to 34.
     pub fn on_reply_to_calls(&self, entries: u32, calls: usize, bytes: usize, bound: usize) {
         let each = bytes.div_ceil(entries.max(1) as usize).max(1);
         let fit = u32::try_from(bound / HEADROOM / each).unwrap_or(u32::MAX);

@@ -110,7 +110,7 @@ pub struct Rules {
     pub bisect_codes: Vec<i32>,
     /// The methods from whose rules this method inherited its error handling, for descriptions.
     pub inherited_from: Vec<String>,
-    /// Errors after which the calls of a batch are forwarded one by one.
+    /// Errors after which the calls of a batch are resent unbatched.
     pub unbatch_on: Vec<Unbatch>,
     /// The layout of the rows in requests and replies, if they are stored in columns or tensors.
     pub table: Option<Table>,
@@ -491,7 +491,7 @@ pub struct ErrorRule {
     pub status: StatusRule,
     /// Callers receive the field in their replies, as in a direct call, instead of a gRPC status.
     pub is_copied: bool,
-    /// The service's codes after which the batch is bisected. An empty list means all codes, and
-    /// `None` means none.
+    /// The service's codes after which a batch of writes is bisected. An empty list means all
+    /// codes, and `None` means none. A batch of reads is bisected after any code.
     pub bisect: Option<Vec<i64>>,
 }
