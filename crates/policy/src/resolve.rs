@@ -1,4 +1,5 @@
-//! Resolves a policy into the settings that the layers use. They read nothing else of `Extensions`.
+//! Resolves a policy into the settings from which the proxy's layers are built. The layers read the
+//! policy's `Extensions` only through these types.
 
 pub(crate) mod bypass;
 pub(crate) mod routes;
@@ -22,11 +23,12 @@ pub struct Resolved<'a> {
     pub policy: &'a Policy,
     /// The defaults of the policy's version.
     pub defaults: Defaults,
-    /// The other settings of its upstream.
+    /// The upstream's settings that have no public field in `policy`.
     pub upstream: &'a UpstreamSpec,
     /// `upstream.batch_timeout`.
     pub timeout: Timeout,
-    /// Whether ferry answers health checks from what its several endpoints say.
+    /// Whether ferry answers health checks itself, by combining the health of its several
+    /// endpoints.
     pub sums_up_health: bool,
     /// The routes of all methods, listed or not.
     pub routes: Routes,
@@ -40,13 +42,13 @@ pub struct Resolved<'a> {
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct MethodState {
-    /// Its plan, its bounds and `on_error`.
+    /// The method's plan, bounds and `on_error`.
     pub method: Method,
-    /// What is done with its calls.
+    /// How the method's calls are routed.
     pub route: RouteSpec,
-    /// How they are scheduled.
+    /// How the method's calls are scheduled.
     pub kind: KindSettings,
-    /// The type of its reply, if it has `audit`.
+    /// The type of the method's reply, if its rule has `audit`.
     pub audited: Option<MessageDescriptor>,
 }
 
@@ -59,7 +61,8 @@ impl Deref for MethodState {
 }
 
 impl Policy {
-    /// Resolves the policy as it is now. A program may have changed its fields.
+    /// Resolves the policy from the current values of its fields, which a program may have changed
+    /// since the load.
     #[doc(hidden)]
     pub fn resolve(&self) -> Resolved<'_> {
         let extensions = self.extensions();
@@ -89,7 +92,7 @@ impl Policy {
 
 impl Resolved<'_> {
     pub(crate) fn state_of(&self, method: &Method) -> MethodState {
-        // A method that a program has added has no keys.
+        // A method that a program has added has no entry in the extensions, and gets the defaults.
         let keys = self
             .policy
             .extensions()
@@ -111,7 +114,8 @@ impl Resolved<'_> {
         }
     }
 
-    /// The methods in one mode. A call names its method by its index here.
+    /// Returns the methods that are in `mode`. A call refers to its method by its index in this
+    /// list.
     pub fn in_mode(&self, mode: Mode) -> Vec<&MethodState> {
         self.methods
             .iter()

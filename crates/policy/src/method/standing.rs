@@ -1,8 +1,9 @@
-//! Decides for each rule whether it may merge, given the upstream's descriptors.
+//! Decides each rule's [`Standing`]: whether it may merge calls under the upstream's descriptors,
+//! or is stopped. The loader checks every rule through a [`Judge`].
 //!
-//! An error in a rule usually refuses the whole policy. But in a running proxy with reflection, the error
-//! may come from a new release of the service. The old plan would then give wrong answers, so that one
-//! rule stops merging, and the policy loads.
+//! An error in a rule usually rejects the whole policy. In a running proxy with reflection,
+//! however, a new release of the service may have caused the error. Keeping the old plan would then
+//! give wrong answers, so the policy loads, and only that rule is stopped.
 
 mod rivals;
 
@@ -17,31 +18,32 @@ use crate::{
     yaml::Found,
 };
 
-/// What a running proxy knows beside the policy's text.
+/// The state of a running proxy with reflection, against which the rules are checked.
 #[derive(Debug)]
 pub(crate) struct Running<'a> {
-    /// The descriptors without those from reflection.
+    /// The descriptors that do not come from reflection.
     pub(crate) files: &'a Descriptors,
-    /// The descriptors of each upstream release that still answers, in order of appearance. There is at least
-    /// one, and a rule must fit them all.
+    /// The descriptors of each upstream release that still answers, in order of appearance. There
+    /// is at least one, and a rule must fit them all.
     pub(crate) releases: Vec<DescriptorPool>,
     /// Whether one connection can reach several releases.
     pub(crate) share_connections: bool,
-    /// The rules in force, by their paths.
+    /// The standings of the rules in force, by method path.
     pub(crate) standings: &'a BTreeMap<String, Standing>,
-    /// Whether the text is another than that in force.
+    /// Whether the policy's text differs from the text in force.
     pub(crate) is_edited: bool,
 }
 
 impl Running<'_> {
-    /// The release that makes the plan of `file`. It is the last to appear, unless another only adds to that:
-    /// after a start in a rollout, the old release may appear last, and its plan would drop the new fields.
+    /// Returns the release from which the plan of `file` is built. That is the last one to appear,
+    /// unless an earlier one has all its reply fields and more. If ferry starts during a rollout,
+    /// the old release may appear last, and its plan would drop the new fields.
     fn newest_for(&self, file: &MethodFile) -> &DescriptorPool {
         let adds_to = |one: &DescriptorPool, other: &DescriptorPool| {
             let fields = |side| [one, other].map(|release| self.fields(file, release, side));
             let [replies, other_replies] = fields(MethodDescriptor::output);
             let [requests, other_requests] = fields(MethodDescriptor::input);
-            // An unknown field of a request does no harm, but a renumbered one does.
+            // Requests may differ in which fields they have, but not in a field's number.
             replies.len() > other_replies.len()
                 && other_replies
                     .iter()
@@ -56,7 +58,8 @@ impl Running<'_> {
             .expect("reflection has given a release")
     }
 
-    /// The numbers of the fields and enum values in the requests or the replies of `file`, by their full names.
+    /// Returns the numbers of all fields and enum values, at any depth, in the rule's requests or
+    /// replies, by full name. `side` selects the requests or the replies.
     fn fields(
         &self,
         file: &MethodFile,
@@ -88,18 +91,20 @@ impl Running<'_> {
     }
 }
 
-/// Checks rules, and collects what it finds beside their plans.
+/// Checks the rules of one load, and collects their standings.
 #[derive(Debug, Default)]
 pub(crate) struct Judge<'a> {
     pub(crate) running: Option<Running<'a>>,
     /// The rules in force, if this is a reload.
     pub(crate) in_force: Option<&'a BTreeMap<String, Standing>>,
+    /// The standings of the rules checked so far, by method path.
     pub(crate) standings: BTreeMap<String, Standing>,
-    /// The enforced rules for which no plan could be made. Their calls still wait for the limit.
+    /// The enforced rules for which no plan could be built. Their calls still wait for the limit.
     pub(crate) limited: Vec<Limited>,
 }
 
 impl Judge<'_> {
+    /// Checks one rule, and records its standing. Returns `None` if the rule gets no plan.
     pub(super) fn check(
         &mut self,
         file: MethodFile,
@@ -151,8 +156,9 @@ impl Judge<'_> {
         checked
     }
 
-    /// A retired field that only the owner may take out of the rule. Either the rule in force still merges the
-    /// calls that set it, or legacy calls would lose it even at a replica that still stores it.
+    /// Returns the warning about a retired field that ferry must not take out of the rule on its
+    /// own, if there is one. Either the rule in force still merges calls that set the field, or
+    /// legacy calls would lose it even at a replica that still stores it.
     fn harmful_retirement<'s>(&self, path: &str, standing: &'s Standing) -> Option<&'s String> {
         let in_force = self.in_force.and_then(|rules| rules.get(path));
         standing.retired.iter().find(|field| {
@@ -171,7 +177,8 @@ fn roots(file: &MethodFile) -> Roots {
     }
 }
 
-/// The stop for the fields that callers would lose beside the `accepted` ones. `None` accepts all.
+/// Returns a stop if callers would lose reply fields other than the `accepted` ones. If `accepted`
+/// is `None`, any loss is accepted.
 fn unaccepted(Checked { method, .. }: &Checked, accepted: Option<&[String]>) -> Option<Stop> {
     let accepted = accepted?;
     let lacks = &method.plan.reply().lacks;
@@ -189,22 +196,26 @@ fn unaccepted(Checked { method, .. }: &Checked, accepted: Option<&[String]>) -> 
     })
 }
 
-/// A rule that fits one release.
+/// The result of compiling a rule against a release that it fits.
 struct Fit {
     checked: Checked,
+    /// The release's descriptors, with retired fields restored and renames undone.
     pool: DescriptorPool,
     renames: Vec<String>,
 }
 
-/// One rule of a running proxy.
+/// One rule of a running proxy, with the descriptors against which it is checked.
 struct Rule<'a> {
     file: &'a MethodFile,
     running: &'a Running<'a>,
     newest: &'a DescriptorPool,
-    /// The descriptors that it last fitted.
+    /// The descriptors that the rule last fitted.
     earlier: Option<DescriptorPool>,
+    /// The first descriptors that the rule fitted. They supply the message under `lift.from` once
+    /// the service has removed it.
     with_legacy_form: Option<DescriptorPool>,
-    /// `None` at the first load of a rule without `reply.lacks`.
+    /// The reply fields that callers may lose. `None` accepts any loss, as at the first load of a
+    /// rule without `reply.lacks`.
     accepted: Option<Vec<String>>,
 }
 
@@ -219,7 +230,8 @@ impl<'a> Rule<'a> {
             accepted: standing.declared_lacks.clone(),
         };
         if rule.accepted.is_none() && rule.earlier.is_some() {
-            // An edit may drop a field that the service already had. That is the owner's choice.
+            // Also accept the fields that the rule loses under the earlier descriptors. An edit has
+            // caused such a loss, so it is the owner's choice.
             let by_edit = rule
                 .as_earlier()
                 .map(|checked| checked.method.plan.reply().lacks.clone());
@@ -229,7 +241,9 @@ impl<'a> Rule<'a> {
         rule
     }
 
-    /// Brings its `standing` up to date. A stopped rule gets a plan for calls that leave singly, if there is one.
+    /// Checks the rule against all releases, and updates its `standing`. If the rule does not fit
+    /// the newest release, returns a plan for unbatched calls, if one can be built. An error that
+    /// an edit has caused is reported to `found` instead, and rejects the policy.
     fn judge(mut self, standing: &mut Standing, found: &mut Found) -> Option<Checked> {
         let fit = match self.fit(self.newest) {
             Ok(fit) => fit,
@@ -252,7 +266,8 @@ impl<'a> Rule<'a> {
                 return Some(checked);
             }
         };
-        // The rule may have just got the newest names.
+        // An edit may have just given the rule the newest release's names, so look for renames in
+        // the other releases relative to this fit.
         self.earlier = Some(fit.pool.clone());
         let mut others = self
             .running
@@ -290,7 +305,8 @@ impl<'a> Rule<'a> {
         Some(fit.checked)
     }
 
-    /// Whether an edit has caused the `stop`, and not the service.
+    /// Returns whether an edit of the policy has caused the errors in `stop`, rather than a change
+    /// of the service.
     fn is_mistake(&self, stop: &Stop, before: &Standing) -> bool {
         self.running.is_edited
             && stop.is_refuted()
@@ -298,7 +314,8 @@ impl<'a> Rule<'a> {
             && self.as_earlier().is_none()
     }
 
-    /// A name under `reply.lacks` by which an edit would stop a rule that merges.
+    /// Returns a name under `reply.lacks` that is probably misspelt: callers lose no such field,
+    /// and the edit would stop a rule that was merging.
     fn misspelt_field(&self, stop: &Stop, before: &Standing) -> Option<&String> {
         if !self.running.is_edited || stop.is_refuted() || before.stop.is_some() {
             return None;
@@ -307,6 +324,8 @@ impl<'a> Rule<'a> {
         written.find(|name| !stop.lacks.contains(name))
     }
 
+    /// Fits the rule to the release `pool`, restoring retired fields and undoing renames if
+    /// necessary.
     fn fit(&self, pool: &DescriptorPool) -> Result<Fit, Stop> {
         let with_retired = self.earlier.as_ref().and_then(|earlier| {
             retired::restore(self.file, &self.running.files.with(earlier.clone()), pool)
@@ -321,7 +340,9 @@ impl<'a> Rule<'a> {
         };
         let present = self.running.files.with(pool.clone());
         if present.method(&self.file.selector.value).is_err() {
-            // Reflection is incomplete, or only batches still serve the callers. A stop would help in neither case.
+            // The release lacks the callers' method. Either reflection is incomplete, or the server
+            // has only the batch method. Stopping would help in neither case, so use the earlier
+            // descriptors.
             return self.fit_exactly(earlier);
         }
         let renames = self.renames(&self.running.files.with(earlier.clone()), &present);
@@ -375,7 +396,7 @@ impl<'a> Rule<'a> {
         let mut found = Found::default();
         let checked = check(file, &descriptors, false, &mut found);
         found.finish("", checked).map_err(|all| {
-            // Without the rule's place in the list, which an edit of other rules may change.
+            // Remove the rule's index from each error, since an edit of other rules may change it.
             let place = format!("{}.", self.file.path);
             let errors = all
                 .faults
@@ -388,11 +409,12 @@ impl<'a> Rule<'a> {
         })
     }
 
+    /// Compiles the rule against the descriptors that it last fitted.
     fn as_earlier(&self) -> Option<Checked> {
         self.compile(self.file.clone(), self.earlier.as_ref()?).ok()
     }
 
-    /// The renames in the messages that the rule uses.
+    /// Returns the renames between `earlier` and `present` in the messages that the rule uses.
     fn renames(&self, earlier: &Descriptors, present: &Descriptors) -> Renames {
         let mut pairs = Vec::new();
         let legacy = self.file.lift.as_ref().and_then(|lift| lift.from.as_ref());
@@ -420,7 +442,8 @@ impl<'a> Rule<'a> {
         )
     }
 
-    /// A plan that finds the failures in the replies of this release, even if the rule does not fit it.
+    /// Returns a plan that detects the failures in the replies of the release `pool`. If the rule
+    /// does not fit that release, tries reduced versions of the rule.
     fn reader_of(&self, pool: &DescriptorPool) -> Option<rivals::Reader> {
         let plan_of = |file: &MethodFile| {
             let lenient = Rule {
@@ -459,19 +482,20 @@ impl<'a> Rule<'a> {
         })
     }
 
-    /// The rule without what only merged calls need.
+    /// Returns the rule without the settings that only merged calls need.
     fn unmerged(&self) -> MethodFile {
         let mut file = self.file.clone();
         file.form.audit = None;
         if file.form.call.is_none() {
-            // All of the reply to a batch of one is its caller's.
+            // The reply to a batch of one belongs entirely to its caller.
             file.form.reply.replicate = Some(file.selector.at);
         }
         file
     }
 
-    /// A plan that keeps as much as can be kept of the rule: the conversion of a legacy form, its checks,
-    /// its barrier and its retries.
+    /// Builds the plan for the unbatched calls of a stopped rule. It keeps as much of the rule as
+    /// possible: the conversion of a legacy form, the checks, the barrier and the retries. As a
+    /// last resort, the plan passes replies on whole.
     fn for_single_calls(&self, standing: &mut Standing) -> Option<Checked> {
         let mut file = self.unmerged();
         let mut pools = std::iter::once(self.newest).chain(&self.earlier);
@@ -482,7 +506,8 @@ impl<'a> Rule<'a> {
         let has_errors_inside =
             reply.status.is_some() || !reply.errors.is_empty() || !reply.require.is_empty();
         if has_errors_inside && file.lift.is_some() && file.form.call.is_none() {
-            // A legacy caller would take such an error for a success, so its call is not converted.
+            // Passed on whole, a reply with such an error would look like a success to a legacy
+            // caller. Build no plan, so that its call is not converted.
             return None;
         }
         file.form.reply.is_passed_whole = true;

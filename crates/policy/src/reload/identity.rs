@@ -1,6 +1,8 @@
-//! Tells releases apart by what the rules read of their descriptors. PURE.
+//! Identifies a release of the upstream by a hash of the descriptors that the rules use. `releases`
+//! uses this to recognize a release that it has seen. PURE (no clock, IO or async).
 //!
-//! The bytes cannot do that: grpc-go encodes the maps in options in a random order for each read.
+//! Comparing the encoded descriptors would not work: grpc-go encodes the maps in options in a
+//! different random order for each read.
 
 use std::{
     collections::{BTreeSet, HashSet},
@@ -11,7 +13,8 @@ use prost_reflect::{DescriptorPool, FieldDescriptor, Kind, MethodDescriptor};
 
 use crate::{method::Descriptors, sections::Roots};
 
-/// A hash of the rules' methods and of all types within them. `None` for a set that cannot be decoded.
+/// A hash of the rules' methods and of all types that they contain. `None` if the descriptor set
+/// cannot be decoded.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Identity(Option<u64>);
 

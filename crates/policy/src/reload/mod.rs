@@ -1,10 +1,10 @@
-//! The policy in force, and how a new one replaces it: parse, check, build, and only then swap,
-//! all or nothing.
+//! Holds the policy in force, and replaces it on a reload. The file watcher, signals, the admin
+//! server and reflection all reload through [`ReloadablePolicy`]. A reload is all or nothing: it
+//! parses, checks and builds the new policy, and only then swaps it in.
 //!
-//! If a file does not load, or changes what cannot be changed, the log and the admin pages say
-//! so and the old policy stays in force. A call is served to its end by the policy under which
-//! it was accepted: a swap replaces the dispatcher for the next call, never the one that a
-//! call has already passed.
+//! If the file does not load, or changes a setting that needs a restart, the old policy stays in
+//! force, and the log and the admin pages report why. A call finishes under the policy that
+//! accepted it, since a swap replaces the dispatcher only for later calls.
 
 mod identity;
 mod releases;
@@ -31,16 +31,16 @@ use crate::{
     yaml::{Faults, FileStamp, is_settled, spelling},
 };
 
-/// How often the files are checked. A change takes effect at the second check that sees it, so
-/// within two of these.
+/// How often the files are checked. A change takes effect at the second check that sees it, and so
+/// within two intervals.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// A policy that was refused is read again at every third check, even if its files look
-/// unchanged: something that it names and that was missing may exist by now.
+/// A rejected policy is read again after this many checks, even if its files look unchanged. A file
+/// that it names, and that was missing, may have appeared.
 const RETRY_CHECKS: u32 = 3;
 /// How many reloads are remembered for the admin pages.
 const REMEMBERED: usize = 32;
 
-/// What asked for a reload.
+/// The trigger of a reload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ReloadCause {
@@ -48,25 +48,26 @@ pub enum ReloadCause {
     File,
     /// SIGHUP.
     Signal,
-    /// `POST /reload`, or the program that embeds ferry.
+    /// `POST /reload`, the program that embeds ferry, or a change in the upstream's reflected
+    /// descriptors.
     Request,
 }
 
 /// One reload and its result.
 #[derive(Clone, Debug, serde::Serialize)]
 pub struct Reload {
-    /// When it happened, in seconds since 1970.
+    /// When the reload happened, in seconds since the Unix epoch.
     pub unix_seconds: u64,
-    /// What asked for it.
+    /// The reload's trigger.
     pub cause: ReloadCause,
     /// Whether the new policy is in force.
     pub accepted: bool,
-    /// Why it is not: every fault that was found.
+    /// All errors for which the policy was rejected. Empty if it was accepted.
     pub faults: Vec<String>,
 }
 
-/// Builds what a policy describes and replaces the old one with it, or returns why that failed
-/// and changes nothing.
+/// A function that builds the layers for a policy, and swaps them in. If it fails, it returns the
+/// reason and changes nothing.
 pub type Install = Box<dyn Fn(&Policy) -> Result<(), String> + Send + Sync>;
 
 /// The policy in force, and the means to replace it.
@@ -75,23 +76,24 @@ pub struct ReloadablePolicy {
     releases: Mutex<Releases>,
     in_force: ArcSwap<Policy>,
     install: Install,
-    /// Runs after each reload that an operator has asked for.
+    /// Runs after each accepted reload that an operator has requested.
     on_request: Option<Box<dyn Fn() + Send + Sync>>,
     reloads: IntCounterVec,
-    /// 1 while the last reload was refused, or a rule is refuted.
+    /// 1 while the last reload was rejected, or a rule has errors under the upstream's descriptors.
     refused: IntGauge,
-    /// Held during a reload, so that reloads happen one after the other.
+    /// Held during each reload or other change of the policy, so that they run one at a time.
     turn: tokio::sync::Mutex<()>,
     recent: Mutex<VecDeque<Reload>>,
-    /// What the files looked like when they were last read.
+    /// The stamps of the policy's files when they were last read.
     read: Mutex<Vec<FileStamp>>,
 }
 
 impl ReloadablePolicy {
     /// Starts with `policy` in force.
     ///
-    /// Others are read from `source`, if there is one, and put into force by `install`. The
-    /// counter counts reloads by result; the gauge is 1 while the last one was refused.
+    /// A reload reads the new policy from `source`, if there is one, and puts it into force with
+    /// `install`. `reloads` counts reloads by result. The gauge `refused` is 1 while the last
+    /// reload was rejected, or a rule has errors under the upstream's descriptors.
     #[must_use]
     pub fn new(
         policy: Policy,
@@ -118,7 +120,7 @@ impl ReloadablePolicy {
         }
     }
 
-    /// Runs `then` after each reload that an operator has asked for, if that was accepted.
+    /// Runs `then` after each accepted reload that an operator has requested.
     #[doc(hidden)]
     #[must_use]
     pub fn on_request(self, then: impl Fn() + Send + Sync + 'static) -> Self {
@@ -128,13 +130,13 @@ impl ReloadablePolicy {
         }
     }
 
-    /// The policy in force.
+    /// Returns the policy in force.
     #[must_use]
     pub fn policy(&self) -> Arc<Policy> {
         self.in_force.load_full()
     }
 
-    /// The last reloads, oldest first.
+    /// Returns the most recent reloads, oldest first.
     #[must_use]
     pub fn recent(&self) -> Vec<Reload> {
         lock(&self.recent).iter().cloned().collect()
@@ -142,8 +144,8 @@ impl ReloadablePolicy {
 
     /// Reads the policy file again.
     ///
-    /// When this returns, the new policy is in force if nothing was wrong with it, and else
-    /// the old one still is.
+    /// When this returns, the new policy is in force if it had no errors. Otherwise the old one
+    /// still is.
     pub async fn reload(&self, cause: ReloadCause) -> Reload {
         let _turn = self.turn.lock().await;
         let outcome = self.replace().await;
@@ -156,11 +158,13 @@ impl ReloadablePolicy {
         self.note(cause, outcome)
     }
 
-    /// Judges the policy in force by the descriptor `set` that a read `from` there has given, while these
-    /// connections are `open`.
+    /// Records a descriptor `set` that reflection has returned. If that changes the running
+    /// releases, loads the policy's current text again against them. `from` is the connection that
+    /// returned the set, and `open` lists all open connections.
     #[doc(hidden)]
     pub async fn reflect(&self, now: Instant, set: Arc<[u8]>, from: Vantage, open: Vec<Vantage>) {
-        // The rules are known only once the first read has loaded them.
+        // Releases are identified by the descriptors that the rules use, but the rules are known
+        // only after the first set has been loaded.
         if lock(&self.releases).rules().is_empty() {
             self.follow_rules().await;
         }
@@ -177,21 +181,22 @@ impl ReloadablePolicy {
         }
         tracing::info!("the upstream's descriptors were read, so the policy is loaded again");
         let outcome = self.judge_text_in_force().await;
-        // A file that was refused stays so until `watch` has tried it again.
+        // If the file was rejected, keep reporting that until `watch` has retried it.
         if !self.was_refused() {
             self.note(ReloadCause::Request, outcome);
         }
     }
 
-    /// The method at `path`, as a `set` from reflection describes it.
+    /// Returns the method at `path` in a descriptor `set` from reflection.
     #[doc(hidden)]
     pub fn reflected_method(set: &[u8], path: &str) -> Option<prost_reflect::MethodDescriptor> {
         let pool = crate::method::Descriptors::decode_reflected(set).ok()?;
         identity::method(&pool, path.trim_start_matches('/'))
     }
 
-    /// Tells releases apart by the rules that are now in force. Returns whether they read other descriptors
-    /// than the earlier rules, so that each replica must be asked again.
+    /// Makes the rules in force the basis on which releases are identified. Returns whether they
+    /// replace earlier rules that named other methods or messages, in which case each replica must
+    /// be asked again.
     #[doc(hidden)]
     pub async fn follow_rules(&self) -> bool {
         let _turn = self.turn.lock().await;
@@ -207,7 +212,8 @@ impl ReloadablePolicy {
         had_rules
     }
 
-    /// A large set takes long to decode, so no thread that serves calls does that. The caller has the turn.
+    /// Applies `change` to the releases on a blocking thread, since decoding a large descriptor set
+    /// would stall calls. The caller must hold `turn`.
     async fn change_releases(&self, change: impl FnOnce(&mut Releases) + Send + 'static) {
         let mut releases = lock(&self.releases).clone();
         let changed = tokio::task::spawn_blocking(move || {
@@ -219,13 +225,15 @@ impl ReloadablePolicy {
         }
     }
 
-    /// Whether one of the upstream's releases may be gone, so that only frequent reads can tell.
+    /// Returns whether one of several releases may be gone. Only frequent reflection reads can
+    /// confirm that.
     #[doc(hidden)]
     pub fn misses_release(&self, now: Instant) -> bool {
         lock(&self.releases).is_one_missing(now)
     }
 
-    /// Whether the descriptors may change soon: a rule is stopped or refused, or several releases run.
+    /// Returns whether the upstream's descriptors are likely to change soon: an enforced rule is
+    /// stopped, the last reload was rejected, or several releases are running.
     #[doc(hidden)]
     pub fn expects_release(&self) -> bool {
         let is_stopped = self
@@ -235,7 +243,9 @@ impl ReloadablePolicy {
         is_stopped || self.was_refused() || lock(&self.releases).sets().len() > 1
     }
 
-    /// The file may have an unrelated mistake, which must not keep a refuted plan in force.
+    /// Loads the text of the policy in force again, against the current releases. It does not read
+    /// the policy file: an unrelated error there must not keep a plan in force that no longer fits
+    /// the upstream.
     async fn judge_text_in_force(&self) -> Result<(), Vec<String>> {
         let source = self.current_source()?;
         let old = self.policy();
@@ -260,13 +270,14 @@ impl ReloadablePolicy {
         Ok(source)
     }
 
-    /// The file that the policy is read from, if any.
+    /// Returns the file that the policy is read from, if any.
     #[doc(hidden)]
     pub fn path(&self) -> Option<&Path> {
         self.source.as_ref().map(Source::path)
     }
 
-    /// Reloads a policy that was refused. The result is reported only if it has changed.
+    /// Retries a reload that was rejected. The result is reported only if it differs from the last
+    /// one.
     async fn retry_refused(&self) {
         let _turn = self.turn.lock().await;
         if !self.was_refused() {
@@ -279,7 +290,8 @@ impl ReloadablePolicy {
         }
     }
 
-    /// Why the policy's file is not wholly in force; empty if it is.
+    /// Returns the errors that keep the policy file from being fully in force: those of the last
+    /// reload if it was rejected, or else those of the stopped rules.
     #[doc(hidden)]
     pub fn refusal(&self) -> Vec<String> {
         match lock(&self.recent).back() {
@@ -304,7 +316,7 @@ impl ReloadablePolicy {
         self.reloads
             .with_label_values(&[label(reload.accepted)])
             .inc();
-        // Without a file there is nothing that a restart would fail to load.
+        // The gauge warns that a restart would fail to load the file, so it needs a file.
         if self.source.is_some() {
             let is_refuted = self.policy().stops().any(|(_, stop)| stop.is_refuted());
             self.refused.set(i64::from(!reload.accepted || is_refuted));
@@ -327,11 +339,11 @@ impl ReloadablePolicy {
         reload
     }
 
-    /// Puts one method of the current policy into another mode, until the policy's own file
+    /// Overrides the mode of one method in the current policy, until the policy file's text
     /// changes.
     ///
     /// # Errors
-    /// If the policy has no such method, or if the changed policy cannot be put into force.
+    /// Fails if the policy has no such method, or if the changed policy cannot be put into force.
     pub async fn switch(&self, selector: &str, mode: Mode) -> Result<(), String> {
         let _turn = self.turn.lock().await;
         let selector = &spelling::selector(selector);
@@ -362,8 +374,8 @@ impl ReloadablePolicy {
     async fn replace(&self) -> Result<(), Vec<String>> {
         let source = self.current_source()?;
         let old = self.policy();
-        // Taken before the files are read, so that a change in between is noticed later. A
-        // network mount may not answer, so no thread that serves calls asks it.
+        // Take the stamps before reading the files, so that a change in between is noticed later. A
+        // network mount may hang, so do that on a blocking thread.
         let files = old.files.clone();
         let stamps = move || files.iter().map(FileStamp::refreshed).collect::<Vec<_>>();
         match tokio::task::spawn_blocking(stamps).await {
@@ -371,7 +383,8 @@ impl ReloadablePolicy {
             Err(error) => return Err(vec![format!("the policy loader failed: {error}")]),
         }
         let before = old.upstream.clone();
-        // The descriptors of the old upstream must not refuse a policy for another one.
+        // The reflected descriptors belong to the old upstream, and must not cause a policy for
+        // another upstream to be rejected. After an error, try again without them.
         let read = move || {
             source.read().or_else(|faults| {
                 let pending = source.with_reflected(None).read().ok();
@@ -389,10 +402,10 @@ impl ReloadablePolicy {
         if !fixed.is_empty() {
             return Err(fixed);
         }
-        // If the policy's own file says the same as before, another file has changed, such as a
-        // token or a descriptor set. Modes that differ from the file were set by `switch`, and
-        // stay. The texts are compared and not the stamps, because where all files are mounted
-        // from one place, a change to any of them replaces them all.
+        // If the policy's text is unchanged, another file has changed, such as a token or a
+        // descriptor set. Keep the modes that `switch` has set. Compare the texts rather than the
+        // stamps: if all files are mounted from one place, a change to any of them replaces them
+        // all.
         if new.text == old.text {
             for method in &mut new.methods {
                 let mut before = old.methods.iter();
@@ -409,7 +422,8 @@ impl ReloadablePolicy {
         Ok(())
     }
 
-    /// Checks the policy's files for ever, and reloads when they have changed.
+    /// Polls the policy's files forever, and reloads when they have changed. Returns at once if
+    /// there is no policy file.
     pub async fn watch(&self) {
         let (mut last, mut checks) = (None, 0);
         while self.source.is_some() {
@@ -417,7 +431,7 @@ impl ReloadablePolicy {
             let read = lock(&self.read).clone();
             let files = read.clone();
             let stamps = move || files.iter().map(FileStamp::refreshed).collect::<Vec<_>>();
-            // This fails only when the runtime ends, and this task with it.
+            // This fails only when the runtime shuts down, which ends this task too.
             let Ok(now) = tokio::task::spawn_blocking(stamps).await else {
                 return;
             };
@@ -453,8 +467,9 @@ async fn load_off_thread(
     }
 }
 
-/// Logs the warnings that a load has added: under reflection, the start does not know the rules yet.
-/// Repeats each stop and each dropped idempotency key, since an operator who reloads may expect that to end it.
+/// Logs the warnings that `new` has and `old` did not. With reflection, these include the rules'
+/// first warnings, since the rules are not compiled at startup. Stops and dropped idempotency keys
+/// are logged on every load, since an operator may expect a reload to have ended them.
 fn log_warnings(old: &Policy, new: &Policy) {
     let logged = rule_warnings(old);
     let mut warnings = rule_warnings(new);
@@ -479,7 +494,7 @@ const fn label(accepted: bool) -> &'static str {
     }
 }
 
-#[allow(clippy::disallowed_methods)] // only shown to people; nothing depends on it
+#[allow(clippy::disallowed_methods)] // The time is only displayed; no logic depends on it.
 fn unix_seconds() -> u64 {
     SystemTime::now()
         .duration_since(UNIX_EPOCH)
@@ -495,7 +510,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_reload_looks_at_no_file_on_a_thread_that_serves() {
-        // Linux resolves this to a folder of the thread that asks, so the stamp tells who looked.
+        // Linux resolves this path to a directory of the calling thread, so the stamp shows which
+        // thread took it.
         let file = Path::new("/proc/thread-self/comm");
         let own = std::fs::canonicalize(file).expect("Linux has it");
         let mut policy = Policy::embedded();

@@ -1,7 +1,14 @@
-//! The releases of the upstream that may be running, as its reflection has shown them. PURE.
+//! Tracks which releases of the upstream may be running, from the descriptor sets that reflection
+//! returns. `ReloadablePolicy` checks the rules against all of them. PURE (no clock, IO or async).
 //!
-//! Each read gets the descriptors of one replica. An address may be a balancer, which picks a replica for
-//! each connection or for each call. So one read of another release never shows that a release is gone.
+//! Each read returns the descriptors of one replica. An address may be a load balancer, which picks
+//! a replica for each connection or for each call. One read that returns another release therefore
+//! never proves that a release is gone. Reads must *miss* it for some time, at every address where
+//! it was seen.
+//!
+//! For example, connection 1 has returned release A, and from time 0 on all reads at its address
+//! return B, also on connection 1. A is dropped by the first read from 90 s on. If a read at 30 s
+//! finds that connection 1 has closed, A is dropped by the first read from 50 s on.
 
 use std::{
     collections::BTreeMap,
@@ -12,33 +19,37 @@ use std::{
 use super::identity::Identity;
 use crate::sections::Roots;
 
-/// How long reads must miss a release at an address, once the connections that showed it have closed.
+/// How long reads must miss a release at an address before it is considered gone there, once the
+/// connections that returned it have closed.
 const GONE_IF_CLOSED: Duration = Duration::from_secs(20);
-/// How long reads must miss a release at an address, while the connections that showed it are open
-/// and show another. A canary may get only a small share of their calls.
+/// How long reads must miss a release at an address before it is considered gone there, while the
+/// connections that returned it are open and return another. This is longer because a canary may
+/// get only a small share of their calls.
 const GONE_IF_OPEN: Duration = Duration::from_secs(90);
-/// How long they may miss it there before ferry searches for it.
+/// How long reads may miss a release at an address before ferry searches for it with frequent
+/// reads.
 const SEARCH_AFTER: Duration = Duration::from_secs(20);
-/// How long a search rests once it has found the release.
+/// How long ferry does not search for a release after it was last seen.
 const SEARCH_PAUSE: Duration = Duration::from_secs(5);
-/// The most that are kept. Beyond that, the one that has been silent for longest goes.
+/// The maximum number of tracked releases. Beyond that, the least recently seen one is dropped.
 const MAX_RELEASES: usize = 8;
 
-/// Where the upstream is asked for its descriptors.
+/// The address and the connection through which ferry reads the upstream's descriptors.
 #[derive(Clone, Debug, Default)]
 pub struct Vantage {
-    /// `None` if it is not known.
+    /// The upstream's address, or `None` if it is not known.
     pub address: Option<String>,
-    /// A number that no other connection has; `None` if it is not known.
+    /// The connection's unique number, or `None` if it is not known.
     pub connection: Option<u64>,
 }
 
-/// What one address has shown of one release.
+/// The evidence that one release runs at one address.
 #[derive(Clone, Debug, Default)]
 struct Sighting {
-    /// The open connections that have shown it, and whether each did at its latest read.
+    /// The open connections that have returned the release, and whether each did so at its latest
+    /// read.
     connections: BTreeMap<u64, bool>,
-    /// Since when the address has shown only others, or has had no connection.
+    /// Since when the address has returned only other releases, or has had no open connection.
     missed_since: Option<Instant>,
 }
 
@@ -48,7 +59,8 @@ impl Sighting {
         self.connections
             .retain(|own, _| open.iter().any(|open| open.connection == Some(*own)));
         if had_connections && self.connections.is_empty() && self.missed_since.is_some() {
-            // The search among the other connections begins only now.
+            // Restart the timer, since the search among the other connections begins only at this
+            // point.
             self.missed_since = Some(now);
         }
     }
@@ -64,6 +76,7 @@ impl Sighting {
         self.missed_since.is_some_and(|since| now >= since + time)
     }
 
+    /// Returns whether the release is considered gone from this address.
     fn has_lapsed(&self, now: Instant) -> bool {
         if self.connections.is_empty() {
             return self.is_missed_for(now, GONE_IF_CLOSED);
@@ -75,10 +88,11 @@ impl Sighting {
 #[derive(Clone, Debug)]
 struct Release {
     identity: Identity,
-    /// The latest, since a new rule may need a method that the identity does not cover.
+    /// The latest descriptor set of this release. Sets with the same identity can differ, and a new
+    /// rule may need a method that the identity does not cover.
     set: Arc<[u8]>,
     last_seen: Option<Instant>,
-    /// By address.
+    /// The sightings, by address.
     sightings: BTreeMap<Option<String>, Sighting>,
 }
 
@@ -100,16 +114,17 @@ impl Release {
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Releases {
-    /// In the order in which they appeared.
+    /// The releases, in the order in which they appeared.
     running: Vec<Release>,
-    /// What their identities cover.
+    /// The rules whose descriptors each [`Identity`] covers.
     rules: Vec<Roots>,
-    /// Whether one connection has shown two of them, as behind a balancer that picks a replica for each call.
+    /// Whether one connection has returned two releases, as happens behind a load balancer that
+    /// picks a replica for each call.
     share_connections: bool,
 }
 
 impl Releases {
-    /// With the `set` that was read before the start, if any.
+    /// Starts with the descriptor `set` that was read before the proxy started, if any.
     pub(super) fn of(set: Option<Arc<[u8]>>) -> Self {
         let first = set.map(|set| Release {
             sightings: [(None, Sighting::default())].into(),
@@ -125,12 +140,13 @@ impl Releases {
         &self.rules
     }
 
-    /// Tells releases apart by these `rules` from now on. It decodes their sets.
+    /// Identifies releases by these `rules` from now on. This decodes the set of every release.
     pub(super) fn set_rules(&mut self, rules: Vec<Roots>) {
         for release in &mut self.running {
             release.identity = Identity::of(&release.set, &rules);
             if !self.rules.is_empty() {
-                // Its replicas may differ in what only the new rules read.
+                // Reset the sightings: replicas that seemed equal may differ in descriptors that
+                // only the new rules use.
                 for sighting in release.sightings.values_mut() {
                     *sighting = Sighting::default();
                 }
@@ -139,7 +155,8 @@ impl Releases {
         self.rules = rules;
     }
 
-    /// A read `from` there has given this `set`, while these connections are `open`. It may decode the set.
+    /// Records that a read through `from` has returned `set`, and drops the releases that are gone.
+    /// `open` lists all open connections. This may decode the set.
     pub(super) fn on_read(
         &mut self,
         now: Instant,
@@ -189,7 +206,7 @@ impl Releases {
         self.share_connections
     }
 
-    /// Adds that release if it is new.
+    /// Returns the release to which `set` belongs, and adds that release if it is new.
     fn release_of(&mut self, set: &Arc<[u8]>) -> &mut Release {
         let identity = match self.running.iter().find(|release| release.set == *set) {
             Some(release) => release.identity,
@@ -206,7 +223,7 @@ impl Releases {
         &mut self.running[place]
     }
 
-    /// Whether one of several releases may be gone, so that only frequent reads can tell.
+    /// Returns whether one of several releases may be gone. Only frequent reads can confirm that.
     pub(super) fn is_one_missing(&self, now: Instant) -> bool {
         let is_stale = |sighting: &Sighting| {
             sighting.connections.is_empty() || sighting.is_missed_for(now, SEARCH_AFTER)
@@ -225,7 +242,8 @@ impl Releases {
             .collect()
     }
 
-    /// The descriptor sets that rules must fit, in the order in which they appeared.
+    /// Returns the descriptor sets that the rules must fit, in the order in which their releases
+    /// appeared.
     pub(super) fn sets(&self) -> Vec<Arc<[u8]>> {
         self.running
             .iter()

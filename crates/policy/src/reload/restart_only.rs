@@ -1,5 +1,6 @@
-//! What a reload cannot change, because it was fixed when ferry started: the sockets, whether
-//! they use TLS, and the embedded groups with their directory and settings.
+//! Finds changes to the settings that need a restart, so that a reload can reject them. These are
+//! the sockets and whether they use TLS, the kind of upstream, and the embedded groups' directory
+//! and settings.
 
 use std::fmt;
 
@@ -8,9 +9,10 @@ use crate::{
     yaml::show_size,
 };
 
-/// A sentence with both values for every key that differs and cannot be changed.
+/// Returns an error message, with both values, for each setting that differs and needs a restart.
 pub(super) fn differences(old: &Policy, new: &Policy) -> Vec<String> {
-    // Two kinds of upstream differ in `upstream`; what only one of them has is not compared.
+    // If the kinds of upstream differ, `upstream` reports that, and `zip` drops the settings that
+    // only one kind has.
     let pairs = fixed(old).into_iter().zip(fixed(new));
     let changed = pairs.filter(|(old, new)| old != new);
     let told = changed.map(|((_, old), (key, new))| {
@@ -22,7 +24,7 @@ pub(super) fn differences(old: &Policy, new: &Policy) -> Vec<String> {
     told.collect()
 }
 
-/// The keys that are fixed, with their values in `policy`.
+/// Returns the name and the value of each setting in `policy` that needs a restart.
 fn fixed(policy: &Policy) -> Vec<(&'static str, String)> {
     let name = |value: &dyn fmt::Debug| format!("{value:?}").to_lowercase();
     let admin = policy.admin.map(|address| address.to_string());

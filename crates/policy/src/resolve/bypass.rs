@@ -1,22 +1,25 @@
-//! Which rules stay enforced while an operator bypasses ferry. PURE.
+//! Decides which rules stay enforced while an operator has turned on the bypass, which makes ferry
+//! forward all other calls unbatched. PURE (no clock, IO or async).
 
 use std::fmt;
 
 use super::{MethodState, Resolved};
 use crate::sections::{Mode, Upstream};
 
-/// Why a rule stays enforced. Its callers could fail or get other results without it.
+/// Why a rule stays enforced during a bypass. Without the rule, its callers could fail or get other
+/// results.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StaysEnforced {
     /// The upstream is the embedded store.
     Embedded,
-    /// It has `lift.from`.
+    /// The rule's `lift.from` names another message than the method's request.
     ConvertsLegacyCalls,
-    /// It has a `barrier`, or is named in one.
+    /// The rule has a `barrier`, or an enforced rule's `barrier` names it.
     Barrier,
-    /// It has `call` with `lone_call: batched`.
+    /// The rule has `call` with `lone_call: batched`.
     LoneCallBatched,
-    /// The upstream has refused the callers' own method. Only a running proxy knows that.
+    /// The upstream does not implement the callers' own method. Only a running proxy can learn
+    /// that.
     LacksSingleMethod,
 }
 
@@ -33,7 +36,7 @@ impl fmt::Display for StaysEnforced {
 }
 
 impl Resolved<'_> {
-    /// Why the policy keeps `method` enforced during a bypass, if it does.
+    /// Returns why the policy keeps `method` enforced during a bypass, or `None` if it does not.
     pub fn stays_enforced(&self, method: &MethodState) -> Option<StaysEnforced> {
         let plan = &method.plan;
         if method.mode != Mode::Enforce {

@@ -1,4 +1,5 @@
-//! Resolves a policy to one route for each method: all that ferry does with its calls. PURE.
+//! Resolves a policy into one route for each method. A route has all settings by which the proxy
+//! decides what to do with a call. PURE (no clock, IO or async).
 
 use std::{sync::Arc, time::Duration};
 
@@ -14,72 +15,81 @@ use crate::{
 };
 
 const HEALTH: &str = "/grpc.health.v1.Health/";
-/// The most bytes that are read of a message whose method is not listed. It is gRPC's default.
+/// The most bytes that ferry reads of a message whose method is not listed. This is gRPC's default
+/// limit.
 const MESSAGE_BYTES: usize = 4 << 20;
 
-/// What is done with the calls of one method.
+/// How ferry handles the calls of one method.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RouteSpec {
-    /// Whether its calls share batches.
+    /// Whether the calls share batches.
     pub merge: Merge,
-    /// A listed method sends its batches to this one, which is not listed itself.
+    /// Whether an enforced rule sends its batches to this method, which has no rule of its own.
     pub takes_batches: bool,
-    /// Where a call outside a batch goes.
+    /// Where a call goes if it is not in a batch.
     pub target: Target,
-    /// What a particular service needs checked.
+    /// A check of the requests that is specific to a known service.
     pub check: Option<Check>,
-    /// The queue in which unary calls outside a batch wait for the limit, if they do.
+    /// The queue in which unary calls outside a batch wait for the limit. `None` if they do not
+    /// wait.
     pub admit: Option<Limited>,
-    /// The most bytes of a message that are read.
+    /// The most bytes of a message that ferry reads.
     pub max_message_bytes: usize,
-    /// For a call that is to be merged and cannot be read.
+    /// How to handle a call that should be merged, but whose message cannot be read.
     pub unreadable: Fallback,
-    /// For one whose message is larger.
+    /// How to handle a call that should be merged, but whose message exceeds `max_message_bytes`.
     pub oversized: Fallback,
-    /// Sending a call singly does all that a batch of one would.
+    /// Whether a call may skip its window, because sending it unbatched does all that a batch of
+    /// one would.
     pub may_skip_window: bool,
-    /// The queue of the calls of an equal read that skip their window.
+    /// For a read that merges only equal requests: the queue in which calls that skip their window
+    /// wait for the limit.
     pub distinct: Option<Limited>,
-    /// Its calls merge although no descriptor says that they are unary.
+    /// Whether the calls merge although no descriptor confirms that the method is unary.
     pub may_stream: bool,
-    /// Its batches are compressed as their calls were.
+    /// Whether batches are compressed in the same way as their calls were.
     pub keeps_encoding: bool,
-    /// A barrier orders its calls, so they pass the windows even while they do not merge.
+    /// Whether a barrier orders the calls. They then pass through the windows even while they do
+    /// not merge.
     pub is_ordered: bool,
-    /// An error that names another leader may follow a first write.
+    /// Whether the method writes in several steps. An error that names another leader may then come
+    /// after the first write, so the call cannot safely be resent.
     pub is_stepwise: bool,
-    /// A lost connection gives UNAVAILABLE, on which clients call again.
+    /// Whether the method is idempotent. A lost connection then gives UNAVAILABLE, on which clients
+    /// retry.
     pub idempotent: bool,
-    /// A lost connection gives UNAVAILABLE even if the method is not idempotent, marked so that no
-    /// ferry repeats the call.
+    /// Whether a lost connection gives UNAVAILABLE even if the method is not idempotent. The status
+    /// is then marked, so that no other ferry retries the call.
     pub reports_lost: bool,
-    /// ferry repeats a forwarded call after UNAVAILABLE.
+    /// Whether ferry retries a forwarded call after UNAVAILABLE.
     pub is_repeated: bool,
-    /// Calls wait through an outage.
+    /// Whether calls wait for the upstream during an outage, instead of failing.
     pub waits_for_ready: bool,
-    /// A written `batch_timeout`, which also ends a call that has skipped its window.
+    /// The `batch_timeout` for a call that has skipped its window. `None` unless that timeout
+    /// applies even to callers with later deadlines.
     pub timeout: Option<Duration>,
 }
 
-/// Whether the calls of a method share batches. The index counts the methods in that mode.
+/// Whether the calls of a method share batches. The number is the method's index among the methods
+/// in the same mode.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Merge {
-    /// They do not.
+    /// The calls are forwarded.
     #[default]
     No,
-    /// ferry counts the batches that they would have made.
+    /// The calls are forwarded, and ferry predicts the batches that they would have formed.
     Observe(usize),
-    /// They do.
+    /// The calls are batched.
     Batch(usize),
 }
 
-/// Who answers a call.
+/// The destination of a call.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Target {
     /// Any endpoint, or the embedded store.
     #[default]
     Any,
-    /// The endpoint that leads.
+    /// The endpoint that is the leader.
     Leader,
     /// Every endpoint.
     All,
@@ -87,23 +97,24 @@ pub enum Target {
     OwnHealth,
 }
 
-/// What becomes of a call that cannot be merged.
+/// How ferry handles a call that cannot be merged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Fallback {
-    /// The upstream decides.
+    /// Forward the call, and let the upstream decide.
     #[default]
     Forward,
-    /// It would bypass a check of the policy.
+    /// Reject the call, since forwarding it would bypass a check of the policy.
     Refuse,
 }
 
-/// The routes of all methods. A key is a method's path, a service's with a final `/`, or empty for
-/// all other methods.
+/// The routes of all methods. Each key is a method's path, a service's path with a final `/`, or
+/// the empty string for all other methods.
 #[derive(Clone, Debug)]
 pub struct Routes {
     /// More specific keys come first.
     all: Vec<(String, RouteSpec)>,
-    /// Whether a whole policy is in them, and not only what a program has listed.
+    /// Whether the routes were resolved from a whole policy. Otherwise they hold only the methods
+    /// that a program has listed, and the proxy adds the other settings.
     pub is_complete: bool,
     /// `upstream.http1`.
     pub http1: bool,
@@ -137,7 +148,7 @@ fn covers(key: &str, path: &str) -> bool {
 }
 
 impl Routes {
-    /// The part of [`Policy::resolve`] that finds the routes.
+    /// Builds the routes, as a step of [`Policy::resolve`].
     pub(crate) fn of(resolved: &Resolved<'_>, extensions: &Extensions) -> Self {
         let (mut routes, policy) = (Self::default(), resolved.policy);
         if policy.leader_hint.is_some() {
@@ -150,7 +161,7 @@ impl Routes {
         });
         if extensions.upstream.retry_idempotent {
             routes.edit("", |spec| spec.is_repeated = spec.idempotent);
-            // A health check asks how things are now.
+            // A health check asks for the current state, so it is not retried.
             routes.edit(HEALTH, |spec| spec.is_repeated = false);
         }
         routes.set_broadcast(&extensions.upstream.broadcast);
@@ -235,18 +246,19 @@ impl Routes {
         }
     }
 
-    /// The route of the method with this path.
+    /// Returns the route of the method at `path`.
     pub fn get(&self, path: &str) -> &RouteSpec {
         let found = self.all.iter().find(|(key, _)| covers(key, path));
         &found.expect("the last key covers all").1
     }
 
-    /// All keys and their routes, the more specific ones first.
+    /// Returns all keys with their routes, the more specific keys first.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &RouteSpec)> {
         self.all.iter().map(|(key, spec)| (&**key, spec))
     }
 
-    /// Changes the routes of all methods that `key` covers.
+    /// Applies `change` to the routes of all methods that `key` covers. A new key starts with a
+    /// copy of the route that covered it.
     pub fn edit(&mut self, key: &str, change: impl Fn(&mut RouteSpec)) {
         if self.all.iter().all(|(known, _)| known != key) {
             let general = self.all.iter().position(|(known, _)| covers(known, key));
@@ -258,7 +270,8 @@ impl Routes {
         covered.for_each(|(_, spec)| change(spec));
     }
 
-    /// Sets `upstream.wait_for_ready`. A health check asks how things are now, so it never waits.
+    /// Sets `upstream.wait_for_ready`. A health check asks for the current state, so it never
+    /// waits.
     pub fn set_waits_for_ready(&mut self, waits: bool) {
         self.edit("", |spec| spec.waits_for_ready = waits);
         self.edit(HEALTH, |spec| spec.waits_for_ready = false);
@@ -271,7 +284,8 @@ impl Routes {
         }
     }
 
-    /// Sets `upstream.broadcast`. Such a call fails if no endpoint can be reached.
+    /// Sets `upstream.broadcast`. A broadcast call is not retried, and fails without waiting if no
+    /// endpoint can be reached.
     pub fn set_broadcast(&mut self, paths: &[String]) {
         for path in paths {
             self.edit(path, |spec| {
@@ -287,7 +301,7 @@ impl Routes {
         self.edit(HEALTH, |spec| spec.target = Target::OwnHealth);
     }
 
-    /// Takes the settings of the policy that `metadata` was read from.
+    /// Copies `upstream.http1` and `shed.message` from the policy that `metadata` was read from.
     pub fn set_extensions_of(&mut self, metadata: &MetadataRules) {
         self.http1 = metadata.extensions.upstream.http1;
         self.shed_message = metadata.extensions.shed_message.as_deref().map(Into::into);
@@ -295,7 +309,7 @@ impl Routes {
 }
 
 impl RouteSpec {
-    /// Sets what follows from the method's `plan`, once `merge` is set.
+    /// Sets the fields that depend on the method's `plan`. Set `merge` first.
     pub fn set_plan(&mut self, plan: &Plan, max_message_bytes: usize) {
         let rules = plan.rules();
         let fallback = |forwards| match forwards {

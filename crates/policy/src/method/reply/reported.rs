@@ -1,4 +1,5 @@
-//! Reads the error inside the OK reply to a single call, for `ferry verify` and `ferry record`.
+//! Detects an error that a single call's reply reports in its fields, although the gRPC status is
+//! OK. `ferry verify` and `ferry record` use this.
 
 use ferry_layers::wire::rules::{ErrorRule, Fails};
 use prost_reflect::{Kind, MethodDescriptor};
@@ -6,12 +7,12 @@ use prost_reflect::{Kind, MethodDescriptor};
 use super::statuses::{guess_error, in_field};
 use crate::{method::descriptors::Place, sections::Method};
 
-/// Where the replies of one method report an error.
+/// The fields in which the replies of one method report an error.
 #[derive(Debug)]
 pub struct ReplyErrors {
-    /// The proxy reads these too.
+    /// The error fields of the method's own rule. The proxy reads these too.
     certain: Vec<ErrorRule>,
-    /// These may also be fields of a record.
+    /// Top-level fields that only look like errors. They may instead be ordinary data.
     guessed: Vec<ErrorRule>,
 }
 
@@ -22,7 +23,8 @@ impl ReplyErrors {
         let mut certain = own
             .map(|rule| rule.plan.rules().errors.clone())
             .unwrap_or_default();
-        // A field that must be absent from a batch's reply is no error of a single call.
+        // Skip an error that has neither a code nor a text. Such a field must only be absent from a
+        // batch's reply, and is no error in a single call's.
         certain.retain(|error| error.status.message.is_some() || !error.status.codes.is_empty());
         let guess = |place: &Place| {
             let mut error = guess_error(place)?;
@@ -38,14 +40,16 @@ impl ReplyErrors {
         }
     }
 
-    /// Whether the proxy would take `reply` for a failure.
+    /// Returns whether `reply` reports a failure in a field that the proxy reads. Guessed fields
+    /// are ignored.
     pub fn is_failure(&self, reply: &[u8]) -> bool {
         self.certain
             .iter()
             .any(|error| described(error, reply).is_some())
     }
 
-    /// The error that `reply` seems to report.
+    /// Returns a description of the first error that `reply` seems to report, also in a guessed
+    /// field.
     pub fn find(&self, reply: &[u8]) -> Option<String> {
         self.certain
             .iter()

@@ -1,4 +1,5 @@
-//! Finds the fields by which a reply may say that it lacks some parts only for now.
+//! Finds the fields by which a reply may report that it is incomplete, such as the token of a next
+//! page. A missing part then does not show that its entry has no result. `classify` uses this.
 
 use ferry_layers::wire::rules::ValueType;
 use prost_reflect::Kind;
@@ -9,7 +10,9 @@ use super::{
 };
 use crate::{method::descriptors::Place, sections::RoleSource, vocabulary::loader};
 
-/// Adds those in `outer`, a field of the reply or of a message around its parts.
+/// Adds a [`Role::More`] row for each field in `outer` whose name suggests an incomplete reply. For
+/// a read, `outer` itself may get a [`Role::Unexplained`] row instead. `outer` is a field of the
+/// reply, or of a message that encloses the parts.
 pub(super) fn add_signs(outer: &Place, is_read: bool, rows: &mut Rows) {
     for place in with_descendants(outer) {
         let Some((field, around)) = place.steps.split_last() else {
@@ -24,7 +27,7 @@ pub(super) fn add_signs(outer: &Place, is_read: bool, rows: &mut Rows) {
                 matches!(row.role, Role::BatchError(_)) && row.source.is_written();
             row.place == place && (is_written_error || matches!(row.role, Role::StatusList(_)))
         });
-        // Such as `header.rate_limit.remaining`.
+        // Skip statuses, and fields of a quota, such as `header.rate_limit.remaining`.
         let mut deeper = around.iter().skip(outer.steps.len());
         if is_status || deeper.any(|step| loader::is_about_quota(step.name())) {
             continue;
@@ -32,12 +35,15 @@ pub(super) fn add_signs(outer: &Place, is_read: bool, rows: &mut Rows) {
         if loader::announces_more(field.name()) {
             rows.add(place, Role::More(path), RoleSource::Name);
         } else if is_read && place == *outer && !is_harmless(&place) {
-            // The reply to a write may list only failures, and so never be complete.
+            // Only for reads: the reply to a write may list only the failures, and so always lack
+            // parts.
             rows.add(place, Role::Unexplained(path), RoleSource::Name);
         }
     }
 }
 
+/// Returns whether the name of the field at `place` shows that it does not mark an incomplete
+/// reply.
 fn is_harmless(place: &Place) -> bool {
     let is_integer = place.is_integer()
         || matches!(

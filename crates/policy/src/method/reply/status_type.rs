@@ -1,5 +1,6 @@
-//! Works out how a status of a service's own type is read: from what the policy says, and for the
-//! rest from the names of its fields and codes.
+//! Builds the [`StatusRule`] that reads a status of the service's own type. The policy's settings
+//! come first, and the rest is guessed from the names of the status's fields and enum values.
+//! `statuses` decides which fields to treat as statuses.
 
 use ferry_layers::wire::{
     frame::STATUS_NAMES,
@@ -15,23 +16,25 @@ use crate::{
     yaml::{At, Found},
 };
 
+/// The number of the gRPC code UNKNOWN.
 const UNKNOWN: i32 = 2;
-/// Success in gRPC and in HTTP.
+/// The codes that mean success in gRPC (0) or in HTTP.
 const OK_NUMBERS: [i64; 5] = [0, 200, 201, 202, 204];
 const HTTP_OK: i64 = 200;
 
 /// A value that may be a status.
 pub(super) struct Candidate<'a> {
-    /// Where it is in a part, in an element of a list, or in the reply.
+    /// The value's location within a part, a list element or the reply.
     pub(super) place: &'a Place,
-    /// The name of its field or its list.
+    /// The name of the value's field, or of the list that holds it.
     pub(super) name: &'a str,
-    /// It is there only if something failed.
+    /// Whether the value is present only if something failed.
     pub(super) only_if_failed: bool,
 }
 
 impl Candidate<'_> {
-    /// The rule for a value that the policy does not name, if it looks like a status.
+    /// Returns the rule for a value that the policy does not name, or `None` if the value does not
+    /// look like a status.
     pub(super) fn guess(&self) -> Option<StatusRule> {
         let is_status = loader::is_status(self.name);
         let looks_like_one = match &self.place.kind {
@@ -42,14 +45,15 @@ impl Candidate<'_> {
             Kind::Bool => self.is_error() || loader::is_success_flag(self.name),
             Kind::Enum(_) => is_status || self.is_error() || self.name.starts_with("result"),
             Kind::String => self.is_error() || loader::is_status_text(self.name),
-            // Not `country_code`.
+            // A number needs one of a few exact names, so that `country_code` does not match.
             _ => self.is_error() || loader::is_status_number(self.name),
         };
         let unwritten = StatusFile::default();
         looks_like_one.then(|| self.rule(&unwritten, &mut Found::default()))?
     }
 
-    /// Like `guess`, for an error of the whole batch, whose text is also overruled by a code of 0.
+    /// Guesses the rule for an error of the whole batch. Unlike in `guess`, a code of 0 may also
+    /// overrule the error's text.
     pub(super) fn guess_of_batch(&self) -> Option<StatusRule> {
         let mut rule = self.guess()?;
         if rule.fails == Fails::IfFilled {
@@ -58,8 +62,8 @@ impl Candidate<'_> {
         Some(rule)
     }
 
-    /// The codes beside or within an error that overrule its text. A code of 0 may just be unset,
-    /// so it counts only if the caller `trusts_zero`.
+    /// Returns the codes, inside this error or beside it, that overrule its text when they report
+    /// success. A code of 0 may just be unset, so it means success only if `trusts_zero` is set.
     fn success_codes(&self, trusts_zero: bool) -> Vec<SuccessCode> {
         let others = match self.place.message() {
             Some(_) => self.place.children(),
@@ -71,7 +75,7 @@ impl Candidate<'_> {
             if !loader::is_code_field(&name) {
                 return None;
             }
-            // A `status` of 0 may mean anything.
+            // In a field such as `status`, 0 may mean anything.
             let is_zero_ok = trusts_zero && loader::is_zero_on_success(&name);
             let ok = match &code.kind {
                 Kind::Bool if loader::is_success_flag(&name) => vec![1],
@@ -94,7 +98,8 @@ impl Candidate<'_> {
         others.iter().filter_map(success_code).collect()
     }
 
-    /// A guess, reduced to the values that clearly mean failure; `None` if none does.
+    /// Guesses a rule under which only the values that clearly mean failure fail a call. Returns
+    /// `None` if the status has no code with such values.
     pub(super) fn cautious_guess(&self) -> Option<StatusRule> {
         let mut rule = self.guess()?;
         if rule.fails != Fails::ByCode || self.is_error() {
@@ -115,7 +120,8 @@ impl Candidate<'_> {
                     rule.ok.extend(OK_NUMBERS);
                     true
                 }
-                // A server may never set `success`, and a `status` of 1 may mean anything.
+                // Ignore any other code. A server may never set `success`, and a `status` of 1 may
+                // mean anything.
                 _ => false,
             }
         });
@@ -124,12 +130,16 @@ impl Candidate<'_> {
         (!rule.codes.is_empty()).then_some(rule)
     }
 
+    /// Returns whether the value or its message type is named like an error.
     pub(super) fn is_error(&self) -> bool {
         let own = self.place.message().map_or("", |own| own.name());
         loader::is_failure_name(self.name) || loader::is_failure_name(own)
     }
 
-    /// The rule for it; `None` without a fault if nothing in it says that something failed.
+    /// Builds the rule that reads this status, using the settings in `file`.
+    ///
+    /// Returns `None` after reporting an invalid setting to `found`. Also returns `None`, without a
+    /// report, if the status has no way to show a failure.
     pub(super) fn rule(&self, file: &StatusFile, found: &mut Found) -> Option<StatusRule> {
         let at = file.place.as_ref().map_or("", |place| &place.value);
         let (holder, _) = self.holder();
@@ -163,7 +173,7 @@ impl Candidate<'_> {
             rule.mapped.extend(enums(&code).flat_map(by_name));
         }
         let Some(fails) = self.fails(file, &code) else {
-            // A message without a code shows a failure only if the policy has named it.
+            // A message without a code can show a failure only if the policy describes it.
             return (!is_scalar && file.place.is_some()).then(|| filled(rule));
         };
         rule.fails = fails;
@@ -171,7 +181,7 @@ impl Candidate<'_> {
         if rule.fails == Fails::IfFilled && !names_codes {
             rule.overruled_by = self.success_codes(false);
         } else if is_standard && !names_codes && !self.only_if_failed {
-            // Services put HTTP's codes into a pair of `code` and `message` too.
+            // Services also put HTTP codes into a message with `code` and `message`, so accept 200.
             let codes = self.place.children().into_iter();
             let codes = codes.filter(|code| code.name() == "code");
             rule.overruled_by = Vec::from_iter(codes.map(|code| SuccessCode {
@@ -180,7 +190,8 @@ impl Candidate<'_> {
             }));
         }
         if is_scalar && rule.fails != Fails::ByCode {
-            // The value itself must be there or filled, not its holder.
+            // The rule tests whether the scalar itself is present or filled, so point it at the
+            // scalar instead of the enclosing message.
             let value = Place::root(self.place.kind.clone());
             let only = |is: bool| is.then(|| value.path());
             rule.codes = Vec::from_iter(only(is_code(&value)));
@@ -199,7 +210,8 @@ impl Candidate<'_> {
         }
     }
 
-    /// The fields that hold its code: those that `file` names, or else those that its own names suggest.
+    /// Returns the fields that hold the status's code: the fields that `file` names, or else those
+    /// that are named like codes.
     fn codes(&self, file: &StatusFile, at: &str, found: &mut Found) -> Option<Vec<Place>> {
         let (_, within) = self.holder();
         let mut codes = Vec::new();
@@ -219,13 +231,15 @@ impl Candidate<'_> {
         } else {
             children_named(&within, &loader::code_fields(), is_code)
         };
-        // A flag for success cannot share its `ok` with a number.
+        // All codes share one `ok` list, so flags and numbers cannot be mixed. Keep only those of
+        // the same sort as the first.
         let is_flag = codes.first().is_some_and(|first| first.kind == Kind::Bool);
         codes.retain(|place| (place.kind == Kind::Bool) == is_flag);
         Some(codes)
     }
 
-    /// The field that holds its text, if it has one. The outer `None` follows a fault.
+    /// Returns the field that holds the status's text, or `Some(None)` if there is none. Returns
+    /// `None` after reporting an error.
     fn message(&self, file: &StatusFile, at: &str, found: &mut Found) -> Option<Option<Place>> {
         let (_, within) = self.holder();
         let own = self.within_holder();
@@ -241,7 +255,8 @@ impl Candidate<'_> {
         })
     }
 
-    /// How it shows a failure, given the fields of its `code`. The first row that fits applies.
+    /// Returns how the status shows a failure, given its `code` fields. The first matching row
+    /// applies.
     ///
     /// | the value | fails |
     /// |---|---|
@@ -253,7 +268,7 @@ impl Candidate<'_> {
     /// | is a text that is named like a status, and not like an error | by its words |
     /// | is any other text, or a message that is named like an error | if it is filled |
     /// | is a message with a code | by its code |
-    /// | is any other | `None`: nothing in it says so |
+    /// | is any other | `None`: it cannot show a failure |
     fn fails(&self, file: &StatusFile, code: &[Place]) -> Option<Fails> {
         let own = self.within_holder();
         let is_scalar = self.place.message().is_none();
@@ -266,7 +281,8 @@ impl Candidate<'_> {
             .last()
             .and_then(FieldDescriptor::containing_oneof);
         let is_member = oneof.is_some_and(|oneof| !oneof.is_synthetic());
-        // A code without presence is not sent if it is 0, and under `ok: []` that is a failure too.
+        // A code without explicit presence is not sent when it is 0. Under `ok: []`, 0 is a failure
+        // too, so testing for presence would miss it.
         let shows_presence = !is_scalar
             || file.code.is_empty()
                 && (!has_code || own.steps.iter().any(FieldDescriptor::supports_presence));
@@ -289,7 +305,8 @@ impl Candidate<'_> {
         }
     }
 
-    /// Its place as seen from its holder. A number or a text is a field there, beside others.
+    /// Returns the status's place relative to its [`holder`](Self::holder): the root for a message,
+    /// and one field for a scalar.
     fn within_holder(&self) -> Place {
         let (holder, _) = self.holder();
         Place {
@@ -298,8 +315,12 @@ impl Candidate<'_> {
         }
     }
 
-    /// Whether its `rule` finds the successes of an enum by exclusion: it accepts every value that is not
-    /// named like a failure, or only 0 although another is named like a write that was made.
+    /// Returns whether `rule` rests on a doubtful guess of which enum values mean success. This
+    /// needs an enum without a value that is named like a success, and a policy without `ok`. The
+    /// guess is doubtful if the rule either:
+    ///
+    /// - accepts every value that is not named like a failure, or
+    /// - accepts only 0, although another value is named like a completed write, such as CREATED.
     pub(super) fn guesses_successes(&self, file: &StatusFile, rule: &StatusRule) -> bool {
         let (_, within) = self.holder();
         let Some(code) = rule.codes.first().and_then(|path| follow(&within, path)) else {
@@ -322,7 +343,9 @@ impl Candidate<'_> {
         self.is_error() || loader::mentions_code(code.name())
     }
 
-    /// The message whose fields are the status's code and text: as a place, and as their root.
+    /// Returns the message that holds the status's code and text: the status itself, or for a
+    /// scalar the enclosing message. The first result is that message's place, and the second is
+    /// the same message as the root of new paths.
     fn holder(&self) -> (Place, Place) {
         let mut holder = self.place.clone();
         if holder.message().is_none()
@@ -334,7 +357,7 @@ impl Candidate<'_> {
         (holder, within)
     }
 
-    /// The values of `code` that mean success, by their names.
+    /// Guesses from names which values of `code` mean success.
     fn successes(&self, code: &Place) -> Vec<i64> {
         match &code.kind {
             Kind::Bool => {
@@ -354,7 +377,8 @@ impl Candidate<'_> {
                                 || is_unset && Some(value.number()) == first
                         }
                         None if self.is_error_code(code) => value.number() == 0,
-                        // States such as CREATED and UPDATED.
+                        // The enum lists states, such as CREATED and UPDATED. Accept all but the
+                        // failed ones.
                         None => !loader::is_failed_state(&name),
                     }
                 });
@@ -366,7 +390,8 @@ impl Candidate<'_> {
     }
 }
 
-/// The fields of `message` that have one of these `names` and that `fit`, in the order of the names.
+/// Returns the singular fields of `message` that have one of `names` and satisfy `fits`, in the
+/// order of `names`.
 fn children_named(message: &Place, names: &[&str], fits: fn(&Place) -> bool) -> Vec<Place> {
     let children = message.children();
     let named = names
@@ -382,7 +407,8 @@ fn filled(rule: StatusRule) -> StatusRule {
     }
 }
 
-/// `rule` with paths that lead through its holder, so that an absent holder reads as an empty one.
+/// Makes the paths to the codes and the text start at the root instead of at `rule.at`. An absent
+/// status is then read as one whose fields are all unset, as `absent_is_zero` asks.
 fn without_holder(mut rule: StatusRule) -> StatusRule {
     if rule.at.steps.is_empty() {
         return rule;
@@ -409,7 +435,8 @@ fn is_text(place: &Place) -> bool {
     place.kind == Kind::String
 }
 
-/// Whether it has a code and a message as `google.rpc.Status` does.
+/// Returns whether `place` is a message with `code` and `message` fields like those of
+/// `google.rpc.Status`.
 fn is_standard(place: &Place) -> bool {
     let Some(own) = place.message() else {
         return false;
@@ -422,12 +449,13 @@ fn is_standard(place: &Place) -> bool {
     has_code && kind("message") == Some(Kind::String)
 }
 
-/// Whether it is `google.rpc.Status`, or a copy of that type.
+/// Returns whether `place` is a `google.rpc.Status`, or a copy of that type.
 pub(super) fn is_rpc_status(place: &Place) -> bool {
     is_standard(place) && has_details(place)
 }
 
-/// Whether clients can decode it as `google.rpc.Status`, as they do with details.
+/// Returns whether `place` has the field names and numbers of `google.rpc.Status`, including
+/// `details`. Clients decode a call's error details as that type.
 fn has_details(place: &Place) -> bool {
     let field = |number| place.message()?.get_field(number);
     let names = [1, 2, 3].map(|number| field(number).map(|f| f.name().to_owned()));
@@ -441,7 +469,7 @@ fn has_details(place: &Place) -> bool {
 
 const ANY: &str = "google.protobuf.Any";
 
-/// The name of a `value` in lower snake case, without the name of its enum in front.
+/// Returns the name of an enum's `value` in lower snake case, without the enum's name as a prefix.
 fn short_name(of: &EnumDescriptor, value: &str) -> String {
     let (name, prefix) = (
         loader::snake_case(value),
@@ -450,7 +478,7 @@ fn short_name(of: &EnumDescriptor, value: &str) -> String {
     name.strip_prefix(&prefix).unwrap_or(&name).to_owned()
 }
 
-/// The values of an enum that say that only some entries failed.
+/// Returns the enum's values whose names say that only some entries failed.
 pub(super) fn partial_codes(codes: &EnumDescriptor) -> Vec<i64> {
     let partial = codes
         .values()
@@ -458,7 +486,7 @@ pub(super) fn partial_codes(codes: &EnumDescriptor) -> Vec<i64> {
     partial.map(|value| value.number().into()).collect()
 }
 
-/// Whether the value 0 of an enum is named like a write that was made.
+/// Returns whether the enum's value 0 is named like a completed write, such as CREATED.
 pub(super) fn is_zero_done(codes: &EnumDescriptor) -> bool {
     let name = codes
         .get_value(0)
@@ -466,19 +494,21 @@ pub(super) fn is_zero_done(codes: &EnumDescriptor) -> bool {
     name.is_some_and(|name| loader::is_done(&name) || loader::is_applied_flag(&name))
 }
 
-/// Whether the value 0 of an enum is named like the absence of a value.
+/// Returns whether the enum's value 0 is named like a placeholder for an unset field.
 pub(super) fn is_zero_unset(codes: &EnumDescriptor) -> bool {
     let zero = codes.get_value(0);
     zero.is_some_and(|zero| loader::is_unset(&short_name(codes, zero.name())))
 }
 
+/// Returns the enum's first value that is named like a success.
 fn success_of(codes: &EnumDescriptor) -> Option<i32> {
     let mut values = codes.values();
     let success = values.find(|value| loader::is_success(&short_name(codes, value.name())));
     success.map(|value| value.number())
 }
 
-/// The values of an enum that are not named like failures, and the one that an unset field has.
+/// Returns the enum's values that are not named like failures. The result always includes 0, the
+/// value of an unset field.
 fn possible_successes(codes: &EnumDescriptor) -> Vec<i64> {
     let standard = by_name(codes);
     let mut possible = vec![0];
@@ -498,7 +528,8 @@ fn enums(code: &[Place]) -> impl Iterator<Item = &EnumDescriptor> {
     code.iter().filter_map(|place| place.kind.as_enum())
 }
 
-/// The gRPC codes of those values of an enum that are named like them.
+/// Returns the enum's values whose names end with the name of a gRPC error code, each paired with
+/// that code.
 fn by_name(codes: &EnumDescriptor) -> Vec<(i64, i32)> {
     let named = codes.values().filter_map(|value| {
         let name = short_name(codes, value.name()).to_uppercase();
@@ -510,6 +541,7 @@ fn by_name(codes: &EnumDescriptor) -> Vec<(i64, i32)> {
     named.collect()
 }
 
+/// Returns the number of the gRPC code called `name`. Reports an error for OK or an unknown name.
 fn status(name: &At<String>, at: &str, found: &mut Found) -> Option<i32> {
     let known = codes().into_iter().find(|(known, _)| *known == name.value);
     let what = "must be a gRPC status other than OK, such as INVALID_ARGUMENT";
@@ -518,7 +550,8 @@ fn status(name: &At<String>, at: &str, found: &mut Found) -> Option<i32> {
         .or_else(|| name.fault(at, what, found))
 }
 
-/// The numbers of codes that are written as numbers, or as names of the enums among `code`.
+/// Converts the codes that the policy lists to numbers. Each of `names` is a number, or the name of
+/// a value in one of the enums among `code`. The value may exist in only one running release.
 fn numbers(
     names: &[At<String>],
     code: &[Place],
@@ -543,7 +576,8 @@ fn numbers(
     names.iter().map(number).collect()
 }
 
-/// The numbers of the `codes` of a status at `place`, by their `names`.
+/// Converts `names` to numbers as [`numbers`] does, for the status at `place` whose code fields are
+/// `codes`.
 pub(super) fn numbers_of(
     names: &[At<String>],
     (place, codes): (&Place, &[Path]),

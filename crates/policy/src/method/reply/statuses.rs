@@ -1,5 +1,6 @@
-//! Resolves where a reply reports failures: `reply.status_field` and `reply.errors`, and every
-//! field that looks like a status and that no caller would get otherwise.
+//! Finds the fields in which a reply reports failures, and adds their rows to the reply's table. It
+//! resolves `reply.status_field` and `reply.errors`, and guesses rules for other fields that look
+//! like statuses. `status_type` builds the rule for each status.
 
 use ferry_layers::wire::rules::{
     ErrorRule, Fails, Matching, Missing, StatusList, StatusRule, ValueType,
@@ -22,15 +23,15 @@ use crate::{
 
 const NO_STATUS: &str = "has no code or text by which a failure shows; describe it under status";
 
-/// Whether the policy shows if the parts are failures only.
+/// Whether the policy makes clear if the reply has a part for every entry, or only for failed ones.
 #[derive(PartialEq, Eq)]
 pub(super) enum Listing {
     Clear,
-    /// ferry takes them for failures, although a part with code 0 could be a success.
+    /// ferry treats every part as a failure, although a part with code 0 could be a success.
     Unclear,
 }
 
-/// How ferry knows the meaning of the status at `place`, which the policy does not name.
+/// Returns the [`RoleSource`] of the status at `place`, which the policy does not name.
 pub(super) fn guessed(place: &Place) -> RoleSource {
     if is_rpc_status(place) {
         RoleSource::StandardType
@@ -39,7 +40,8 @@ pub(super) fn guessed(place: &Place) -> RoleSource {
     }
 }
 
-/// How ferry knows the meaning of the status at `place`, which the policy names and describes by `file`.
+/// Returns the [`RoleSource`] of the status at `place`, which the policy names and describes in
+/// `file`.
 fn written_source(place: &Place, file: &StatusFile) -> RoleSource {
     if file.ok.is_some() || is_rpc_status(place) {
         RoleSource::Policy
@@ -48,7 +50,8 @@ fn written_source(place: &Place, file: &StatusFile) -> RoleSource {
     }
 }
 
-/// Adds the status under `reply.status_field`.
+/// Adds the rows for `reply.status_field`, which names either a status in each part or a separate
+/// list of statuses.
 pub(super) fn written(
     file: &MethodFile,
     (reply, parts): (Option<&MessageDescriptor>, &Parts),
@@ -99,7 +102,8 @@ pub(super) fn written(
     written_in_part(file, (name, &at), parts, rows, found)
 }
 
-/// Adds the status that has this `name` in a part. `at` is the setting's path.
+/// Adds the rows for the status that `name` locates within a part. `at` is the setting's path, for
+/// error messages.
 fn written_in_part(
     file: &MethodFile,
     (name, at): (&At<String>, &str),
@@ -123,7 +127,7 @@ fn written_in_part(
     };
     let rule = candidate.rule(status, found);
     let mut rule = rule.or_else(|| name.fault(at, NO_STATUS, found))?;
-    // Where `status_field` names a code, that alone decides.
+    // If `status_field` names a code rather than a text, the code alone decides.
     let mut reads_text = is_text;
     let mut needs_empty_text = false;
     if is_part
@@ -139,15 +143,17 @@ fn written_in_part(
         if !lists_only_failures(file, &candidate, may_fail_with_zero) {
             rule.fails = Fails::ByCode;
             reads_text = true;
-            // Such an enum has no value that is named as a success.
+            // The enum has no value that is named like a success, or the rule would have been
+            // `ByCode` already. So only 0 can mean success.
             if let Kind::Enum(codes) = &code.kind {
                 rule.ok.retain(|code| *code == 0);
-                // Only the list's name says that a value such as OVER_QUOTA is a success.
+                // If 0 has a name such as OVER_QUOTA, only the list's name suggests that it means
+                // success. A success must then have an empty text as well.
                 needs_empty_text =
                     !is_zero_unset(codes) && lists_only_failures(file, &candidate, may_be_reason);
             }
         } else {
-            // Each value of an enum is a reason then, which `codes` may map.
+            // Every part is a failure, so each value of an enum is a reason that `codes` may map.
             if code.kind.as_enum().is_some() {
                 rule.ok.clear();
             }
@@ -193,8 +199,9 @@ fn written_in_part(
     Some(listing)
 }
 
-/// The error text of a part, and the rule for a server that has set it but left the code at 0.
-/// If a success `needs_empty_text`, the text need not be named like an error.
+/// Returns a part's text field, and a rule that fails the entry if that text is filled. The rule
+/// catches a server that sets an error text but leaves the code at 0. The field must be named like
+/// an error, unless `needs_empty_text` is set.
 fn by_error_text(
     parts: &Parts,
     by_code: &StatusRule,
@@ -213,15 +220,16 @@ fn by_error_text(
     (rule.fails == Fails::IfFilled).then_some((field, rule))
 }
 
-/// Whether the name of the `parts` suggests that every entry has one.
+/// Returns whether the name of the list of `parts` suggests that every entry has a part.
 fn is_named_for_results(file: &MethodFile, parts: &Parts) -> bool {
     let [list, method, entries] = [&parts.name, &file.selector, &file.batched_field]
         .map(|path| path.value.rsplit(['.', '/']).next().unwrap_or_default());
     loader::lists_results(list, &[method, entries])
 }
 
-/// Whether only the entries that failed have a `part`, which is then a failure whatever its code.
-/// Without `reply.missing`, it takes a sign that a part `may_fail_with_zero` as its code.
+/// Returns whether only failed entries have a `part`, so that every part is a failure whatever its
+/// code. `may_fail_with_zero` says that code 0 may also mean failure. It matters only if the policy
+/// has no `reply.missing`.
 fn lists_only_failures(file: &MethodFile, part: &Candidate<'_>, may_fail_with_zero: bool) -> bool {
     let reply = &file.form.reply;
     let is_by_position = reply
@@ -231,7 +239,7 @@ fn lists_only_failures(file: &MethodFile, part: &Candidate<'_>, may_fail_with_ze
     let holds_answer = reply.unwrap.is_some() || reply.wrap.is_some();
     let may_be_omitted = match &reply.missing {
         Some(missing) => missing.value == Missing::Empty,
-        // A converted old client gets OK if the reply has no part for it.
+        // A legacy client whose call was lifted gets OK if the reply has no part for it.
         None => {
             let has_old_clients = file.lift.iter().any(|lift| lift.from.is_some());
             has_old_clients && file.form.call.is_none() && may_fail_with_zero
@@ -244,7 +252,8 @@ fn lists_only_failures(file: &MethodFile, part: &Candidate<'_>, may_fail_with_ze
     }
 }
 
-/// Whether the value 0 of `code` may be a reason for a failure. It is none in a flag, or among gRPC's codes.
+/// Returns whether the value 0 of `code` may be the reason for a failure. It is not in a flag, in a
+/// gRPC code, or in an enum whose 0 is named like a completed write.
 fn may_be_reason(code: &Place, status: &StatusFile) -> bool {
     match &code.kind {
         Kind::Bool => false,
@@ -253,8 +262,8 @@ fn may_be_reason(code: &Place, status: &StatusFile) -> bool {
     }
 }
 
-/// The list, other than that of the parts, that `name` leads to from their `holder` or else from
-/// the reply.
+/// Returns the list or map that `name` refers to, unless that is the list of parts. `name` is
+/// looked up in the message that holds the parts, and then in the whole reply.
 fn list_named(name: &At<String>, holder: &MessageDescriptor, parts: &Parts) -> Option<Place> {
     let outermost = parts.holder.steps.first();
     let reply = outermost.map_or(holder, FieldDescriptor::parent_message);
@@ -268,7 +277,8 @@ fn list_named(name: &At<String>, holder: &MessageDescriptor, parts: &Parts) -> O
     })
 }
 
-/// Adds the fields under `reply.errors` that lie inside the `parts`. Each is a further status of its entry.
+/// Adds the rows for the fields under `reply.errors` that lie inside the `parts`. Each of them is a
+/// further status of its entry.
 pub(super) fn errors_in_part(
     file: &MethodFile,
     parts: &Parts,
@@ -324,7 +334,8 @@ pub(super) fn errors_in_part(
     Some(())
 }
 
-/// Adds the fields under `reply.errors` that lie outside the `parts`.
+/// Adds the rows for the fields under `reply.errors` that lie outside the `parts`. Each of them is
+/// an error of the whole batch.
 pub(super) fn errors(
     file: &MethodFile,
     envelope: &Envelope<'_>,
@@ -392,7 +403,7 @@ pub(super) fn errors(
     Some(())
 }
 
-/// The rule by which any value at `place` is an error.
+/// Returns a rule under which any value at `place` is an error.
 fn if_present(place: &Place) -> StatusRule {
     let mut at = place.path();
     if place.steps.last().is_some_and(FieldDescriptor::is_packed) {
@@ -405,13 +416,14 @@ fn if_present(place: &Place) -> StatusRule {
     }
 }
 
-/// Whether the part's `field` looks like a status.
+/// Returns whether a part's `field` looks like a status, and the policy does not explain it.
 pub(super) fn looks_like_status(parts: &Parts, field: &FieldDescriptor, rows: &Rows) -> bool {
     !rows.is_explained(&parts.field(field)) && guess_in_part(parts, field, &mut Rows::default())
 }
 
-/// Adds a `field` that callers get in their parts, if it looks like an error. A plain value such as
-/// `status` may just as well be a record's state.
+/// Adds a [`Role::PassedError`] row for a part's `field` that callers receive, if it looks like an
+/// error. A scalar must be named like an error, since one such as `status` may just hold a record's
+/// state.
 pub(super) fn add_passed(parts: &Parts, field: &FieldDescriptor, rows: &mut Rows) {
     let place = parts.part.child(field);
     let candidate = in_field(&place);
@@ -425,9 +437,11 @@ pub(super) fn add_passed(parts: &Parts, field: &FieldDescriptor, rows: &mut Rows
     }
 }
 
-/// Adds the part's `field` as a status if it looks like one, and returns whether it does.
+/// Adds a [`Role::Status`] row for a part's `field` if it looks like a status, and the policy does
+/// not explain it. Returns whether it added the row.
 pub(super) fn guess_in_part(parts: &Parts, field: &FieldDescriptor, rows: &mut Rows) -> bool {
-    // A list of errors is a failure as soon as it has an element, like a message in two halves.
+    // A list of errors is read like one error: on the wire, its elements look like the pieces of a
+    // single message.
     let place = parts.part.child(field);
     let is_readable = !field.is_group() && (single(field) || place.message().is_some());
     if !is_readable || rows.is_explained(&parts.field(field)) {
@@ -440,7 +454,8 @@ pub(super) fn guess_in_part(parts: &Parts, field: &FieldDescriptor, rows: &mut R
     true
 }
 
-/// Adds the first value that looks like a status within a part's field at `outer`, which no caller gets.
+/// Adds a [`Role::Suspect`] row for the first unexplained value within `outer` that looks like a
+/// status. `outer` is a part's field that no caller receives.
 pub(super) fn suspect_within(outer: &Place, rows: &mut Rows) {
     let Some(field) = outer.steps.last() else {
         return;
@@ -459,7 +474,8 @@ pub(super) fn suspect_within(outer: &Place, rows: &mut Rows) {
     }
 }
 
-/// The rule for the single value at `place`, if it looks like a status.
+/// Returns the rule that reads `place` as an error of the whole batch, if it is a singular value
+/// that looks like a status.
 pub(super) fn guess_error(place: &Place) -> Option<ErrorRule> {
     if !place.steps.iter().all(single) {
         return None;
@@ -472,7 +488,7 @@ pub(super) fn guess_error(place: &Place) -> Option<ErrorRule> {
     })
 }
 
-/// The rule for the list at `place`, if its elements look like statuses.
+/// Returns the rule for the list at `place`, if its elements look like statuses.
 pub(super) fn guess_list(place: &Place, parts_holder: &Place) -> Option<StatusList> {
     let listed = Listed::of(place, parts_holder).filter(|listed| !listed.list.is_group())?;
     let index = listed.index();
@@ -481,7 +497,8 @@ pub(super) fn guess_list(place: &Place, parts_holder: &Place) -> Option<StatusLi
     Some(listed.with(matching, rule))
 }
 
-/// The guessed `list` at `place`, reduced to the statuses that clearly mean failure.
+/// Returns a rule for the elements of the guessed `list` at `place`, under which only the values
+/// that clearly mean failure fail a call.
 pub(super) fn cautious_list(
     list: &StatusList,
     place: &Place,
@@ -492,6 +509,7 @@ pub(super) fn cautious_list(
         .cautious_guess()
 }
 
+/// Returns the field at `place` as a possible status, under the field's own name.
 pub(super) fn in_field(place: &Place) -> Candidate<'_> {
     Candidate {
         place,
@@ -504,10 +522,11 @@ pub(super) fn in_field(place: &Place) -> Candidate<'_> {
 struct Listed<'a> {
     list: &'a FieldDescriptor,
     place: &'a Place,
-    /// The message that holds the list, unless that holds the parts too.
+    /// The message that holds the list. `None` if that message also holds the parts.
     holder: Option<Place>,
     element: Place,
-    /// The element, its value if it is of a map, or the status that it holds beside an index.
+    /// The status within an element: a message field named `status` or `error`, a map's value, or
+    /// else the element itself.
     status: Place,
 }
 
@@ -531,9 +550,9 @@ impl<'a> Listed<'a> {
         })
     }
 
-    /// The field that names the position of an element's entry, going by its name.
+    /// Guesses which field of an element holds the position of its entry.
     fn index(&self) -> Option<Place> {
-        // A list such as `failed_indexes`.
+        // In a list such as `failed_indexes`, the element itself is the position.
         if self.element.is_integer() && self.list.name().contains("ind") {
             return Some(self.element.clone());
         }

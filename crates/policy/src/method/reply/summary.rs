@@ -1,4 +1,6 @@
-//! Finds the flags and counts that sum up the failures of single entries, and where parts report those.
+//! Recognizes *summaries*: flags, counts and texts by which a reply reports that some of its
+//! entries failed. It also finds the fields in which parts report those failures, so that the two
+//! can be compared. The other modules of `reply` use this to build the reply's table.
 
 use ferry_layers::wire::rules::{ErrorRule, Fails, StatusRule, Summary};
 use prost_reflect::{FieldDescriptor, Kind};
@@ -22,7 +24,7 @@ fn is_count(place: &Place) -> bool {
     place.is_integer() && loader::is_count(place.name())
 }
 
-/// Whether `place` is a flag or a count of failures, or a flag for success.
+/// Returns whether `place` is a flag or a count of failures, or a flag for success.
 pub(super) fn is_flag_or_count(place: &Place) -> bool {
     (place.kind == Kind::Bool || is_count(place)) && statuses::guess_error(place).is_some()
 }
@@ -31,7 +33,7 @@ fn counts_partial_failures(place: &Place) -> bool {
     is_flag_or_count(place) && (is_count(place) || loader::is_flag_about_some(place.name()))
 }
 
-/// Whether the error at `place` may be about only some of the entries.
+/// Returns whether the error at `place` may be about only some of the entries.
 pub(super) fn may_be_summary(place: &Place) -> bool {
     match &place.kind {
         // The text beside a flag or a count describes the same failures.
@@ -45,12 +47,13 @@ pub(super) fn may_be_summary(place: &Place) -> bool {
     }
 }
 
-/// Whether `place` is a flag that is true on success. A server may never set it.
+/// Returns whether `place` is a flag that is true on success. Such a flag is weak evidence, since a
+/// server may never set it.
 pub(super) fn is_success_flag(place: &Place, error: &ErrorRule) -> bool {
     place.kind == Kind::Bool && error.status.ok == [1]
 }
 
-/// The summary that `error` reads at `place`.
+/// Returns a summary that reads the field at `place` by the rule `error`.
 pub(super) fn of(place: &Place, error: ErrorRule) -> Summary {
     Summary {
         error,
@@ -61,7 +64,8 @@ pub(super) fn of(place: &Place, error: ErrorRule) -> Summary {
     }
 }
 
-/// The rule that reads only the values such as `PARTIAL_FAILURE` of the enum at `place`, if it has any.
+/// Returns a variant of `error` that fails only on values such as `PARTIAL_FAILURE` of the enum at
+/// `place`. Returns `None` if there are no such values.
 pub(super) fn of_partial_codes(place: &Place, error: &ErrorRule) -> Option<ErrorRule> {
     let codes = place.kind.as_enum()?;
     let partial = partial_codes(codes);
@@ -70,19 +74,23 @@ pub(super) fn of_partial_codes(place: &Place, error: &ErrorRule) -> Option<Error
     }
     let mut error = error.clone();
     let ok = &mut error.status.ok;
-    // The first stands for success in a caller's reply, so it should not be the unset value.
+    // A caller's reply gets the first `ok` value to show success, so move 0, the unset value, to
+    // the end.
     ok.sort_by_key(|code| *code == 0);
     ok.extend(codes.values().map(|value| i64::from(value.number())));
     ok.retain(|code| !partial.contains(code));
     Some(error)
 }
 
-/// Where a part may show its caller that its entry was turned down, although that is no error.
+/// Returns the rules for the fields in which a part may report a *refusal*: a negative result that
+/// is not an error, such as a declined payment.
 pub(super) fn refusals(split: &Split) -> Vec<StatusRule> {
     given(split).children().iter().filter_map(refusal).collect()
 }
 
-/// Adds the values by which a part seems to show a refused write. An old client's own call may end with an error instead.
+/// Adds a [`Role::Refusal`] row for each field by which a part seems to report a refused write. A
+/// legacy client's call then fails with UNKNOWN, since the server might have answered the single
+/// form with an error.
 pub(super) fn add_refused_writes(parts: &Parts, rows: &mut Rows) {
     let unapplied = |field: &Place| {
         let is_flag = field.kind == Kind::Bool && loader::is_applied_flag(field.name());
@@ -93,7 +101,8 @@ pub(super) fn add_refused_writes(parts: &Parts, rows: &mut Rows) {
         })
     };
     let mut fields = parts.part.children();
-    // A retry that the server has recognised is stored.
+    // Skip fields about duplicates: a write that the server recognizes as a retry is already
+    // stored.
     fields.retain(|field| {
         !field.name().contains("duplicate") && !rows.is_explained(&parts.locate(field))
     });
@@ -109,6 +118,7 @@ pub(super) fn add_refused_writes(parts: &Parts, rows: &mut Rows) {
     }
 }
 
+/// Returns the rule that detects a refusal in `field`, if its name or its enum values suggest one.
 fn refusal(field: &Place) -> Option<StatusRule> {
     let unless = |ok| StatusRule {
         codes: vec![field.path()],
@@ -126,7 +136,8 @@ fn refusal(field: &Place) -> Option<StatusRule> {
         Kind::String if name.is_refusal() => Some(by_text(Fails::IfFilled)),
         Kind::String if is_outcome(field.name()) => Some(by_text(Fails::ByOutcome)),
         Kind::Enum(codes) => {
-            // An unset field shows nothing: the part may be a placeholder.
+            // 0 is never a refusal: it is the value of an unset field, and the part may be a
+            // placeholder.
             let (refused, others): (Vec<_>, Vec<_>) = codes
                 .values()
                 .partition(|value| value.number() != 0 && Name::of(value.name()).is_refusal());
@@ -137,7 +148,8 @@ fn refusal(field: &Place) -> Option<StatusRule> {
     }
 }
 
-/// What callers get of a part.
+/// Returns the value that callers get of a part: the field under `reply.unwrap`, or else the whole
+/// part.
 fn given(
     Split {
         parts, conversion, ..
@@ -148,7 +160,9 @@ fn given(
     inner.map_or_else(|| parts.part.clone(), |field| parts.part.child(&field))
 }
 
-/// Adds the fields by which a part may show its caller that it failed.
+/// Adds a [`Role::ShownError`] row for each field in which a caller can see that its entry failed.
+/// If the parts have no such field and no status, but their list is named like a failure, each part
+/// is itself the error.
 pub(super) fn add_shown_errors(split: &Split, rows: &mut Rows) {
     let (given, parts) = (given(split), &split.parts);
     let fields = given.message().into_iter().flat_map(|own| own.fields());

@@ -1,7 +1,9 @@
-//! The table that says what each field of a batch's reply means, and how ferry knows that.
+//! The table that records the role of each field in a batch's reply, and how ferry knows that role.
+//! `classify` builds it. The plan's rules, the warnings and the output of `ferry check -v` are
+//! derived from it.
 //!
-//! Each field of the reply and of a part has one row that says whether callers get it. A field that
-//! ferry reads has a further row for each way in which it does, and so has a value deeper inside it.
+//! Each field of the reply and of a part has one row that says whether callers get it. A field, or
+//! a value nested in it, has one more row for each way in which ferry reads it.
 
 use ferry_layers::wire::{
     Fill, ReplyCheck,
@@ -19,7 +21,8 @@ use super::{
 };
 use crate::{method::descriptors::Place, sections::RoleSource};
 
-/// All that the loader has found out about a reply. Nothing that is derived from it interprets a name.
+/// Everything that the loader knows about a batch's reply. Code that derives something from the
+/// table does not interpret names again.
 pub(super) struct Table {
     pub(super) layout: Layout,
     pub(super) rows: Rows,
@@ -33,7 +36,7 @@ impl Table {
             .any(|split| place.is_within(&split.parts.list))
     }
 
-    /// Whether callers get the field at `place`.
+    /// Returns whether callers get the field at `place`.
     pub(super) fn is_passed_on(&self, place: &Place) -> bool {
         !self
             .rows
@@ -41,7 +44,7 @@ impl Table {
             .any(|row| matches!(row.role, Role::Dropped) && place.is_within(&row.place))
     }
 
-    /// How messages name the field at `place`.
+    /// Returns the name of the field at `place` for use in messages, such as `results[].error`.
     pub(super) fn label(&self, place: &Place) -> String {
         match &self.layout.split {
             Some(Split { parts, .. }) if self.is_in_part(place) => {
@@ -56,7 +59,7 @@ impl Table {
         }
     }
 
-    /// The fields of which every caller gets the value for the whole batch.
+    /// Returns the rows of the fields whose value for the whole batch is copied to every caller.
     pub(super) fn shared(&self) -> impl Iterator<Item = &Row> {
         self.rows.iter().filter(|row| {
             let is_divided =
@@ -68,7 +71,7 @@ impl Table {
         })
     }
 
-    /// The fields that neither a caller nor ferry reads.
+    /// Returns the rows of the fields that neither a caller nor ferry reads.
     pub(super) fn unread(&self) -> impl Iterator<Item = &Row> {
         let is_checked = |role: &Role| {
             role.is_outer_status() || matches!(role, Role::Required(_) | Role::Count(_))
@@ -87,124 +90,140 @@ pub(super) struct Layout {
     pub(super) reply: Place,
     /// The full name of the reply's type.
     pub(super) name: String,
-    /// Callers get the fields outside the parts.
+    /// Whether callers get a copy of the fields outside the parts.
     pub(super) is_copied: bool,
-    /// Callers read that copy as another type.
+    /// Whether callers decode that copy as another message type.
     pub(super) is_retyped: bool,
     pub(super) split: Option<Split>,
     pub(super) columns: Option<rules::Table>,
     /// The fields of the caller's reply that a batch does not supply.
     pub(super) lacks: Vec<String>,
     pub(super) missing: Option<Missing>,
-    /// The path to each message from the reply down to the one that holds the parts, and its field numbers.
+    /// The path and the field numbers of each message, from the reply down to the holder of the
+    /// parts.
     pub(super) levels: Vec<(Path, Vec<u32>)>,
-    /// The top-level fields that are removed from a copy. `reply.drop` may list some that the descriptors lack.
+    /// The numbers of the top-level fields that are removed from the copy. `reply.drop` may list
+    /// some that the descriptors lack.
     pub(super) removed: Vec<u32>,
-    /// The paths under `reply.no_failure` and `reply.counts` that the descriptors lack, each as a warning.
+    /// A warning for each path under `reply.no_failure` or `reply.counts` that the descriptors
+    /// lack.
     pub(super) unknown_fields: Vec<String>,
 }
 
-/// How a reply falls into parts.
+/// How a reply is split into parts.
 pub(super) struct Split {
     pub(super) parts: Parts,
     pub(super) pairing: Pairing,
-    /// Each part has a status, so a caller would take the lack of its part for a success.
+    /// Whether a missing part is an error by default. Each part has a status, so a caller would
+    /// mistake a missing part for a success.
     pub(super) needs_part: bool,
-    /// Every part counts as a failure, although the settings also fit a part for each entry.
+    /// Whether every part is treated as a failure, although the settings would also fit a reply
+    /// with a part for each entry.
     pub(super) is_listing_unclear: bool,
     pub(super) conversion: Conversion,
 }
 
-/// How a part becomes the reply of another method.
+/// How a part is converted into the reply of the callers' own method, if batches go to another
+/// method.
 #[derive(Default)]
 pub(super) struct Conversion {
     pub(super) unwrap: Option<(u32, String)>,
     pub(super) wrap: Option<(u32, String)>,
     pub(super) renumber: Option<Vec<(u32, u32)>>,
     pub(super) fill: Vec<Fill>,
-    /// The pairs by which `reply.fill` could supply more.
+    /// Pairs of field names that could be added to `reply.fill`, to supply fields that callers
+    /// lack.
     pub(super) fillable: Vec<(String, String)>,
     pub(super) is_part_own_reply: bool,
-    /// The field numbers of the message that holds the parts, of an element, and of a renumbered part.
+    /// The field numbers that the descriptors define for the holder of the parts. The next two
+    /// fields have those of a list element and of a renumbered part.
     pub(super) known_holder: Option<Vec<u32>>,
     pub(super) known_element: Option<Vec<u32>>,
     pub(super) known_part: Option<Vec<u32>>,
 }
 
-/// One thing that a field means.
+/// One role of one field.
 pub(super) struct Row {
-    /// The way from the reply to the field, through the list of parts if it lies in one.
+    /// The path from the reply to the field. For a field of a part, it passes through the list of
+    /// parts.
     pub(super) place: Place,
     pub(super) role: Role,
     pub(super) source: RoleSource,
 }
 
+/// The meaning of a field, or the way in which ferry uses it.
 pub(super) enum Role {
     /// The list of parts.
     Parts,
-    /// Values for each row of the request, of which a caller gets its own.
+    /// A field with values for each row of the request. A caller gets the values of its own rows.
     Columns,
-    /// Callers get it.
+    /// Callers get the field.
     PassedOn,
-    /// No caller gets it.
+    /// No caller gets the field.
     Dropped,
-    /// Neither it nor anything inside it reports a failure, unless another setting says so.
+    /// Listed under `reply.no_failure`: nothing in the field reports a failure, unless another
+    /// setting says so.
     NoFailure,
-    /// Parts are matched with entries by it.
+    /// The field by which parts are matched with entries.
     Key,
-    /// The request's `call_id`. Each caller gets its own.
+    /// The field that echoes the request's `call_id`. Each caller gets its own id back.
     CallId,
-    /// Old clients get their part here.
+    /// The field in which legacy clients get their part.
     LegacyPart(LegacyReply),
-    /// Old clients seem to read their answer here, and no batch fills it.
+    /// A field from which legacy clients seem to read their answer, and that no batch fills.
     OldAnswer {
-        /// `reply.legacy` could fill it.
+        /// Whether `reply.legacy` could fill the field.
         is_mappable: bool,
-        /// More than its deprecation suggests so.
+        /// Whether there is more evidence for this role than the field's deprecation.
         is_evident: bool,
     },
     /// The status of one entry.
     Status(StatusRule),
-    /// A code or a text that belongs to such a status.
+    /// A code or a text that belongs to an entry's status.
     StatusDetail,
-    /// The text of a status, which fails its entry even beside a code of 0.
+    /// The text of a status. If it is filled, the entry fails even if its code is 0.
     ErrorText(StatusRule),
-    /// A value that shows an old client's write as refused.
+    /// A value that shows that a legacy client's write was refused.
     Refusal(StatusRule),
     /// A list of statuses beside the parts.
     StatusList(StatusList),
-    /// Another member of the oneof from which a part is unwrapped. A part that has it is an error.
+    /// Another member of the oneof from which a part is unwrapped. A part in which it is set is an
+    /// error.
     Alternative,
-    /// An error that a caller reads in its own part. It accounts for a summary.
+    /// An error that a caller reads in its own part. It fails no call, but is counted when a
+    /// summary is checked.
     ShownError(StatusRule),
-    /// An error in a part that ferry passes on. A read's is confirmed first.
+    /// A field of a part that looks like an error, and that ferry passes on unchanged. For a read,
+    /// ferry first confirms the error by an unbatched call.
     PassedError(StatusRule),
     /// An error of the whole batch.
     BatchError(ErrorRule),
-    /// A flag or a count that sums up the failures of entries.
+    /// A flag, a count or a text that summarizes the failures of individual entries.
     Summary {
         summary: Summary,
-        /// Nothing else shows callers a failure, so the owner should confirm it.
+        /// Whether callers have no other way to learn of a failure. ferry then warns, so that the
+        /// service's owner confirms the guess.
         is_only_sign: bool,
     },
     /// OTLP's report of rejected items.
     PartialSuccess,
-    /// It must have a certain value.
+    /// Listed under `reply.require`: the field must have a certain value.
     Required(ReplyCheck),
-    /// A number of entries, which must show that all have succeeded.
+    /// A count of entries, which must show that all of them succeeded.
     Count(Count),
-    /// A number of entries, which must agree with the parts. It reports no failure of its own.
+    /// A count of entries, which must agree with the parts. It reports no failure of its own.
     Tally(Tally),
-    /// It looks like a status, but is too ambiguous to fail calls by.
+    /// A field that looks like a status, but is too ambiguous for ferry to fail calls by it.
     Suspect,
-    /// It says that the reply lacks some parts only for now.
+    /// A field whose name suggests that the reply is incomplete, such as the token of a next page.
     More(Path),
-    /// It could say so, since nothing else explains it.
+    /// A field of a read's reply that has no known purpose, and so might also mean that the reply
+    /// is incomplete.
     Unexplained(Path),
 }
 
 impl Role {
-    /// How an entry's own failure is read, if this is such a role.
+    /// Returns the rule that reads an entry's failure from its part, if this role has one.
     pub(super) const fn entry_status(&self) -> Option<&StatusRule> {
         match self {
             Self::Status(rule) | Self::ErrorText(rule) | Self::Refusal(rule) => Some(rule),
@@ -212,7 +231,7 @@ impl Role {
         }
     }
 
-    /// Whether it is an error, a summary or a list of statuses outside the parts.
+    /// Returns whether this is an error, a summary or a list of statuses outside the parts.
     pub(super) const fn is_outer_status(&self) -> bool {
         matches!(
             self,
@@ -225,9 +244,11 @@ impl Role {
 #[derive(Default)]
 pub(super) struct Rows {
     all: Vec<Row>,
-    /// The policy has `reply.no_failure`. Without it, ferry guesses even around a status that the policy describes.
+    /// Whether the policy has `reply.no_failure`. Without it, ferry guesses further statuses even
+    /// in a field whose status the policy describes.
     pub(super) has_no_failure: bool,
-    /// The statuses that the policy names, and whose enum has no value that is named as a success.
+    /// The statuses that the policy names, but for which ferry had to guess the enum values that
+    /// mean success.
     pub(super) guessed_successes: Vec<Place>,
 }
 
@@ -258,13 +279,14 @@ impl Rows {
         self.iter().any(|row| is_it(&row.role))
     }
 
-    /// Whether the field at `place` itself has such a role.
+    /// Returns whether the field at `place` itself has a role that satisfies `is_it`.
     pub(super) fn has_at(&self, place: &Place, is_it: impl Fn(&Role) -> bool) -> bool {
         self.iter()
             .any(|row| row.place == *place && is_it(&row.role))
     }
 
-    /// Whether the policy leaves nothing to guess about the field at `place` as a whole.
+    /// Returns whether the policy explains the field at `place`, so that ferry need not guess
+    /// whether it is a status.
     pub(super) fn is_explained(&self, place: &Place) -> bool {
         self.has_no_failure
             && self.iter().any(|row| {
@@ -275,7 +297,8 @@ impl Rows {
             || self.reports_no_failure(place)
     }
 
-    /// Whether `reply.no_failure` or `reply.counts` lists the field at `place`, a message around it, or all fields inside it.
+    /// Returns whether `reply.no_failure` or `reply.counts` lists the field at `place`, a message
+    /// that encloses it, or all fields inside it.
     pub(super) fn reports_no_failure(&self, place: &Place) -> bool {
         let listed = || {
             self.iter()
@@ -292,7 +315,7 @@ impl Rows {
         self.has(|role| role.entry_status().is_some())
     }
 
-    /// Whether ferry reads a status for each entry, in its part or in a list.
+    /// Returns whether ferry reads a status for each entry, in its part or in a separate list.
     pub(super) fn has_entry_statuses(&self) -> bool {
         self.has_part_statuses() || self.has(|role| matches!(role, Role::StatusList(_)))
     }
@@ -301,7 +324,8 @@ impl Rows {
         self.has(|role| matches!(role, Role::ShownError(_)))
     }
 
-    /// Whether the field of a part at `place` belongs to the status that the policy names.
+    /// Returns whether the part's field at `place` is, or contains, a piece of a status that the
+    /// policy names.
     pub(super) fn has_written_status(&self, place: &Place) -> bool {
         self.iter().any(|row| {
             let is_written = matches!(row.role, Role::Status(_)) && row.source.is_written();
@@ -309,7 +333,8 @@ impl Rows {
         })
     }
 
-    /// Whether ferry needs the field of a part at `place`, or a value inside it, to match or judge that part.
+    /// Returns whether ferry reads the part's field at `place`, or a value inside it, to match the
+    /// part with its entry or to detect its failure.
     pub(super) fn reads_in_part(&self, place: &Place) -> bool {
         self.iter().any(|row| {
             let is_read = matches!(row.role, Role::Key | Role::StatusDetail | Role::Alternative)

@@ -1,4 +1,5 @@
-//! Resolves `reply.counts`: the numbers that sum up the parts of a write's reply.
+//! Resolves `reply.counts`: the counts in a write's reply that must agree with its parts.
+//! `classify` uses this.
 
 use ferry_layers::wire::rules::Tally;
 use prost_reflect::Kind;
@@ -14,8 +15,9 @@ use crate::{
     yaml::Found,
 };
 
-/// Adds the counts of `reply`. Returns the paths that it lacks, each with the reason. Those are no errors,
-/// since the policy has to fit the releases before and after a field.
+/// Adds a [`Role::Tally`] row for each path under `reply.counts`. Returns a warning for each path
+/// that `reply` lacks. That is not an error, since one policy must fit the releases with and
+/// without the field.
 pub(super) fn classify(file: &MethodFile, reply: &Place, rows: &mut Rows) -> Vec<String> {
     let keys = &file.form.reply;
     let mut unknown = Vec::new();
@@ -40,7 +42,7 @@ pub(super) fn classify(file: &MethodFile, reply: &Place, rows: &mut Rows) -> Vec
     unknown
 }
 
-/// Refuses a count that ferry cannot compare with the parts.
+/// Rejects a count that ferry cannot compare with the parts, or that callers receive.
 pub(super) fn check(file: &MethodFile, table: &Table, found: &mut Found) -> Option<()> {
     for (path, _) in &file.form.reply.counts {
         let Ok(place) = locate(&table.layout.reply, &path.value) else {

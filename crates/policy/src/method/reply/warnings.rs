@@ -1,4 +1,5 @@
-//! Derives from the table of a reply what `ferry check` and the proxy warn of.
+//! Derives the warnings about a rule from the table of its reply. `ferry check` prints them, and
+//! the proxy logs them.
 
 use ferry_base::command::Kind as Write;
 use ferry_layers::wire::rules::OldReply;
@@ -15,7 +16,7 @@ pub(super) fn of(table: &Table, file: &MethodFile) -> Vec<String> {
     let mut warnings = Vec::from_iter(table.layout.split.iter().flat_map(of_parts));
     warnings.extend(of_old_answers(table, file));
     warnings.extend(table.rows.iter().filter_map(|row| of_guess(table, row)));
-    // Several fields may show a refusal.
+    // Several fields may show a refusal, and they all give the same warning.
     warnings.dedup();
     warnings.extend(of_guessed_successes(table, file));
     if table.layout.split.is_none() {
@@ -61,7 +62,9 @@ fn of_parts(split: &Split) -> Vec<String> {
     warnings
 }
 
-/// A deprecation alone says too little for a warning: the field may be about anything.
+/// Warns of reply fields from which legacy clients seem to read their answer, and that no batch
+/// fills. Deprecation alone is not enough for a warning, since such a field may have had any
+/// purpose.
 fn of_old_answers(table: &Table, file: &MethodFile) -> Option<String> {
     let is_evident = table.rows.has(|role| {
         matches!(
@@ -87,7 +90,7 @@ fn of_old_answers(table: &Table, file: &MethodFile) -> Option<String> {
     ))
 }
 
-/// The warning for a `row` that may report failures, and that the policy does not name.
+/// Warns of a `row` whose field may report failures, unless the policy names the field.
 fn of_guess(table: &Table, row: &Row) -> Option<String> {
     if row.source.is_written() {
         return None;
@@ -117,12 +120,14 @@ fn of_guess(table: &Table, row: &Row) -> Option<String> {
     })
 }
 
-/// Warns of each status that decides a write's outcome by values that the policy does not list.
+/// Warns of each status that decides a write's outcome, if ferry had to guess which of its values
+/// mean success.
 fn of_guessed_successes(Table { rows, .. }: &Table, file: &MethodFile) -> Vec<String> {
     if file.form.read.is_some() {
         return Vec::new();
     }
-    // Other callers read the status of their entries themselves.
+    // ferry turns an entry's status into the call's status only for these callers. The others read
+    // the status in their parts themselves.
     let converts_statuses = file.form.call.is_some()
         || file.lift.iter().any(|lift| lift.from.is_some())
         || rows.has(|role| matches!(role, Role::LegacyPart(field) if !field.keeps_failures));
@@ -151,6 +156,7 @@ fn of_guessed_successes(Table { rows, .. }: &Table, file: &MethodFile) -> Vec<St
     warnings
 }
 
+/// Warns of the fields in a write's reply that no caller gets, and that could hide a refusal.
 fn of_overlooked(table: &Table, file: &MethodFile) -> Option<String> {
     let names = Vec::from_iter(
         overlooked(table, file)
@@ -166,15 +172,15 @@ fn of_overlooked(table: &Table, file: &MethodFile) -> Option<String> {
     })
 }
 
-/// Warns if one caller's mistake can fail the others: a batch method without statuses for single
-/// entries rejects the whole batch.
+/// Warns if one caller's bad entry can fail the other calls of its batch. A batch method without a
+/// status for each entry can only reject the whole batch.
 fn of_shared_errors(Table { rows, .. }: &Table, file: &MethodFile) -> Option<String> {
     let isolates = file.form.read.is_some()
         || rows.has_entry_statuses()
         || !(file.on_error.bisect.is_empty() && file.rejections.bisect_codes.is_empty())
         || rows.has(|role| matches!(role, Role::BatchError(error) if error.bisect.is_some()));
-    // Callers of a list get their parts' own errors, and OTLP reports rejected items inside an OK reply.
-    // The writes of ferry's store have a warning of their own, in `services`.
+    // Callers that send a list see the errors in their own parts, and OTLP reports rejected items
+    // inside an OK reply. The writes of ferry's store have their own warning, in `services`.
     let list_isolates = rows.has(|role| matches!(role, Role::ShownError(_) | Role::PartialSuccess))
         || Write::of_selector(&file.selector.value).is_some();
     if isolates || file.form.call.is_none() && list_isolates {

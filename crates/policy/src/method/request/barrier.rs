@@ -1,4 +1,5 @@
-//! The `barrier` key: the methods whose earlier calls a call waits for.
+//! Resolves `barrier`, which makes a call wait for earlier calls of other methods that have the
+//! same entry key. `check_all` uses this before and after it checks the individual methods.
 
 use std::collections::BTreeSet;
 
@@ -11,8 +12,8 @@ use crate::{
     yaml::{At, Found, nearest},
 };
 
-/// Marks the methods of `files` that wait or are waited for, since their keys are needed.
-/// Returns what each method waits for.
+/// Returns the `barrier` setting of each method in `files`. Also sets `ordered` on each method that
+/// waits or is waited for, since ferry needs the keys of its entries.
 pub(crate) fn read(files: &mut [MethodFile]) -> Vec<Barrier> {
     let awaited = files.iter().flat_map(|file| &file.barrier);
     let awaited: BTreeSet<_> = awaited.map(|name| name.value.clone()).collect();
@@ -27,15 +28,18 @@ pub(crate) fn read(files: &mut [MethodFile]) -> Vec<Barrier> {
     read.collect()
 }
 
-/// What one method waits for, as written in the file.
+/// The `barrier` setting of one method, as written in the policy.
 pub(crate) struct Barrier {
+    /// The setting's path, for error messages.
     path: String,
+    /// The selector of the method that waits.
     of: String,
+    /// The selectors of the methods that it waits for.
     names: Vec<At<String>>,
 }
 
-/// Resolves what the methods wait for, once all of them are checked. `keys` are the types of
-/// each method's keys.
+/// Checks the `barriers`, and stores them in `methods`. Call it once all methods have been checked.
+/// `keys` has the [`key_types`] of each method, in the same order as `methods`.
 pub(crate) fn check(
     barriers: &[Barrier],
     methods: &mut [Method],
@@ -46,7 +50,7 @@ pub(crate) fn check(
         let mut awaits = Vec::with_capacity(names.len());
         for (i, At { value: name, at }) in names.iter().enumerate() {
             if found.is_full() {
-                return; // as in `Section::open`: finding the nearest name takes time
+                return; // No more errors are kept, and finding the nearest name is slow.
             }
             let mut fault = |what: String| {
                 found.add::<()>(*at, format!("{path}[{i}]: {name}: {what}"));
@@ -61,7 +65,8 @@ pub(crate) fn check(
                 let place = methods.iter().position(|one| one.path[1..] == *name);
                 place.map(|place| &keys[place])
             };
-            // A method with a fault of its own has already been reported.
+            // A method is missing from `methods` if it has an error, which has already been
+            // reported.
             let (Some(own), Some(other)) = (keys(of), keys(name)) else {
                 continue;
             };
@@ -80,8 +85,8 @@ pub(crate) fn check(
     }
 }
 
-/// The types of an entry's keys, in order. Types are treated as one if equal values of them
-/// have the same hash (`wire::key_hash`).
+/// Returns the types of an entry's key fields, in order. Types whose equal values have the same
+/// hash (`wire::key_hash`), such as string and bytes, are returned as the same type.
 pub(crate) fn key_types(file: &MethodFile, form: &Form) -> Vec<Kind> {
     let entry = form.whole().unwrap_or_else(|| form.entry.clone());
     // Names that do not resolve have already been reported.

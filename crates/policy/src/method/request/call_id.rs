@@ -1,4 +1,5 @@
-//! Resolves `call_id`: the field of a request that only names its call.
+//! Resolves `call_id`: a request field that only names its call, so that calls that differ in it
+//! can still merge.
 
 use ferry_layers::wire::{
     ReplyShape,
@@ -13,7 +14,9 @@ use crate::{
     yaml::{At, Found},
 };
 
-/// Adds it to `rules`. Callers of `method` get it back in the field of their `reply` that has its name.
+/// Adds the rule's `call_id`, if it has one, to `rules`. If the reply of `method` has a field of
+/// the same name, callers get their id back in it. A top-level id is therefore removed from the
+/// lists of lacking, shared and unread fields in `reply`.
 pub(crate) fn resolve(
     file: &MethodFile,
     (method, form): (&MethodDescriptor, &Form),
@@ -76,7 +79,7 @@ pub(crate) fn resolve(
     Some(())
 }
 
-/// Resolves an id that lies in another message or in a oneof.
+/// Resolves a call id that lies in a nested message or in a oneof.
 fn nested(
     file: &MethodFile,
     name: &At<String>,
@@ -100,7 +103,8 @@ fn nested(
     Some(id)
 }
 
-/// Where the id of this `name` is in the messages of `method`, and in the request of its batches' `target`.
+/// Returns the paths to the call id `name` in the request and the reply of `method`, and in the
+/// request of `target`, the method that batches call.
 pub(crate) fn paths(
     file: &MethodFile,
     name: &At<String>,

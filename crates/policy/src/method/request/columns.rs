@@ -1,4 +1,5 @@
-//! Resolves `columns` and `tensors`: where the requests and replies of a method have their rows.
+//! Resolves `columns` and `tensors`, which describe methods whose requests and replies store their
+//! rows column by column. The result is the [`Table`] by which `wire` merges and splits the rows.
 
 use ferry_layers::wire::{
     Condition, FieldState,
@@ -14,7 +15,8 @@ use crate::{
     yaml::{At, Found, Position},
 };
 
-/// The table of a method that has `columns` or `tensors`; `Some(None)` if it has neither.
+/// Returns the table of a method that has `columns` or `tensors`, or `Some(None)` if it has
+/// neither. Returns `None` after reporting an error.
 pub(crate) fn table(file: &MethodFile, form: &Form, found: &mut Found) -> Option<Option<Table>> {
     let (path, reply) = (&file.path, &file.form.reply);
     let (request, response) = (form.target.input(), form.target.output());
@@ -83,7 +85,9 @@ fn not_kserve<T>(path: &str, at: Position, found: &mut Found) -> Option<T> {
     found.add(at, format!("{path}.tensors: {what}"))
 }
 
-/// The layout of a request or a reply of `ModelInfer`.
+/// Returns the layout of a request or a reply of KServe's `ModelInfer`, or `None` if `message` does
+/// not have that form. `tensors` names the list of tensors, and `raw` the list of their raw
+/// contents.
 fn kserve(message: &MessageDescriptor, tensors: &str, raw: &str) -> Option<Layout> {
     let list = message.get_field_by_name(tensors).filter(|f| f.is_list())?;
     let tensor = list.kind().as_message()?.clone();
@@ -113,7 +117,8 @@ fn kserve(message: &MessageDescriptor, tensors: &str, raw: &str) -> Option<Layou
     Some(layout)
 }
 
-/// How the values of `field` are encoded, if it can hold many.
+/// Returns how the values in `field` are encoded. The field must be a list, or a `bytes` field that
+/// packs values of `bits` bits each. Otherwise the result is `None`.
 fn element(field: &FieldDescriptor, bits: Option<u64>) -> Option<Element> {
     Some(match (field.kind(), bits) {
         (Kind::Bytes, Some(bits)) if single(field) => Element::Bits(usize::try_from(bits).ok()?),
@@ -125,9 +130,11 @@ fn element(field: &FieldDescriptor, bits: Option<u64>) -> Option<Element> {
     })
 }
 
+/// Resolves the `columns` setting in `file` to the layout of `message`.
 fn layout(file: &ColumnsFile, message: &MessageDescriptor, found: &mut Found) -> Option<Layout> {
     let mut layout = Some(Layout::new());
-    // Gives the field `name` the role that `role` finds for it, or reports what it `must` be.
+    // Adds the field `name`, with the role that `role` returns for it. If `role` returns `None`,
+    // reports `must` as the error.
     let mut add = |key: &str,
                    name: &At<String>,
                    must: &str,
@@ -186,7 +193,9 @@ fn layout(file: &ColumnsFile, message: &MessageDescriptor, found: &mut Found) ->
     layout
 }
 
-/// Gives the last of `steps` its `role`; `None` if one of them has another.
+/// Gives `role` to the last field in `steps`, and adds the enclosing fields to `layout`. Returns
+/// `None` if one of the fields already has a conflicting role, or if the path leads through a
+/// group.
 fn insert(layout: &mut Layout, steps: &[FieldDescriptor], role: Role) -> Option<()> {
     let (field, rest) = steps.split_first()?;
     let own = match (rest.is_empty(), field.cardinality()) {
@@ -209,8 +218,9 @@ fn insert(layout: &mut Layout, steps: &[FieldDescriptor], role: Role) -> Option<
     }
 }
 
-/// Gives roles to the lists that the policy does not describe. They may have a value for each row
-/// if they lie in a column, or if `may_hold_rows`.
+/// Gives roles to the maps and lists in `message` that the policy does not describe. A list becomes
+/// `Role::Unknown` if it might have a value for each row: inside a column, or wherever
+/// `may_hold_rows` is set.
 fn other_lists(layout: &mut Layout, message: &MessageDescriptor, may_hold_rows: bool) {
     for field in message.fields() {
         let own = layout
@@ -232,8 +242,9 @@ fn other_lists(layout: &mut Layout, message: &MessageDescriptor, may_hold_rows: 
     }
 }
 
-/// Keeps calls out of batches whose list seems to hold columns or tensors although the policy
-/// appends it like entries: the upstream would read other rows than the callers sent.
+/// Detects a request that seems to hold columns or tensors, although the policy merges its list as
+/// ordinary entries. The upstream would then read other rows than the callers sent. Adds a warning
+/// to `rules`, and returns a condition that keeps such calls unbatched.
 pub(crate) fn guard(form: &Form, rules: &mut Rules) -> Option<Condition> {
     if form.wrap.is_some() || rules.table.is_some() {
         return None;

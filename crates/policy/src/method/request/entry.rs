@@ -1,5 +1,8 @@
-//! What an entry is, once its method's names are resolved: the caller's whole request, a message
-//! that some of its fields make, one message of a list, or one string or bytes of a list.
+//! The methods of [`Form`] that describe a rule's entries. An entry is one of these:
+//!
+//! - the caller's whole request;
+//! - a message that is built from some of the request's fields;
+//! - one element of a list in the request: a message, a string, bytes or a number.
 
 use ferry_layers::wire::{Kind, Made, Wrap};
 use prost_reflect::MessageDescriptor;
@@ -12,7 +15,8 @@ use crate::{
 };
 
 impl Form {
-    /// What a policy calls an entry: an element of the batch's list, or the caller's request within it.
+    /// Returns the place of an entry within an element of the batch's list: the element itself, or
+    /// the field under `wrap`. Paths in the policy start from this place.
     pub(crate) fn entry_place(&self) -> Place {
         let element = Place::root(self.batched.kind());
         let wrapped = self.wrap.as_ref().and_then(|wrap| wrap.field.as_ref());
@@ -22,7 +26,8 @@ impl Form {
         }
     }
 
-    /// The type of an entry that `lift` takes whole, if that is a message.
+    /// Returns the entry's message type, if `lift` takes the whole entry from one field of the
+    /// request.
     pub(crate) fn whole(&self) -> Option<MessageDescriptor> {
         self.batched
             .kind()
@@ -31,7 +36,8 @@ impl Form {
             .cloned()
     }
 
-    /// Whether the single form of the same method has its whole entry in one field.
+    /// Returns whether the method has a single form that holds its whole entry in one field. Always
+    /// false for a rule with `call`.
     pub(crate) fn lifts_element(&self, file: &MethodFile) -> bool {
         let (Some(lift), None) = (&file.lift, &self.wrap) else {
             return false;
@@ -41,14 +47,14 @@ impl Form {
         self.bare || names_list && self.entry.get_field_by_name(list).is_none()
     }
 
-    /// Whether entries are strings or numbers, and `entry_key: [.]` makes each its own key.
+    /// Returns whether entries are scalars, and `entry_key: [.]` makes each entry its own key.
     pub(crate) fn is_own_key(&self, file: &MethodFile) -> bool {
         let is_value = self.bare && self.whole().is_none();
         is_value && matches!(&file.entry_key[..], [key] if key.value == ".")
     }
 
-    /// Rejects `entry_key`, `require` and `max_field_bytes` if they name fields of a scalar entry, and `lift`
-    /// into a nested list.
+    /// Rejects `entry_key`, `require` and `max_field_bytes` if they name fields of a scalar entry.
+    /// Without `call`, also rejects `lift` into a nested list.
     pub(crate) fn check_entry_settings(&self, file: &MethodFile, found: &mut Found) -> Option<()> {
         let list = &file.batched_field.value;
         let of = kind(&self.batched);
@@ -83,8 +89,9 @@ impl Form {
         }
     }
 
-    /// Adds the types on the way from the `request` to an entry, and returns the entry's.
-    /// `lifts` says whether some of the request's fields make the entry.
+    /// Adds the message types on the path from the `request` to an entry to `types`. Returns the
+    /// index of the type that has the entry's fields and, for a rule with `call`, the completed
+    /// [`Wrap`]. `lifts` says whether the rule has `lift`.
     pub(crate) fn entry_type(
         &self,
         types: &mut Types,

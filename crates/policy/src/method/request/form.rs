@@ -1,5 +1,6 @@
-//! Where the entries of a call go: into a list of the request itself, or into the request of
-//! another method. Also resolves the fields, given by path, that keep calls apart.
+//! Resolves where a method's entries go: into a list in its own request, or into the request of the
+//! method under `call`. It also resolves `discriminator_fields` and `unbatchable_if`, which keep
+//! calls from merging. The parent module `method` builds the plan from the results.
 
 use ferry_layers::wire::{Condition, FieldState, Lift, Wrap, rules::Path};
 use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
@@ -15,27 +16,29 @@ use crate::{
     yaml::{At, Found},
 };
 
-/// Where the entries of a method go.
+/// Where a batch's request holds the entries of a method.
 pub(crate) struct Form {
-    /// The method that batches call: the listed one, or another.
+    /// The method that batches call: the rule's own method, or the one under `call`.
     pub(crate) target: MethodDescriptor,
     /// The field of the target's request that holds the entries.
     pub(crate) batched: FieldDescriptor,
-    /// The fields that hold the messages around that one in a caller's own request, outermost first.
+    /// Without `call`: the message fields that enclose `batched`, outermost first. Empty with
+    /// `call`.
     pub(crate) around: Vec<FieldDescriptor>,
-    /// The message that holds it in another method's request, unless that request does.
+    /// With `call`: the path to the message that holds `batched`. `None` if `batched` is a
+    /// top-level field, or without `call`.
     pub(crate) holder: Option<Path>,
-    /// The type that has the entry's fields, by which rules refer to them.
+    /// The type in which the policy's names for an entry's fields are looked up.
     pub(crate) entry: MessageDescriptor,
-    /// Whether entries are strings or bytes, or messages that a call has as one field. Then `entry`
-    /// is the type of the request that holds them.
+    /// Whether entries are scalars, or messages that `lift` takes whole from one field of a call.
+    /// `entry` is then the type of a message that holds them.
     pub(crate) bare: bool,
     /// How a request becomes an entry, if the target is another method.
     pub(crate) wrap: Option<Wrap>,
 }
 
 impl Form {
-    /// Resolves where the calls of `method` go.
+    /// Resolves the form of the batches of `method`.
     pub(crate) fn of(
         file: &MethodFile,
         method: &MethodDescriptor,
@@ -95,10 +98,10 @@ impl Form {
             let what = "wraps a whole request, and lift takes some of its fields: keep one of them";
             return wrap.fault(format_args!("{}.wrap", file.path), what, found);
         }
-        // Nothing else fills the fields around the entries, so none of them may be required.
+        // Only `share` fills the fields beside the entries, so no other such field may be required.
         let must = |field: &FieldDescriptor| field.cardinality() == Cardinality::Required;
         let is_shared = |field: &FieldDescriptor| {
-            // As written: what is wrong with it has been reported.
+            // Use the names as written, since any error in `share` has already been reported.
             let mut written = file.form.share.iter();
             written.any(|(_, to)| to.value == field.name())
         };
@@ -120,7 +123,7 @@ impl Form {
             empty: share::unfilled(&batched, &share, within.as_ref(), lift),
             unlike: share::unlike_if_absent(&method.input(), element.as_ref(), file.lift.as_ref()),
             field: within,
-            entry: None, // set with the other types
+            entry: None, // `Form::entry_type` sets this.
             share,
         };
         Some(Self {
@@ -138,8 +141,8 @@ impl Form {
     }
 }
 
-/// The messages around the batched field, that field, and the type of its entries, if they are
-/// messages.
+/// Resolves `batched_field` in `request`. Returns the fields that enclose it, the field itself, and
+/// the type of its elements if they are messages.
 #[allow(clippy::type_complexity)]
 fn batched(
     file: &MethodFile,
@@ -176,8 +179,8 @@ fn batched(
     }
 }
 
-/// The field of `element` that holds a request of `method`; `Some(None)` if the element is the
-/// request itself.
+/// Returns the number and name of the field of `element` that holds a request of `method`, or
+/// `Some(None)` if the element is itself such a request.
 fn wrap(
     file: &MethodFile,
     method: &MethodDescriptor,
@@ -224,20 +227,21 @@ fn wrap(
     }
 }
 
-/// Whether a field of `message` holds one message of type `held`.
+/// Returns whether `message` has a singular field of the type `held`.
 fn holds(message: &MessageDescriptor, held: &MessageDescriptor) -> bool {
     let mut fields = message.fields().filter(|field| !field.is_list());
     fields.any(|field| matches!(field.kind(), Kind::Message(kind) if same(&kind, held)))
 }
 
-/// Resolves `discriminator_fields`, each to field numbers from the request down.
+/// Resolves each path under `discriminator_fields` to its field numbers, starting from the
+/// `request`.
 pub(crate) fn discriminators(
     file: &MethodFile,
     request: &MessageDescriptor,
     form: &Form,
     found: &mut Found,
 ) -> Option<Vec<Vec<u32>>> {
-    // How many steps lead to an entry.
+    // The number of steps from the request to an entry. No later step may be a list.
     let outside = match form.wrap {
         None => form.around.len() + 1,
         Some(_) => 0,
@@ -265,7 +269,7 @@ pub(crate) fn discriminators(
     paths.into_iter().collect()
 }
 
-/// Resolves `unbatchable_if`, each to field numbers from the request down.
+/// Resolves each item of `unbatchable_if` to a condition on a field of the `request`.
 pub(crate) fn conditions(
     file: &MethodFile,
     request: &MessageDescriptor,
@@ -275,7 +279,7 @@ pub(crate) fn conditions(
     for (i, (name, is)) in file.form.alone_if.iter().enumerate() {
         let at = format!("{}.unbatchable_if[{i}].field", file.path);
         let steps = path(request, name, &at, found);
-        // Whether a field is present does not depend on its default.
+        // A test for presence does not depend on a field's default, so it needs no check.
         let steps = steps.filter(|steps| {
             *is == FieldState::Present
                 || (0..steps.len()).all(|depth| {
@@ -291,8 +295,9 @@ pub(crate) fn conditions(
     conditions.into_iter().collect()
 }
 
-/// Whether `field`, which lies `within` other fields, is a message in a oneof whose other members
-/// all keep a call out of batches. None of them can then replace it unnoticed.
+/// Returns whether `field` is a message in a oneof, and `unbatchable_if` keeps every call that sets
+/// another member unbatched. No other member can then replace `field` unnoticed. `within` is the
+/// path to the message that has `field`.
 fn is_only_choice(file: &MethodFile, within: &[FieldDescriptor], field: &FieldDescriptor) -> bool {
     let (Some(oneof), Kind::Message(_)) = (field.containing_oneof(), field.kind()) else {
         return false;
@@ -305,9 +310,9 @@ fn is_only_choice(file: &MethodFile, within: &[FieldDescriptor], field: &FieldDe
     })
 }
 
-/// Checks that lifting leaves the fields that keep calls apart where they are. If the single
-/// form is part of the same message, a lifted field ends up in the entry, where it separates no
-/// calls.
+/// Rejects a field under `discriminator_fields` or `unbatchable_if` that `lift` moves into the
+/// entry, where it would no longer keep calls apart. This applies if the single form and the batch
+/// form are the same message.
 pub(crate) fn stays<'a>(
     file: &MethodFile,
     (lift, entry): (&Lift, &MessageDescriptor),
@@ -341,8 +346,8 @@ pub(crate) fn stays<'a>(
     all_stay
 }
 
-/// Refuses a member of a oneof: another member can replace its value, so it cannot tell entries
-/// apart.
+/// Rejects `field` if it is a member of a oneof. Another member could replace its value, so the
+/// value does not reliably distinguish calls or entries.
 pub(crate) fn one_of_none(
     field: &FieldDescriptor,
     name: &At<String>,
@@ -364,8 +369,9 @@ pub(crate) fn one_of_none(
     }
 }
 
-/// Refuses a field that is judged by being empty, unless the upstream also reads an absent one
-/// as 0 or empty. Members of a oneof are refused as well.
+/// Checks a field that ferry tests for being empty. Rejects it if it has a default other than 0 or
+/// empty, since the upstream would read an absent field as that default. Also rejects a member of a
+/// oneof.
 pub(crate) fn zero_if_absent(
     field: &FieldDescriptor,
     name: &At<String>,
@@ -379,7 +385,7 @@ pub(crate) fn zero_if_absent(
     }
 }
 
-/// The key and the name to blame for a plan that contradicts itself.
+/// Returns the setting, and the name under it, at which to report the plan's error `why`.
 pub(crate) fn blame<'a>(
     file: &'a MethodFile,
     why: &ferry_layers::wire::PlanError,
@@ -407,7 +413,7 @@ pub(crate) fn blame<'a>(
             let one = empty.find(|(name, _)| name.value == *field);
             ("unbatchable_if", one.map(|(name, _)| name))
         }
-        // The single form is the only other part that is not judged field by field.
+        // All other settings have been checked field by field, so only `lift` can be the cause.
         _ => (
             "lift",
             file.lift.as_ref().and_then(|lift| lift.from.as_ref()),

@@ -1,10 +1,11 @@
-//! The `lift` key: an older single form on the same path, whose fields become those of an
-//! entry; or, beside `call`, the caller's request, whose fields become an entry of another method.
+//! Resolves `lift`, which turns the fields of a request for one item into an entry. Without `call`,
+//! that request is an older single form of the same method. With `call`, it is the caller's
+//! request, and the entry belongs to another method.
 //!
-//! Nothing on the wire says which of the two forms on one path a message has. So a top-level
-//! field that both forms have must mean the same in both, and a field that only one of them has
-//! must tell them apart. And a field of the single form must end up where the upstream reads it,
-//! or callers would be told that it was written.
+//! If both forms use the same method, nothing on the wire says which form a message has. A
+//! top-level field that is in both forms must therefore mean the same in both, and a field that is
+//! in only one must distinguish them. Also, each field of the single form must end up where the
+//! upstream reads it. Otherwise a caller would get OK for a value that was not written.
 
 use ferry_layers::wire::{Lift, LiftedField};
 use prost_reflect::{Cardinality, FieldDescriptor, MessageDescriptor};
@@ -20,20 +21,21 @@ use crate::{
     yaml::{At, Found, Position},
 };
 
-/// The single form while it is being checked.
+/// A rule's single form, with the context that is needed to check its `lift`.
 pub(crate) struct Single<'a> {
     path: &'a str,
     file: &'a LiftFile,
     request: &'a MessageDescriptor,
-    /// Whether entries go to another method.
+    /// Whether the rule has `call`, so that entries go to another method.
     calls_another: bool,
+    /// The type of the single form: the message under `lift.from`, or else `request`.
     message: MessageDescriptor,
-    /// Fields that keep calls apart, and so stay outside the entries.
+    /// The `discriminator_fields`. They keep calls apart, and so stay outside the entries.
     stays: &'a [At<String>],
 }
 
 impl<'a> Single<'a> {
-    /// The message that `file` names, next to the `request` in batch form.
+    /// Resolves the single form: the message under `lift.from`, or else the method's own `request`.
     pub(crate) fn of(
         (path, file): (&'a str, &'a LiftFile),
         request: &'a MessageDescriptor,
@@ -68,12 +70,12 @@ impl<'a> Single<'a> {
         }
     }
 
-    /// Where faults of the single form as a whole are told.
+    /// Returns the position at which errors about the whole single form are reported.
     fn at(&self) -> Position {
         self.file.from.as_ref().map_or(self.file.at, |from| from.at)
     }
 
-    /// Resolves which field of a request becomes an entry of `batched`, as a whole.
+    /// Resolves a `lift` in which one field of the single form is a whole entry of `batched`.
     pub(crate) fn value(&self, batched: &FieldDescriptor, found: &mut Found) -> Option<Lift> {
         let (path, list, of) = (self.path, batched.name(), kind(batched));
         let of = of.trim_start_matches("repeated ");
@@ -106,8 +108,8 @@ impl<'a> Single<'a> {
         self.complete(vec![lifted], None, found)
     }
 
-    /// Resolves how the single form becomes an `entry`. `needed` are the fields without which
-    /// no entry is valid.
+    /// Resolves a `lift` in which fields of the single form become fields of an `entry`. It must
+    /// fill all `needed` fields, without which no entry is valid.
     pub(crate) fn lifted(
         &self,
         entry: &MessageDescriptor,
@@ -161,7 +163,8 @@ impl<'a> Single<'a> {
         self.complete(lifted, Some(entry), found)
     }
 
-    /// The single form with these `fields` lifted, if none of the others is misread or lost.
+    /// Returns the [`Lift`] of these `fields`, after checking that no other field of the single
+    /// form is misread or lost.
     fn complete(
         &self,
         fields: Vec<LiftedField>,
@@ -181,11 +184,12 @@ impl<'a> Single<'a> {
         })
     }
 
-    /// Which field the upstream would not read, because it is neither lifted nor a field of the
-    /// batch form; `None` if there is none.
+    /// Returns an error message for the first field that is not `lifted`, and that the upstream
+    /// might therefore not read. Either the batch form lacks the field, or the entry has a field of
+    /// the same name that `lift` leaves empty.
     fn loses(&self, lifted: &[LiftedField], entry: Option<&MessageDescriptor>) -> Option<String> {
         if self.calls_another {
-            return None; // A call that has such a field goes to its own method, as it came.
+            return None; // A call that sets such a field is sent unchanged to its own method.
         }
         let is_part = same(&self.message, self.request);
         let stays = |name: &str| self.stays.iter().any(|field| field.value == name);
@@ -212,8 +216,9 @@ impl<'a> Single<'a> {
         })
     }
 
-    /// Why messages of the single form would be misread as the batch form, apart from their
-    /// lifted fields; `None` if they would not be.
+    /// Returns why the fields that are not `lifted` do not fit the batch form, or `None` if they
+    /// do. Either a field number has different meanings in the two forms, or the single form lacks
+    /// a required field.
     fn contradicts(&self, lifted: &[LiftedField]) -> Option<String> {
         if same(&self.message, self.request) {
             return None;

@@ -1,4 +1,5 @@
-//! Resolves the keys that say how requests become the entries of a batch.
+//! Resolves the settings of a rule that say how requests become the entries of a batch. The parent
+//! module builds the method's plan from the results.
 
 pub(super) mod barrier;
 pub(super) mod call_id;

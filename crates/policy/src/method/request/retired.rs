@@ -1,7 +1,10 @@
-//! Keeps a rule valid after the service has retired a request field in both forms.
+//! Keeps a rule valid after the service has *retired* a request field: removed it from both the
+//! single form and the batch form.
 //!
-//! A running proxy knows the field from the earlier descriptors, and goes on carrying it for old clients.
-//! A reload of files is refused. A first load takes the field out of the rule, so calls that set it go unbatched.
+//! A running proxy with reflection knows the field from earlier descriptors. It [`restore`]s the
+//! field, and keeps passing it on for old clients. Without earlier descriptors, [`remove`] takes
+//! the field out of the rule, so calls that set it go unbatched. With descriptors from files,
+//! `standing` rejects that removal if a reload causes it, or if the rule has `lift.from`.
 
 use ferry_layers::wire::FieldState;
 use prost::Message as _;
@@ -16,22 +19,23 @@ use crate::{
     yaml::{At, Found},
 };
 
-/// An item of `lift.fields` or `share`.
+/// An item of `lift.fields` or `share`: the name of the source field, and of the destination.
 type Pair = (At<String>, At<String>);
 
-/// The messages between which a rule carries fields.
+/// The messages between which a rule's `lift` and `share` copy fields.
 struct Messages {
     request: MessageDescriptor,
     /// The request, or the message under `lift.from`.
     single: MessageDescriptor,
-    /// Where `lift` leads; `None` if entries are plain values.
+    /// The message that `lift` fills. `None` if entries are scalars.
     entry: Option<MessageDescriptor>,
-    /// Where `share` leads.
+    /// The message that `share` fills.
     holder: MessageDescriptor,
 }
 
 impl Messages {
-    /// `None` if the rule has errors, which its check reports.
+    /// Looks up the rule's messages. Returns `None` if a name does not resolve; the rule's check
+    /// reports that.
     fn of(file: &MethodFile, descriptors: &Descriptors) -> Option<Self> {
         let request = descriptors.method(&file.selector.value).ok()?.input();
         let target = file.form.call.as_ref().unwrap_or(&file.selector);
@@ -51,10 +55,10 @@ impl Messages {
         })
     }
 
-    /// The pairs of `lift` and of `share`, each with the message that they fill.
+    /// Returns the pairs of `lift` and those of `share`, each list with the message that it fills.
     fn mappings<'a>(&'a self, file: &'a MethodFile) -> Vec<(&'a [Pair], &'a MessageDescriptor)> {
         let lifted = file.lift.as_ref().map(|lift| &lift.fields[..]);
-        // Without `call`, the check refuses `share`.
+        // Without `call`, `share` is an error that the rule's check reports.
         let shared = file.form.call.as_ref().map(|_| &file.form.share[..]);
         let mut all = Vec::from_iter(shared.map(|pairs| (pairs, &self.holder)));
         all.extend(lifted.zip(self.entry.as_ref()));
@@ -66,14 +70,16 @@ fn field_at(message: &MessageDescriptor, path: &At<String>) -> Option<FieldDescr
     fields::path(message, path, "", &mut Found::default())?.pop()
 }
 
-/// Removes from `file` the pairs that neither form has, and returns a warning for each.
+/// Removes from `file` the pairs of `lift` and `share` whose fields neither form has, and returns a
+/// warning for each. Removes nothing if `lift` would be left without a field.
 pub(crate) fn remove(file: &mut MethodFile, descriptors: &Descriptors) -> Vec<String> {
     let Some(messages) = Messages::of(file, descriptors) else {
         return Vec::new();
     };
     let mut retired = Vec::new();
     for (pairs, target) in messages.mappings(file) {
-        // The absent name may be a misspelling, or the old name, of a pair that the rule leaves out.
+        // If the rule leaves out a possible pair, an unknown name may be a misspelling of it, or
+        // its name before a rename. Keep the name, so that the check reports it.
         if omits_pair(file, &messages.single, pairs, target) {
             continue;
         }
@@ -92,7 +98,8 @@ pub(crate) fn remove(file: &mut MethodFile, descriptors: &Descriptors) -> Vec<St
     }
     let form = &mut file.form;
     form.share.retain(|(from, _)| stays(from));
-    // The batch form may have a field of the same name as the legacy form had.
+    // Keep a setting if the method's own request has a field of that name, since only the legacy
+    // form has lost its field.
     let applies = |name: &At<String>| {
         stays(name) || messages.request.get_field_by_name(&name.value).is_some()
     };
@@ -114,7 +121,8 @@ pub(crate) fn remove(file: &mut MethodFile, descriptors: &Descriptors) -> Vec<St
     retired.iter().map(warning).collect()
 }
 
-/// Whether `single` has a field that the rule does not name, and `target` a free one of its type.
+/// Returns whether the rule leaves out a possible pair: `single` has a field that the rule does not
+/// name, and `target` has an unfilled field of the same type.
 fn omits_pair(
     file: &MethodFile,
     single: &MessageDescriptor,
@@ -140,8 +148,9 @@ fn omits_pair(
         })
 }
 
-/// `pool` with the retired fields that the rule names, as the `earlier` descriptors had them. `None` if
-/// there are none, or their types are gone too.
+/// Returns a copy of `pool` to which the rule's retired fields are added back, as the `earlier`
+/// descriptors defined them. Returns `None` if there are no such fields, or if their types are gone
+/// too.
 pub(crate) fn restore(
     file: &MethodFile,
     earlier: &Descriptors,
@@ -170,14 +179,15 @@ pub(crate) fn restore(
     Descriptors::decode_reflected(&set.encode_to_vec()).ok()
 }
 
-/// The fields of the `earlier` messages that `pool` has lost, and that the rule only carries or keeps
-/// calls apart by.
+/// Returns the fields of the `earlier` messages that `pool` has lost, and that are safe to restore.
+/// The rule must use them only in `lift`, `share`, `discriminator_fields` or `unbatchable_if`.
 fn retired_in(
     pool: &DescriptorPool,
     file: &MethodFile,
     earlier: &Messages,
 ) -> Vec<FieldDescriptor> {
-    // If the server ignores a part of a key, entries that differ in it have become duplicates.
+    // Never restore a key or a required field. If the server ignores one field of a key, entries
+    // that differ only in that field have become duplicates.
     let is_needed = |field: &FieldDescriptor| {
         let mut paths = file.entry_key.iter().chain(&file.require);
         field.is_required()
@@ -206,7 +216,8 @@ fn retired_in(
             {
                 retired.extend(both.into_iter().flatten());
             } else {
-                // Only one form would act on the field.
+                // Restore neither field unless both are retired, or only one form would act on the
+                // value.
                 retired.retain(|field| both.iter().flatten().all(|own| own != field));
             }
         }
@@ -214,6 +225,7 @@ fn retired_in(
     retired
 }
 
+/// Returns the definition of `message` within `set`.
 fn definition<'a>(
     set: &'a mut FileDescriptorSet,
     message: &MessageDescriptor,

@@ -1,6 +1,6 @@
-//! The `share` key: fields of a caller's request that the request of another method has too,
-//! beside its list of entries. They are written there once, so they must be equal in all calls of
-//! a batch.
+//! Resolves `share`, for `form`. It lists the fields of a caller's request that are copied to the
+//! batch method's request, beside the list of entries. A batch holds each such field only once, so
+//! all its calls must have the same value.
 
 use ferry_layers::wire::SharedField;
 use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor};
@@ -12,8 +12,8 @@ use crate::{
     yaml::{At, Found},
 };
 
-/// Refuses the key in a method whose batches call the same method: there, every top-level field
-/// is shared.
+/// Rejects `share` in a rule without `call`. If batches call the rule's own method, every top-level
+/// field is shared anyway.
 pub(super) fn needs_call(file: &MethodFile, found: &mut Found) -> Option<()> {
     let Some((At { value: name, at }, _)) = file.form.share.first() else {
         return Some(());
@@ -23,7 +23,7 @@ pub(super) fn needs_call(file: &MethodFile, found: &mut Found) -> Option<()> {
     found.add(*at, format!("{}.share.{name}: {what}", file.path))
 }
 
-/// Resolves the fields of `request` that are written to the request that holds `batched`.
+/// Resolves the fields of `request` that are copied to the message that holds `batched`.
 pub(super) fn resolve(
     file: &MethodFile,
     request: &MessageDescriptor,
@@ -70,7 +70,8 @@ pub(super) fn resolve(
     (shared.len() == file.form.share.len()).then_some(shared)
 }
 
-/// Why a call without `one` would spoil a batch that must have `other`; `None` if it would not.
+/// Returns an error message if the batch's field `other` is required, but its source `one` is not.
+/// A call without `one` would make the whole batch invalid.
 pub(super) fn may_lack(one: &FieldDescriptor, other: &FieldDescriptor) -> Option<String> {
     let must = |field: &FieldDescriptor| field.cardinality() == Cardinality::Required;
     (must(other) && !must(one)).then(|| {
@@ -82,8 +83,8 @@ pub(super) fn may_lack(one: &FieldDescriptor, other: &FieldDescriptor) -> Option
     })
 }
 
-/// The fields of a batch that nothing fills: those beside the list, and those of an entry beside
-/// the caller's request or its fields.
+/// Returns the names of the fields in a batch's request that nothing fills. They lie beside the
+/// list of entries, or inside an element. `within` is the element's field under `wrap`.
 pub(super) fn unfilled(
     batched: &FieldDescriptor,
     share: &[SharedField],
@@ -105,7 +106,7 @@ pub(super) fn unfilled(
         let fields = entry
             .fields()
             .filter(|field| match field.containing_oneof() {
-                // Of a oneof, one is enough.
+                // A oneof is filled if any of its members is.
                 Some(choice) => !choice.fields().any(|field| is_filled(&field)),
                 None => !is_filled(field),
             });
@@ -114,8 +115,8 @@ pub(super) fn unfilled(
     names
 }
 
-/// The fields that `lift` makes of a `request` for an `entry`, where only one of the two types
-/// tells an absent value from 0 or an empty one.
+/// Returns the pairs under `lift` in which only one of the two fields has explicit presence, and so
+/// can distinguish an absent value from 0 or an empty one.
 pub(super) fn unlike_if_absent(
     request: &MessageDescriptor,
     entry: Option<&MessageDescriptor>,
@@ -126,7 +127,7 @@ pub(super) fn unlike_if_absent(
     let is_unlike = |(from, to): &(String, String)| {
         let one = request.get_field_by_name(from);
         let both = one.zip(entry.and_then(|entry| entry.get_field_by_name(to)));
-        // What is required is always sent.
+        // A required field is always sent.
         both.is_some_and(|(one, other)| {
             !one.is_required() && one.supports_presence() != other.supports_presence()
         })

@@ -5,7 +5,8 @@ use ferry_layers::wire::rules::{Matching, Path, Rules};
 use super::form::Form;
 use crate::{sections::MethodFile, yaml::Found};
 
-/// The paths from an element of the batch's list; none if the method does not sort.
+/// Returns the paths of the sort fields within an element of the batch's list. They are the fields
+/// of `entry_key`, or else the key of `reply.match`. The result is empty if the rule has no `sort`.
 pub(crate) fn fields(
     file: &MethodFile,
     form: &Form,

@@ -1,4 +1,7 @@
-//! Compares how the plans of two releases read a batch's reply. Names make no difference on the wire.
+//! Compares how the plans for two releases of the upstream detect failures in a batch's reply. A
+//! *rival* is a running release whose replies the rule's plan would misread; `standing` stops the
+//! rule while there is one. Only numbers and wire types are compared, since names do not appear on
+//! the wire.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -31,7 +34,8 @@ impl Declared {
         steps.fold(self.clone(), |outer, step| outer.field(step.number))
     }
 
-    /// Whether both lists of success values say the same of each value that this code can have.
+    /// Returns whether the two lists of success values agree on every value that the other release
+    /// can send in this code.
     fn agrees(&self, own: &[i64], other: &[i64]) -> bool {
         let can_send = |value: &i64| match &self.0 {
             Some(Kind::Enum(codes)) => codes
@@ -45,7 +49,8 @@ impl Declared {
     }
 }
 
-/// How the plans of the running `releases` differ from the `plan` in force.
+/// Compares the rule's `plan` with those of the running `releases`. Returns the plans that detect
+/// failures differently, and the reply fields that only the other plans know.
 pub(super) fn of(plan: &Plan, mut releases: Vec<Reader>) -> Rivals {
     let sent = BTreeSet::from_iter(releases.iter().flat_map(|other| known_fields(&other.plan)));
     releases.retain(|other| !reads_failures_of(plan, other));
@@ -55,13 +60,16 @@ pub(super) fn of(plan: &Plan, mut releases: Vec<Reader>) -> Rivals {
     }
 }
 
-/// Whether a reply without a count means success from one release, and that all entries failed from another.
+/// Returns whether the absence of a count of successes is ambiguous. It means success from a
+/// release that lacks the field, and that all entries failed from a release that omits a count
+/// of 0.
 pub(super) fn disagree_on_absence(plan: &Plan) -> bool {
     let mut counts = plan.rules().known.counts.iter();
     counts.any(|count| !count.is_of_failures && count.omits_zero && count.may_be_absent)
 }
 
-/// The level and the number of each field, in the messages whose unknown fields are withheld.
+/// Returns the nesting level and the number of each field that `plan` knows, in the messages whose
+/// unknown fields callers do not get.
 fn known_fields(plan: &Plan) -> BTreeSet<(usize, u32)> {
     let known = &plan.rules().known;
     let inner = [&known.part, &known.element, &known.reply].map(Option::as_ref);
@@ -76,7 +84,8 @@ fn known_fields(plan: &Plan) -> BTreeSet<(usize, u32)> {
     fields
 }
 
-/// Whether `plan` finds the same failures in the `other` release's replies as that release's own plan.
+/// Returns whether `plan` finds the same failures in the `other` release's replies as that
+/// release's own plan does.
 fn reads_failures_of(plan: &Plan, Reader { plan: other, reply }: &Reader) -> bool {
     let (rules, others) = (plan.rules(), other.rules());
     let reply = Declared(Some(Kind::Message(reply.clone())));
@@ -117,7 +126,8 @@ fn reads_failures_of(plan: &Plan, Reader { plan: other, reply }: &Reader) -> boo
         )
 }
 
-/// A count that the other release lacks does no harm, since a reply without it is judged by its own release.
+/// Returns whether both plans read the same counts among the fields that the `other` plan drops. A
+/// count that the other release lacks is not compared, since that release never sends it.
 fn reads_counts(own: &KnownFields, other: &KnownFields) -> bool {
     let counted = |known: &KnownFields, number: u32| {
         let mut counts = known.counts.iter();
@@ -128,11 +138,12 @@ fn reads_counts(own: &KnownFields, other: &KnownFields) -> bool {
     sent.all(|&number| counted(own, number) == counted(other, number))
 }
 
-/// `root` is the value at which the paths of both rules begin.
+/// Returns whether the rule `own` reads the other release's statuses as its rule `other` does.
+/// `root` is the type at which the paths of both rules begin.
 fn reads_status(own: &StatusRule, other: &StatusRule, root: &Declared) -> bool {
     is_same_path(&own.at, &other.at)
         && pairwise(&own.codes, &other.codes, is_same_path)
-        // A new text only explains a failure.
+        // A text that the other release lacks is harmless, since it only describes a failure.
         && (other.message.is_none()
             || pairwise(own.message.as_slice(), other.message.as_slice(), is_same_path))
         && other.codes.iter().all(|code| root.at([&other.at, code]).agrees(&own.ok, &other.ok))
@@ -140,7 +151,7 @@ fn reads_status(own: &StatusRule, other: &StatusRule, root: &Declared) -> bool {
         && pairwise(&own.overruled_by, &other.overruled_by, |own, other| {
             is_same_path(&own.at, &other.at) && root.at([&other.at]).agrees(&own.ok, &other.ok)
         })
-        // A further code for a failure does no harm, since the other release never sends it.
+        // `own` may map more codes, since the other release never sends those.
         && other.mapped.iter().all(|code| own.mapped.contains(code))
         && own.otherwise == other.otherwise
 }
@@ -167,6 +178,7 @@ fn is_same_path(own: &Path, other: &Path) -> bool {
         })
 }
 
+/// Returns whether both slices have the same length, and `holds` is true of each pair of elements.
 fn pairwise<T>(own: &[T], other: &[T], holds: impl Fn(&T, &T) -> bool) -> bool {
     own.len() == other.len() && own.iter().zip(other).all(|(own, other)| holds(own, other))
 }
