@@ -1,4 +1,5 @@
-//! What `ferry verify` advises the user to change.
+//! The changes that `ferry verify` advises the user to make. The decisions and the timing produce
+//! advice, and the report prints it.
 
 use std::fmt;
 
@@ -6,25 +7,27 @@ use serde::Serialize;
 
 use super::reason::Reason;
 
-/// A finding beyond the samples' own answers.
+/// A finding about a method's rule, often with the settings that fix it.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Advice {
     pub(crate) why: String,
-    /// What to add to the method, in YAML.
+    /// The settings to add to the method's rule, as YAML.
     pub(crate) lines: Option<String>,
-    /// Whether valid calls fail without that.
+    /// Whether valid calls fail until the advice is followed. A run without `--write` then fails.
     pub(crate) fails: bool,
-    /// Whether any call gets another answer than directly without that.
+    /// Whether some call gets another answer than a direct call until the advice is followed. This
+    /// fails `--complete`.
     #[serde(skip)]
     pub(crate) is_required: bool,
-    /// Whether that is worse than an error that calls share, of a batch that stored nothing.
+    /// Whether ignoring the advice does more harm than giving all calls the error of a batch that
+    /// stored nothing. This fails `--strict`.
     #[serde(skip)]
     pub(crate) is_unsafe: bool,
     #[serde(skip)]
     pub(crate) topic: Topic,
 }
 
-/// What else in the report may already say the same as some advice.
+/// The subject of a piece of advice. The report omits advice that repeats a verdict or a question.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Topic {
     Reason(Reason),
@@ -45,7 +48,7 @@ impl Advice {
         }
     }
 
-    /// The advice that states a `reason`.
+    /// Creates advice whose text is that of `reason`.
     pub(crate) fn of(reason: Reason, lines: Option<String>) -> Self {
         let why = reason.to_string();
         Self {

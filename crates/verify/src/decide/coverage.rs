@@ -1,4 +1,5 @@
-//! Finds the calls that stay unbatched because no trial has passed with their fields.
+//! Finds the calls that must stay unbatched because no trial has passed with their fields, or with
+//! an empty key. `--write` turns the results into conditions under `unbatchable_if`.
 
 use std::collections::BTreeSet;
 
@@ -20,7 +21,8 @@ use crate::{
 };
 
 impl Case<'_> {
-    /// The fields of a write that no trial has sent in a batch and read back, by their paths in a request.
+    /// Returns the paths of a write's request fields that no trial has sent in a batch and read
+    /// back. If no sample has a read, sending a field in a batch is usually enough.
     pub(crate) fn uncovered(&self) -> Vec<String> {
         if self.baseline.is_scoped {
             return self.unset_by(|place| self.baseline.shows_write(place));
@@ -30,7 +32,8 @@ impl Case<'_> {
         self.unset_by(|place| !has_reads || !templates[place].reads.is_empty())
     }
 
-    /// The fields that the first sample lacks, and in which the `flaws` show a difference. The batch method drops those.
+    /// Returns the fields that the batch method seems to drop: those that the first sample does not
+    /// set, and in which the `flaws` show a difference.
     pub(crate) fn dropped(&self, flaws: &[Flaw]) -> Vec<String> {
         let mut fields = self.unset_by(|place| place == 0);
         let is_about = |flaw: &Flaw, path: &String| {
@@ -44,7 +47,9 @@ impl Case<'_> {
         fields
     }
 
-    /// The fields that no batched call of these templates has set. A method that batches its own calls has none.
+    /// Returns the request fields that no checked call of a valid trial has set. `has_template`
+    /// selects the calls by the index of their template. The result is empty for a read, and for a
+    /// method that is its own batch method.
     fn unset_by(&self, has_template: impl Fn(usize) -> bool) -> Vec<String> {
         let rule = &self.baseline.rule;
         if self.baseline.is_read() || rule.path == rule.target || self.evidence.trials.is_empty() {
@@ -79,7 +84,8 @@ impl Case<'_> {
                 .iter()
                 .map(|id| id.request.name.clone()),
         );
-        // Calls that differ in a shared field are in different batches, so only the passes compare them.
+        // Calls that differ in a shared field go into different batches, so only the passes compare
+        // such a field. Any sample that sets it is enough.
         let shared = rule.plan.shared_names();
         exempt.extend(
             shared.filter(|path| self.baseline.samples.iter().any(|sample| sample.sets(path))),
@@ -89,7 +95,8 @@ impl Case<'_> {
 }
 
 impl Inquiry<'_, '_> {
-    /// No trial empties the key of a write. Only the single method may then assign one.
+    /// Keeps writes with an empty key unbatched. No trial sends one, and the single method may
+    /// assign a key where the batch method does not.
     pub(super) fn empty_key(&mut self) {
         let baseline = self.case.baseline;
         let sample = baseline.templates[0].sample;
@@ -121,8 +128,9 @@ impl Inquiry<'_, '_> {
         }
     }
 
-    /// An empty part, which stands for an absent record, looks like the answer to a read of an empty key.
-    /// Returns whether only such a read has failed.
+    /// Keeps reads with an empty key unbatched if only their trial has a flaw, and returns whether
+    /// that is so. The answer to such a read looks like the empty part that stands for an absent
+    /// record.
     pub(super) fn empty_read(&mut self) -> bool {
         let (baseline, flaws) = (self.case.baseline, &self.judgement.flaws);
         let is_only_failure =
@@ -171,7 +179,8 @@ impl Inquiry<'_, '_> {
     }
 }
 
-/// The fields of a `kind` of message that none of the `messages` sets. Their paths have this `prefix`.
+/// Returns the fields of the message type `kind` that none of the `messages` sets, at any depth,
+/// apart from the `exempt` ones. Each path begins with `prefix`.
 fn unset(
     kind: &MessageDescriptor,
     prefix: &str,

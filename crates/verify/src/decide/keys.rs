@@ -1,4 +1,5 @@
-//! Finds, in a batch of distinct valid calls and its reply, the fields that can serve as keys.
+//! Finds the fields that can serve as keys, from one batch of distinct valid calls and its reply.
+//! The checks use them for `reply.match` and `entry_key`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,27 +22,32 @@ use crate::{
     },
 };
 
-/// The most keys that are tried for `reply.match`.
+/// The most candidate keys that are tried for `reply.match`.
 const MAX_MATCHES: usize = 3;
 
-/// For each field that differs in all entries, or in all parts: its path, and its values.
+/// Maps the path of a field to its values in the entries, or in the parts.
 type Distinct = BTreeMap<String, BTreeSet<String>>;
 
+/// The evidence about which fields of a method are keys.
 #[derive(Default)]
 pub(crate) struct Keys {
+    /// The fields that have a different value in each entry.
     entries: Distinct,
+    /// The fields that have a different value in each part.
     parts: Distinct,
     /// The names of the fields by which the samples read records back.
     read_by: BTreeSet<String>,
-    /// The names of the request fields in which two samples agree, such as a tenant.
+    /// The names of the request fields in which the first two samples agree, such as a tenant.
     scopes: BTreeSet<String>,
     creates: bool,
-    /// For a write that replaces its record: the fields of an entry that all its read-backs have.
+    /// For a write that replaces its record: the entry's fields that every read of the first
+    /// sample's record accepts. Together they address the record.
     address: BTreeSet<String>,
 }
 
 impl Keys {
-    /// Looks at the `trial` of a method of `file`, whose batches go to `batch`.
+    /// Collects the evidence from `trial`. `file` has the method's rule, and `batch` is its batch
+    /// method.
     pub(crate) fn of(
         baseline: &Baseline<'_>,
         trial: &Trial,
@@ -66,7 +72,8 @@ impl Keys {
         let read_by = Vec::from_iter(reads.flat_map(|read| leaves(&read.request)));
         let first = baseline.templates[0].sample;
         let mut names = BTreeSet::from_iter(read_by.iter().map(|(pointer, _)| plain_name(pointer)));
-        // A read may have the key under another name.
+        // A read may call the key by another name. If no name is common to the write and its reads,
+        // find the key by its value, which has a placeholder.
         let mut values = leaves(&first.request);
         let has_namesake = values
             .iter()
@@ -102,7 +109,7 @@ impl Keys {
         }
     }
 
-    /// Values for `reply.match`, the most likely first.
+    /// Returns candidate values for `reply.match`, the most likely first.
     pub(crate) fn matches(&self) -> Vec<String> {
         let mut matches = Vec::new();
         for entry in self.ranked() {
@@ -113,8 +120,9 @@ impl Keys {
         matches
     }
 
-    /// A value for `reply.match` that checks positions by a key. Calls with equal values of that field
-    /// share no batch, so it has to be one that names records.
+    /// Returns a value for `reply.match` that matches by position, and checks the positions by a
+    /// key. Calls with equal values of that field cannot share a batch, so the field must be one
+    /// that identifies records.
     pub(crate) fn in_order(&self) -> Option<String> {
         let mut keys = self.ranked().into_iter().filter(|path| self.is_key(path));
         keys.find_map(|entry| {
@@ -123,7 +131,8 @@ impl Keys {
         })
     }
 
-    /// The nearest field of the parts that repeats this one of the entries.
+    /// Returns the least nested field of the parts that has the same values as the field `entry` of
+    /// the entries.
     fn echo_of(&self, entry: &str) -> Option<&String> {
         let echoes = self
             .parts
@@ -134,12 +143,15 @@ impl Keys {
             .min_by_key(|path| path.matches('.').count())
     }
 
+    /// Returns whether the field at `path` identifies records: it is the whole entry, it is named
+    /// like a key, or the samples read records by it.
     pub(crate) fn is_key(&self, path: &str) -> bool {
         path == "." || is_key_name(last_step(path)) || self.read_by.contains(&plain_name(path))
     }
 
-    /// Whether the field at `path` may be one of several in a write's key. Each further field lets more calls
-    /// share a batch, such as two orders of one account. So records must be read by it, and have no id.
+    /// Returns whether the field at `path` may be one of several in a write's key. Each further
+    /// field lets more calls share a batch, such as two orders of one account. So this requires
+    /// that the samples read records by the field, and that the records have no id.
     pub(crate) fn may_widen_key(&self, path: &str) -> bool {
         let has_id = self
             .entry_key()
@@ -147,7 +159,8 @@ impl Keys {
         !has_id && self.read_by.contains(&plain_name(path))
     }
 
-    /// The field for `entry_key`. One field of a composite key is enough: it only keeps more calls apart.
+    /// Returns the best field for `entry_key`, preferring one that is not a scope. One field of a
+    /// composite key is safe: it only keeps more calls apart.
     pub(crate) fn entry_key(&self) -> Option<&String> {
         let keys = self
             .ranked()
@@ -156,8 +169,9 @@ impl Keys {
         keys.min_by_key(|path| self.scopes.contains(&plain_name(path)))
     }
 
-    /// The fields for `entry_key`. One that no name marks as a key may be as coarse as a topic, and would
-    /// keep most calls apart, so it comes with the rest of its record's address.
+    /// Returns the fields to write under `entry_key`, joined by commas. A field that is not named
+    /// like a key may be as coarse as a topic, and would keep most calls apart. So the rest of the
+    /// record's `address` is added to it.
     pub(crate) fn whole_key(&self) -> Option<String> {
         let key = self.entry_key()?;
         if is_key_name(last_step(key)) || !self.address.contains(key) {
@@ -166,12 +180,14 @@ impl Keys {
         Some(Vec::from_iter(self.address.iter().cloned()).join(", "))
     }
 
-    /// The fields in which the trial's entries differed, and in which those of real clients would.
+    /// Returns the fields that differed in all entries of the trial, except those that the server
+    /// assigns.
     pub(crate) fn distinguishing(&self) -> impl Iterator<Item = &String> {
         self.entries.keys().filter(|path| !self.is_assigned(path))
     }
 
-    /// Whether the server replaces this field of an entry. Real clients then leave it empty, and would all have one key.
+    /// Returns whether the server replaces this field of an entry when it creates the record. Real
+    /// clients then leave the field empty, and would all have the same key.
     fn is_assigned(&self, path: &str) -> bool {
         let has_sent = |value: &String| self.entries[path].iter().any(|sent| value.contains(sent));
         let namesake = self
@@ -181,6 +197,7 @@ impl Keys {
         self.creates && namesake.is_some_and(|(_, values)| !values.iter().any(has_sent))
     }
 
+    /// Returns the paths of the entries' distinct fields, the most likely key first.
     fn ranked(&self) -> Vec<&String> {
         let mut paths = Vec::from_iter(self.entries.keys());
         paths.sort_by_key(|path| {
@@ -193,14 +210,16 @@ impl Keys {
     }
 }
 
-/// The fields that differ in all elements of the `list` in `message`, below their field `wrap`.
+/// Returns the fields that have a different value in each element of `list` in `message`. Paths
+/// start below each element's field `wrap`.
 fn distinct(message: &Value, list: Option<String>, wrap: &str) -> Distinct {
     let (mut fields, elements) = values_of(message, list, wrap);
     fields.retain(|_, values| values.len() == elements);
     fields
 }
 
-/// The values of all those fields, whether they differ or not, and the number of elements.
+/// Returns the values of the fields below `wrap` in the elements of `list` in `message`, and the
+/// number of elements.
 fn values_of(message: &Value, list: Option<String>, wrap: &str) -> (Distinct, usize) {
     let list = list.and_then(|path| field_at(message, &path)?.as_array());
     let elements = list.map_or(&[][..], Vec::as_slice);
@@ -210,7 +229,7 @@ fn values_of(message: &Value, list: Option<String>, wrap: &str) -> (Distinct, us
         .filter_map(|element| field_at(element, wrap))
     {
         for (pointer, value) in leaves(element) {
-            // A field below a list has several values.
+            // Skip a field inside a list, which has several values for each element.
             if pointer.split('/').all(|step| step != "0") {
                 let path = pointer.trim_start_matches('/').replace('/', ".");
                 let path = if path.is_empty() { ".".into() } else { path };

@@ -1,4 +1,5 @@
-//! Decides how each caller's part of a reply is found, and what a missing part means.
+//! Chooses `reply.match`, which says how each caller's part of a reply is found, and
+//! `reply.missing`, which says what a missing part means. `Case::conclude` runs this check.
 
 use ferry_layers::wire::rules::{Matching, ValueType};
 use ferry_policy::Effect;
@@ -17,16 +18,16 @@ pub(super) const MATCH: &str = "reply.match";
 const MISSING: &str = "reply.missing";
 const POSITION: &str = "position";
 
-/// A value for `reply.match`, and the policy with it.
+/// A candidate for `reply.match`: its settings, and the draft that has them.
 pub(crate) struct Match<'a> {
     settings: Vec<Setting>,
     pub(crate) draft: Draft<'a>,
 }
 
-/// The values for `reply.match` that load, the preferred one first.
+/// Returns the candidates for `reply.match` with which the policy loads, the preferred one first.
 ///
-/// A read goes by key where it can, since a part in doubt is only asked again. A write in doubt
-/// fails, which an alias of its key would cause, so it goes by position if the server keeps the order.
+/// A read prefers a key, since a call whose part is in doubt is simply resent. A write prefers
+/// position: a write in doubt fails, and an alias of its key would put it in doubt.
 pub(crate) fn matches<'a>(draft: &Draft<'a>, selector: &str, keys: &Keys) -> Vec<Match<'a>> {
     let rule = draft.rule(selector);
     if rule.plan.reply().split.is_none() {
@@ -71,7 +72,8 @@ pub(crate) fn matches<'a>(draft: &Draft<'a>, selector: &str, keys: &Keys) -> Vec
     all.into_iter().filter_map(loaded).collect()
 }
 
-/// Whether `--write` may choose how the parts of `rule` are matched.
+/// Returns whether `--write` may choose the rule's `reply.match`: the reply has parts, and the
+/// setting is missing or only inferred.
 pub(crate) fn is_match_open(draft: &Draft<'_>, selector: &str) -> bool {
     let rule = draft.rule(selector);
     let is_written = draft.has(selector, MATCH) && !rule.plan.rules().is_inferred;
@@ -79,7 +81,9 @@ pub(crate) fn is_match_open(draft: &Draft<'_>, selector: &str) -> bool {
 }
 
 impl<'d> Inquiry<'_, 'd> {
-    /// Whose part is whose?
+    /// Proposes the first candidate for `reply.match` that gives each caller its own part, if the
+    /// setting is open or wrong. If the rule is left to match by position, checks that the trials
+    /// confirm the order.
     pub(super) fn whose_part(&mut self, known: Option<Vec<Match<'d>>>) {
         let (case, selector) = (self.case, self.case.selector());
         if self.rule().plan.reply().split.is_none() {
@@ -110,7 +114,7 @@ impl<'d> Inquiry<'_, 'd> {
                             Severity::Failure
                         },
                     });
-                    // Once written, the key would pass for the user's own.
+                    // Do not write the key: a later run would take it for the user's choice.
                     self.conclusion.settings.retain(|it| it.path != MATCH);
                 }
                 return;
@@ -132,7 +136,7 @@ impl<'d> Inquiry<'_, 'd> {
         }
     }
 
-    /// Whether no trial speaks against `position`, and none for it.
+    /// Returns whether the trials neither refute nor confirm `match: position`.
     fn may_go_by_position(&self) -> bool {
         let (case, selector) = (self.case, self.case.selector());
         let all = matches(&self.draft, selector, case.keys);
@@ -146,8 +150,10 @@ impl<'d> Inquiry<'_, 'd> {
         })
     }
 
-    /// Whether only the key finds the part of an update. No trial can guess a record's other names, such as
-    /// `users/me`. A create names its record itself, and a delete can be repeated.
+    /// Returns whether the method is an update whose parts are found only by a string key. A call
+    /// that uses an alias of its key, such as `users/me`, would then fail, and no trial can guess
+    /// aliases. Other writes are exempt: a create names its record itself, and a delete can be
+    /// repeated.
     fn fails_aliases(&self) -> bool {
         let rules = self.rule().plan.rules();
         let Matching::Key(key) = &rules.matching else {
@@ -161,7 +167,8 @@ impl<'d> Inquiry<'_, 'd> {
                 .any(|pair| matches!(pair.entry.value, ValueType::Text))
     }
 
-    /// The settings with which a `match` gives each caller its own part, if any do.
+    /// Returns the settings with which the candidate `found` gives each caller its own part, or
+    /// `None` if it does not. They may include `reply.missing`.
     fn fits(&self, found: Match<'d>) -> Option<Vec<Setting>> {
         let (case, selector) = (self.case, self.case.selector());
         let mut settings = found.settings;
@@ -183,7 +190,9 @@ impl<'d> Inquiry<'_, 'd> {
         is_right.then_some(settings)
     }
 
-    /// A server may order parts by a field that no sample sets, so a key checks their positions if there is one.
+    /// Returns a `reply.match` that checks the positions by a key, if one passes the trials. That
+    /// is safer than plain `position`, since a server may sort the parts by a field that no sample
+    /// sets.
     fn checked_position(&self) -> Option<Setting> {
         let values = self
             .composite_key()
@@ -199,7 +208,8 @@ impl<'d> Inquiry<'_, 'd> {
             })
     }
 
-    /// The fields of the declared key that name records, if there are several.
+    /// Returns a `reply.match` that checks the positions by those fields of the written key that
+    /// may widen a key, if there are several.
     fn composite_key(&self) -> Option<String> {
         let written = self.draft.file.get(self.case.selector(), MATCH)?;
         let pairs = written["key"]
@@ -212,7 +222,8 @@ impl<'d> Inquiry<'_, 'd> {
         (pairs.len() > 1).then(|| format!("{{key: {{{}}}, in_order: true}}", pairs.join(", ")))
     }
 
-    /// Whether each call has one entry. A list that is partly absent may get another answer than its absent entries.
+    /// Returns whether each call has exactly one entry. Only then is `reply.missing` tried: a list
+    /// with some absent records may get another answer than a call for an absent record.
     fn has_single_calls(&self) -> bool {
         self.rule().plan.wrap().is_some()
     }

@@ -1,4 +1,7 @@
-//! Why a method does not pass. Its mode, its line in the report, the exit code and the next step all follow from that.
+//! The reasons why a method does not pass. Its mode under `--write`, its verdict in the report, the
+//! exit code and the next step all follow from the reason.
+//!
+//! `words` has the text of each reason, and `step` has its remedy.
 
 pub(crate) mod step;
 pub(crate) mod words;
@@ -15,56 +18,61 @@ use crate::{
     },
 };
 
-/// What a reason does to a method's mode under `--write`.
+/// How a reason affects a method's mode under `--write`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Severity {
-    /// A trial has failed. The method is observed, even if it was enforced.
+    /// A trial has failed. The method becomes observed, even if it was enforced.
     Failure,
-    /// The method does not become enforced. An enforced one stays so, since production may rely on it.
+    /// The method does not become enforced. An enforced method stays enforced, since production may
+    /// rely on its batching.
     Doubt,
 }
 
+/// Why a method does not pass.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Reason {
-    /// It was not called, since it may write.
+    /// The method was not called, since it may write.
     MayWrite,
-    /// It was not called, since only writes create its records.
+    /// The method was not called, since its samples need records that only writes create.
     NeedsRecords,
-    /// It is enforced, and had no samples that were sent.
+    /// The method is enforced, but no sample of it was sent.
     Untested,
 
     /// Every direct call failed.
     SamplesRefused {
         lacks_credentials: bool,
     },
-    /// No sample was sent, since each needs the reply to another.
+    /// No sample was sent, since each needs the reply to another sample.
     SamplesNeedOthers,
     AllCallsFailed {
         last_error: String,
     },
+    /// No two samples can share a batch, for these causes.
     SamplesApart(Vec<Separator>),
-    /// The proxy merged no calls, and gave these reasons.
+    /// The proxy merged no calls. `forwarded_for` has the reasons that it gave.
     NotMerged {
         forwarded_for: Vec<String>,
     },
+    /// Calls shared batches, but none of those batches succeeded.
     NoSharedAnswer,
     NoUsableSample(Unusable),
 
-    /// A trial's calls were not like direct ones, or showed nothing.
+    /// A trial has a flaw: its calls differed from direct ones, or it could not show anything.
     Trial {
         trial: String,
         kind: FlawKind,
         size: SizeEvidence,
         field: String,
     },
-    /// The key of `reply.match` finds no parts. Positions might, but no trial shows their order.
+    /// The key under `reply.match` does not find the parts. Matching by position might work, but no
+    /// trial shows their order.
     KeyFindsNoParts,
-    /// A sample got another answer through the proxy.
+    /// A sample got another answer through the proxy than directly.
     SampleDiffers {
         line: usize,
         field: String,
     },
-    /// A batch removed an earlier record.
+    /// A batch removed a record that was written before it.
     ReplacesList,
     BatchRefused {
         status: String,
@@ -72,15 +80,18 @@ pub(crate) enum Reason {
     EqualReadsDiffer {
         fields: String,
     },
-    /// The server keeps a part of a refused batch.
+    /// The server stores a part of a refused batch.
     NotAtomic(Severity),
-    /// The samples of `other`, which has the same batch method, have shown that.
+    /// The samples of the method `other`, which has the same batch method, have shown that batches
+    /// are not atomic.
     NotAtomicElsewhere {
         other: String,
     },
-    /// An invalid call fails its batch with one of these, and no promise makes them safe to bisect.
+    /// An invalid call fails its batch with one of these statuses, and no promise makes them safe
+    /// to bisect.
     FinalStatus(Vec<Code>),
-    /// The lift's two forms differ in the way that `how` says.
+    /// The server treats the single form and the batch form of a lift differently, as `how`
+    /// describes.
     FormsDiffer {
         how: String,
     },
@@ -88,42 +99,44 @@ pub(crate) enum Reason {
         why: String,
     },
 
-    /// The rule needs these `lines`, or other changes, for the reason `why`.
+    /// The rule needs the settings in `lines`. Without `lines`, `why` says what to change.
     NeedsSettings {
         why: String,
         lines: Option<String>,
     },
-    /// The policy has a value at `path` that a trial refutes.
+    /// A trial refutes the value that the policy has at `path`.
     SettingRefuted {
         path: &'static str,
         why: String,
         severity: Severity,
     },
-    /// The settings that the trials call for do not load.
+    /// The policy does not load with the settings that the trials call for.
     SettingsInvalid {
         why: Option<String>,
         error: String,
         severity: Severity,
     },
-    /// No condition can keep the calls that set these `fields` unbatched.
+    /// Calls that set these `fields` should stay unbatched, but the conditions for that could not
+    /// be added.
     CannotKeepApart {
         fields: Vec<String>,
         error: String,
     },
-    /// The rule does not merge, for this reason of the loader's.
+    /// The rule is stopped, so its calls do not merge. The text is the policy loader's explanation.
     Stopped(String),
-    /// `--write` could not set its mode.
+    /// `--write` could not set the method's mode.
     NotWritten(String),
 
-    /// Only the owner can say that keys have no aliases, and so write this `matching`.
+    /// Only the owner can confirm that keys have no aliases, by writing the YAML in `matching`.
     KeyAliases {
         matching: String,
         wide_key: Option<String>,
         severity: Severity,
     },
-    /// Only the owner can choose a key of these fields.
+    /// The guessed key has these several fields, so only the owner can choose it.
     WideKey(String),
-    /// `has_statuses` words the promise. If the rule `bisects`, it already relies on it.
+    /// The promise of atomicity is missing. `has_statuses` selects its wording. If the rule
+    /// `bisects`, it already relies on the promise.
     NeedsAtomic {
         has_statuses: bool,
         bisects: bool,
@@ -135,9 +148,9 @@ pub(crate) enum Reason {
         fields: Vec<OpenField>,
         is_read: bool,
     },
-    /// This trial contradicts the owner's answer about refusals.
+    /// The inner reason, a flaw of a trial, contradicts the owner's answer about refusals.
     RefusalsRefuted(Box<Self>),
-    /// No setting can express that answer.
+    /// No setting can express the owner's answer about refusals.
     RefusalsUnreadable {
         why: String,
         severity: Severity,
@@ -154,7 +167,7 @@ pub(crate) enum Unknown {
     IsRead {
         varying: String,
     },
-    /// The parts differ, and nothing says which is whose.
+    /// The parts differ, but nothing in them shows which entry each belongs to.
     Order,
     OrderOfEqualParts,
     BatchSize,
@@ -166,7 +179,8 @@ pub(crate) enum Unknown {
     Counter {
         field: String,
     },
-    /// Callers would not get `field`. The batch's reply may have a `source` for it.
+    /// Callers would not get `field`. `source` is a field of the batch's reply that might supply
+    /// it.
     LackedField {
         field: String,
         source: Option<String>,
@@ -210,7 +224,7 @@ impl Reason {
         }
     }
 
-    /// Whether a report that gives this reason need not give the `other` too.
+    /// Returns whether this reason covers `other`, so that a report need not give both.
     pub(crate) fn says(&self, other: &Self) -> bool {
         let is_detail = matches!(
             (self, other),
@@ -224,7 +238,8 @@ impl Reason {
         self == other || is_detail
     }
 
-    /// Whether the trials have shown too little, so that those of other samples might show more.
+    /// Returns whether the trials have only shown too little, so that trials with other samples
+    /// might show more.
     pub(crate) const fn is_inconclusive(&self) -> bool {
         match self {
             Self::Unknown(_) => true,
@@ -233,7 +248,7 @@ impl Reason {
         }
     }
 
-    /// Whether the method's own samples are the cause, and not a missing read or setting.
+    /// Returns whether the method's own samples are the cause, and not a missing read or setting.
     pub(crate) const fn needs_samples(&self) -> bool {
         match self {
             Self::SamplesRefused { .. }
@@ -245,7 +260,7 @@ impl Reason {
             | Self::Unknown(Unknown::Batches | Unknown::OrderOfEqualParts | Unknown::BatchSize) => {
                 true
             }
-            // With a key, its setting is the likelier cause.
+            // If only equal keys keep the samples apart, the key's setting is the likelier cause.
             Self::SamplesApart(separators) => {
                 !matches!(separators.as_slice(), [Separator::SameKey(_)])
             }
@@ -261,16 +276,17 @@ impl Serialize for Reason {
     }
 }
 
-/// A reason that no trial could settle.
+/// An open question: something that no trial could settle.
 #[derive(Clone, Debug)]
 pub(crate) struct Question {
     pub(crate) reason: Reason,
-    /// Whether callers could get wrong answers, and the policy does not vouch for the server.
+    /// Whether callers could get wrong answers, and no preset vouches for the server. For a write,
+    /// such a question fails `--strict`.
     pub(crate) is_about_safety: bool,
 }
 
 impl Question {
-    /// The open question about a method for which no trial could run.
+    /// Creates the open question about a method for which no trial could run.
     pub(crate) const fn of_untried(reason: Reason) -> Self {
         Self {
             reason,

@@ -1,11 +1,13 @@
-//! `ferry verify --call-id`: the owner says that a field only names its call.
+//! Applies `ferry verify --call-id`, by which the owner says that a request field only names its
+//! call.
 
 use anyhow::{Context as _, Result, bail};
 
 use super::{draft::Draft, policy_file::Setting, uncovered::CONDITIONS};
 
 impl Draft<'_> {
-    /// The policy with the `call_id` of a `flag`, which is `METHOD=FIELD`, and without the condition that `init` wrote for that field.
+    /// Returns a draft with the `call_id` that `flag` gives as `METHOD=FIELD`. Also removes the
+    /// condition by which `ferry init` keeps calls with that field unbatched.
     pub(crate) fn with_call_id(&self, flag: &str) -> Result<Self> {
         let (name, field) = flag.split_once('=').context("must be METHOD=FIELD")?;
         let ending = format!("/{}", ferry_policy::selector(name));

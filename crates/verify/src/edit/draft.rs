@@ -1,4 +1,5 @@
-//! A policy's text together with what it loads as, so that keys can be tried before they are written.
+//! A *draft* is the text of a policy together with the policy that it loads as. The checks use
+//! drafts to try settings before `--write` saves them.
 
 use std::rc::Rc;
 
@@ -14,12 +15,13 @@ use crate::host::Host;
 pub(crate) const REPLY_ERRORS: &str = "reply.errors";
 
 impl Setting {
-    /// Whether its value is added to a list.
+    /// Returns whether the value is an item to append to a list, instead of a replacement for the
+    /// key's value.
     pub(crate) fn is_item(&self) -> bool {
         [CONDITIONS, REPLY_ERRORS].contains(&self.path) && self.value.starts_with('{')
     }
 
-    /// The setting that removes the key at `path`.
+    /// Creates a setting that removes the key at `path`.
     pub(crate) const fn removal(path: &'static str) -> Self {
         Self {
             path,
@@ -73,7 +75,7 @@ impl<'a> Draft<'a> {
         Ok(draft)
     }
 
-    /// The policy that an edited `file` has.
+    /// Loads an edited `file` as a new draft. Fails with the loader's first error.
     pub(crate) fn with_file(&self, file: PolicyFile) -> Result<Self> {
         if file.text() == self.file.text() {
             return Ok(self.clone());
@@ -83,9 +85,10 @@ impl<'a> Draft<'a> {
         Ok(Self::new(self.source, file, policy))
     }
 
-    /// Adds a key that only makes calls faster, or says why it cannot.
+    /// Adds a setting that only makes calls faster. If that fails, prints a warning and leaves the
+    /// draft unchanged.
     pub(crate) fn add_optional(&mut self, host: &dyn Host, selector: &str, mut setting: Setting) {
-        // One such comment is enough for a file.
+        // Omit the comment if the file already has the same text.
         if self.file.text().contains(&setting.evidence) {
             setting.evidence.clear();
         }
@@ -95,7 +98,7 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// The rule of a method that has samples.
+    /// Returns the rule for `selector`. Panics if the policy has none.
     pub(crate) fn rule(&self, selector: &str) -> &Method {
         rule_of(&self.policy, selector).expect("no edit removes a method")
     }
@@ -123,7 +126,7 @@ pub(crate) fn rule_of<'a>(policy: &'a Policy, selector: &str) -> Option<&'a Meth
     policy.methods.iter().find(|it| it.path[1..] == *selector)
 }
 
-/// `selector` without its service, unless that would fit another method of `policy` too.
+/// Returns `selector` without its service, unless another method of `policy` has the same name.
 pub(crate) fn short_name<'a>(policy: &Policy, selector: &'a str) -> &'a str {
     let name = selector.rsplit('/').next().unwrap_or(selector);
     let mut paths = policy

@@ -1,4 +1,5 @@
-//! Changes the text of a policy, and loads the result.
+//! Edits the text of a policy, and loads the result. `decide` tries settings in this way, and
+//! `--write` saves them.
 
 mod call_id;
 pub(crate) mod draft;

@@ -1,7 +1,10 @@
-//! Edits one value of a policy file at a time, and keeps the file's comments and layout.
+//! Edits one value of a policy file at a time, and keeps the file's comments and layout. `Draft`
+//! makes its edits through this module.
 //!
-//! An edit splices the text at the parser's spans. The result is parsed again, and is refused
-//! unless exactly that value changed. See docs/dev/decisions/0010-editing-yaml.md.
+//! An edit splices the text at the parser's spans. The result is parsed again, and the edit is
+//! rejected unless exactly that value changed. See docs/dev/decisions/0010-editing-yaml.md.
+//!
+//! A key's *evidence* is the `# verify:` comment above it, which says why the value was written.
 
 mod evidence;
 mod list;
@@ -22,7 +25,7 @@ use serde_json::{Value, json};
 
 use self::syntax::Document;
 
-/// The lists whose items are methods. A method that is in both is edited in the first.
+/// The top-level lists whose items are methods. A method that is in both is edited in the first.
 const LISTS: [&str; 2] = ["methods", "limited"];
 
 /// The text of a policy.
@@ -31,23 +34,24 @@ pub(crate) struct PolicyFile {
     text: String,
 }
 
-/// A key to write, with its reason.
+/// A value to write into the policy, with its evidence.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Setting {
     /// Keys joined by dots, from the method's item or from the top of the file.
     pub(crate) path: &'static str,
     /// One line of flow YAML.
     pub(crate) value: String,
-    /// Replaces the key's `# verify:` comment. If it is empty, that comment is removed.
+    /// The text of the key's `# verify:` comment, which replaces the old one. An empty text removes
+    /// the comment.
     pub(crate) evidence: String,
 }
 
-/// The place of a key.
+/// The location of a key in the policy.
 struct Target<'a> {
     selector: &'a str,
     /// One of `LISTS`.
     list: &'static str,
-    /// The index in that list, or None for a path from the top of the file.
+    /// The method's index in `list`, or `None` for a path from the top of the file.
     method: Option<usize>,
     steps: Vec<&'a str>,
 }
@@ -61,9 +65,11 @@ impl PolicyFile {
         &self.text
     }
 
-    /// The value at a dotted path of a method, or of the file if `selector` is empty.
+    /// Returns the value at a dotted `path` in a method's rule, or from the top of the file if
+    /// `selector` is empty.
     ///
-    /// Aliases and merge keys are resolved, but variables are not. A key without a value is absent.
+    /// Aliases and merge keys are resolved, but variables are not. A key without a value counts as
+    /// absent.
     pub(crate) fn get(&self, selector: &str, path: &str) -> Option<Value> {
         let mut policy = parse_policy(&self.text).ok()?;
         let target = Target::find(&policy, selector, path).ok()?;
@@ -71,7 +77,8 @@ impl PolicyFile {
         (!value.is_null()).then_some(value)
     }
 
-    /// Whether the rule for `selector` has all that `preset` says of that method, apart from its mode and its window.
+    /// Returns whether the rule for `selector` has every setting of the same rule in the policy
+    /// text `preset`, apart from `mode` and `window`.
     pub(crate) fn has_rule_of(&self, preset: &str, selector: &str) -> bool {
         let rule = |text: &str| {
             let mut policy = parse_policy(text).ok()?;
@@ -89,7 +96,8 @@ impl PolicyFile {
                 })
     }
 
-    /// The key's comment that [`Self::with`] wrote, on one line. It is empty if there is none.
+    /// Returns the text of the key's `# verify:` comment as one line. It is empty if there is no
+    /// such comment.
     pub(crate) fn evidence(&self, selector: &str, path: &str) -> String {
         let search = || {
             let target = Target::find(&parse_policy(&self.text)?, selector, path)?;
@@ -106,7 +114,8 @@ impl PolicyFile {
         serde_json::from_str::<Value>(self.text.trim_start_matches(BOM)).is_ok()
     }
 
-    /// The file with the key added, or its value replaced. JSON stays JSON, so it gets no comment.
+    /// Returns the file with the key added, or with its value replaced. A JSON file stays JSON, and
+    /// so gets no comment.
     pub(crate) fn with(&self, selector: &str, setting: &Setting) -> Result<Self> {
         self.edit(selector, setting).map_err(|why| {
             let Setting { path, value, .. } = setting;
@@ -154,13 +163,13 @@ impl PolicyFile {
         Ok(Self::new(edited.text))
     }
 
-    /// A unified diff from this file to `new`. It is empty if they are equal.
+    /// Returns a unified diff from this file to `new`. It is empty if they are equal.
     pub(crate) fn difference(&self, new: &Self, name: &str) -> String {
         let diff = similar::TextDiff::from_lines(self.text(), new.text());
         diff.unified_diff().header(name, name).to_string()
     }
 
-    /// Fails if [`Self::save`] would, as far as that shows in advance.
+    /// Checks in advance, as far as possible, that [`Self::save`] can replace the file at `path`.
     pub(crate) fn ensure_writable(path: &Path) -> Result<()> {
         replacement_for(path)
             .map(drop)
@@ -181,7 +190,8 @@ impl PolicyFile {
         let mut temporary = replacement_for(&path)?;
         temporary.write_all(new.text.as_bytes())?;
         let file = temporary.as_file();
-        // Only root may change the owner, but any member of the group may keep the group.
+        // Set the group separately: only root may change the owner, but any member of a group may
+        // set that group.
         let _ = fchown(file, None, Some(metadata.gid()));
         let _ = fchown(file, Some(metadata.uid()), None);
         file.set_permissions(metadata.permissions())?;
@@ -223,7 +233,8 @@ impl<'a> Target<'a> {
         })
     }
 
-    /// The key's value in `policy`. A missing key is added as null, with its sections.
+    /// Returns the key's value in `policy`. A missing key is added as null, along with its
+    /// sections.
     fn slot<'p>(&self, policy: &'p mut Value) -> Result<&'p mut Value> {
         let mut value = match self.method {
             Some(index) => &mut policy[self.list][index],
@@ -241,7 +252,7 @@ impl<'a> Target<'a> {
     }
 }
 
-/// Whether `whole` is `part`, or has only further keys.
+/// Returns whether `whole` equals `part`, apart from additional keys at any depth.
 fn includes(whole: &Value, part: &Value) -> bool {
     match part.as_object() {
         Some(keys) => keys.iter().all(|(key, value)| includes(&whole[key], value)),
@@ -249,13 +260,13 @@ fn includes(whole: &Value, part: &Value) -> bool {
     }
 }
 
-/// An empty file that can be renamed to the one at `path`.
+/// Creates an empty temporary file that can be renamed to replace the one at `path`.
 fn replacement_for(path: &Path) -> Result<tempfile::NamedTempFile> {
     let path = fs::canonicalize(path)?;
     ensure!(path.is_file(), "it is not a regular file");
     let directory = path.parent().context("it has no directory")?;
     let temporary = tempfile::NamedTempFile::new_in(directory)?;
-    // A hard link crosses no mount point, and neither does a rename.
+    // Detect a mount point with a hard link, which fails across mounts just as the rename would.
     let link = tempfile::Builder::new().make_in(directory, |link| fs::hard_link(&path, link));
     ensure!(
         !link.is_err_and(|error| error.kind() == ErrorKind::CrossesDevices),

@@ -1,6 +1,8 @@
-//! Writes and lifts the conditions that keep calls unbatched if they set a field which no sample set.
+//! Adds and removes the conditions that keep a call unbatched if it sets an *uncovered* field: one
+//! that no passed trial had. `--write` uses this.
 //!
-//! The comment on `unbatchable_if` names these fields. Any other condition is the user's, and stays.
+//! The `# verify:` comment on `unbatchable_if` names these fields. Any other condition is the
+//! user's, and is left alone.
 
 use anyhow::Result;
 
@@ -13,7 +15,7 @@ pub(crate) const CONDITIONS: &str = "unbatchable_if";
 const INTRODUCTION: &str = "No passed trial had ";
 
 impl Draft<'_> {
-    /// The fields for which a rule has such a condition.
+    /// Returns the uncovered fields for which the rule has a condition.
     pub(crate) fn uncovered(&self, selector: &str) -> Vec<String> {
         let evidence = self.file.evidence(selector, CONDITIONS);
         let named = evidence.strip_prefix(INTRODUCTION).unwrap_or_default();
@@ -33,7 +35,7 @@ impl Draft<'_> {
             .collect()
     }
 
-    /// The policy with such conditions for exactly these `fields`.
+    /// Returns a draft in which exactly these `fields` have conditions as uncovered fields.
     pub(crate) fn with_uncovered(&self, selector: &str, fields: &[String]) -> Result<Self> {
         let evidence = if fields.is_empty() {
             String::new()
@@ -56,8 +58,9 @@ impl Draft<'_> {
         self.with_file(file)?.with_inheritance_of(self, selector)
     }
 
-    /// The batch method's own rule inherits no `on_error` from one with further conditions, so it gets
-    /// a copy of what it inherited in the `former` policy.
+    /// Preserves the `on_error` that the batch method's own rule inherited in the `former` draft.
+    /// That rule stops inheriting once the rule of `selector` has further conditions, so it then
+    /// gets a copy of the settings.
     pub(crate) fn with_inheritance_of(self, former: &Self, selector: &str) -> Result<Self> {
         let batch = &former.rule(selector).target[1..];
         let inherits = |draft: &Self| {
@@ -87,15 +90,17 @@ impl Draft<'_> {
         self.with(batch, &Vec::from_iter(paths.into_iter().filter_map(copy)))
     }
 
-    /// Whether a method is listed under `limited`.
+    /// Returns whether a method is listed under `limited`.
     pub(crate) fn is_limited(&self, selector: &str) -> bool {
         let listed = self.policy.resolve().limited;
         listed.iter().any(|method| method.path[1..] == *selector)
     }
 
-    /// The policy under which the unbatched calls of a method wait for the limit too, while it is enforced.
+    /// Returns a draft that lists the method under `limited`, so that its unbatched calls also wait
+    /// for the limit while it is enforced.
     pub(crate) fn with_limited(&self, selector: &str) -> Result<Self> {
-        // The embedded store refuses the key, which --upstream would hide.
+        // A policy with the embedded store rejects `limited`. Under `--upstream`, loading the draft
+        // would not show that.
         if self.is_limited(selector) || self.has("", "upstream.embedded") {
             return Ok(self.clone());
         }

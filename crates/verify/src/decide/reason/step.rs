@@ -1,4 +1,5 @@
-//! The one step that cures each reason. `tests/policy/verify/steps.yaml` has a scenario that takes it.
+//! Gives each reason one *step*: the remedy that the report prints with it.
+//! `tests/policy/verify/steps.yaml` has scenarios that follow the steps.
 
 use std::fmt;
 
@@ -8,16 +9,17 @@ use crate::trials::{
     lab::Unusable,
 };
 
-/// What the user does about a reason.
+/// What the user should do about a reason.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// Changes the samples, the policy or the command in this way.
+    /// Change the samples, the policy or the command, as the text says.
     Change(String),
-    /// Answers a question at the end of the report.
+    /// Answer a question at the end of the report.
     Answer,
-    /// Follows the remedy in the reason's own words, which come from the loader or the scanner.
+    /// Follow the remedy that the reason's own message includes, such as an error of the policy
+    /// loader.
     Stated,
-    /// Nothing cures it but another server.
+    /// Only a change of the server can fix the problem.
     None,
 }
 
@@ -139,7 +141,7 @@ impl Reason {
         }
     }
 
-    /// The reason and its step in one line.
+    /// Returns the reason and its step as one line.
     pub(crate) fn with_step(&self) -> String {
         self.step().after(self)
     }
@@ -197,7 +199,8 @@ impl Unknown {
     }
 }
 
-/// The step for a difference in the field at `path`. Only a field of the reply can be left out.
+/// Returns the step for a difference in the field at `path`. Only a field of the reply can be
+/// ignored.
 fn ignoring(path: &str) -> Step {
     let Some(within) = path.strip_prefix("reply.") else {
         return Step::None;
@@ -209,7 +212,8 @@ fn ignoring(path: &str) -> Step {
     ))
 }
 
-/// The flag that leaves out these `fields` of the reply, which a comma and a space separate.
+/// Returns the `--ignore` flag for these reply `fields`, which are separated by a comma and a
+/// space.
 fn ignore_flag(fields: &str) -> String {
     format!(
         "--ignore {}",
@@ -225,7 +229,7 @@ fn choosing_key(fields: &str) -> String {
 }
 
 impl Step {
-    /// Its words, unless those of its reason have them.
+    /// Returns the remedy to print, or `None` if the reason's message includes it.
     pub(crate) fn text(&self) -> Option<&str> {
         match self {
             Self::Change(text) => Some(text),
@@ -244,7 +248,7 @@ impl Step {
 }
 
 impl Question {
-    /// The question and its step in one line.
+    /// Returns the question and its step as one line.
     pub(crate) fn with_step(&self) -> String {
         self.reason.step().after(self)
     }

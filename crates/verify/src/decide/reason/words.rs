@@ -1,4 +1,5 @@
-//! What each reason has found, in words. They have no values of samples, since they may become a comment in the policy.
+//! The message of each reason and open question. Messages quote no values from the samples, since
+//! they may become comments in the policy.
 
 use std::{collections::BTreeSet, fmt};
 
@@ -15,7 +16,8 @@ use crate::{
 /// What the owner promises by `reply.independent`.
 pub(crate) const INDEPENDENCE: &str = "a batch stores its other entries when its reply refuses one";
 
-/// What the owner promises by `on_error.atomic`, for a batch method that `has_statuses` for its entries or not.
+/// Returns the wording of what the owner promises by `on_error.atomic`. It depends on whether the
+/// batch method `has_statuses` for its entries.
 pub(crate) const fn atomicity(has_statuses: bool) -> &'static str {
     if has_statuses {
         "a call that fails as a whole stores nothing"

@@ -1,4 +1,4 @@
-//! Words what the trials saw in a field, for the question to the owner.
+//! Describes what the trials saw in a reply field, for the question to the owner about refusals.
 
 use prost_reflect::Kind;
 
@@ -10,11 +10,12 @@ use crate::{
 
 /// The most values of a field that the question shows.
 const SHOWN_VALUES: usize = 4;
-/// The most characters of a text that it shows.
+/// The most characters of a text value that the question shows.
 const SHOWN_CHARS: usize = 40;
 
-/// What the trials saw in a field, and the answer that this suggests. If the rule `has_passed` its trials
-/// as it is, it already handles a read's misses.
+/// Returns a description of the field's values in the trials, and of the answer that they suggest.
+/// `has_passed` says that the rule passes its trials as it is, and so already handles reads of
+/// absent records.
 pub(super) fn described(found: &FieldValues, roles: &Roles<'_>, has_passed: bool) -> String {
     let shown = |value: &Seen| match (value, found.field.kind()) {
         (Seen::Number(flag), Kind::Bool) => (*flag != 0).to_string(),

@@ -1,6 +1,6 @@
-//! Finds and writes the `# verify:` comment of a key.
+//! Reads and writes the `# verify:` comment of a key, for `PolicyFile`.
 //!
-//! Keys of a flow map may share a line, so each line of their comments names the key.
+//! The keys of a flow map may share a line, so each line of such a key's comment names the key.
 
 use std::ops::Range;
 
@@ -11,7 +11,7 @@ use super::{BOM, Target, syntax::Document};
 const MARK: &str = "# verify: ";
 /// Comments wrap at this column, like those of `ferry init`.
 const MAX_COLUMNS: usize = 100;
-/// Columns that the text gets even behind a deep indentation or a long selector.
+/// The fewest columns that a comment's text gets, even after a deep indentation or a long selector.
 const MIN_TEXT_COLUMNS: usize = 20;
 
 pub(super) fn read(document: &Document, target: &Target) -> Result<String> {
@@ -24,7 +24,8 @@ pub(super) fn read(document: &Document, target: &Target) -> Result<String> {
     Ok(Vec::from_iter(lines.map(|line| line.trim_start_matches(&place.prefix))).join(" "))
 }
 
-/// Puts the `displaced` comments and `evidence` above the key, in place of its earlier evidence.
+/// Returns the document's text with the `displaced` comments and `evidence` above the key, in place
+/// of its earlier evidence.
 pub(super) fn write(
     document: &Document,
     target: &Target,
@@ -53,13 +54,13 @@ pub(super) fn write(
     Ok(text)
 }
 
-/// Where a key's evidence stands.
+/// The location of a key's evidence in the text.
 struct Place {
     /// The start of the line below the comments.
     line_start: usize,
-    /// What each line of the evidence begins with.
+    /// The prefix of each line of the evidence.
     prefix: String,
-    /// The present lines of evidence with their line breaks, from the bottom up.
+    /// The existing lines of evidence, with their line breaks, from the bottom up.
     lines: Vec<Range<usize>>,
 }
 
@@ -78,7 +79,8 @@ impl Place {
             MARK.to_owned()
         };
 
-        // No comment can stand inside a scalar of several lines.
+        // A comment cannot go inside a multi-line scalar, so move up to the line on which the
+        // scalar starts.
         let mut line_start = document.line_start(entry.key.span.start);
         for scalar in document.scalars.iter().rev() {
             if scalar.start < line_start && line_start < scalar.end {
@@ -126,8 +128,9 @@ fn wrap(text: &str, width: usize) -> Vec<String> {
     lines
 }
 
-/// White space, what YAML forbids in a comment, and the bidirectional controls, which would make
-/// an editor show the line in another order.
+/// Returns whether `character` is treated as a space between words. That holds for white space, for
+/// characters that YAML forbids in a comment, and for the bidirectional controls, which would make
+/// an editor reorder the line.
 fn is_separator(character: char) -> bool {
     character.is_whitespace()
         || character.is_control()

@@ -1,4 +1,5 @@
-//! Adds and removes the items of a list, and leaves its other items as they are written.
+//! The edits of `PolicyFile` that add or remove an item of a list, or remove a key. Other items
+//! normally keep their layout.
 
 use anyhow::{Result, ensure};
 use serde_json::Value;
@@ -9,7 +10,7 @@ use super::{
 };
 
 impl PolicyFile {
-    /// The file with one more item, the value of `setting`, at the end of that list.
+    /// Returns the file with the value of `setting` appended to the list at its path.
     pub(crate) fn with_item(&self, selector: &str, setting: &Setting) -> Result<Self> {
         let mut expected = parse_policy(&self.text)?;
         let target = Target::find(&expected, selector, setting.path)?;
@@ -59,7 +60,8 @@ impl PolicyFile {
         checked(text, &expected, &target)
     }
 
-    /// The file without a method's `key`, and without the comment right above it.
+    /// Returns the file without a method's `key`. Comments between the previous key and this one
+    /// are removed too. For the first key of a map, the text up to the next key is removed instead.
     pub(crate) fn without(&self, selector: &str, key: &str) -> Result<Self> {
         let mut expected = parse_policy(&self.text)?;
         let target = Target::find(&expected, selector, key)?;
@@ -81,7 +83,8 @@ impl PolicyFile {
         checked(text, &expected, &target)
     }
 
-    /// The file without the item that is the value of `setting`. A block list that becomes empty goes with its key.
+    /// Returns the file with the value of `setting` removed from the list at its path. A block list
+    /// that becomes empty is removed together with its key.
     pub(crate) fn without_item(&self, selector: &str, setting: &Setting) -> Result<Self> {
         let mut expected = parse_policy(&self.text)?;
         let target = Target::find(&expected, selector, setting.path)?;
@@ -129,7 +132,7 @@ impl PolicyFile {
     }
 }
 
-/// One item may stand for a list.
+/// Returns the items of a list. The policy may write a list of one as just that item.
 fn items(value: &Value) -> Vec<Value> {
     match value {
         Value::Null => Vec::new(),
@@ -138,6 +141,7 @@ fn items(value: &Value) -> Vec<Value> {
     }
 }
 
+/// Returns `text` as a file, or fails if it does not parse as `expected`.
 fn checked(text: String, expected: &Value, target: &Target) -> Result<PolicyFile> {
     let is_expected = parse_policy(&text)
         .is_ok_and(|mut actual| target.slot(&mut actual).is_ok() && actual == *expected);

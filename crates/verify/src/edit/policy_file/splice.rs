@@ -1,4 +1,5 @@
-//! Adds a key to the text or replaces its value, in the style of the surrounding map.
+//! Adds a key to a policy's text or replaces its value, in the style of the surrounding map.
+//! `PolicyFile::with` calls this, and checks the result.
 
 use std::ops::Range;
 
@@ -9,12 +10,12 @@ use super::{
     syntax::{Document, Entry, Kind, Node},
 };
 
-/// Spaces per level in a file that has no nested block map to follow.
+/// The spaces per level of indentation, if the file has no nested block map to take them from.
 const DEFAULT_INDENT: usize = 2;
 
 pub(super) struct Edited {
     pub(super) text: String,
-    /// The comments that stood inside the replaced value.
+    /// The comments that were inside the replaced value. The caller moves them above the key.
     pub(super) displaced: Vec<String>,
 }
 
@@ -174,14 +175,14 @@ impl Editor<'_> {
         self.splice(scalar.span.clone(), &new).text
     }
 
-    /// The new entry in flow style.
+    /// Returns the new entry in flow style.
     fn flow(&self, steps: &[&str]) -> String {
         let keys: Vec<_> = steps.iter().map(|step| self.key(step)).collect();
         let closing = "}".repeat(steps.len() - 1);
         format!("{}: {}{closing}", keys.join(": {"), self.value)
     }
 
-    /// The new entry in block style, with a line break in front of each line.
+    /// Returns the new entry in block style, with a line break in front of each line.
     fn block(&self, steps: &[&str], column: usize) -> String {
         let mut lines = String::new();
         for (depth, step) in steps.iter().enumerate() {
@@ -198,7 +199,7 @@ impl Editor<'_> {
         }
     }
 
-    /// The file's spaces per level.
+    /// Returns the file's spaces per level of indentation.
     fn indent(&self) -> usize {
         self.indent_in(&self.document.root)
             .unwrap_or(DEFAULT_INDENT)
@@ -217,8 +218,8 @@ impl Editor<'_> {
         })
     }
 
-    /// The end of the line that holds `at`, or of the comment lines right below it that are
-    /// indented by at least `min_column`.
+    /// Returns the end of the line that holds `at`. If comment lines follow directly, and are
+    /// indented by at least `min_column`, returns the end of the last of them.
     fn behind_comments(&self, at: usize, min_column: usize) -> usize {
         let document = self.document;
         let mut end = document.line_end(at);

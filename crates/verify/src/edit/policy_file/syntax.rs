@@ -1,4 +1,5 @@
-//! Finds the byte ranges of a YAML file's keys, values and comments.
+//! Finds the byte ranges of a YAML file's keys, values and comments, so that the sibling modules
+//! can edit its text in place.
 
 use std::ops::Range;
 
@@ -10,15 +11,15 @@ use super::{BOM, Target};
 pub(super) struct Document<'a> {
     pub(super) text: &'a str,
     pub(super) root: Node,
-    /// Each from its `#` to the end of its line.
+    /// The range of each comment, from its `#` to the end of its line.
     pub(super) comments: Vec<Range<usize>>,
     pub(super) scalars: Vec<Range<usize>>,
 }
 
 pub(super) struct Node {
-    /// Without the node's anchor and tag, and without comments that follow it.
+    /// The node's range, without its anchor and tag, and without comments that follow it.
     pub(super) span: Range<usize>,
-    /// Whether it is a collection in brackets or braces.
+    /// Whether the node is a collection in brackets or braces.
     pub(super) is_flow: bool,
     pub(super) kind: Kind,
 }
@@ -34,7 +35,7 @@ pub(super) enum Kind {
 
 pub(super) struct Entry {
     pub(super) key: Node,
-    /// The offset behind the colon, or behind a key that has none.
+    /// The offset just after the colon, or after the key if it has no colon.
     pub(super) after_colon: usize,
     pub(super) value: Node,
 }
@@ -89,7 +90,7 @@ impl<'a> Document<'a> {
         })
     }
 
-    /// The node at which the target's path starts.
+    /// Returns the node at which the target's path starts: its method's item, or the root.
     pub(super) fn start(&self, target: &Target) -> Result<&Node> {
         let Some(index) = target.method else {
             return Ok(&self.root);
@@ -108,7 +109,8 @@ impl<'a> Document<'a> {
         Ok(item)
     }
 
-    /// The target's map and entry. It follows neither aliases nor merge keys.
+    /// Returns the map that holds the target, and the target's entry. Follows neither aliases nor
+    /// merge keys.
     pub(super) fn entry(&self, target: &Target) -> Result<(&Node, &Entry)> {
         let (key, sections) = target.steps.split_last().context("the path is empty")?;
         let mut map = self.start(target)?;
@@ -126,7 +128,7 @@ impl<'a> Document<'a> {
         }
     }
 
-    /// The start of the line that holds `at`, behind any byte order mark.
+    /// Returns the start of the line that holds `at`, after any byte order mark.
     pub(super) fn line_start(&self, at: usize) -> usize {
         match self.text[..at].rfind('\n') {
             Some(newline) => newline + 1,
@@ -134,13 +136,13 @@ impl<'a> Document<'a> {
         }
     }
 
-    /// The end of the line that holds `at`, in front of its line break.
+    /// Returns the end of the line that holds `at`, excluding its line break.
     pub(super) fn line_end(&self, at: usize) -> usize {
         let rest = &self.text[at..];
         at + rest.find(['\r', '\n']).unwrap_or(rest.len())
     }
 
-    /// The text between the start of the line and `at`.
+    /// Returns the text between the start of the line and `at`.
     pub(super) fn left_of(&self, at: usize) -> &str {
         &self.text[self.line_start(at)..at]
     }
@@ -153,7 +155,7 @@ impl<'a> Document<'a> {
         self.left_of(at).trim().is_empty()
     }
 
-    /// The white space at the start of the line that holds `at`.
+    /// Returns the white space at the start of the line that holds `at`.
     pub(super) fn indentation(&self, at: usize) -> &str {
         let line = &self.text[self.line_start(at)..];
         &line[..line.len() - line.trim_start_matches([' ', '\t']).len()]
@@ -218,7 +220,7 @@ fn read_entry(text: &str, events: &mut Events) -> Result<Entry> {
         Some(rest) => text.len() - rest.len(),
         None => key.span.end,
     };
-    // The parser puts a missing value in front of the colon.
+    // The parser places a missing value in front of the colon, so move it after the colon.
     if value.span.is_empty() {
         value.span = after_colon..after_colon;
     }
