@@ -1,5 +1,5 @@
-//! Finds the fields in which a batched answer differs from a single one, for `ferry verify` and
-//! the audit.
+//! Finds the fields in which the answer to a batched call differs from the answer to an unbatched
+//! one. `ferry verify` and the proxy's audit use this.
 
 use std::collections::BTreeSet;
 
@@ -16,22 +16,24 @@ use crate::{
 /// A field whose value depends on batching.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Difference {
-    /// Its dotted path, with indexes and the keys of maps.
+    /// The field's dotted path, including list indexes and map keys.
     pub field: String,
-    /// Its value for a single call.
+    /// The field's value in the answer to the unbatched call.
     pub single: Value,
-    /// Its value for a batched one.
+    /// The field's value in the answer to the batched call.
     pub batched: Value,
 }
 
 impl Difference {
-    /// Whether programs rarely depend on it: the text and details of an error, or metadata.
+    /// Returns whether the field is one that programs rarely depend on: an error's text or details,
+    /// or metadata. The path must be that of a whole answer, in which the message is under `reply`.
     pub fn is_minor(&self) -> bool {
         !self.field.starts_with("reply") && self.field != "status.code"
     }
 }
 
-/// The message in JSON, or its bytes if the descriptors do not suffice.
+/// Decodes `bytes` as a message of the type `kind`, and returns it as JSON, including its unknown
+/// fields. If the bytes cannot be decoded, returns them as an escaped string.
 pub fn in_json(bytes: &[u8], kind: &MessageDescriptor) -> Value {
     let options = SerializeOptions::new().use_proto_field_name(true);
     let raw = |bytes: &[u8]| json!(bytes.escape_ascii().to_string());
@@ -51,7 +53,7 @@ pub fn in_json(bytes: &[u8], kind: &MessageDescriptor) -> Value {
     json
 }
 
-/// The differences between two answers in JSON that are not `allowed`.
+/// Returns the differences between two answers in JSON, except those that `allowed` permits.
 pub fn differences(single: &Value, batched: &Value, allowed: &Audit) -> Vec<Difference> {
     let mut all = Vec::new();
     walk("", (single, batched), (allowed.tolerance, 0.0), &mut all);
@@ -64,8 +66,9 @@ pub fn differences(single: &Value, batched: &Value, allowed: &Audit) -> Vec<Diff
     all
 }
 
-/// The fields in which two replies of this `kind` differ. The names are the descriptors' alone:
-/// they end before the key of a map, which is a user's data.
+/// Returns the paths of the fields in which two encoded replies of the type `kind` differ, such as
+/// `reply.price`. A path has only names from the descriptors: it omits indexes, and ends at a map,
+/// since map keys are user data.
 pub fn differing_fields(
     replies: [&[u8]; 2],
     kind: &MessageDescriptor,
@@ -97,7 +100,11 @@ pub fn differing_fields(
         .collect()
 }
 
-/// Floats may differ by `tolerance` times their size, or times the `scale` of their list.
+/// Compares two values recursively, and appends their differences to `all`.
+///
+/// A float may differ by `tolerance` times the magnitude of its unbatched value, or times `scale`
+/// if that is larger. `scale` is the largest magnitude in the enclosing unbatched list. With a
+/// tolerance of 0.01, each element of `[100.0, 0.0]` may thus differ by 1.
 fn walk(
     path: &str,
     (single, batched): (&Value, &Value),
@@ -137,8 +144,8 @@ fn walk(
     }
 }
 
-/// Whether the names of `pattern` follow each other somewhere in `path`. Indexes do not count, and
-/// `createTime` is `create_time`.
+/// Returns whether the names in `pattern` occur consecutively somewhere in `path`. Indexes, case
+/// and underscores are ignored, so `createTime` matches `create_time`.
 fn is_within(path: &str, pattern: &str) -> bool {
     let names = |path: &str| -> Vec<String> {
         let names = path

@@ -1,8 +1,10 @@
-//! Shows what ferry takes each field of a batch's reply for, and marks its guesses.
+//! Describes the role that ferry assigns to each field of a batch's reply, and marks the roles that
+//! are guesses. `describe_method` includes these lines in a method's plan.
 
 use crate::sections::{FieldRole, ReplyField, RoleSource};
 
-/// One line for each of the `fields`, in columns.
+/// Returns one line for each of the `fields`, with its path, its role and the role's source in
+/// aligned columns.
 pub(super) fn lines(fields: &[ReplyField]) -> Vec<(&'static str, String)> {
     let rows = Vec::from_iter(
         fields

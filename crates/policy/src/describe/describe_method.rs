@@ -1,4 +1,5 @@
-//! Describes what happens to the calls of one method, in words that a person can check.
+//! Describes in words what ferry does with the calls of one method, so that a person can check its
+//! rule. `ferry check --verbose` and the admin server's `/plan` show this.
 
 use ferry_layers::{
     batch::{Close, Wait},
@@ -17,11 +18,12 @@ use crate::{
     yaml::{show_duration, show_size},
 };
 
-/// The warning about a `limited` entry that holds the calls of a rule which is not enforced.
+/// The warning for a method whose calls still wait for the limit although its rule is not enforced,
+/// because it is listed under `limited`.
 pub(super) const STILL_LIMITED: &str = "its calls still wait for the limit and can be shed, since it is listed under \
     limited: remove that entry, or add while_enforced: true to it";
 
-/// What `policy` does with one of its methods, as pairs of a topic and a description.
+/// Describes what `policy` does with one of its methods, as pairs of a topic and a description.
 #[must_use]
 pub fn plan(policy: &Policy, method: &Method) -> Vec<(&'static str, String)> {
     let mut lines = Vec::new();
@@ -183,7 +185,8 @@ pub fn plan(policy: &Policy, method: &Method) -> Vec<(&'static str, String)> {
     lines
 }
 
-/// How a `topic` of a [`plan`] is shown to people. The topics themselves are fixed, since programs read them.
+/// Returns the heading under which a `topic` of a [`plan`] is displayed. The topics themselves
+/// cannot be renamed, since programs read them.
 pub fn plan_heading(topic: &str) -> &str {
     match topic {
         "alone if" => "unbatched",
@@ -192,7 +195,8 @@ pub fn plan_heading(topic: &str) -> &str {
     }
 }
 
-/// The ways in which the mode of `method` gives its callers less than they may expect.
+/// Returns warnings about surprising effects of leaving `method` unenforced: its legacy calls are
+/// not lifted, or its calls still wait for the limit.
 pub fn mode_warnings(policy: &Policy, method: &Method) -> Vec<String> {
     let mut warnings = Vec::from_iter(unlifted(policy, method));
     if method.mode != Mode::Enforce && policy.resolve().routes.get(&method.path).admit.is_some() {
@@ -201,7 +205,8 @@ pub fn mode_warnings(policy: &Policy, method: &Method) -> Vec<String> {
     warnings
 }
 
-/// A warning, if the mode of `method` sends its legacy form to an upstream that may not know it.
+/// Returns a warning if `method` is not enforced, and so forwards its legacy form to a remote
+/// upstream that may not accept it.
 fn unlifted(policy: &Policy, method: &Method) -> Option<String> {
     let from = &method.plan.lift()?.from;
     let is_remote = matches!(policy.upstream, Upstream::Remote { .. });
@@ -210,8 +215,8 @@ fn unlifted(policy: &Policy, method: &Method) -> Option<String> {
     })
 }
 
-/// Which calls a call waits for. Also says which of the methods that the policy names it does
-/// not wait for at present, because only batched calls have a place in the order.
+/// Describes the `barrier` of `method`. Only batched calls are ordered, so this also names the
+/// methods for which the barrier has no effect in their current mode.
 fn waits_for(policy: &Policy, method: &Method) -> String {
     let others: Vec<_> = method.barrier.iter().map(|path| &path[1..]).collect();
     let others = others.join(", ");
@@ -238,7 +243,7 @@ fn waits_for(policy: &Policy, method: &Method) -> String {
 /// Topics and descriptions, one pair for each line.
 type Lines = Vec<(&'static str, String)>;
 
-/// What happens to a batch that fails.
+/// Describes how ferry handles a batch that fails.
 fn on_error(rules: &OnError, plan: &Plan) -> String {
     let names = |codes: &[Code]| {
         let names: Vec<_> = codes.iter().map(|code| name(*code)).collect();
@@ -304,7 +309,7 @@ fn on_error(rules: &OnError, plan: &Plan) -> String {
     )
 }
 
-/// How entries are found in a request, by names and numbers.
+/// Appends the lines that describe how requests become entries, with the fields' names and numbers.
 fn forms(text: &mut Lines, plan: &Plan) {
     let (request, batched) = (plan.request_name(), plan.batched_name());
     let number = plan.batched_field();
@@ -380,7 +385,7 @@ fn forms(text: &mut Lines, plan: &Plan) {
     ));
 }
 
-/// Where the fields of a single form go, by names and numbers.
+/// Describes where `lift` puts each field of the single form, with the fields' names and numbers.
 fn lifted(plan: &Plan, lift: &Lift) -> String {
     let batched = plan.batched_name();
     let made = plan.wrap().and_then(|wrap| wrap.entry);
@@ -399,7 +404,8 @@ fn lifted(plan: &Plan, lift: &Lift) -> String {
     fields.collect::<Vec<_>>().join(", ")
 }
 
-/// The calls that are answered with INVALID_ARGUMENT, each to its caller alone.
+/// Describes the calls that ferry itself rejects, because they are unreadable, invalid or too
+/// large. Such an error affects only the one call.
 fn refused(method: &Method) -> String {
     let forwards = method.plan.rules();
     let too_large = format!(
@@ -431,9 +437,12 @@ fn refused(method: &Method) -> String {
     rules.join("; ")
 }
 
-/// The fields that a batch may be wrong to have only once. The values of a list beside the entries
-/// could belong to them one by one, and then a batch of several calls has too few. And what names a
-/// single call is equal in its copy, which a client may send while the first one waits.
+/// Appends warnings about two kinds of field that a batch holds only once:
+///
+/// - A list beside the entries may have one value for each entry. A batch of several calls would
+///   then have too few values.
+/// - A field such as `request_id` is equal in a call and its retry. A client may retry while the
+///   original still waits, and both would then be applied in one batch.
 fn lists(text: &mut Lines, plan: &Plan) {
     let alone = |name: &str| {
         let mut rules = plan.alone_if().iter();
@@ -459,14 +468,14 @@ fn lists(text: &mut Lines, plan: &Plan) {
     }
 }
 
-/// What happens to two entries with the same key.
+/// Appends the line that describes how ferry handles two entries with the same key.
 fn keys(text: &mut Lines, plan: &Plan) {
     let keys = plan.entry_key();
     if keys.is_empty() {
         return;
     }
     let rules = plan.rules();
-    // The fields by which parts are matched. A batch holds each of their values once.
+    // The fields by which parts are matched, if a batch may hold each of their values only once.
     let matched: Vec<&str> = match &rules.matching {
         _ if rules.deduplicates() || rules.generated_id.is_some() || rules.is_sequential => {
             Vec::new()
@@ -489,7 +498,7 @@ fn keys(text: &mut Lines, plan: &Plan) {
     text.push(("key", format!("{}; {equal}", keys.join(", "))));
 }
 
-/// The calls that are sent alone and unchanged.
+/// Describes the conditions under which a call is sent unbatched and unchanged.
 fn alone_if(plan: &Plan) -> String {
     let mut rules: Vec<_> = plan
         .alone_if()
@@ -522,8 +531,8 @@ fn alone_if(plan: &Plan) -> String {
         let mut fields = plan.entry_fields();
         match plan.lift() {
             None => rules.push(format!("it has no {batched}")),
-            // An empty message is a single form without its required fields, and refused as
-            // such.
+            // An empty message is taken for a single form that lacks its required fields, and is
+            // rejected instead.
             Some(_) if fields.any(|field| field.require != Require::Nothing) => {}
             Some(lift) => rules.push(format!(
                 "it has neither {batched} nor any field of {}",
@@ -531,7 +540,8 @@ fn alone_if(plan: &Plan) -> String {
             )),
         }
     }
-    // Without a field that is required, it is refused instead.
+    // If an entry has a required field, a call that sets none of the lifted fields is rejected
+    // instead.
     let mut fields = plan.entry_fields();
     if let (Some(_), Some(lift)) = (plan.wrap(), plan.lift())
         && fields.all(|field| field.require == Require::Nothing)
@@ -547,7 +557,7 @@ fn alone_if(plan: &Plan) -> String {
     rules.join("; ")
 }
 
-/// What each caller gets of the reply.
+/// Describes what each caller gets of the batch's reply.
 fn reply(method: &Method) -> String {
     let plan = &method.plan;
     let for_all = match &plan.reply().for_all[..] {
@@ -610,7 +620,7 @@ fn reply(method: &Method) -> String {
     what
 }
 
-/// What a caller of the single form gets under `reply.legacy`.
+/// Describes what a caller of the single form gets under `reply.legacy`.
 fn legacy_reply(plan: &Plan, field: &LegacyReply) -> String {
     let rules = plan.rules();
     let if_failed = if field.keeps_failures {
@@ -626,6 +636,7 @@ fn legacy_reply(plan: &Plan, field: &LegacyReply) -> String {
     )
 }
 
+/// Appends a line for each field under `reply.require`.
 fn required_of_reply(text: &mut Lines, plan: &Plan) {
     for held in &plan.reply().require {
         let must = match held.is {
@@ -641,7 +652,7 @@ fn required_of_reply(text: &mut Lines, plan: &Plan) {
     }
 }
 
-/// How long a call may wait.
+/// Describes how long a call may wait in the queue.
 pub(super) fn wait_of(max_wait: std::time::Duration, wait: Wait) -> String {
     if wait == Wait::WhileCallerWaits {
         return "for as long as the caller's deadline allows".to_owned();

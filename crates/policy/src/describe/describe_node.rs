@@ -1,5 +1,5 @@
-//! Describes a node of a cluster in words, so that a person can check that it is what was
-//! meant.
+//! Describes the settings of a cluster's node in words, so that a person can check its node file.
+//! `ferry node --print-config` and `ferry check` use this.
 
 use ferry_base::store_settings::{Pipeline, Runtime};
 

@@ -1,4 +1,5 @@
-//! Describes how the replies of a method reach its callers.
+//! Describes how a batch's reply is divided among its callers, and how ferry detects failures in
+//! it. `describe_method` includes these lines in a method's plan.
 
 use ferry_layers::wire::{
     Plan,
@@ -7,7 +8,8 @@ use ferry_layers::wire::{
 
 use crate::sections::{Method, name};
 
-/// The topics and descriptions of what `plan` has beyond its shape.
+/// Returns the topics and descriptions for the additional `Rules` of the method's plan: matching,
+/// statuses, errors, counts, call ids and audits.
 pub(super) fn lines(method: &Method) -> Vec<(&'static str, String)> {
     let (plan, mut lines) = (&method.plan, Vec::new());
     let rules = plan.rules();
@@ -113,7 +115,8 @@ pub(super) fn lines(method: &Method) -> Vec<(&'static str, String)> {
     lines
 }
 
-/// One row for each status of a part. An error text joins the row of the status before it.
+/// Returns one description for each status of a part. An error text is appended to the description
+/// of the preceding status.
 fn status_rows(statuses: &[StatusRule]) -> Vec<String> {
     let mut rows: Vec<String> = Vec::new();
     for status in statuses {
@@ -137,7 +140,7 @@ fn status_rows(statuses: &[StatusRule]) -> Vec<String> {
     rows
 }
 
-/// Whether `status` is a string field that reports a failure by being set.
+/// Returns whether `status` is a string field that reports a failure by being filled.
 fn is_error_text(status: &StatusRule) -> bool {
     let is_text = status
         .message
@@ -146,7 +149,7 @@ fn is_error_text(status: &StatusRule) -> bool {
     is_text && status.fails == Fails::IfFilled
 }
 
-/// How parts find their entries, and what becomes of an entry without one.
+/// Describes how parts are matched with entries, and what a caller gets whose entry has no part.
 fn matched(plan: &Plan) -> String {
     let rules = plan.rules();
     let mut how = match (&rules.matching, rules.generated_id) {
@@ -214,7 +217,8 @@ fn named(path: &Path, holder: &str) -> String {
     }
 }
 
-/// How the codes and the text of a `status` are read.
+/// Describes how the codes and the text of a `status` are read. Each clause begins with a
+/// semicolon, so that the result can be appended to a line.
 fn reading(status: &StatusRule) -> String {
     let mut text = String::new();
     if !status.codes.is_empty() {

@@ -1,4 +1,6 @@
-//! Describes a policy in words, so that a person can check that it does what was meant.
+//! Describes a policy in words, so that a person can check that it does what they intended.
+//! `ferry check`, `--print-config`, the log and the admin server use this. The submodules also
+//! generate the JSON Schema and the reference of the settings, and check the TLS files.
 
 mod describe_fields;
 mod describe_method;
@@ -36,7 +38,8 @@ pub use summary::{states, summary};
 pub use warnings::warnings;
 pub(crate) use warnings::{dropped_idempotency_keys, rule_warnings};
 
-/// What `policy` does, method by method, as `ferry check` prints it.
+/// Describes everything that `policy` does: first each method, and then the global settings.
+/// `ferry check --verbose` prints this.
 #[must_use]
 pub fn describe(policy: &Policy) -> String {
     let resolved = policy.resolve();
@@ -143,6 +146,7 @@ fn methods(resolved: &Resolved<'_>) -> String {
     text
 }
 
+/// Appends a line to `text`, with `name` padded to a fixed width in front of `what`.
 pub(super) fn line(text: &mut String, name: &str, what: &str) {
     writeln!(text, "{name:<13}{what}").expect("a String takes all that is written");
 }
@@ -219,7 +223,7 @@ fn upstream(resolved: &Resolved<'_>) -> String {
     format!("{target}{leader}; a batch may take {time}{twice}{waits}{http1}{compression}")
 }
 
-/// How connections are secured and renewed.
+/// Appends the lines that describe how connections are secured, kept alive and renewed.
 fn connections(text: &mut String, resolved: &Resolved<'_>) {
     if let Some(age) = resolved.routes.max_connection_age {
         line(

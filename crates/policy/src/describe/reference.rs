@@ -1,4 +1,5 @@
-//! The declared keys in words, for `docs/reference/` and for the schema's descriptions.
+//! Describes the declared settings of policies and node files, for the pages in `docs/reference/`
+//! and for the descriptions in the JSON Schema.
 
 use crate::{
     sections::{NODE, TOP},
@@ -8,7 +9,8 @@ use crate::{
 /// A key's path, default, range, example and description. The range may be empty.
 pub type KeyRow = [String; 5];
 
-/// The keys of a policy and of a node file. Public only for the test that writes their pages.
+/// Returns the rows for all keys of a policy, and for all keys of a node file. Public only for the
+/// test that writes their reference pages.
 pub fn key_rows() -> [Vec<KeyRow>; 2] {
     [&TOP, &NODE].map(|top| {
         let mut rows = Vec::new();
@@ -24,7 +26,8 @@ pub fn key_rows() -> [Vec<KeyRow>; 2] {
     })
 }
 
-/// The map of `keys` and all within it, each with the prefix of its keys, such as `methods[].`.
+/// Returns `keys` and all maps nested in it, each with the prefix of its keys' paths, such as
+/// `methods[].`.
 pub(super) fn maps(keys: &'static Keys, path: &str) -> Vec<(&'static Keys, String)> {
     let inner = keys.known.iter().filter_map(|key| {
         let path = match key.takes {
@@ -37,7 +40,8 @@ pub(super) fn maps(keys: &'static Keys, path: &str) -> Vec<(&'static Keys, Strin
     [own].into_iter().chain(inner.flatten()).collect()
 }
 
-/// The default, in backquotes if writing it changes nothing.
+/// Describes the default of `key`, if it has one. A value that could be written with the same
+/// effect is put in backquotes. Otherwise the text explains what the key's absence means.
 pub(super) fn default(key: &Key) -> Option<String> {
     match key.unset {
         Some(meaning) => Some(meaning.replace("{}", key.default.unwrap_or_default())),
@@ -45,7 +49,7 @@ pub(super) fn default(key: &Key) -> Option<String> {
     }
 }
 
-/// What stands in the place of the default for a key that has none.
+/// Returns the text to show in place of a default, for a key that has none.
 fn implied(key: &Key) -> &'static str {
     let any = |keys: &Keys, is: fn(&Key) -> bool| keys.known.iter().any(is);
     match key.takes {

@@ -1,9 +1,8 @@
-//! A JSON Schema of policy files, for editors. It is made from the table that the reader uses,
-//! so the two cannot differ.
+//! Generates the JSON Schema of policy files, for editors; `ferry check --schema` prints it. The
+//! schema is built from the same table of keys that the loader uses, so the two cannot disagree.
 //!
-//! It describes which keys exist, what kind of value each takes, its default and range, and which
-//! keys are required.
-//! Whatever depends on descriptors or on other keys is left to the loader, which also accepts
+//! It describes which keys exist, which are required, and each key's type, default and range.
+//! Checks that depend on descriptors or on other keys are left to the loader, which also accepts
 //! other spellings (`yaml/spelling.rs`).
 
 use serde_json::{Map, Value, json};
@@ -17,7 +16,7 @@ use crate::{
 const SIZE: &str = r"^[0-9][0-9_.]*\s*(B|KiB|MiB|[kKmMgGtT]i?[bB]?)?$|\$\{";
 const DURATION: &str = r"^([0-9][0-9.]*\s*(ns|us|µs|ms|s|sec|m|min|h|d)\s*)+$|\$\{";
 
-/// The schema of a policy file, which is also in `policies/schema.json`.
+/// Returns the JSON Schema of a policy file. `policies/schema.json` holds a copy.
 #[must_use]
 pub fn schema() -> Value {
     let mut schema = of_map(&TOP);
@@ -28,8 +27,8 @@ pub fn schema() -> Value {
 }
 
 impl NodeFile {
-    /// The keys of a node file, in the form of a policy's schema. Not a stable interface: it is
-    /// public only for the test that writes `docs/reference/node.md`.
+    /// Returns the JSON Schema of a node file. This is not a stable interface: it is public only
+    /// for the test that writes `docs/reference/node.md`.
     #[doc(hidden)]
     #[must_use]
     pub fn schema() -> serde_json::Value {
@@ -59,7 +58,8 @@ fn of_map(keys: &Keys) -> Value {
 
 fn of_key(key: &Key) -> Value {
     let mut schema = of_value(&key.takes);
-    // No keyword holds a range with units, or a default that depends on other keys.
+    // JSON Schema has no keyword for a range with units, or for a default that depends on other
+    // keys, so both go into the description.
     let facts = [("Default", default(key)), ("Range", range(key))].into_iter();
     let facts = facts.filter_map(|(name, fact)| Some(format!("\n{name}: {}", fact?)));
     schema["description"] = format!("{}{}", key.help, facts.collect::<String>()).into();
@@ -114,7 +114,8 @@ mod tests {
     };
 
     const SHIPPED: &str = include_str!("../../../../policies/schema.json");
-    /// Every key except those of `embedded`, which cannot have endpoints next to it.
+    /// A policy with every key except those under `embedded`, which cannot be combined with
+    /// endpoints.
     const FULL: &str = include_str!("../tests/full.yaml");
 
     #[test]
@@ -127,6 +128,7 @@ mod tests {
         );
     }
 
+    /// Loads `policy`, and returns the messages of its errors.
     fn read(policy: &Value) -> Vec<String> {
         let yaml = policy.to_string();
         let faults = Policy::load(&yaml, Path::new("src/tests/full.yaml"));
@@ -135,7 +137,7 @@ mod tests {
         faults.map(|fault| fault.what).collect()
     }
 
-    /// Two policies that together have all keys.
+    /// Returns two policies that together have all keys.
     fn full() -> [Value; 2] {
         let remote: Value = serde_yaml::from_str(FULL).expect("it is YAML");
         let mut embedded = remote.clone();
@@ -148,7 +150,8 @@ mod tests {
         [remote, embedded]
     }
 
-    /// Every map of the table once, with its path through `policy` if the policy has it.
+    /// Returns every map in the table of keys, with its JSON pointer in a policy. In a list, the
+    /// pointer leads to the first element.
     fn maps() -> Vec<(&'static Keys, String)> {
         let mut all = reference::maps(&TOP, ".");
         for (_, at) in &mut all {
@@ -166,7 +169,8 @@ mod tests {
         assert!(all.len() > 15, "the whole table is walked: {}", all.len());
         for (keys, at) in all {
             for key in keys.known {
-                // Read by hand, since it can be of two kinds.
+                // A key that takes several types is read without the typed accessors that
+                // `was_asked` tracks.
                 let by_hand = matches!(key.takes, Takes::Either(_));
                 assert!(
                     by_hand || was_asked(keys, key.name),
@@ -175,7 +179,8 @@ mod tests {
                 );
             }
         }
-        // Reading a key that is not in the table fails the test, in release builds too.
+        // Reading a key as another type than the table declares panics in tests, even in release
+        // builds.
         let node = tree::parse("version: 1").expect("it is YAML");
         let mut found = crate::yaml::Found::default();
         let top = crate::yaml::Section::open(&node, "", &TOP, &mut found);
@@ -206,8 +211,9 @@ mod tests {
                     };
                     let faults = read(&less);
                     let demanded = keys.key(name).required.is_some();
-                    // One of the two must be there; a certificate and its key go together.
-                    // A rule for equal reads is the only one without `batched_field`.
+                    // Skip the keys that are required only conditionally. One key of `one_of` must
+                    // be present, a certificate and its key need each other, and only a rule for
+                    // equal reads may omit `batched_field`.
                     if keys.one_of.contains(&&**name)
                         || at == "/upstream/tls"
                         || name == "batched_field"

@@ -1,9 +1,9 @@
-//! Lists the keys that a file sets, with their lines. Every key that is not listed has its
-//! default.
+//! Lists the keys that a policy or node file sets, with their line numbers, for `--print-config`.
+//! Every key that is not listed has its default.
 //!
-//! The list is made from the tree, so it shows each key in the file's own words, whatever
-//! became of it. Variables stay unexpanded, and the only secrets that a file may hold itself are left
-//! out.
+//! The list is made from the parsed YAML, so it shows each key as written, however the loader
+//! interprets it. Variables stay unexpanded. The values that may be literal secrets are hidden:
+//! those under `reflection_headers`, and an `upstream.proxy` with credentials.
 
 use std::{fmt, path::Path};
 
@@ -12,11 +12,11 @@ use crate::yaml::{Faults, Node, Value, regular_file, tree};
 /// A key that a file sets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SetKey {
-    /// Its path in the file, such as `upstream.limit.max` or `methods[0].mode`.
+    /// The key's path in the file, such as `upstream.limit.max` or `methods[0].mode`.
     pub key: String,
-    /// What it is set to.
+    /// The key's value, formatted for display.
     pub value: String,
-    /// Its line in the file, counted from 1.
+    /// The line in the file, counted from 1.
     pub line: u64,
 }
 
@@ -26,10 +26,11 @@ impl fmt::Display for SetKey {
     }
 }
 
-/// All keys that the policy or node file at `path` sets, in the file's order.
+/// Returns all keys that the policy or node file at `path` sets, in the file's order.
 ///
 /// # Errors
-/// If the file cannot be read or is not YAML. Loading the file reports more.
+/// Fails if the file cannot be read or is not valid YAML. Other errors are found only by loading
+/// the file.
 pub fn set_keys(path: &Path) -> Result<Vec<SetKey>, Faults> {
     let root = tree::parse(&regular_file::text(path)?);
     let root = root.map_err(|fault| Faults::one(path, fault))?;
@@ -41,7 +42,8 @@ pub fn set_keys(path: &Path) -> Result<Vec<SetKey>, Faults> {
 fn collect(node: &Node, path: &str, all: &mut Vec<SetKey>) {
     match &node.value {
         Value::Map(entries) if !entries.is_empty() => {
-            // An anchor sets nothing until it is used, and may hold a secret.
+            // Skip top-level `x-` keys. They only define YAML anchors, which set nothing until they
+            // are used, and may hold secrets.
             let is_anchor = |key: &str| path.is_empty() && key.starts_with("x-");
             for (key, node) in entries.iter().filter(|(key, _)| !is_anchor(&key.value)) {
                 let dot = if path.is_empty() { "" } else { "." };
@@ -77,7 +79,7 @@ fn shown(value: &Value) -> String {
             format!("[{}]", nodes.join(", "))
         }
         Value::Map(_) => "{}".to_owned(),
-        // In quotes only if it would be hard to see without them.
+        // Quote a text only if it is empty, or has characters other than visible ASCII.
         Value::Text(text) if !text.is_empty() && text.chars().all(|c| c.is_ascii_graphic()) => {
             text.clone()
         }

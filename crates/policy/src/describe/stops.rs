@@ -1,8 +1,9 @@
-//! What the log and `/plan` say about rules that disagree with the upstream's descriptors.
+//! Builds the messages about rules that do not fit the upstream's descriptors. The log,
+//! `ferry check` and the admin server's `/plan` show them.
 
 use crate::sections::Policy;
 
-/// A line for each enforced rule that is stopped, or would be after a restart.
+/// Returns a line for each enforced rule that is stopped, or may stop after a restart.
 pub(crate) fn notices(policy: &Policy) -> Vec<String> {
     let line = |path: &str| Some(format!("{}: {}", &path[1..], notice(policy, path)?));
     policy
@@ -11,7 +12,8 @@ pub(crate) fn notices(policy: &Policy) -> Vec<String> {
         .collect()
 }
 
-/// Why the rule at `path` is stopped, or would be after a restart. The text omits the rule's name.
+/// Returns why the rule of the method at `path` is stopped, or may stop after a restart because the
+/// upstream has renamed fields. The text omits the rule's name.
 pub fn notice(policy: &Policy, path: &str) -> Option<String> {
     let standing = policy.extensions().standings.get(path)?;
     let text = match &standing.stop {
@@ -26,7 +28,8 @@ pub fn notice(policy: &Policy, path: &str) -> Option<String> {
     Some(policy.redact(&text))
 }
 
-/// The errors of the rules that the upstream's descriptors refute, whatever their mode.
+/// Returns the errors that stopped rules have under the upstream's descriptors, whatever the rules'
+/// modes.
 pub(crate) fn errors(policy: &Policy) -> Vec<String> {
     let mut lines = Vec::new();
     for (path, stop) in policy.stops() {

@@ -1,4 +1,5 @@
-//! A policy in a few lines, as `ferry check` prints it by default.
+//! Summarizes a policy in about one line for each method. `ferry check` prints [`summary`] by
+//! default, and the proxy reports [`states`] on the console and in `/plan`.
 
 use ferry_layers::{batch::Close, limit::Algorithm};
 
@@ -7,7 +8,7 @@ use crate::{
     yaml::show_duration,
 };
 
-/// Where calls go, and one line for each method.
+/// Returns a summary of `policy`: one line that says where calls go, and one line for each method.
 #[must_use]
 pub fn summary(policy: &Policy) -> String {
     let resolved = policy.resolve();
@@ -92,8 +93,9 @@ fn method(policy: &Policy, method: &Method) -> String {
     }
 }
 
-/// What the proxy does with each method of `policy`, one line for each. Rules that need server reflection
-/// may have been `refused`.
+/// Returns one line for each method of `policy`, which says what the proxy currently does with its
+/// calls. `refused` says that the last load was rejected; that is then given as the reason why the
+/// rules that need server reflection are not in force.
 pub fn states(policy: &Policy, refused: bool) -> Vec<String> {
     let notice = |path: &str| {
         super::notice(policy, path).map_or_else(String::new, |notice| format!("; {notice}"))

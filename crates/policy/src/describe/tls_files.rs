@@ -1,7 +1,8 @@
-//! Checks the TLS files that a policy names, before anybody calls.
+//! Checks that the TLS files that a policy names can be loaded, so that `ferry check` reports a
+//! problem before a connection fails.
 //!
-//! This is not part of loading a policy. Certificates change while ferry runs, and a policy
-//! that happens to be reloaded at that moment is not wrong for it.
+//! Loading a policy does not include this check. Certificates are replaced while ferry runs, and a
+//! reload that happens at that moment must not be rejected.
 
 use std::path::Path;
 
@@ -13,8 +14,7 @@ use crate::{
 };
 
 impl Policy {
-    /// A fault for each section of the policy whose TLS would not work with the files as they
-    /// are now.
+    /// Returns an error for each TLS section of the policy whose files cannot be loaded at present.
     #[must_use]
     pub fn tls_faults(&self) -> Vec<Fault> {
         let mut faults = Vec::new();
@@ -51,6 +51,8 @@ impl Policy {
     }
 }
 
+/// Converts a failure in `loaded` to an error at its key within `section`. `key_of` returns the key
+/// that names a file.
 fn told<'a, C>(
     root: Option<&Node>,
     section: &str,

@@ -1,4 +1,5 @@
-//! What `ferry check` and the start warn of.
+//! Collects the warnings about a policy. `ferry check` prints them, and the proxy logs them at
+//! startup and after a reload.
 
 use crate::{
     sections::{Mode, Policy, Role},
@@ -6,7 +7,8 @@ use crate::{
     vocabulary::is_idempotency_key,
 };
 
-/// What may make a caller's answer differ from a direct call's, each with its method or key.
+/// Returns all warnings about `policy`, each with its method or key. Most are about ways in which a
+/// caller's answer may differ from that of a direct call.
 pub fn warnings(policy: &Policy) -> Vec<String> {
     let mut all = rule_warnings(policy);
     all.extend(dropped_idempotency_keys(policy));
@@ -14,7 +16,7 @@ pub fn warnings(policy: &Policy) -> Vec<String> {
     all
 }
 
-/// The warnings about what the rules do with their calls and replies.
+/// Returns the warnings about how the rules handle their calls and replies.
 pub(crate) fn rule_warnings(policy: &Policy) -> Vec<String> {
     let methods = policy.methods.iter().filter(|m| m.mode != Mode::Off);
     let all = methods.flat_map(|method| {
@@ -29,7 +31,8 @@ pub(crate) fn rule_warnings(policy: &Policy) -> Vec<String> {
         .collect()
 }
 
-/// A warning for each name under `metadata` that defeats the idempotency key of a write.
+/// Returns a warning for each name under `metadata` that makes the idempotency key of a write
+/// ineffective, so that a retry could be applied twice.
 pub(crate) fn dropped_idempotency_keys(policy: &Policy) -> Vec<String> {
     let mut methods = policy.methods.iter();
     let Some(write) = methods.find(|method| method.mode != Mode::Off && !method.plan.rules().read)
