@@ -1,4 +1,5 @@
-//! The encodings in which ferry sends messages.
+//! The compression algorithms with which ferry can send messages. `pipeline/compress.rs` decides
+//! when to use them.
 
 use std::io::Read as _;
 
@@ -10,7 +11,8 @@ use flate2::{
 };
 
 pub(crate) const ACCEPT_ENCODING: &str = "grpc-accept-encoding";
-/// A frame of up to this size is within any server's bound.
+/// A frame of up to this size is sent compressed even if compression enlarged it, since it is
+/// within any server's size limit.
 const ALWAYS_BYTES: usize = 1 << 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -20,7 +22,7 @@ pub(crate) enum Codec {
 }
 
 impl Codec {
-    /// Its name in `grpc-encoding`.
+    /// Returns the codec's name in `grpc-encoding`.
     pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Gzip => "gzip",
@@ -28,16 +30,18 @@ impl Codec {
         }
     }
 
-    /// The one to use for a peer whose `grpc-accept-encoding` is this `list`.
+    /// Returns the codec to use for a peer whose `grpc-accept-encoding` is `list`. Prefers gzip.
     pub(crate) fn accepted_in(list: &[u8]) -> Option<Self> {
         let names = list.split(|byte| *byte == b',').map(<[u8]>::trim_ascii);
         let is_listed = |codec: &Self| names.clone().any(|name| name == codec.name().as_bytes());
         [Self::Gzip, Self::Deflate].into_iter().find(is_listed)
     }
 
-    /// The compressed frame for a `plain` one. A large one stays plain if it would grow, perhaps past the upstream's bound.
+    /// Compresses the gRPC frame `plain`. Returns it uncompressed if compression would enlarge it
+    /// beyond [`ALWAYS_BYTES`], since it might then exceed the upstream's size limit.
     pub(crate) fn compress(self, plain: &[u8]) -> Bytes {
-        // The level of gRPC's own libraries, so that a lone call does not grow.
+        // Use the same level as gRPC's libraries, so that a batch of one is no larger than its
+        // caller's own message.
         let (message, level) = (&plain[HEADER..], Compression::default());
         let mut frame = vec![1; HEADER];
         let read = match self {

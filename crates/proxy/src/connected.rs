@@ -1,5 +1,8 @@
-//! The clients that are connected to this process. Directly, each would have its own connection to
-//! the upstream. So their number bounds how many ferry makes, and each is pinned to one of them.
+//! Counts the clients that are connected to this process, and records the upstream connection to
+//! which each is *pinned*. The connection pools use both.
+//!
+//! Without ferry, each client would have its own connection to the upstream. The number of clients
+//! therefore bounds how many connections ferry spreads calls over.
 
 use std::sync::{
     Arc, Mutex, Weak,
@@ -10,17 +13,17 @@ use ferry_layers::lock::lock;
 
 static CONNECTED: AtomicUsize = AtomicUsize::new(0);
 
-/// One client, until this is dropped. As an extension of a request, an `Arc` of it selects the
-/// client's own upstream connection.
+/// A connected client, which is counted until this is dropped. As a request extension, an
+/// `Arc<Connected>` selects the upstream connection to which the client is pinned.
 #[derive(Debug)]
 pub(crate) struct Connected {
-    /// Its connection to each address that it has called.
+    /// The client's upstream connection for each address that it has called.
     pins: Mutex<Vec<Weak<()>>>,
     is_dismissed: AtomicBool,
 }
 
-/// The clients that are pinned to one upstream connection. Each holds a weak reference, so neither
-/// side keeps the other alive.
+/// The set of clients that are pinned to one upstream connection. Each client holds a weak
+/// reference, so neither side keeps the other alive.
 #[derive(Debug, Default)]
 pub(crate) struct Pinned(Arc<()>);
 
@@ -39,7 +42,7 @@ impl Connected {
         }
     }
 
-    /// Has its connection send GOAWAY, by its next periodic check.
+    /// Makes the client's connection send GOAWAY, at the latest at its next periodic check.
     pub(crate) fn dismiss(&self) {
         self.is_dismissed.store(true, Relaxed);
     }
@@ -58,7 +61,7 @@ impl Connected {
         pins.push(Arc::downgrade(&connection.0));
     }
 
-    /// The first of `connections` that it is pinned to.
+    /// Returns the first of `connections` to which this client is pinned.
     pub(crate) fn find<'a, C>(
         &self,
         mut connections: impl Iterator<Item = &'a C>,

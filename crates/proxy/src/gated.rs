@@ -1,4 +1,6 @@
-//! A lock that readers skip while its state has nothing to say, which is most of the time.
+//! A mutex with an atomic flag that says whether its state is *clear*, that is, has nothing for a
+//! call to act on. The state is clear most of the time, so the request path checks the flag and
+//! skips the lock.
 
 use std::{
     sync::{
@@ -19,6 +21,7 @@ pub(crate) struct Gated<T> {
 }
 
 impl<T> Gated<T> {
+    /// Wraps `state`. `is_clear` is evaluated again after each change.
     pub(crate) fn new(state: T, is_clear: fn(&T) -> bool) -> Self {
         Self {
             is_clear: is_clear(&state).into(),

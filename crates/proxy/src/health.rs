@@ -1,9 +1,10 @@
-//! ferry's own `grpc.health.v1`: whether a call made now would be served.
+//! ferry's own `grpc.health.v1` service, which reports whether a call made now would be served.
 //!
-//! In front of one endpoint, health is the upstream's to tell unless the policy says otherwise: a
-//! client that asks through a proxy means the service behind it. Several endpoints may differ, so
-//! ferry says whether any of them serves. `health: own` is for those that ask about the sidecar
-//! itself, a kubelet above all. A group within this process has nobody else to answer for it.
+//! In front of one endpoint, health calls are forwarded by default, since a client that asks
+//! through a proxy means the service behind it. Several endpoints may disagree, so ferry then
+//! reports whether any of them is serving. `health: own` is for callers that ask about ferry
+//! itself, above all a kubelet. ferry also answers for an embedded store, which has no other health
+//! service.
 
 use std::{
     collections::HashSet,
@@ -28,20 +29,20 @@ use tonic_health::pb::{
 
 use crate::{call::status::excerpt, upstream::RemoteClient};
 
-/// The beginning of the paths of its methods.
+/// The common prefix of the paths of the health service's methods.
 pub const PREFIX: &str = "/grpc.health.v1.Health/";
 
-/// Its descriptor set, for server reflection.
+/// The health service's descriptor set, for server reflection.
 #[doc(hidden)]
 pub const DESCRIPTORS: &[u8] = tonic_health::pb::FILE_DESCRIPTOR_SET;
 
-/// Most bytes of a request, which is only the name of a service.
+/// The maximum size of a request in bytes. A request holds only a service's name.
 const REQUEST: usize = 4 << 10;
 
-/// How often ferry checks whether those who watch must be told of a change.
+/// How often the state is checked for changes while there are watchers.
 const CHECK_EVERY: Duration = Duration::from_millis(200);
 
-/// The endpoints are polled within this time once a client watches.
+/// The time within which the endpoints are polled once a client watches.
 const NEXT_POLL: Duration = Duration::from_secs(2);
 
 /// Whether calls are served.
@@ -49,9 +50,9 @@ const NEXT_POLL: Duration = Duration::from_secs(2);
 pub enum ServingState {
     /// Calls are served.
     Serving,
-    /// They would not be: there is no upstream, or no leader.
+    /// Calls would fail, because there is no upstream or no leader.
     NotServing,
-    /// No more calls are taken.
+    /// ferry is shutting down, and takes no more calls.
     Draining,
 }
 
@@ -64,30 +65,32 @@ impl ServingState {
     }
 }
 
-/// Tells whether calls are served now.
+/// A function that returns whether calls are served now.
 pub type Readiness = Arc<dyn Fn() -> ServingState + Send + Sync>;
 
-/// The services that the policy knows. A reload changes them, also for those who watch.
+/// The names of the services that the policy lists. A reload updates them, also for open watches.
 pub type Services = Arc<ArcSwap<HashSet<String>>>;
 
-/// Tells whether any endpoint serves the service with this name.
+/// A function that returns whether any endpoint serves the service with the given name.
 pub type Endpoints = Arc<dyn Fn(&str) -> bool + Send + Sync>;
 
-/// Returns the present client of the endpoints.
+/// A function that returns the upstream's current client, which a reload may replace.
 type Upstream = Arc<dyn Fn() -> Option<RemoteClient> + Send + Sync>;
 
-/// Serves the health of the process, whose service is called "", and of `services`.
+/// Returns a health service for the process itself, whose service name is "", and for `services`.
 pub fn routes(readiness: Readiness, services: Services) -> Routes {
     HealthService::new(readiness, Known::Listed(services)).routes()
 }
 
-/// Serves the health of any service, as the process and its `endpoints` have it.
+/// Returns a health service for any service name. A service is serving if the process is, and if
+/// `endpoints` returns true for it.
 #[doc(hidden)]
 pub fn routes_of_endpoints(readiness: Readiness, endpoints: Endpoints) -> Routes {
     HealthService::new(readiness, Known::ToEndpoints(endpoints)).routes()
 }
 
-/// Serves the health of any service. Each `Check` asks the endpoints of the `upstream`.
+/// Returns a health service for any service name. Each `Check` asks the endpoints of the
+/// `upstream`.
 #[doc(hidden)]
 pub fn routes_of_upstream(
     readiness: Readiness,
@@ -101,7 +104,7 @@ struct HealthService {
     watcher: Arc<StateWatcher>,
 }
 
-/// The services of which something can be said.
+/// The source of information about individual services.
 enum Known {
     Listed(Services),
     ToEndpoints(Endpoints),
@@ -126,7 +129,8 @@ impl HealthService {
 }
 
 impl Known {
-    /// Tells the present upstream that a client watches. A reload may have replaced it.
+    /// Notifies the upstream's current client that a client is watching. This is repeated at each
+    /// check, since a reload may replace that client.
     fn on_watch(&self) {
         if let Self::ToUpstream(upstream) = self
             && let Some(upstream) = upstream()
@@ -191,8 +195,8 @@ impl Health for HealthService {
         request: Request<HealthCheckRequest>,
     ) -> Result<Response<Self::WatchStream>, Status> {
         let service = request.into_inner().service;
-        // The last status that was sent, if any. The outer option is `None` once the drain was
-        // reported, which ends the stream: if it went on, it would hold up the drain.
+        // The last status that was sent, if any. The outer option becomes `None` once the drain is
+        // reported. That ends the stream, which would otherwise delay the drain.
         let last_sent: Option<Option<ServingStatus>> = Some(None);
         let mut states = self.watcher.subscribe();
         self.watcher.refresh(&service, &mut states).await;
@@ -209,8 +213,8 @@ impl Health for HealthService {
                         let next = (!draining).then_some(Some(status));
                         return Some((Ok(response(status)), (next, states, service)));
                     }
-                    // `poll_state` runs for as long as this receiver is here, or until it has
-                    // told of the drain.
+                    // `poll_state` keeps sending while this receiver exists, until it has reported
+                    // the drain.
                     states.changed().await.ok()?;
                 }
             },
@@ -219,11 +223,12 @@ impl Health for HealthService {
     }
 }
 
-/// Checks whether calls are served: once for all who watch, and only while somebody does.
+/// Polls the serving state in one task for all watchers, and only while there is a watcher.
 struct StateWatcher {
     readiness: Readiness,
     services: Known,
-    /// Sent after every check, since a service's status may change while the state does not.
+    /// Publishes the state after every check, even if it is unchanged, since a service's status may
+    /// have changed. `None` while no task polls.
     sender: Mutex<Option<watch::Sender<ServingState>>>,
 }
 
@@ -239,8 +244,9 @@ impl StateWatcher {
         states
     }
 
-    /// Waits for the next poll if the endpoints serve again. The last one may be a minute old, and a client
-    /// fails its calls as soon as it hears NOT_SERVING.
+    /// Keeps a new Watch from starting with a stale NOT_SERVING, on which a client would fail its
+    /// calls at once. The last health poll may be a minute old. So if a direct Check finds
+    /// `service` serving, waits up to [`NEXT_POLL`] for the polls to agree.
     async fn refresh(&self, service: &str, states: &mut watch::Receiver<ServingState>) {
         let is_current = |state: &ServingState| {
             *state == ServingState::Draining
@@ -269,7 +275,7 @@ impl StateWatcher {
             };
             sender.send_replace(state);
             if state == ServingState::Draining {
-                *shared = None; // there is nothing to come
+                *shared = None; // the state cannot change after a drain
                 return;
             }
         }

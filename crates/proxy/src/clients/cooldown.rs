@@ -1,9 +1,10 @@
-//! A pause for new connections from a machine that has just lost one for abuse. PURE.
+//! Delays new connections from a host whose connection was just *cut*, that is, closed for abuse.
+//! Each listener's `Clients` has one [`Cooldown`]. PURE.
 //!
-//! Cutting a connection protects nobody if its client is back a millisecond later: each connection
-//! has a fresh allowance of everything, and its handshake is work, too. So whoever comes from the
-//! same address right after a cut waits a moment before ferry reads from it. It is not refused,
-//! since well-meaning clients may have that address as well: in a pod, all have.
+//! A cut protects nobody if the client reconnects a millisecond later: each connection starts with
+//! fresh allowances, and its handshake costs work too. So a new connection from the same address
+//! waits briefly before ferry reads from it. It is not refused, because well-behaved clients may
+//! share that address, as all clients in a pod do.
 
 use std::{
     collections::VecDeque,
@@ -11,13 +12,14 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// How long after a cut: no more than ten connections a second for a client that keeps one open,
-/// and far less than the second that gRPC's own clients wait after a connection that failed.
+/// How long new connections wait after a cut. This limits a client that uses one connection at a
+/// time to ten a second. It is far below the one second that gRPC clients back off after a failed
+/// connection.
 pub(super) const PAUSE: Duration = Duration::from_millis(100);
 /// The most cuts that are remembered. Each new connection is compared with all of them.
 const CUTS: usize = 256;
 
-/// Where a client calls from; `None` for a Unix socket, whose clients cannot be told apart.
+/// A client's IP address; `None` for a Unix socket, whose clients cannot be distinguished.
 pub(super) type Host = Option<IpAddr>;
 
 /// The latest cuts of a listener, oldest first, each with the end of its pause.
@@ -25,7 +27,7 @@ pub(super) type Host = Option<IpAddr>;
 pub(super) struct Cooldown(VecDeque<(Host, Instant)>);
 
 impl Cooldown {
-    /// A connection from `host` was closed for abuse.
+    /// Records that a connection from `host` was closed for abuse.
     pub(super) fn cut(&mut self, host: Host, now: Instant) {
         if self.0.len() == CUTS {
             self.0.pop_front();
@@ -33,7 +35,7 @@ impl Cooldown {
         self.0.push_back((host, now + PAUSE));
     }
 
-    /// Until when a new connection from `host` waits, if it has to.
+    /// Returns until when a new connection from `host` must wait, or `None` if it need not wait.
     pub(super) fn until(&mut self, host: Host, now: Instant) -> Option<Instant> {
         while self.0.pop_front_if(|(_, until)| *until <= now).is_some() {}
         let latest = self.0.iter().rfind(|(cut, _)| *cut == host);

@@ -1,4 +1,5 @@
-//! The idle connections of a listener, in the order in which they make room for others.
+//! The queue of a listener's idle connections. A full listener evicts the connection that has been
+//! idle longest, to make room for a new one.
 
 use std::{
     future::Future,
@@ -12,7 +13,7 @@ use tokio::sync::futures::Notified;
 
 use super::Clients;
 
-/// A connection's place in the line of idle ones. Dropping it leaves the line.
+/// A connection's place in the queue of idle connections. Dropping it leaves the queue.
 pub(crate) struct Idle<'a> {
     clients: &'a Clients,
     /// `None` only once this is being dropped.
@@ -25,7 +26,7 @@ impl<'a> Idle<'a> {
         let mut notified = Box::pin(clients.evict.notified());
         let mut idle = lock(&clients.idle);
         *idle += 1;
-        notified.as_mut().enable(); // it is in line from now on
+        notified.as_mut().enable(); // joins the queue now, not at the first poll
         drop(idle);
         Self {
             clients,
@@ -34,7 +35,7 @@ impl<'a> Idle<'a> {
         }
     }
 
-    /// Whether it has been asked to make room.
+    /// Returns whether the connection has been asked to close. If not, `cx` is woken when it is.
     pub(crate) fn is_evicted(&mut self, cx: &mut Context<'_>) -> bool {
         if let (false, Some(notified)) = (self.evicted, &mut self.notified) {
             self.evicted = notified.as_mut().poll(cx).is_ready();
@@ -45,17 +46,17 @@ impl<'a> Idle<'a> {
 
 impl Drop for Idle<'_> {
     fn drop(&mut self) {
-        // If it was evicted just now, `evict_idle` has taken it off the count already. Polling
-        // also uses up the notification, which would otherwise pass to the next in line, which
-        // was not asked.
+        // Poll once more. If the connection was just evicted, `evict_idle` has already decremented
+        // the count. Polling also consumes the notification, which would otherwise pass on and
+        // evict the next connection.
         let known = self.evicted;
         let mut idle = lock(&self.clients.idle);
         if !self.is_evicted(&mut Context::from_waker(Waker::noop())) {
             *idle -= 1;
         } else if !known {
-            self.clients.leaving.fetch_sub(1, Relaxed); // it has a call again, and stays
+            self.clients.leaving.fetch_sub(1, Relaxed); // it has a new call, so it stays open
         }
-        self.notified = None; // still under the lock, before anybody notifies again
+        self.notified = None; // leave the queue while the lock is still held
     }
 }
 
@@ -110,7 +111,7 @@ mod tests {
                 }
             }
         };
-        // Connections come in waves, and none of them ever leaves.
+        // Connections arrive in waves, and none of them ever closes.
         for wave in 1..=3 {
             let come = |open: &usize| clients.has_room(*open, &guards);
             let came = (open.len()..100).take_while(come).count();
@@ -118,13 +119,13 @@ mod tests {
             hear(&mut open);
             assert_eq!(open.len(), guards.most_open().min(4 * wave), "{wave}");
         }
-        // One that does leave makes room for one other.
+        // Each connection that does close makes room for one more.
         open.remove(0);
         assert!(clients.has_room(open.len(), &guards));
         assert!(!clients.has_room(open.len() + 1, &guards));
         hear(&mut open);
         drop(open);
-        // If the bound is lowered, surplus connections make room as well.
+        // If the bound is lowered, an idle connection can still be evicted to make room.
         let mut open: Vec<_> = (0..20).map(|_| admit()).collect();
         assert!(clients.has_room(open.len(), &of(2)));
         hear(&mut open);

@@ -1,5 +1,6 @@
-//! A message that has come only in part, whoever gathers it. That part counts towards what its
-//! client may hold, and the rest has to come in time.
+//! Guards a request message that has arrived only in part, whether the dispatcher or a local
+//! service buffers it. The buffered bytes count towards `guards.max_unfinished_bytes`, and the rest
+//! must arrive within `guards.message_timeout`.
 
 use std::{
     future::Future,
@@ -18,21 +19,21 @@ use tonic::Status;
 use super::{ClientConnection, Unfinished};
 use crate::call::status;
 
-/// One call whose message has not come whole.
+/// The guard for one call whose message is incomplete.
 #[derive(Debug)]
 pub(crate) struct IncompleteMessage {
-    /// Bytes of the call's headers, which are held for as long.
+    /// The size of the call's headers in bytes. They are held as long as the message is.
     head: usize,
     from: Arc<ClientConnection>,
     held: Unfinished,
-    /// When the caller gives up.
+    /// The caller's deadline.
     deadline: Option<Instant>,
     timeout: Pin<Box<Sleep>>,
 }
 
 impl IncompleteMessage {
-    /// Waits for the rest of the message from now on. `head` is the size of the call's headers
-    /// in bytes, `deadline` is when its caller gives up.
+    /// Starts the wait for the rest of the message. `head` is the size of the call's headers in
+    /// bytes, and `deadline` is the caller's deadline.
     pub(crate) fn new(
         from: &Arc<ClientConnection>,
         head: usize,
@@ -50,8 +51,8 @@ impl IncompleteMessage {
         }
     }
 
-    /// Ready when the rest is no longer waited for, with the status that the caller gets.
-    /// `body` is how many bytes of the body are here.
+    /// Resolves to the status with which to fail the call, once it holds too much memory or its
+    /// time is up. `body` is the number of body bytes received so far.
     pub(crate) fn poll(&mut self, cx: &mut Context<'_>, body: usize) -> Poll<Status> {
         if !self.held.grow_to(self.head + body) {
             self.from.refuse(Refusal::UnfinishedBytes);
@@ -68,7 +69,7 @@ impl IncompleteMessage {
     }
 }
 
-/// Bytes of a call's headers.
+/// Returns the total length of the names and values in `headers`.
 pub(crate) fn header_bytes(headers: &HeaderMap) -> usize {
     let sizes = headers.iter();
     let sizes = sizes.map(|(name, value)| name.as_str().len() + value.len());

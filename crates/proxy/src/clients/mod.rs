@@ -1,9 +1,11 @@
-//! The clients that are connected to a listener, and how much of it each of them takes.
+//! Tracks the connections of a listener and the resources that each uses. The code that accepts
+//! connections and reads requests enforces the guards through it.
 //!
-//! A bound on the sum alone would let the first clients shut the others out. So past the
-//! bound, only a connection that has more than its share is refused; its share is the bound
-//! divided by the number of connections. A client that takes little is always served, and the
-//! sum stays below twice its bound.
+//! A bound on the total alone would let the first clients shut the others out. So once the total
+//! reaches its bound, ferry refuses only connections that have reached their *share*: the bound
+//! divided by the number of connections. With a bound of 1,000 streams and 10 connections, a
+//! connection with fewer than 100 streams is always served. For a given number of connections, the
+//! total thus stays below twice the bound.
 
 use std::{
     fmt, io,
@@ -48,19 +50,21 @@ mod read_budget;
 mod shared_answer;
 mod stream_table;
 
-/// An answer smaller than this is not counted: its stream takes as much memory anyway.
+/// An unread answer below this size is not counted, since its stream takes as much memory anyway.
 pub(crate) const SMALL: usize = 4 << 10;
 
-/// Any connection may keep room for so many streams: as many may arrive in one turn.
+/// The unused stream slots that any connection may keep. That many streams can arrive in one turn
+/// of reading (`read_budget.rs`).
 pub(crate) const SPARE_STREAMS: usize = 256;
 
-/// What is counted for each connection, and for all of them together.
+/// The resources in use, either by one connection or by all connections of a listener.
 #[derive(Debug, Default)]
 struct Usage {
     streams: AtomicUsize,
     unfinished_bytes: AtomicUsize,
-    /// Room for streams that no call uses (`stream_table.rs`). That of connections which were asked
-    /// to leave is counted apart, so that no others have to leave because of those who do not.
+    /// Unused slots in h2's stream table (`stream_table.rs`). Those of connections that were asked
+    /// to close are counted separately, so that connections that ignore the request do not get
+    /// others closed.
     spare_streams: AtomicUsize,
     spare_streams_leaving: AtomicUsize,
 }
@@ -72,19 +76,19 @@ pub(crate) struct Clients {
     usage: Usage,
     /// Notifies the connection that has been idle longest.
     evict: Notify,
-    /// How many connections wait on `evict` and have not been notified. Whoever joins the line,
-    /// leaves it or notifies holds this lock; otherwise a notification could reach a connection
-    /// that was not counted.
+    /// The number of connections that wait on `evict` and have not been notified. Joining the
+    /// queue, leaving it and notifying all happen under this lock. Otherwise a notification could
+    /// reach a connection that was not counted.
     idle: Mutex<usize>,
-    /// How many were evicted and have not left yet.
+    /// The number of connections that were evicted and have not closed yet.
     leaving: AtomicUsize,
     cooldown: Mutex<Cooldown>,
     refusals: Arc<Refusals>,
-    /// Whether intake has ended.
+    /// Whether a drain has begun.
     drain: watch::Receiver<bool>,
-    /// Whether its socket stays open for the next process.
+    /// Whether the listening socket stays open for the next process.
     is_inherited: AtomicBool,
-    /// When the listener last ran, and how long after the time before.
+    /// The time of the latest `beat`, and the interval since the previous one.
     pulse: Mutex<Option<(Instant, Duration)>>,
 }
 
@@ -112,7 +116,8 @@ impl Clients {
         self.is_inherited.load(Relaxed)
     }
 
-    /// Notes that the process runs. Idle connections have no timer, and learn of a standstill here.
+    /// Records that the process is running. Idle connections have no timer of their own, so they
+    /// detect a pause of the process from a long interval between beats.
     pub(super) fn beat(&self) {
         let (now, mut pulse) = (now(), lock(&self.pulse));
         *pulse = Some((now, pulse.map_or(Duration::ZERO, |(last, _)| now - last)));
@@ -127,7 +132,7 @@ impl Clients {
         Self::new(Arc::default(), watch::channel(false).1)
     }
 
-    /// Lets in one more connection, from `peer`.
+    /// Registers a new connection from `peer`.
     pub(super) fn admit(
         self: &Arc<Self>,
         peer: String,
@@ -152,16 +157,16 @@ impl Clients {
         })
     }
 
-    /// Whether another connection may be let in while `open` of them are open. If the listener
-    /// is full, the connection that has been idle longest is asked to make room, and counts
-    /// until it has left.
+    /// Returns whether another connection may be admitted while `open` connections are open. If the
+    /// listener is full or memory is short, tries to evict the connection that has been idle
+    /// longest. Only a bounded number of evicted connections may be open at once.
     pub(super) fn has_room(&self, open: usize, guards: &Guards) -> bool {
         let may_leave = guards.most_open() - guards.max_connections;
         open < guards.max_connections && memory::admits_connection(open)
             || self.leaving.load(Relaxed) < may_leave && self.evict_idle()
     }
 
-    /// Asks the connection that has been idle longest to leave. Returns whether there is one.
+    /// Asks the connection that has been idle longest to close. Returns `false` if none is idle.
     fn evict_idle(&self) -> bool {
         let mut idle = lock(&self.idle);
         let Some(others) = idle.checked_sub(1) else {
@@ -173,18 +178,18 @@ impl Clients {
         true
     }
 
-    /// A client was refused before it was let in.
+    /// Records that a guard has refused `peer`.
     pub(super) fn refuse(&self, refusal: Refusal, peer: &str) {
         self.refusals.record(refusal, peer);
     }
 
-    /// A client could not be let in at all, at `address`.
+    /// Records that accepting a connection at `address` failed.
     pub(super) fn record_accept_error(&self, address: &ListenAddress, error: &io::Error) {
         self.refusals.record_accept_error(address, error);
     }
 }
 
-/// One connection, and what it takes.
+/// One client's connection, and the resources that it uses.
 #[derive(Debug)]
 pub(crate) struct ClientConnection {
     clients: Arc<Clients>,
@@ -193,17 +198,18 @@ pub(crate) struct ClientConnection {
     usage: Usage,
     budget: ReadBudget,
     suspect: AtomicBool,
-    /// It was asked to make room.
+    /// Whether the connection was evicted to make room for another.
     leaving: AtomicBool,
-    /// Bytes of counted answers that its client has not read.
+    /// The bytes of answers that the client has not read yet, without those below [`SMALL`].
     unread: AtomicUsize,
-    /// Its messages in both directions.
+    /// The memory charged for its messages, in both directions.
     account: Arc<Account>,
     opened: Instant,
-    /// The factor of its maximum age, so that clients do not all reconnect at once.
+    /// A random factor from 0.9 to 1.1 for its maximum age, so that clients do not all reconnect at
+    /// once.
     age_jitter: f64,
     is_old: AtomicBool,
-    /// `guards.keep_alive` as of its latest call; 0 if that is off.
+    /// `guards.keep_alive` as of the connection's latest call; 0 if that is off.
     keep_alive_ms: AtomicU64,
     pub(crate) connected: Arc<Connected>,
 }
@@ -220,13 +226,13 @@ impl Drop for ClientConnection {
 }
 
 impl ClientConnection {
-    /// The one client of a test.
+    /// Creates a connection on a listener of its own, for a test.
     #[cfg(test)]
     pub(crate) fn of_a_test(guards: Guards) -> Arc<Self> {
         Clients::of_a_test().admit("a client".into(), Arc::new(guards))
     }
 
-    /// The one client of a test, and the sender that begins its drain.
+    /// Creates a connection for a test, and returns it with the sender that begins its drain.
     #[cfg(test)]
     pub(crate) fn before_a_drain() -> (watch::Sender<bool>, Arc<Self>) {
         let (drain, begins) = watch::channel(false);
@@ -242,23 +248,24 @@ impl ClientConnection {
         &self.clients
     }
 
-    /// Resolves when its listener takes no more calls, or is gone.
+    /// Resolves when the connection's listener begins to drain, or is gone.
     pub(crate) fn drain_begins(&self) -> impl Future<Output = ()> + Send + use<> {
         let mut drain = self.clients.drain.clone();
         async move { drain_begins(&mut drain).await }
     }
 
-    /// How much is read and decoded for it at a time.
+    /// Returns the budget that limits how much is read and decompressed in one turn.
     pub(super) fn budget(&self) -> &ReadBudget {
         &self.budget
     }
 
-    /// How many unfinished bytes each connection may hold if all hold as many.
+    /// Returns each connection's share of `guards.max_unfinished_bytes`.
     pub(super) fn share_of_bytes(&self) -> usize {
         self.guards.max_unfinished_bytes / self.clients.connections.load(Relaxed).max(1)
     }
 
-    /// It makes a call, which is its last if it is older than `max_age`.
+    /// Marks the connection as old if it has reached `max_age`, with jitter. An old connection is
+    /// then asked to close. Called for each call.
     pub(super) fn check_age(&self, max_age: Duration) {
         if now() - self.opened >= max_age.mul_f64(self.age_jitter) {
             self.is_old.store(true, Relaxed);
@@ -275,7 +282,7 @@ impl ClientConnection {
             .store(u64::try_from(millis).unwrap_or(u64::MAX), Relaxed);
     }
 
-    /// How often its client is pinged, if at all.
+    /// Returns the interval at which the client is pinged, if it is pinged at all.
     pub(super) fn keep_alive(&self) -> Option<Duration> {
         let millis = self.keep_alive_ms.load(Relaxed);
         (millis > 0).then(|| Duration::from_millis(millis))
@@ -285,28 +292,31 @@ impl ClientConnection {
         &self.peer
     }
 
-    /// It was asked to make room. It counts as leaving until it is gone.
+    /// Records that the connection was evicted. It counts in `Clients::leaving` until it is
+    /// dropped.
     pub(super) fn start_leaving(&self) {
         self.leaving.store(true, Relaxed);
     }
 
-    /// This client, or one of its calls, is refused.
+    /// Records that a guard has refused this client, or one of its calls.
     pub(super) fn refuse(&self, refusal: Refusal) {
         self.clients.refuse(refusal, &self.peer);
     }
 
-    /// TLS with this client failed, or the HTTP/2 machine does not put up with it.
+    /// Records that this client was refused because of `error`, such as a failed TLS handshake or
+    /// an HTTP/2 protocol error.
     pub(super) fn refuse_for(&self, refusal: Refusal, error: &impl fmt::Display) {
         let refusals = &self.clients.refusals;
         refusals.record_error(refusal, &self.peer, error);
     }
 
-    /// Its connection is closed for abuse: the next one from its machine has to wait.
+    /// Records that this connection is being closed for abuse, so that the next connection from its
+    /// host must wait.
     pub(super) fn start_cooldown(&self) {
         lock(&self.clients.cooldown).cut(self.host(), now());
     }
 
-    /// Waits a moment if a connection from its machine has just been closed for abuse.
+    /// Waits briefly if a connection from the same host was just closed for abuse.
     pub(super) async fn cool_down(&self) {
         let until = lock(&self.clients.cooldown).until(self.host(), now());
         if let Some(until) = until {
@@ -318,8 +328,8 @@ impl ClientConnection {
         self.peer.parse().ok().as_ref().map(SocketAddr::ip)
     }
 
-    /// Notes how many streams are open on it now. This is called once a turn, not for each
-    /// call, since all threads share the sum.
+    /// Sets the number of open streams. This is called once per turn and not for each call, since
+    /// all threads contend for the listener's total.
     pub(super) fn set_streams(&self, streams: usize) {
         memory::recharge(
             self.usage.streams.load(Relaxed) * memory::CALL,
@@ -328,15 +338,18 @@ impl ClientConnection {
         self.set(streams, |usage| &usage.streams);
     }
 
-    /// Notes how much room for streams it keeps unused, and whether it was asked to leave.
+    /// Sets the number of unused slots in the stream table. `is_leaving` is whether the connection
+    /// was asked to close.
     pub(super) fn set_spare_streams(&self, spare: usize, is_leaving: bool) {
         let (staying, leaving) = if is_leaving { (0, spare) } else { (spare, 0) };
         self.set(staying, |usage| &usage.spare_streams);
         self.set(leaving, |usage| &usage.spare_streams_leaving);
     }
 
-    /// Whether the connections that stay, or those that leave, keep room for more streams than
-    /// may be open, and this one has more than its share of that. One alone never does.
+    /// Returns whether this connection has reached its share of the unused stream slots, while
+    /// their total exceeds the number of streams that may be open. Closing connections have a
+    /// separate total. The bound exceeds the largest single table, so one connection alone never
+    /// reaches it.
     pub(super) fn exceeds_spare_share(&self) -> bool {
         let of_one = StreamTable::largest(self.guards.max_streams);
         let bound = self.guards.max_streams_total.max(of_one).saturating_add(1);
@@ -346,7 +359,8 @@ impl ClientConnection {
         is_over(|usage| &usage.spare_streams) || is_over(|usage| &usage.spare_streams_leaving)
     }
 
-    /// Sets one of its counts, which only its own task does, and moves the listener's sum by as much.
+    /// Sets one of this connection's counts, and adjusts the listener's total by the difference.
+    /// Only the connection's own task may call this.
     fn set(&self, count: usize, of: impl Fn(&Usage) -> &AtomicUsize) {
         let before = of(&self.usage).load(Relaxed);
         if count == before {
@@ -360,28 +374,29 @@ impl ClientConnection {
         };
     }
 
-    /// Whether the listener has as many streams as it may have, and this connection has more
-    /// than its share of them.
+    /// Returns whether the listener has reached `guards.max_streams_total`, and this connection has
+    /// reached its share.
     pub(super) fn exceeds_stream_share(&self) -> bool {
         let bound = self.guards.max_streams_total;
         self.is_over(bound, |usage| &usage.streams)
     }
 
-    /// Notes whether calls were lately reset as soon as they were made.
+    /// Records whether the client has recently reset calls right after making them.
     pub(super) fn suspect(&self, suspect: bool) {
         if self.suspect.load(Relaxed) != suspect {
             self.suspect.store(suspect, Relaxed);
         }
     }
 
-    /// Whether to look at this connection's calls again before they go anywhere, since they
-    /// may have been reset by then.
+    /// Returns whether this connection's calls should yield before they are forwarded, so that a
+    /// reset that follows at once is seen first.
     pub(super) fn is_suspect(&self) -> bool {
         self.suspect.load(Relaxed)
     }
 
-    /// Counts an answer that was made here until its client has read it, since no upstream
-    /// holds it back meanwhile. Returns `None`, and counts a refusal, if that is too much.
+    /// Counts a locally produced `answer` until it is written to the client, since no upstream's
+    /// flow control holds it back. Returns `None`, and records a refusal, if the connection then
+    /// exceeds its share.
     pub(crate) fn try_hold_unread(self: &Arc<Self>, answer: Bytes) -> Option<Bytes> {
         let answer = self.hold_unread(answer);
         if answer.len() >= SMALL && self.exceeds_byte_share() {
@@ -391,8 +406,9 @@ impl ClientConnection {
         Some(answer)
     }
 
-    /// Like `try_hold_unread`, for an answer that the caller must have because it reports what
-    /// has happened. If that is too much, this connection's next calls are refused instead.
+    /// Counts `answer` as `try_hold_unread` does, but never refuses it: the caller must learn the
+    /// outcome of its call. If the connection exceeds its share, its next calls are refused
+    /// instead.
     pub(super) fn hold_unread(self: &Arc<Self>, answer: Bytes) -> Bytes {
         if answer.len() < SMALL {
             return answer;
@@ -404,32 +420,34 @@ impl ClientConnection {
         Bytes::from_owner(Unread { answer, held })
     }
 
-    /// Whether the listener holds as many bytes of incomplete messages and unread answers as
-    /// it may, and this connection has more than its share of them.
+    /// Returns whether the listener's incomplete messages and unread answers have reached
+    /// `guards.max_unfinished_bytes`, and this connection has reached its share.
     pub(super) fn exceeds_byte_share(&self) -> bool {
         let bound = self.guards.max_unfinished_bytes;
         self.is_over(bound, |usage| &usage.unfinished_bytes)
     }
 
-    /// Whether `exceeds_byte_share` holds, and most of this connection's bytes are unread answers.
-    /// Another call would add to them.
+    /// Returns whether `exceeds_byte_share` holds, and most of this connection's bytes are unread
+    /// answers. Another call would only add to them.
     pub(super) fn exceeds_unread_share(&self) -> bool {
         let held = self.usage.unfinished_bytes.load(Relaxed);
         self.exceeds_byte_share() && self.unread.load(Relaxed) > held / 2
     }
 
+    /// Returns whether the listener's total has reached `bound`, and this connection its share of
+    /// it.
     fn is_over(&self, bound: usize, of: impl Fn(&Usage) -> &AtomicUsize) -> bool {
         if of(&self.clients.usage).load(Relaxed) < bound {
             return false;
         }
         let share = bound / self.clients.connections.load(Relaxed).max(1);
-        // Who holds nothing is served, even where there are more connections than the bound.
+        // A connection that holds nothing is served, even if its share rounds down to 0.
         of(&self.usage).load(Relaxed) >= share.max(1)
     }
 }
 
-/// The bytes held for a call whose message has not come whole, or whose answer has not been
-/// read.
+/// The bytes held for a call whose message is incomplete, or whose answer is unread. They count
+/// towards `guards.max_unfinished_bytes` until this is dropped.
 #[derive(Debug)]
 pub(super) struct Unfinished {
     of: Arc<ClientConnection>,
@@ -442,7 +460,7 @@ impl Unfinished {
         Self { of, charge }
     }
 
-    /// Notes that the call holds so many bytes now. Returns whether it may go on.
+    /// Raises the count to `bytes`. Returns `false` if the connection then exceeds its share.
     pub(super) fn grow_to(&mut self, bytes: usize) -> bool {
         let more = bytes.saturating_sub(self.charge.bytes());
         self.charge.grow(more);
@@ -463,8 +481,7 @@ impl Drop for Unfinished {
     }
 }
 
-/// An answer that counts as unread until it is dropped, which happens as soon as it is
-/// written.
+/// An answer that counts as unread until it is dropped, which happens as soon as it is written.
 struct Unread {
     answer: Bytes,
     held: Unfinished,

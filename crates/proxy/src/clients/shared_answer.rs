@@ -1,5 +1,5 @@
-//! Counts an answer once, however many callers share its memory. It is charged to the connection of the
-//! first, until the last has read it.
+//! Counts an unread answer only once if several callers share its memory, as merged equal reads do.
+//! The answer is charged to the first caller's connection until the last caller has read it.
 
 use std::{
     collections::BTreeMap,
@@ -11,10 +11,11 @@ use ferry_layers::lock::lock;
 
 use super::ClientConnection;
 
-/// By the address and length of each answer: its counted form, and the number of its callers.
+/// The shared answers, by address and length. Each value has the handle that carries the charge,
+/// and the number of callers that still hold the answer.
 static HELD: Mutex<BTreeMap<(usize, usize), (Bytes, usize)>> = Mutex::new(BTreeMap::new());
 
-/// One caller's hold on an answer.
+/// One caller's reference to a shared answer. Dropping the last one releases the charge.
 struct Hold(Bytes);
 
 impl Hold {
@@ -24,7 +25,8 @@ impl Hold {
 }
 
 impl ClientConnection {
-    /// [`Self::hold_unread`] for an `answer` that other callers may hold too.
+    /// Counts `answer` as [`Self::hold_unread`] does, unless it is already counted for another
+    /// caller.
     pub(crate) fn hold_shared(self: &Arc<Self>, answer: Bytes) -> Bytes {
         let hold = Hold(answer);
         lock(&HELD)

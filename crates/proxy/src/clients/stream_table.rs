@@ -1,16 +1,18 @@
-//! How much room the HTTP/2 machine keeps for the streams of one connection. PURE.
+//! Estimates the size of h2's table of streams for one connection, so that ferry can close
+//! connections whose tables waste memory. PURE.
 //!
-//! Its table grows with the streams that it has at once, by about half a kibibyte each, and never
-//! shrinks. Beside the open ones it holds those that ferry has lately reset, to ignore what still
-//! comes for them. So a bound on open calls bounds no memory: a client could fill the table of one
-//! connection after the other. Only the end of a connection frees its table.
+//! The table grows by about 512 bytes for each concurrent stream, and never shrinks. Besides the
+//! open streams, it holds those that ferry has recently reset, in order to ignore their late
+//! frames. A bound on open calls therefore does not bound memory: a client could fill the table of
+//! one connection after another. Only closing the connection frees its table.
 //!
-//! The machine does not tell the size, so it is estimated from what goes by.
+//! h2 does not report the size, so the estimate is the highest sum of open streams and recent
+//! resets so far. After a peak of 80 open streams, a connection with 30 has 50 *spare* slots.
 
 use std::time::Duration;
 
-/// How long h2 remembers a stream that it has reset, and how many of them for each stream that may
-/// be open.
+/// How long h2 remembers a stream that it has reset, and how many such streams it remembers for
+/// each stream that may be open.
 const REMEMBERED: (Duration, usize) = (Duration::from_secs(5), 2);
 
 /// The estimated size of one connection's table, in streams.
@@ -19,14 +21,15 @@ pub(crate) struct StreamTable {
     size: usize,
     in_use: usize,
     most_remembered: usize,
-    /// How many streams had ever been reset: when those that are forgotten by now had been, `since`
-    /// ago, and at present.
+    /// The running total of resets at three times: the start of the previous period, the start of
+    /// the current period, and now. A period lasts `REMEMBERED.0`.
     resets: [usize; 3],
+    /// The age of the current period.
     since: Duration,
 }
 
 impl StreamTable {
-    /// The table of a connection on which `max_streams` calls may be open.
+    /// Creates the estimate for a connection that allows `max_streams` open calls.
     pub(crate) fn new(max_streams: u32) -> Self {
         Self {
             size: 0,
@@ -37,7 +40,7 @@ impl StreamTable {
         }
     }
 
-    /// The size to which such a table can grow.
+    /// Returns the largest size that the table of such a connection can reach.
     pub(super) fn largest(max_streams: u32) -> usize {
         (1 + REMEMBERED.1).saturating_mul(max_streams as usize)
     }
@@ -49,7 +52,8 @@ impl StreamTable {
         self.size = self.size.max(in_use + remembered.min(self.most_remembered));
     }
 
-    /// At least so much time has passed. A reset counts for up to twice as long as it is remembered.
+    /// Records that at least the time `by` has passed. Resets expire by whole periods, so each
+    /// counts for up to twice as long as h2 remembers it.
     pub(crate) fn advance(&mut self, by: Duration) {
         self.since += by;
         if self.since >= REMEMBERED.0 {
@@ -58,7 +62,7 @@ impl StreamTable {
         }
     }
 
-    /// The room that no call uses at present.
+    /// Returns the number of slots that no call uses now.
     pub(crate) fn spare(&self) -> usize {
         self.size - self.in_use
     }

@@ -1,5 +1,5 @@
-//! Sends a unary call to every endpoint, for methods whose effect stays with the server that takes
-//! them, such as a heartbeat.
+//! Sends a unary call to every endpoint, for the methods that the policy lists under `broadcast`.
+//! Such a method affects only the server that receives it, as a heartbeat does.
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
@@ -18,7 +18,8 @@ use crate::{
     upstream::{LeaderTracker, RemoteClient, pool::status_in},
 };
 
-/// The most bytes of a request or a reply, both of which are held whole. It is gRPC's default.
+/// The maximum size of a request or a reply in bytes, since both are buffered whole. It is gRPC's
+/// default limit.
 const MESSAGE_BYTES: usize = 4 << 20;
 
 /// The methods that go to every endpoint, and the service that sends them there.
@@ -29,17 +30,18 @@ pub struct Broadcast {
 }
 
 struct Endpoints {
-    /// One for each endpoint, with connections of its own.
+    /// One client for each endpoint, with connections of its own.
     clients: Vec<RemoteClient>,
     tracker: Option<LeaderTracker>,
     idempotent: Idempotent,
     reports_lost: bool,
-    /// For callers without a deadline.
+    /// The timeout for calls without a deadline.
     timeout: Duration,
 }
 
 impl Broadcast {
-    /// What `policy` broadcasts, if anything. Its other calls go to `forward`.
+    /// Creates the broadcast service for `policy`, whose other calls go to `forward`. Returns
+    /// `None` if the policy broadcasts no method, or if the upstream is not remote.
     pub fn of(policy: &Policy, forward: &Forward) -> Result<Option<Self>, TlsError> {
         let spec = policy.resolve().upstream;
         let paths = spec.broadcast.clone();
@@ -79,7 +81,8 @@ impl Broadcast {
 }
 
 impl Endpoints {
-    /// The first OK reply. If there is none, a server's own error is preferred to ferry's.
+    /// Sends `request` to all endpoints, and returns the first OK reply. If there is none, prefers
+    /// an error from a server to one of ferry's own.
     async fn answer(
         self: Arc<Self>,
         request: Request<axum::body::Body>,
@@ -88,7 +91,7 @@ impl Endpoints {
         let (head, body) = request.into_parts();
         let body = Limited::new(body, MESSAGE_BYTES).collect().await;
         let body = body.map_err(unread)?.to_bytes();
-        // Tasks, so that slower endpoints still get the call after the caller has its answer.
+        // Spawn tasks, so that slower endpoints still get the call after the caller has its answer.
         let send = |at| {
             let request = Request::from_parts(head.clone(), Full::new(body.clone()));
             tokio::spawn(timeout_at(
@@ -109,7 +112,8 @@ impl Endpoints {
         failure.map_err(|status| OnLost::of(is_idempotent, self.reports_lost).status(status))
     }
 
-    /// The whole reply of the endpoint `at`, and whether its status is OK.
+    /// Calls the endpoint with the index `at`. Returns whether the status is OK, and the buffered
+    /// reply.
     async fn ask(
         self: Arc<Self>,
         at: usize,
@@ -137,6 +141,7 @@ impl Endpoints {
     }
 }
 
+/// Returns the status for a body that could not be buffered.
 fn unread(error: Box<dyn std::error::Error + Send + Sync>) -> Status {
     match error.is::<http_body_util::LengthLimitError>() {
         true => Status::resource_exhausted(format!(

@@ -1,6 +1,7 @@
-//! Counts forwarded calls by the code that they end with: each call once, even if its caller
-//! leaves it. An upstream that hangs ends no call by itself, and would otherwise look like one
-//! that nobody calls.
+//! Counts forwarded calls by status code, and records their latency, for `Forwarder`.
+//!
+//! Each call is counted once, even if its caller leaves. A hung upstream ends no call, so it would
+//! otherwise look as if nobody called it.
 
 use std::{sync::Arc, time::Instant};
 
@@ -16,13 +17,13 @@ use tonic::{Code, Status};
 
 use crate::telemetry::{CallCount, ForwardedMetrics, NO_STATUS};
 
-/// A counter for each code. They are looked up once, since a look-up for each call would cost
-/// more than the counting.
+/// A counter for each status code. They are looked up in advance, since a lookup for each call
+/// would cost more than the counting.
 #[derive(Debug)]
 pub(super) struct Counts {
     codes: [IntCounter; STATUS_NAMES.len()],
     none: IntCounter,
-    /// Until the head of the reply.
+    /// The time from a call's arrival to its response headers.
     seconds: Histogram,
 }
 
@@ -37,18 +38,19 @@ impl Counts {
     }
 }
 
-/// Counts one call, once: by its status, as `none` if its reply ends without one, and as
-/// cancelled if its caller leaves first.
+/// Counts one call exactly once: by its status, as `none` if its reply ends without a status, or as
+/// cancelled if this is dropped first.
 #[derive(Debug, Default)]
 pub(super) struct Count {
     /// `None` once the call is counted.
     counts: Option<Arc<Counts>>,
-    /// `None` once its latency is recorded.
+    /// When the call arrived; `None` once its latency is recorded.
     arrived: Option<Instant>,
-    /// Its count among all calls, if that waits for the trailers too.
+    /// The call's entry in the counters of all calls, if those also wait for the final status.
     pub(super) call: CallCount,
     has_data: bool,
-    /// A call without one may be a quiet watch, whose lifetime is no latency.
+    /// Whether to record a latency even if the call ends without response headers. A call without a
+    /// deadline may be a quiet watch, whose lifetime is not a latency.
     pub(super) has_deadline: bool,
 }
 
@@ -63,6 +65,7 @@ impl Count {
         }
     }
 
+    /// Counts the call under `code`, unless it is already counted.
     pub(super) fn on(&mut self, code: usize) {
         if self.has_deadline {
             self.record_latency();
@@ -73,15 +76,16 @@ impl Count {
         }
     }
 
-    /// The head of the reply has come, or the call has ended without one.
+    /// Records the time since the call arrived, unless that is already recorded or the call is
+    /// already counted.
     pub(super) fn record_latency(&mut self) {
         if let (Some(counts), Some(arrived)) = (&self.counts, self.arrived.take()) {
             counts.seconds.observe((now() - arrived).as_secs_f64());
         }
     }
 
-    /// The answer is in HTTP's own terms. It is counted by its gRPC status if `headers` have
-    /// one, and otherwise by the one that clients make of `status`.
+    /// Counts a response whose HTTP `status` is not 200. Uses the gRPC status in `headers` if there
+    /// is one, and otherwise the code to which gRPC clients map `status`.
     pub(super) fn on_http(&mut self, status: StatusCode, headers: &HeaderMap) {
         match headers.contains_key(Status::GRPC_STATUS) {
             true => self.on_status(headers),
@@ -89,15 +93,15 @@ impl Count {
         }
     }
 
-    /// Counts the call by the status in `headers`, without reading its message.
+    /// Counts the call by the `grpc-status` in `headers`, without parsing `grpc-message`.
     pub(super) fn on_status(&mut self, headers: &HeaderMap) {
         let status = crate::http2::field(headers, &Status::GRPC_STATUS);
         let code = status.and_then(|status| status.to_str().ok()?.parse().ok());
         self.on(code.unwrap_or(NO_STATUS));
     }
 
-    /// A part of the reply has come, or its end, for which `part` is `None`. `over` says
-    /// whether the reply ends with this part.
+    /// Handles the next frame of the reply, or its end if `part` is `None`. `over` is whether the
+    /// reply ends with this frame.
     pub(super) fn on_part(&mut self, part: Option<&Result<Frame<Bytes>, Status>>, over: bool) {
         match part {
             Some(Err(status)) => self.on(status.code() as usize),
@@ -113,7 +117,8 @@ impl Count {
 
 impl Drop for Count {
     fn drop(&mut self) {
-        // Cancelling is the usual way to end a stream that has answered.
+        // Cancelling is the usual way to end a stream that has delivered data, so `call` counts
+        // that as `none` instead of as cancelled.
         if self.has_data {
             self.call.end(NO_STATUS);
         }

@@ -1,8 +1,9 @@
-//! Moves a client's health Watch to a new connection when its own takes no more calls.
+//! Moves a forwarded health Watch to a new upstream connection when its current one stops taking
+//! calls. The client's own stream stays open.
 //!
-//! A direct client drops its Watch at a GOAWAY, and watches the replica that it reaches next (gRFC A17).
-//! Through ferry it sees no GOAWAY. Ending its stream would not do: it would count ferry as unhealthy, and
-//! fail calls even after a routine GOAWAY.
+//! A direct client drops its Watch on GOAWAY, and watches the next replica that it reaches (gRFC
+//! A17). Behind ferry, the client never sees the upstream's GOAWAY. Ending its stream instead would
+//! make it consider ferry unhealthy, and fail calls even after a routine GOAWAY.
 
 use std::{
     fmt,
@@ -29,24 +30,26 @@ use crate::{
 
 const PATH: &str = "/grpc.health.v1.Health/Watch";
 const ENCODING: &str = "grpc-encoding";
-/// A request is only the name of a service. A Watch with a larger one is not moved.
+/// The largest request that is kept for resending. A request holds only a service's name. A Watch
+/// with a larger request is not moved.
 const MAX_REQUEST_BYTES: usize = 4 << 10;
-/// The least time between two moves. A server may send GOAWAY with the first call of each connection.
+/// The minimum time between two moves, since a server may send GOAWAY on the first call of each
+/// connection.
 const MOVE_EVERY: Duration = Duration::from_millis(500);
 
 type Reopening = BoxFuture<'static, Result<ReplyBody, Status>>;
 
-/// A copy of a Watch's request.
+/// A copy of a Watch's request, from which the Watch can be reopened.
 pub(super) struct WatchRequest {
     head: Request<()>,
-    /// `None` once it is too large.
+    /// The body so far; `None` once it exceeds [`MAX_REQUEST_BYTES`].
     body: Mutex<Option<Vec<u8>>>,
     deadline: Option<Instant>,
     from: Arc<Connected>,
 }
 
 impl WatchRequest {
-    /// `None` for any other method.
+    /// Copies the head of `request`. Returns `None` unless it is a call of Watch.
     pub(super) fn of<B>(
         request: &Request<B>,
         deadline: Option<Instant>,
@@ -75,7 +78,7 @@ impl WatchRequest {
         }
     }
 
-    /// Follows the Watch that `client` has got this `response` to.
+    /// Starts to track the Watch, now that `client` has received its `response`.
     pub(super) fn follow(
         self: Arc<Self>,
         client: &RemoteClient,
@@ -93,7 +96,8 @@ impl WatchRequest {
                 if let Some(status) = status_in(response.headers()) {
                     return Err(status);
                 }
-                // The client has the first reply's headers, and can get no others.
+                // The client already has the first response's headers, so the new ones must be
+                // compatible.
                 if response.status() != StatusCode::OK
                     || response.headers().get(ENCODING) != encoding.as_ref()
                 {
@@ -115,24 +119,26 @@ impl WatchRequest {
     }
 }
 
-/// A Watch whose reply has begun.
+/// A Watch whose response has begun.
 pub(super) struct Watch {
     reopen: Box<dyn Fn() -> Option<Reopening> + Send + Sync>,
     state: State,
     from: Arc<Connected>,
-    /// The latest data that the client got, if it was whole messages, and whether the stream has moved since.
+    /// The latest data sent to the client, or empty if that data ended within a message.
     last: Vec<u8>,
+    /// Whether the Watch has moved since the client last got data.
     has_moved: bool,
 }
 
 enum State {
-    /// Ready when the stream is to move.
+    /// The Watch is open. The future resolves when it should move.
     Open(BoxFuture<'static, ()>),
     Moving {
         reopening: Reopening,
+        /// Whether the old stream has ended.
         has_ended: bool,
     },
-    /// It cannot be opened again.
+    /// The Watch cannot be reopened, and stays on its connection.
     Fixed,
 }
 
@@ -149,7 +155,8 @@ impl State {
 }
 
 impl Watch {
-    /// The next frame of `body`, which this may replace. The client must have no part of a message.
+    /// Polls the next frame of `body`, and replaces `body` if the Watch moves. Must be called only
+    /// between messages.
     pub(super) fn poll_frame(
         &mut self,
         body: &mut ReplyBody,
@@ -164,7 +171,8 @@ impl Watch {
                     has_ended,
                 } => {
                     let reopened = ready!(reopening.poll_unpin(cx));
-                    // The first request's token may have expired. Only the client has a new one.
+                    // The original request's token may have expired, and only the client has a new
+                    // one. So keep the old stream, and make the client reconnect.
                     let is_refused = |status: &Status| {
                         matches!(
                             status.code(),
@@ -185,7 +193,8 @@ impl Watch {
             let polled = Pin::new(&mut *body).poll_frame(cx);
             let may_move = match &polled {
                 Poll::Ready(Some(Ok(frame))) if let Some(data) = frame.data_ref() => {
-                    // A Watch reports changes, and each new one begins with the present status.
+                    // A new Watch starts with the current status. Drop that if the client already
+                    // has it, since a Watch reports only changes.
                     let mut data = data.clone();
                     if std::mem::take(&mut self.has_moved) && data.starts_with(&self.last) {
                         data.advance(self.last.len());
@@ -201,7 +210,8 @@ impl Watch {
                     }
                     return Poll::Ready(Some(Ok(Frame::data(data))));
                 }
-                // The server may end its streams together with the GOAWAY.
+                // The server may end its streams together with its GOAWAY, so move in that case
+                // too.
                 Poll::Ready(_) => body.connection().is_going_away(),
                 Poll::Pending => true,
             };

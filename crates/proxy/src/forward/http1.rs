@@ -1,4 +1,4 @@
-//! Forwards an HTTP/1 request, with its body and that of the response streamed.
+//! Forwards HTTP/1 requests to a remote upstream, and streams the bodies in both directions.
 
 use ferry_layers::wire::frame::status_of_http;
 use http::{Method, Request, Response, StatusCode};
@@ -9,7 +9,8 @@ use super::{Forward, Forwarder, counts::Count};
 use crate::memory::Charge;
 
 impl Forwarder {
-    /// Passes `request` on. It is counted by the gRPC code that its HTTP status stands for.
+    /// Forwards `request`, and counts it under the gRPC code to which its HTTP status maps. The
+    /// memory charge `buffers` is held until the response's body is dropped.
     pub(crate) async fn forward_http1(
         self,
         request: Request<Body>,

@@ -1,16 +1,17 @@
-//! During a drain, ends replies that have no end of their own: events that a client listens
-//! to, or a bidirectional stream that it keeps open.
+//! Decides when a drain ends a forwarded stream that would never end on its own, such as a
+//! subscription to events or an idle bidirectional stream.
 //!
-//! While such a reply is open, its process cannot exit, and if the next process starts only
-//! then, nobody is served meanwhile. All that tells such a reply from a long one is that it
-//! falls silent. So a reply may go on for as long as it says something now and then. Once it
-//! has been silent for too long, its client is told to ask again, which leads it to the
-//! process that serves next.
+//! An open stream keeps the process from exiting. If the next process starts only afterwards,
+//! nobody is served meanwhile. Silence is the only thing that distinguishes an endless stream from
+//! a long reply, so a stream may continue as long as it sends data now and then. After
+//! [`IDLE_TIMEOUT`] of silence, the client gets UNAVAILABLE, and its retry reaches the next
+//! process.
 //!
-//! The upstream may still be at work on an answer if fewer messages have come back than the
-//! client has sent, or none since its last one. Then it is waited for.
+//! A stream is not ended while the upstream may still be working on an answer: while the reply has
+//! fewer messages than the client has sent, or no data since the client's last message.
 //!
-//! On an inherited socket, a stream ends soon after the drain begins, silent or not.
+//! On an inherited socket, any other stream ends soon after the drain begins, even if it is not
+//! silent.
 
 use std::{
     fmt,
@@ -33,18 +34,18 @@ use tokio::time::{Sleep, sleep};
 use super::health_watch::WatchRequest;
 use crate::clients::{ClientConnection, HANDOVER_GRACE};
 
-/// How long a reply may be silent once intake has ended.
+/// How long a reply may be silent during a drain.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Counts the messages that begin in a body, as its bytes go by.
+/// Counts the gRPC messages that have begun in a body, without buffering the body.
 #[derive(Debug, Default)]
 pub(super) struct MessageCounter {
     count: u32,
-    /// How many bytes of a message's header have come.
+    /// The number of bytes of the current message's header that have arrived.
     header: u8,
-    /// The length that the header gives, as far as it has come.
+    /// The length from the header, as far as it has arrived.
     length: u32,
-    /// How many bytes of the message itself are still to come.
+    /// The number of bytes of the current message's payload that have yet to arrive.
     rest: u32,
 }
 
@@ -53,20 +54,21 @@ impl MessageCounter {
         self.count
     }
 
-    /// Whether a message has begun, and not ended.
+    /// Returns whether a message has begun but not ended.
     pub(super) const fn is_within_message(&self) -> bool {
         self.header > 0 || self.rest > 0
     }
 
+    /// Advances over the next `bytes` of the body.
     pub(super) fn pass(&mut self, mut bytes: &[u8]) {
         while let [byte, behind @ ..] = bytes {
             if self.rest > 0 {
                 let part = bytes.len().min(self.rest as usize);
-                self.rest -= part as u32; // no more than is left
+                self.rest -= part as u32; // `part` is at most `rest`
                 bytes = &bytes[part..];
                 continue;
             }
-            // Nearly every header comes whole.
+            // The fast path: nearly every header arrives in one piece.
             if self.header == 0
                 && let Some(([_flag, length @ ..], message)) = bytes.split_first_chunk::<HEADER>()
             {
@@ -77,7 +79,8 @@ impl MessageCounter {
             }
             self.count = self.count.saturating_add((self.header == 0).into());
             self.header += 1;
-            // The flag comes first, so its bits are shifted out again.
+            // The header's first byte is the compression flag. The four length bytes shift it out
+            // again.
             self.length = (self.length << 8) | u32::from(*byte);
             if usize::from(self.header) == HEADER {
                 (self.header, self.rest) = (0, self.length);
@@ -87,8 +90,8 @@ impl MessageCounter {
     }
 }
 
-/// How many messages the client has sent, and how many it had sent when the reply last said
-/// something.
+/// Tracks whether the client's messages have been answered. `sent` is their number so far, and
+/// `answered` is their number when the reply last had data.
 #[derive(Debug, Default)]
 pub(super) struct Unanswered {
     sent: Arc<AtomicU32>,
@@ -96,7 +99,8 @@ pub(super) struct Unanswered {
 }
 
 impl Unanswered {
-    /// Counts the messages of a request as its `body` goes by, and copies it for a health `watch`.
+    /// Wraps a request's `body` so that its messages are counted, and copied to a health `watch` if
+    /// there is one.
     pub(super) fn count<B>(
         &self,
         body: B,
@@ -117,41 +121,42 @@ impl Unanswered {
         })
     }
 
-    /// The reply says something.
+    /// Records that the reply has delivered data.
     pub(super) fn on_reply(&mut self) {
         self.answered = self.sent.load(Ordering::Relaxed);
     }
 
-    /// Whether the upstream may be at work on a message that comes after this `reply`. The
-    /// call itself asks for something too.
+    /// Returns whether the upstream may still be working on an answer, given the messages of the
+    /// `reply` so far. Even a call without request messages expects one answer.
     pub(super) fn is_pending(&self, reply: &MessageCounter) -> bool {
         let sent = self.sent.load(Ordering::Relaxed);
         reply.count < sent.max(1) || self.answered < sent
     }
 }
 
-/// Watches one reply for silence.
+/// The state of one reply's idle timeout.
 pub(super) enum IdleStream {
-    /// It has not been silent yet, like most replies, which come at once.
+    /// The reply has not had to wait yet. Most replies arrive at once, and stay in this state.
     Active(Arc<ClientConnection>),
-    /// It may be silent until the drain begins.
-    /// The flag says whether the socket is inherited.
+    /// The reply may be silent until the future reports a drain. The flag says whether the socket
+    /// is inherited.
     UntilDrain(BoxFuture<'static, ()>, bool),
-    /// It has this much time, counted from the end of a message: a unary reply's status comes sooner.
+    /// A drain on an inherited socket has begun. The timer starts between two messages, and data
+    /// does not reset it. It leaves a unary reply enough time for its status.
     HandingOver(Option<Pin<Box<Sleep>>>),
-    /// It may be silent for this much longer; `None` if it is not silent.
+    /// A drain has begun. The timer runs while the reply is silent, and data resets it to `None`.
     Timed(Option<Pin<Box<Sleep>>>),
 }
 
 impl IdleStream {
-    /// The reply says something.
+    /// Records that the reply has delivered data.
     pub(super) fn on_data(&mut self) {
         if let Self::Timed(rest) = self {
             *rest = None;
         }
     }
 
-    /// The reply says nothing. Ready once that has lasted too long.
+    /// Resolves when the stream should be ended for a drain. Poll it while the reply has no data.
     pub(super) fn poll_timeout(
         &mut self,
         cx: &mut Context<'_>,
@@ -221,7 +226,7 @@ mod tests {
             unanswered.on_reply();
             assert_eq!(unanswered.is_pending(&reply), is_pending);
         }
-        // Many answers to one message are no answer to the next.
+        // Many answers to one message do not answer the next message.
         (0..10).for_each(|_| reply.pass(&framed(b"more")));
         unanswered.on_reply();
         unanswered.sent.store(3, Ordering::Relaxed);

@@ -1,7 +1,8 @@
-//! Calls to the services of this process.
+//! Forwards calls to services within this process, such as the embedded store and ferry's own
+//! health service.
 //!
-//! No upstream gathers the messages of these calls, or holds back their answers. So both are
-//! bounded here, for each client.
+//! No remote upstream buffers these calls' requests, or holds back their answers by flow control.
+//! So this file bounds both, for each client.
 
 use std::{
     error::Error,
@@ -26,10 +27,10 @@ use crate::{
     telemetry::CallCount,
 };
 
-/// Lets a service of this process answer.
+/// Calls a service within this process.
 ///
-/// A compressed message may stand for a thousand times its bytes, and is decoded in one go. So
-/// such a call gets a task of its own, and the other tasks of the thread do not wait for it.
+/// A compressed message may expand a thousandfold, and is decompressed without yielding. Such a
+/// call therefore gets a task of its own, so that the thread's other tasks do not wait for it.
 pub(super) async fn call_local(routes: Routes, request: Request<Body>) -> Response<Body> {
     let path = request.uri().path().to_owned();
     let is_compressed = Encoding::of(request.headers()) != Encoding::Other;
@@ -37,7 +38,7 @@ pub(super) async fn call_local(routes: Routes, request: Request<Body>) -> Respon
     let Ok(response) = match is_compressed {
         false => answer.await,
         true => {
-            // The task is dropped with its caller.
+            // A `JoinSet` aborts the task if the caller leaves.
             let mut task = JoinSet::new();
             task.spawn(DECODERS.run_future(answer));
             match task.join_next().await {
@@ -49,8 +50,8 @@ pub(super) async fn call_local(routes: Routes, request: Request<Body>) -> Respon
     name_unknown_method(&path, response)
 }
 
-/// Names the method that this process does not serve. The services themselves only say that
-/// there is none.
+/// Adds the method's name and advice to an UNIMPLEMENTED response without a message, which is all
+/// that the services return for an unknown method.
 fn name_unknown_method(path: &str, response: Response<Body>) -> Response<Body> {
     let status = Status::from_header_map(response.headers());
     let unknown =
@@ -69,16 +70,17 @@ fn name_unknown_method(path: &str, response: Response<Body>) -> Response<Body> {
     Status::unimplemented(why).into_http()
 }
 
-/// The body of a request on its way to such a service. The service keeps what has come of its
-/// one message until the rest arrives, so that part is counted and the wait is timed.
+/// The body of a request to a local service. The service buffers its one message until that is
+/// complete, so this wrapper counts the buffered bytes and limits the wait.
 pub(super) struct LocalRequest<B> {
     body: B,
     from: Arc<ClientConnection>,
-    /// Bytes of the call's headers.
+    /// The size of the call's headers in bytes.
     head: usize,
     deadline: Option<Instant>,
     came: usize,
-    /// Boxed, since nearly all messages are small and come whole.
+    /// Set once the body has had to wait. Boxed, since nearly all messages are small and arrive at
+    /// once.
     incomplete: Option<Box<IncompleteMessage>>,
 }
 
@@ -134,18 +136,18 @@ where
     }
 }
 
-/// The body of a reply that is made in this process.
+/// The body of a reply that this process produces.
 #[derive(Debug)]
 pub struct LocalReply {
     body: Body,
     count: Count,
-    /// The client that it goes to, if a service made it. What ferry says itself is short, and
-    /// not counted.
+    /// The client to which unread data is charged, if a service produced the reply. `None` for
+    /// ferry's own replies, which are short.
     to: Option<Arc<ClientConnection>>,
 }
 
 impl From<Body> for LocalReply {
-    /// For a body that belongs to no call, or to one that is counted already.
+    /// Wraps a body that belongs to no call, or to a call that is already counted.
     fn from(body: Body) -> Self {
         Self {
             body,
@@ -164,13 +166,13 @@ impl LocalReply {
         }
     }
 
-    /// Ends `call` with the status that this body ends with.
+    /// Makes `call` end with this body's final status.
     pub(crate) fn count_at_end(&mut self, call: CallCount) {
         self.count.call = call;
     }
 
-    /// Passes on a part of the body. If its client leaves too much unread, the reply ends
-    /// here.
+    /// Charges a data frame to the client, and returns the frame. If the client has too much unread
+    /// data, ends the reply with error trailers instead.
     fn part(&mut self, part: Frame<Bytes>) -> Result<Frame<Bytes>, Status> {
         let (bytes, to) = match (part.into_data(), &self.to) {
             (Ok(bytes), Some(to)) => (bytes, to),
@@ -248,7 +250,7 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
     async fn while_a_compressed_call_is_decoded_the_other_tasks_of_its_thread_go_on() {
-        // Stands for a service whose message takes as long to decode.
+        // Simulates a service whose message takes long to decompress.
         let service = tower::service_fn(async |_: Request<axum::body::Body>| {
             let (other, heard) = mpsc::channel();
             tokio::spawn(async move { other.send(()) });

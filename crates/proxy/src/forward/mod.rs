@@ -1,12 +1,12 @@
-//! Forwards every call that does not batch, byte for byte and with the trailers of its reply.
+//! Forwards the calls that are not batched, byte for byte and with their replies' trailers.
+//! `route/single.rs` sends each such call through the [`Forwarder`].
 //!
-//! Bodies pass through as streams of frames, in both directions, so neither a message's bytes
-//! nor its flow control is touched. If a caller resets its stream, the upstream's is reset
-//! too, and the other way round.
+//! Bodies are streamed in both directions, so messages are not parsed, and flow control works from
+//! end to end. If a caller resets its stream, the upstream's stream is reset too, and vice versa.
 //!
-//! ferry speaks for the upstream only where the upstream is gone, or where a drain ends a
-//! stream that has fallen silent. It then sends a status, since a stream that merely breaks
-//! tells a caller nothing.
+//! ferry sends a status of its own if the upstream is unreachable or the connection is lost, if
+//! ferry's timeout expires, or if a drain ends an idle stream. A bare reset would not tell the
+//! caller what happened. ferry also replaces errors that name the upstream's leader.
 
 mod broadcast;
 mod counts;
@@ -54,17 +54,16 @@ use crate::{
 /// Where forwarded calls go.
 #[derive(Clone, Debug)]
 pub enum Forward {
-    /// To a remote upstream: to whichever endpoint leads, if the policy says how to tell which
-    /// one does.
+    /// To a remote upstream. With a tracker, calls go to the upstream's leader.
     Remote(RemoteClient, Option<LeaderTracker>),
-    /// To the services of this process. Methods that they do not know are UNIMPLEMENTED.
+    /// To the services of this process. Unknown methods get UNIMPLEMENTED.
     Local(Box<Routes>),
 }
 
 /// The body of a forwarded call's reply.
 #[derive(Debug, Default)]
 pub(crate) enum ForwardedBody {
-    /// The status is in the headers.
+    /// There is no body, because the status is in the headers.
     #[default]
     Nothing,
     Remote(RemoteBody),
@@ -76,20 +75,21 @@ pub(crate) enum ForwardedBody {
 pub struct Forwarder {
     to: Forward,
     counts: Arc<Counts>,
-    /// What a program has set, for a dispatcher that has no routes of a policy.
+    /// The methods that a program has marked as idempotent. Used only by a dispatcher whose routes
+    /// do not come from a policy.
     idempotent: Idempotent,
     broadcast: Option<Broadcast>,
     waits_for_ready: bool,
 }
 
-/// What a caller gets if the connection is lost during its call.
+/// The status that a caller gets if the upstream connection is lost during its call.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum OnLost {
     #[default]
     Unknown,
-    /// Its method is idempotent.
+    /// UNAVAILABLE, because the method is idempotent.
     Unavailable,
-    /// UNAVAILABLE as in a direct call, marked so that no other ferry repeats it.
+    /// UNAVAILABLE as in a direct call, but marked so that no other ferry retries the call.
     AsDirect,
 }
 
@@ -102,7 +102,8 @@ impl OnLost {
         }
     }
 
-    /// The status that a client gets for a call that the upstream failed.
+    /// Returns the status for the caller of a call that failed with `status`. Only the status of a
+    /// lost connection is changed.
     fn status(self, status: Status) -> Status {
         match self {
             Self::Unavailable if is_connection_lost(&status) => {
@@ -114,21 +115,24 @@ impl OnLost {
     }
 }
 
-/// How one call is sent.
+/// The options for forwarding one call.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Sending {
-    /// When its caller gives up. The upstream is told how much time remains.
+    /// The caller's deadline. The upstream gets the remaining time in `grpc-timeout`.
     pub(crate) deadline: Option<Instant>,
-    /// After this time ferry ends it.
+    /// The time after which ferry itself ends the call.
     pub(crate) timeout: Option<Duration>,
+    /// Whether the call writes in several steps, so that an error that names a leader may follow a
+    /// write.
     pub(crate) is_stepwise: bool,
     pub(crate) on_lost: OnLost,
     pub(crate) waits_for_ready: bool,
+    /// Whether ferry retries the call after UNAVAILABLE.
     pub(crate) is_repeated: bool,
 }
 
 impl Forwarder {
-    /// Forwards to `to`, and records calls in `forwarded`.
+    /// Creates a forwarder that sends calls to `to`, and records them in `forwarded`.
     #[must_use]
     pub fn new(to: Forward, forwarded: ForwardedMetrics) -> Self {
         let counts = Arc::new(Counts::new(forwarded));
@@ -141,15 +145,16 @@ impl Forwarder {
         }
     }
 
-    /// Makes calls wait through an outage if `waits`. Returns the upstream to wait for, too.
+    /// Sets whether calls wait through an outage of the upstream. If they do, also returns the
+    /// client of the remote upstream to wait for.
     pub fn waiting_for_ready(mut self, waits: bool) -> (Self, Option<RemoteClient>) {
         self.waits_for_ready = waits;
         let upstream = self.client().filter(|_| waits);
         (self, upstream)
     }
 
-    /// Marks the `idempotent` methods as safe to call twice: if a connection is lost, their
-    /// callers get UNAVAILABLE, on which clients call again.
+    /// Marks the `idempotent` methods as safe to call twice. If a connection is lost, their callers
+    /// get UNAVAILABLE, which clients retry.
     #[must_use]
     pub fn idempotent(mut self, idempotent: &Idempotent) -> Self {
         self.idempotent = idempotent.clone();
@@ -168,7 +173,7 @@ impl Forwarder {
         routes.set_broadcast(self.broadcast.as_ref().map_or(&[], |it| &it.paths));
     }
 
-    /// The forwarder of the methods that go to every endpoint.
+    /// Returns a forwarder for the broadcast methods, which sends each call to every endpoint.
     pub(crate) fn to_all(&self) -> Self {
         let to = self
             .broadcast
@@ -178,13 +183,13 @@ impl Forwarder {
         Self { to, ..self.clone() }
     }
 
-    /// The client of the upstream, if that is remote.
+    /// Returns the upstream's client, if the upstream is remote.
     #[doc(hidden)]
     pub fn client(&self) -> Option<RemoteClient> {
         self.remote().cloned()
     }
 
-    /// Sends what has not been sent yet, and all retries, where `next` sends its calls.
+    /// Redirects the calls that have not been sent yet, and all retries, to the upstream of `next`.
     #[doc(hidden)]
     pub fn hand_over(&self, next: &Self) {
         if let (Forward::Remote(client, tracker), Forward::Remote(to, leader)) =
@@ -204,14 +209,14 @@ impl Forwarder {
         }
     }
 
-    /// Why no call can be passed on now. `None` if one can, or if a lost connection is being
-    /// made again.
+    /// Returns why no call can be forwarded now. Returns `None` if a call can be, or if the client
+    /// is still reconnecting after a lost connection.
     #[must_use]
     pub fn unreachable(&self) -> Option<String> {
         self.remote()?.unreachable()
     }
 
-    /// Whether each endpoint of the upstream can be reached, as far as is known.
+    /// Returns whether each endpoint of the upstream is reachable, as far as is known.
     #[must_use]
     pub fn endpoints_up(&self) -> BTreeMap<String, bool> {
         self.remote()
@@ -219,12 +224,12 @@ impl Forwarder {
             .unwrap_or_default()
     }
 
-    /// When the certificate that the upstream is shown expires, if it is shown one.
+    /// Returns when ferry's client certificate for the upstream expires, if there is one.
     pub fn certificate_expiry(&self) -> Option<CertificateExpiry> {
         self.remote()?.certificate_expiry()
     }
 
-    /// Passes on one call that comes `from` this client, and its answer back as it comes.
+    /// Forwards one call from the client `from`, and returns the response, whose body is streamed.
     pub(crate) async fn forward<B>(
         &self,
         mut request: Box<Request<B>>,
@@ -251,7 +256,8 @@ impl Forwarder {
                 if client.pooling().pins_clients() {
                     request.extensions_mut().insert(Arc::clone(&from.connected));
                 }
-                // A Watch that moves does not wait through an outage: its client must hear of that.
+                // Copy a Watch's request before `WaitsForReady` is added. A Watch that moves must
+                // not wait through an outage, since its client needs to learn of the outage.
                 let watch = WatchRequest::of(&request, deadline, &from.connected);
                 let mut request = request.map(|body| unanswered.count(body, watch.clone()));
                 if sending.waits_for_ready {
@@ -261,7 +267,8 @@ impl Forwarder {
                     request.extensions_mut().insert(Repeatable);
                 }
                 let mut timeout = sending.timeout.map(|time| Box::pin(sleep(time)));
-                // Each arm pins its own future: they are large, and to unite them would copy them.
+                // Each arm pins its own future. The futures are large, and combining them into one
+                // type would copy them.
                 let answer = match &leader_call {
                     Some(call) => {
                         unless_expired(Box::pin(call.forward(request, deadline)), &mut timeout)
@@ -313,7 +320,7 @@ fn unless_expired<T>(
     })
 }
 
-/// Ready when `timeout` is over, with the status that a batch would end with.
+/// Resolves when `timeout` expires, to the status that a batch would get.
 fn expiry(timeout: &mut Timeout, cx: &mut Context<'_>) -> Poll<Status> {
     let over = timeout
         .as_mut()
@@ -326,7 +333,7 @@ fn expiry(timeout: &mut Timeout, cx: &mut Context<'_>) -> Poll<Status> {
     })
 }
 
-/// Passes a reply on, which is counted once its status has come.
+/// Wraps the upstream's `response` for the caller. The call is counted once its status is known.
 fn remote_reply(
     mut response: Response<ReplyBody>,
     leader_call: Option<LeaderCall>,
@@ -359,17 +366,17 @@ fn remote_reply(
     })
 }
 
-/// The body of a remote upstream's reply, passed on as it comes.
+/// The body of a remote upstream's reply, streamed to the caller.
 #[derive(Debug)]
 pub struct RemoteBody(Box<Relay>);
 
 impl RemoteBody {
-    /// Ends `call` with the status that this body ends with.
+    /// Makes `call` end with this body's final status.
     pub(crate) fn count_at_end(&mut self, call: CallCount) {
         self.0.count.call = call;
     }
 
-    /// Takes in what the upstream sends while nobody reads it.
+    /// Buffers the data that the upstream sends while the client is not reading.
     pub(crate) fn park(&mut self, cx: &mut Context<'_>) {
         self.0.body.park(cx);
     }
@@ -395,7 +402,8 @@ impl HttpBody for RemoteBody {
     }
 }
 
-/// Boxed, because a response is moved many times on its way to the client.
+/// The state of a [`RemoteBody`]. It is boxed, because a response is moved many times on its way to
+/// the client.
 #[derive(Debug)]
 struct Relay {
     body: ReplyBody,
@@ -411,8 +419,9 @@ struct Relay {
 }
 
 impl Relay {
-    /// Passes a reset on as a reset. If the connection to the upstream was lost, the caller's
-    /// own connection is still there, so the caller gets a status that says what is known.
+    /// Ends the reply with `status`. A reset from the upstream is returned as an error, so that the
+    /// caller's stream is reset too. Any other failure, such as a lost upstream connection, becomes
+    /// trailers that explain it.
     fn broken(&mut self, status: Status) -> Result<Frame<Bytes>, Status> {
         self.ended = true;
         if status
@@ -441,7 +450,7 @@ impl Relay {
                 self.count.on(status.code() as usize);
                 return Poll::Ready(Some(self.broken(status)));
             }
-            // The upstream may be at work on an answer.
+            // Do not end the stream for a drain while the upstream may be working on an answer.
             if self.unanswered.is_pending(&self.messages) {
                 return Poll::Pending;
             }
@@ -477,15 +486,16 @@ impl Relay {
     }
 }
 
-/// The status for a client whose reply is ended by a drain. It is UNAVAILABLE even after much
-/// of the reply: all of that was answered, and any other code ends the watches of etcd's
-/// clients.
+/// Returns the status for a stream that a drain ends. It is UNAVAILABLE even if the reply had
+/// messages: everything that the client sent was answered, and etcd's clients give up a watch on
+/// any other code.
 fn idle_status() -> Status {
     Status::unavailable("ferry is shutting down and has ended this stream: open it again")
 }
 
-/// Keeps a leader's address from callers, who would follow it past ferry; ferry sends the next
-/// call there itself. `spoke` says whether the reply had messages before.
+/// Replaces a `status` that names the upstream's leader, since callers would connect there and
+/// bypass ferry. ferry sends the next call to that leader itself. `spoke` is whether the reply has
+/// had messages.
 fn hide_leader(status: &mut HeaderMap, leader_call: Option<&LeaderCall>, spoke: bool) {
     let Some(leader_call) = leader_call.filter(|_| status.contains_key(Status::GRPC_MESSAGE))
     else {
@@ -494,7 +504,7 @@ fn hide_leader(status: &mut HeaderMap, leader_call: Option<&LeaderCall>, spoke: 
     let came = status_in(status);
     if let Some(hidden) = came.and_then(|came| leader_call.status_for_caller(&came, spoke)) {
         status.remove(Status::GRPC_STATUS_DETAILS);
-        // This never fails, since the text is our own and fits a header.
+        // This cannot fail, since the text is ferry's own and is a valid header value.
         let _ = hidden.add_header(status);
     }
 }
@@ -513,8 +523,8 @@ mod tests {
     use super::*;
     use crate::telemetry::Metrics;
 
-    /// Never answers one path. On the others it says one word, and then either nothing or the
-    /// end.
+    /// A service that never answers `/silent`. On other paths it sends one frame, and then ends the
+    /// reply for `/ends`, or else hangs.
     async fn speak(request: Request<axum::body::Body>) -> Response<Body> {
         let word = stream::iter([Ok::<_, Infallible>(Frame::data(Bytes::from_static(
             b"word",

@@ -1,7 +1,8 @@
-//! What becomes of a header field that gRPC's libraries send and `h2` does not take. PURE.
+//! Repairs the header fields that gRPC libraries send but `h2` does not accept. `filter.rs` applies
+//! this to each header block. PURE.
 //!
-//! `h2` closes the whole connection for an illegal name or value. It resets a stream for an
-//! `:authority` that is no host, a hop-by-hop field, or a wrong `content-length`.
+//! `h2` closes the whole connection for an illegal name or value. It resets the stream for an
+//! `:authority` that is not a valid host, a hop-by-hop field, or a wrong `content-length`.
 
 use std::fmt::Write as _;
 
@@ -11,21 +12,22 @@ use http::{
     uri::{Authority, PathAndQuery, Scheme},
 };
 
-/// Takes the place of a block's illegal fields, and says what was wrong. Whoever finds it in a
-/// message ends that stream.
+/// The field that replaces a block's illegal fields. Its value describes the first error. Code that
+/// finds it in a request or a response must fail that stream.
 pub(crate) const MALFORMED: HeaderName = HeaderName::from_static("ferry-malformed");
 
-/// Begins an escape in an authority. No DNS name has it.
+/// The escape character in an authority. It occurs in no DNS name.
 const ESCAPE: u8 = b'~';
-/// The most bytes of a name that an error repeats.
+/// The most bytes of a field's name that an error quotes.
 const EXCERPT: usize = 64;
 
 #[derive(Debug, PartialEq, Eq)]
 enum Treatment {
     Keep,
-    /// It concerns one hop (RFC 9113, 8.2.2), or says nothing.
+    /// The field is hop-by-hop (RFC 9113, 8.2.2), or is an empty `:authority`.
     Drop,
-    /// gRPC frames its own messages, and its libraries ignore the field.
+    /// The field is `content-length`, which is dropped from gRPC calls. gRPC frames its own
+    /// messages, and its libraries ignore the field.
     DropFromGrpc,
     Escape,
     IllegalName,
@@ -57,7 +59,7 @@ fn treatment(name: &[u8], value: &[u8]) -> Treatment {
         _ if name.is_empty() || name.len() > u16::MAX.into() || !name.iter().all(is_token) => {
             return Treatment::IllegalName;
         }
-        // Without an early exit, the compiler checks many bytes at once.
+        // A fold has no early exit, so the compiler can vectorize it.
         _ => !value.iter().fold(false, |is_illegal, byte| {
             is_illegal | (byte.is_ascii_control() & (*byte != b'\t'))
         }),
@@ -69,18 +71,20 @@ fn treatment(name: &[u8], value: &[u8]) -> Treatment {
     }
 }
 
-/// Whether `byte` may stand in a name (RFC 9110, 5.6.2), in lower case.
+/// Returns whether `byte` is allowed in a lower-case field name (RFC 9110, 5.6.2).
 fn is_token(byte: &u8) -> bool {
     matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_' | b'.') || b"!#$%&'*+^`|~".contains(byte)
 }
 
-/// Userinfo is odd too: HTTP/2 forbids it, and Envoy closes the connection for it.
+/// Returns whether `value` must be escaped to serve as an authority. That includes a value with
+/// userinfo, which HTTP/2 forbids, and for which Envoy closes the connection.
 fn is_odd_authority(value: &[u8]) -> bool {
     value.contains(&ESCAPE) || value.contains(&b'@') || Authority::try_from(value).is_err()
 }
 
-/// `value` as an authority. If it is none, each byte that a host name lacks is written as `~` and
-/// two hexadecimal digits, so different values stay different.
+/// Converts `value` to an authority. If it needs escaping, each byte that a host name cannot have
+/// becomes `~` and two hexadecimal digits, so different values stay different. For example,
+/// `/tmp/s` becomes `~2Ftmp~2Fs`.
 pub(crate) fn escaped_authority(value: &[u8]) -> Option<Authority> {
     match is_odd_authority(value) {
         true => Authority::try_from(escaped(value)).ok(),
@@ -99,17 +103,19 @@ fn escaped(value: &[u8]) -> String {
     text
 }
 
-/// What a block needs before it can go to `h2`.
+/// The repair that a header block needs before `h2` can read it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Need {
     Nothing,
-    /// Some fields are replaced, and the tables stay equal.
+    /// Some fields must be replaced or dropped, but `h2`'s dynamic table still matches the peer's.
     Splice,
-    /// A field that enters the peer's table must not enter `h2`'s.
+    /// A field that changes the peer's dynamic table must be replaced or dropped. The tables then
+    /// differ, so this block and all later ones must be re-encoded.
     Encode,
 }
 
-/// What the decoder's last block needs, given that `h2`'s table has matched the peer's so far.
+/// Returns the repair that the decoder's last block needs, given that `h2`'s table has matched the
+/// peer's so far.
 pub(super) fn need(block: &Decoder) -> Need {
     let odd = block
         .new_fields()
@@ -121,9 +127,11 @@ pub(super) fn need(block: &Decoder) -> Need {
     needs.max().unwrap_or(Need::Nothing)
 }
 
-/// Encodes the decoder's last block for `h2`. With its `coded` bytes, plain fields keep their code.
-/// Returns what is wrong with it, if it is malformed. That never repeats a value, which may be a
-/// credential.
+/// Appends a repaired encoding of the decoder's last block to `to`. If the block's original bytes
+/// are given as `coded`, unchanged fields are copied from there.
+///
+/// Returns a description of the first illegal field, if there is one. The description never quotes
+/// a value, which may be a credential.
 pub(super) fn repair(block: &Decoder, coded: Option<&[u8]>, to: &mut Vec<u8>) -> Option<String> {
     let is_grpc = block
         .fields()
@@ -158,8 +166,8 @@ pub(super) fn repair(block: &Decoder, coded: Option<&[u8]>, to: &mut Vec<u8>) ->
     fault
 }
 
-/// The first value of the field `name`. A head has so few fields that comparing their names costs
-/// less than a look-up, which hashes the name.
+/// Returns the first value of the field `name`. A header block has so few fields that a linear
+/// search is cheaper than a lookup, which hashes the name.
 #[inline]
 pub(crate) fn field<'a>(
     headers: &'a http::HeaderMap,

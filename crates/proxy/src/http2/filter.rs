@@ -1,8 +1,10 @@
-//! Stands between a socket and `h2`, and reads the frames that arrive.
+//! [`FrameFilter`], which sits between a socket and `h2`, counts the incoming frames, and repairs
+//! their header blocks. Connections to both clients and upstreams use it.
 //!
-//! A header block is held back until it is whole, and decoded. A plain one passes unchanged, and an
-//! odd field is replaced. If the peer has put that field into its table, `h2`'s table no longer
-//! matches, so all further blocks are encoded anew, without a table.
+//! Each header block is buffered until it is complete, and then decoded. Most blocks pass
+//! unchanged. A field that `h2` would reject is replaced or dropped (`fields.rs`). If the peer has
+//! added that field to its HPACK dynamic table, `h2`'s table no longer matches the peer's. All
+//! further blocks are then re-encoded without the table.
 
 use std::{
     borrow::Cow,
@@ -27,31 +29,33 @@ use super::{
 
 /// The largest payload that a peer may send. It is HTTP/2's default, which ferry keeps.
 const MAX_FRAME: usize = 16 << 10;
-/// `h2` closes a connection for a block of so many times its bound.
+/// `h2` closes the connection if a header block exceeds this multiple of its bound.
 const TOLERATED: usize = 4;
-/// After so many DATA frames without a pause, their readers get a turn to compact them.
+/// After this number of DATA frames without a pause, the filter yields, so that the streams'
+/// readers can compact the frames (`inbox.rs`).
 const FRAMES_A_TURN: u32 = 4_096;
-/// The most bytes that are kept of a block in case it is repeated.
+/// The most bytes that are cached for a header block, including its repaired form.
 const REPEATED_BYTES: usize = 1 << 10;
 /// The most bytes of a GOAWAY's debug data that are kept.
 const DEBUG_BYTES: usize = 200;
 
-/// What has arrived on a connection.
+/// Statistics and events of a connection's incoming frames, for the task that drives it.
 #[derive(Debug, Default)]
 pub(crate) struct Received {
-    /// All bytes, and those in DATA frames.
+    /// The number of bytes received. `data_bytes` counts only the payloads of DATA frames.
     pub(crate) bytes: u64,
     pub(crate) data_bytes: u64,
-    /// HEADERS and DATA frames.
+    /// The number of header blocks and DATA frames.
     pub(crate) messages: u64,
     pub(crate) has_settings: bool,
     pub(crate) settings_acks: u64,
     pub(crate) go_away: Option<GoAway>,
-    /// The streams whose headers were malformed or too large, and why. The owner takes them.
+    /// The streams whose headers were malformed or too large, each with the reason. The
+    /// connection's task drains this list.
     pub(crate) faults: Vec<(u32, String)>,
 }
 
-/// Why the peer closes the connection.
+/// The error code and the debug data of the peer's GOAWAY.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct GoAway {
     pub(crate) reason: Reason,
@@ -68,21 +72,22 @@ impl fmt::Display for GoAway {
     }
 }
 
-/// The frames of one direction of a connection.
+/// The parser of a connection's incoming frames.
 #[derive(Debug)]
 struct Frames {
     decoder: Decoder,
     max_header_bytes: usize,
-    /// Bytes that pass before the next frame begins.
+    /// The number of bytes to pass through before the next frame begins.
     skip: usize,
     state: State,
-    /// DATA frames since the last pause.
+    /// The number of DATA frames since the last pause.
     turn: u32,
-    /// The last sound block that did not end its stream, and the last one that did.
+    /// The latest cacheable block without END_STREAM, and the latest with it.
     last: [Option<Known>; 2],
 }
 
-/// A block that need not be decoded again while the table is unchanged. Most calls repeat one.
+/// A cached header block, which need not be decoded again while the dynamic table is unchanged.
+/// Most calls repeat an earlier block.
 #[derive(Debug)]
 struct Known {
     changes: u64,
@@ -94,15 +99,17 @@ struct Known {
 enum State {
     Passing,
     Encoding,
-    /// A block could not be decoded. `h2` gets it as it came, and closes the connection.
+    /// A block could not be decoded. `h2` gets it unchanged, and closes the connection.
     GivenUp,
 }
 
-/// What becomes of the first of some bytes.
+/// What to do with the bytes at the start of the input.
 enum Step {
+    /// Pass this number of bytes unchanged.
     Pass(usize),
+    /// Replace this number of bytes with the given ones.
     Replace(usize, Vec<u8>),
-    /// Not before more has come.
+    /// Wait for more input.
     Wait,
 }
 
@@ -150,7 +157,7 @@ impl Frames {
         Ok(Step::Pass(0))
     }
 
-    /// Deals with the header block that `bytes` begin with.
+    /// Decodes the header block at the start of `bytes`, and decides whether to pass or replace it.
     fn block(&mut self, bytes: &[u8], received: &mut Received) -> Result<Step, Undecodable> {
         let most = TOLERATED * self.max_header_bytes;
         let Some((first, block, length)) = whole_block(bytes, most)? else {
@@ -204,7 +211,8 @@ impl Frames {
         Ok(step)
     }
 
-    /// Returns how many of `bytes` pass as they are, and what follows them, if not their end.
+    /// Returns how many of `bytes` pass unchanged, and the step that follows them. That step is
+    /// `Wait` if all bytes pass.
     fn scan(&mut self, bytes: &[u8], received: &mut Received) -> io::Result<(usize, Step)> {
         let mut passed = 0;
         while passed < bytes.len() {
@@ -217,10 +225,12 @@ impl Frames {
     }
 }
 
-/// A header block: its first frame, its HPACK bytes, and how many bytes its frames take.
+/// A header block: the header of its first frame, its HPACK bytes, and the total length of its
+/// frames.
 type Block<'a> = (FrameHeader, Cow<'a, [u8]>, usize);
 
-/// The header block that `bytes` begin with, if it has all come and has at most `most` bytes.
+/// Returns the header block at the start of `bytes`, or `None` if it is incomplete. Fails if its
+/// frames are invalid or too many, or if the block continues beyond `most` bytes.
 fn whole_block(bytes: &[u8], most: usize) -> Result<Option<Block<'_>>, Undecodable> {
     let (mut rest, mut first, mut more) = (bytes, None, Vec::new());
     loop {
@@ -253,7 +263,7 @@ fn whole_block(bytes: &[u8], most: usize) -> Result<Option<Block<'_>>, Undecodab
     }
 }
 
-/// The payload of a HEADERS frame without its padding and priority.
+/// Returns the payload of a HEADERS frame without its padding and priority fields.
 fn fragment(header: FrameHeader, mut payload: &[u8]) -> Option<&[u8]> {
     let padding = match header.flags & PADDED {
         0 => 0,
@@ -263,7 +273,8 @@ fn fragment(header: FrameHeader, mut payload: &[u8]) -> Option<&[u8]> {
     payload.get(priority..payload.len().checked_sub(padding)?)
 }
 
-/// The frames of `block`, in place of those that began with `first`.
+/// Splits `block` into HEADERS and CONTINUATION frames, with the stream and the END_STREAM flag of
+/// `first`.
 fn framed(first: FrameHeader, mut block: &[u8]) -> Vec<u8> {
     let mut frames = Vec::with_capacity(FRAME_HEADER + block.len());
     let (mut kind, mut flags) = (HEADERS, first.flags & END_STREAM);
@@ -284,22 +295,23 @@ fn go_away(payload: &[u8]) -> Option<GoAway> {
     })
 }
 
-/// A socket whose arriving frames are filtered.
+/// A socket whose incoming frames are filtered. Writes pass through unchanged.
 #[derive(Debug)]
 pub(crate) struct FrameFilter<IO> {
     io: IO,
     frames: Frames,
     received: Arc<Mutex<Received>>,
-    /// Bytes from the socket, of which the first `used` have been dealt with.
+    /// Bytes read from the socket, of which the first `used` have been processed.
     held: Vec<u8>,
     used: usize,
-    /// Bytes for `h2`, of which it has taken the first `taken`.
+    /// Output for `h2`, which has read the first `taken` bytes.
     ready: Vec<u8>,
     taken: usize,
 }
 
 impl<IO> FrameFilter<IO> {
-    /// Filters what a server sends. `max_header_bytes` is `h2`'s bound on a header block.
+    /// Creates a filter for the frames that a server sends. `max_header_bytes` is `h2`'s bound on a
+    /// header block.
     pub(crate) fn of_server(io: IO, max_header_bytes: u32) -> Self {
         Self {
             io,
@@ -319,7 +331,7 @@ impl<IO> FrameFilter<IO> {
         }
     }
 
-    /// Filters what a client sends, from its preface on.
+    /// Creates a filter for the frames that a client sends, starting with its connection preface.
     pub(crate) fn of_client(io: IO, max_header_bytes: u32) -> Self {
         let mut filter = Self::of_server(io, max_header_bytes);
         filter.frames.skip = PREFACE as usize;
@@ -330,8 +342,8 @@ impl<IO> FrameFilter<IO> {
         Arc::clone(&self.received)
     }
 
-    /// Moves held bytes to `ready`, but not many more than a frame has: a repaired block may be
-    /// far longer than it came.
+    /// Processes bytes from `held` into `ready`. Stops once `ready` has about a frame's worth,
+    /// since a repaired block may be far longer than the original.
     fn work_off(&mut self) -> io::Result<()> {
         let mut received = lock(&self.received);
         while self.used < self.held.len() && self.ready.len() < MAX_FRAME {
@@ -351,7 +363,8 @@ impl<IO> FrameFilter<IO> {
         Ok(())
     }
 
-    /// Takes the bytes that were read into `buffer` from `start` on. Those that pass stay there.
+    /// Processes the bytes that were just read into `buffer`, from `start` on. The leading bytes
+    /// that pass unchanged stay there, and the rest is moved out.
     fn arrive(&mut self, buffer: &mut ReadBuf<'_>, start: usize) -> io::Result<()> {
         let bytes = &buffer.filled()[start..];
         let mut received = lock(&self.received);

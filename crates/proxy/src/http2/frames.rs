@@ -1,8 +1,9 @@
-//! The header of an HTTP/2 frame (RFC 9113, 4.1). PURE.
+//! Parses and writes the header of an HTTP/2 frame (RFC 9113, 4.1), for the code that inspects
+//! frames outside `h2`. PURE.
 
-/// Bytes of a frame's header.
+/// The length of a frame's header in bytes.
 pub(crate) const FRAME_HEADER: usize = 9;
-/// Bytes that a client sends before its first frame.
+/// The length of the connection preface, which a client sends before its first frame.
 pub(crate) const PREFACE: u32 = 24;
 
 pub(crate) const DATA: u8 = 0;
@@ -19,10 +20,10 @@ pub(crate) const END_HEADERS: u8 = 4;
 pub(crate) const PADDED: u8 = 8;
 pub(crate) const PRIORITY: u8 = 0x20;
 
-/// What the header of a frame says.
+/// The parsed header of a frame.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct FrameHeader {
-    /// Bytes of payload that follow.
+    /// The length of the payload in bytes.
     pub(crate) length: u32,
     pub(crate) kind: u8,
     pub(crate) flags: u8,
@@ -41,7 +42,7 @@ impl FrameHeader {
     }
 }
 
-/// Appends a frame whose `payload` has less than 16 MiB.
+/// Appends a frame to `to`. `payload` must be shorter than 16 MiB.
 pub(crate) fn put_frame(kind: u8, flags: u8, stream: u32, payload: &[u8], to: &mut Vec<u8>) {
     to.extend_from_slice(&(payload.len() as u32).to_be_bytes()[1..]);
     to.extend_from_slice(&[kind, flags]);

@@ -1,8 +1,10 @@
-//! The part of a body that has arrived and has not been read.
+//! [`Inbox`], a compact buffer for the part of a request or response body that has arrived but has
+//! not been read.
 //!
-//! `h2` keeps each unread DATA frame by itself, at 256 bytes or more, and a window of small
-//! messages would take fifty times its size there. So frames are taken out as they arrive, and the
-//! small ones copied together. The sender's window reopens only when they are read.
+//! `h2` stores each unread DATA frame separately, at a cost of 256 bytes or more. A flow-control
+//! window full of tiny messages would take fifty times its size there. The inbox therefore takes
+//! frames from `h2` as they arrive, and joins the small ones. The sender's window still reopens
+//! only when the data is read.
 
 use std::{
     collections::VecDeque,
@@ -21,12 +23,13 @@ use http_body::Frame;
 
 use crate::memory;
 
-/// A smaller frame is copied. It is a slice that keeps a whole read buffer in memory.
+/// Frames below this size are copied, since a frame is a slice that keeps a whole read buffer in
+/// memory.
 const SMALL: usize = 4 << 10;
-/// About so many bytes are copied together.
+/// The maximum size of a chunk of joined frames.
 const JOINED: usize = 16 << 10;
 
-/// The bytes that wait for slow readers, in all inboxes of one connection.
+/// The number of bytes that wait for slow readers, in all inboxes of one connection.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Unread(Arc<AtomicUsize>);
 
@@ -36,24 +39,25 @@ impl Unread {
     }
 }
 
-/// One stream's body.
+/// The receive buffer of one stream.
 #[derive(Debug)]
 pub(crate) struct Inbox {
     stream: RecvStream,
-    /// The newest frame. Most bodies have no other, and it is never copied.
+    /// The newest frame. Most bodies have only one frame, which is then never copied.
     last: Option<Bytes>,
     backlog: Option<Box<Backlog>>,
     end: End,
 }
 
-/// What came before the newest frame.
+/// The unread data that precedes the newest frame.
 #[derive(Debug, Default)]
 struct Backlog {
     chunks: VecDeque<Bytes>,
-    /// Small frames that came after the chunks.
+    /// The small frames that follow `chunks`, joined.
     joined: BytesMut,
     bytes: usize,
-    /// Where these bytes count, and how many do.
+    /// The connection's counter, and how many of these bytes it includes. Set once the inbox is
+    /// parked.
     counted: Option<(Unread, usize)>,
 }
 
@@ -62,7 +66,7 @@ enum End {
     NotYet,
     Trailers(HeaderMap),
     Broken(h2::Error),
-    /// Nothing follows the data.
+    /// Nothing follows the buffered data.
     Over,
 }
 
@@ -76,7 +80,8 @@ impl Inbox {
         }
     }
 
-    /// Takes all that has arrived, and has `cx` woken for more. Returns whether there was any.
+    /// Takes everything that has arrived on the stream, and registers `cx` to be woken for more.
+    /// Returns whether anything had arrived.
     pub(crate) fn fill(&mut self, cx: &mut Context<'_>) -> bool {
         let mut has_news = false;
         while matches!(self.end, End::NotYet)
@@ -98,7 +103,8 @@ impl Inbox {
         has_news
     }
 
-    /// Like `fill`, for a reader that is not reading now. Its buffered data counts as `unread`.
+    /// Fills the inbox for a reader that is not reading now, and counts the backlog in `unread`.
+    /// Returns whether anything had arrived.
     pub(crate) fn park(&mut self, cx: &mut Context<'_>, unread: &Unread) -> bool {
         let has_news = self.fill(cx);
         if let Some(backlog) = &mut self.backlog {
@@ -108,7 +114,8 @@ impl Inbox {
         has_news
     }
 
-    /// Nothing more will be taken from the stream. Unless it has ended by now, it is broken.
+    /// Fills the inbox for the last time. If the stream has not ended yet, the body ends with a
+    /// CANCEL error.
     pub(crate) fn close(&mut self) {
         self.fill(&mut Context::from_waker(Waker::noop()));
         if matches!(self.end, End::NotYet) {
@@ -116,8 +123,8 @@ impl Inbox {
         }
     }
 
-    /// An empty frame is kept only if it is all that there is: gRPC ends a call without messages
-    /// with one, and servers in Go wait for it.
+    /// Buffers a frame. An empty frame is kept only if there is no other data: a gRPC client ends a
+    /// call without messages with one, and Go servers wait for it.
     fn push(&mut self, bytes: Bytes) {
         if bytes.is_empty() && self.has_data() {
             return;
@@ -131,7 +138,8 @@ impl Inbox {
         self.last.is_some() || self.backlog.as_ref().is_some_and(|it| it.bytes > 0)
     }
 
-    /// Reads the next part of what has been taken. It is pending if the inbox must be filled first.
+    /// Returns the next buffered frame, and releases its flow-control capacity. Returns `Pending`
+    /// if the inbox must be filled first, and registers no waker.
     pub(crate) fn pop(&mut self) -> Poll<Option<Result<Frame<Bytes>, h2::Error>>> {
         let before = self.backlog.as_mut().and_then(|backlog| {
             let is_joined = |last: &mut Bytes| last.len() < SMALL && !backlog.joined.is_empty();
@@ -141,7 +149,7 @@ impl Inbox {
             backlog.pop()
         });
         if let Some(bytes) = before.or_else(|| self.last.take()) {
-            // It fails only for more bytes than have come.
+            // This fails only if more bytes are released than were received.
             let _ = self.stream.flow_control().release_capacity(bytes.len());
             return Poll::Ready(Some(Ok(Frame::data(bytes))));
         }
@@ -155,17 +163,17 @@ impl Inbox {
         })
     }
 
-    /// Whether the end of the stream has been taken, whatever is unread.
+    /// Returns whether the end of the stream has arrived, even if data is still unread.
     pub(crate) const fn is_complete(&self) -> bool {
         !matches!(self.end, End::NotYet)
     }
 
-    /// Whether the whole body is here, as one frame or none.
+    /// Returns whether the whole body has arrived, as at most one frame and without trailers.
     pub(crate) fn is_whole(&self) -> bool {
         matches!(self.end, End::Over) && self.backlog.is_none()
     }
 
-    /// Whether nothing is left to read.
+    /// Returns whether nothing is left to read.
     pub(crate) fn is_end_stream(&self) -> bool {
         matches!(self.end, End::Over) && !self.has_data()
     }
@@ -192,6 +200,7 @@ impl Backlog {
         Some(bytes)
     }
 
+    /// Updates the connection's counter and the memory budget to the backlog's current size.
     fn count(&mut self) {
         if let Some((unread, counted)) = &mut self.counted {
             memory::recharge(*counted, self.bytes);

@@ -1,4 +1,4 @@
-//! A connection with a delay, for tests in virtual time.
+//! An in-memory connection with a network delay, for tests of flow control in virtual time.
 
 use std::time::Duration;
 
@@ -10,7 +10,8 @@ use tokio::{
 
 pub(crate) const ROUND_TRIP: Duration = Duration::from_millis(60);
 
-/// Two sockets, between which bytes take half a [`ROUND_TRIP`] however many they are.
+/// Returns a connected pair of sockets with unlimited bandwidth, and a delay of half a
+/// [`ROUND_TRIP`] in each direction.
 pub(crate) fn long_path() -> (DuplexStream, DuplexStream) {
     let ((near, a), (far, b)) = (duplex(1 << 20), duplex(1 << 20));
     let ((from_a, to_a), (from_b, to_b)) = (split(a), split(b));

@@ -1,9 +1,9 @@
-//! What ferry adds to the `h2` crate, on connections to clients and to upstreams alike.
+//! ferry's additions to the `h2` crate, for connections to both clients and upstreams.
 //!
-//! - `filter` stands between a socket and `h2`. It counts frames, and has `fields` repair the
-//!   header blocks that `h2` would refuse or close the connection for.
-//! - `inbox` holds the unread part of a body compactly.
-//! - `windows` sizes the receive windows to the path.
+//! - `filter` sits between a socket and `h2`. It counts frames, and uses `fields` to repair the
+//!   header blocks for which `h2` would reset the stream or close the connection.
+//! - `inbox` buffers the unread part of a body compactly.
+//! - `windows` sizes the receive windows to the bandwidth-delay product of the network path.
 
 mod fields;
 mod filter;

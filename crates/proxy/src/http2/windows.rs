@@ -1,12 +1,16 @@
-//! Sizes a connection's receive windows to its path, as grpc-go does.
+//! Sizes a connection's receive windows to the bandwidth-delay product of its network path, as
+//! grpc-go does. Connections to both clients and upstreams use it.
 //!
-//! While much data arrives, a PING is sent, and the bytes are counted until its answer. If they
-//! nearly fill a stream's window, that window is what limits the sender, and it grows to twice as
-//! many. The connection's window grows with it, out of one budget for the process.
+//! Once a quarter of a stream's window has arrived, ferry sends a PING. The *sample* is the data
+//! that has arrived by its acknowledgement, since the previous one. If the sample is at least 2/3
+//! of the stream window, that window limits the sender, so it grows to twice the sample. With a
+//! window of 1 MiB, a sample of 0.75 MiB gives 1.5 MiB. The connection's window grows by twice the
+//! increase, here 1 MiB, out of one budget for the process.
 //!
-//! Large windows let a few slow readers take the connection's whole window. So while more than one
-//! stream's window is unread, streams get their first size again. Hundreds of slow readers could take it
-//! even so. Once half of it is unread, the streams' windows shrink until they fit into the rest.
+//! With large stream windows, a few slow readers could fill the connection's whole window. So while
+//! more than one stream window of data is unread, streams go back to their initial window. Hundreds
+//! of slow readers could fill the connection's window even so. Once half of it is unread, the
+//! stream windows shrink until they fit into the rest.
 
 use std::{
     sync::atomic::{AtomicU32, Ordering::Relaxed},
@@ -26,26 +30,30 @@ use crate::memory;
 
 /// The window of a stream while memory is short.
 const SHORT_STREAM_WINDOW: u32 = 16 << 10;
-/// While half of the connection's window is unread, all streams together get one part in this number
-/// of it. What has arrived stays, so each doubling of their number can fill up to half of another part.
+/// While the connection is crowded, the stream windows add up to one part in this number of its
+/// window. Data that has already arrived stays buffered, so each doubling of the number of streams
+/// can fill up to half of another such part.
 const CROWDED_SHARE: u32 = 16;
 /// The smallest and the largest window of a stream.
 const MIN_STREAM_WINDOW: u32 = 1 << 10;
 const MAX_STREAM_WINDOW: u32 = 16 << 20;
-/// What all connections together may add to their windows. Each keeps its part until it closes,
-/// since HTTP/2 cannot take a connection's window back.
+/// The most bytes that all connections together may add to their windows. A memory budget lowers
+/// this to 1/8 of that budget. Each connection keeps its part until it closes, since HTTP/2 cannot
+/// shrink a connection's window.
 const BUDGET: u32 = 256 << 20;
-/// The connection's window grows by the growth of so many streams.
+/// The connection's window grows by this multiple of the stream window's growth.
 const STREAMS: u32 = 2;
-/// No path is taken to carry more bytes in a microsecond. This keeps windows small on a loopback,
-/// where any burst arrives before a PING's answer.
+/// The highest assumed bandwidth, in bytes per microsecond. It keeps windows small on a loopback
+/// interface, where any burst arrives before a PING's acknowledgement.
 const FASTEST: u128 = 1_000;
 
+/// The part of [`BUDGET`] that connections currently hold.
 static GRANTED: AtomicU32 = AtomicU32::new(0);
 
-/// Either end of an `h2` connection.
+/// The client or the server end of an `h2` connection.
 pub(crate) trait Machine {
-    /// Queues a SETTINGS frame. Returns `false` if the last one has not been acknowledged.
+    /// Queues a SETTINGS frame with this stream window. Returns `false` if the previous one has not
+    /// been acknowledged.
     fn set_stream_window(&mut self, bytes: u32) -> bool;
     fn set_connection_window(&mut self, bytes: u32);
 }
@@ -70,30 +78,31 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> Machine for h2::server::Connection<IO, 
     }
 }
 
-/// One connection's windows, and the PING and SETTINGS frames that ferry sends on it.
+/// One connection's receive windows, and the PING and SETTINGS frames that ferry sends on it.
 #[derive(Debug)]
 pub(crate) struct Windows {
-    /// The first windows of a stream and of the connection.
+    /// The initial windows of a stream and of the connection.
     first: (u32, u32),
     is_doubled: bool,
-    /// The stream window that the path needs, and the one that the peer was told last.
+    /// The stream window that the network path needs. `told` is the one last sent to the peer.
     path: u32,
     told: u32,
     unread: Unread,
-    /// The open streams, if they may belong to several clients.
+    /// The number of open streams, if they may belong to several clients.
     sharing: Option<u32>,
     has_sole_client: bool,
     pings: PingPong,
-    /// When the PING was sent that has no answer yet.
+    /// When the unacknowledged PING was sent, if there is one.
     pinged: Option<Instant>,
     least_round_trip: Duration,
-    /// The bytes of DATA that had arrived when the last PING was answered.
+    /// The total bytes of DATA that had arrived when the last PING was acknowledged.
     sampled: u64,
     settings_sent: u64,
 }
 
 impl Windows {
-    /// For a connection that began with these windows of a `stream` and of the `connection`.
+    /// Creates the state for a connection whose initial windows are `stream` and `connection`, in
+    /// bytes.
     pub(crate) fn new(stream: u32, connection: u32, pings: PingPong, unread: Unread) -> Self {
         Self {
             first: (stream, connection),
@@ -111,14 +120,16 @@ impl Windows {
         }
     }
 
-    /// The connection has this number of `streams`, none of which may stall because of another client's.
+    /// Sets the number of open `streams` on a connection that clients share, where one client's
+    /// unread replies must not stall another's.
     pub(crate) fn share_among(&mut self, streams: usize, has_sole_client: bool) {
         self.has_sole_client = has_sole_client;
         self.sharing = Some(u32::try_from(streams).unwrap_or(u32::MAX));
     }
 
-    /// Acts on the `data_bytes` that have arrived in all. It follows each poll of the `machine`,
-    /// and wakes `cx` if that has something to send.
+    /// Samples the path and updates the windows. Call it after each poll of `machine`, with the
+    /// total `data_bytes` received so far. Wakes `cx` if it queued a SETTINGS frame, which the next
+    /// poll sends.
     pub(crate) fn follow(
         &mut self,
         cx: &mut Context<'_>,
@@ -165,7 +176,7 @@ impl Windows {
         }
     }
 
-    /// Doubles the connection's first window, once.
+    /// Doubles the connection's initial window. Later calls do nothing.
     pub(crate) fn double_connection(&mut self, machine: &mut impl Machine) {
         if !std::mem::replace(&mut self.is_doubled, true) {
             self.first.1 *= 2;
@@ -177,7 +188,8 @@ impl Windows {
         STREAMS * (self.path - self.first.0)
     }
 
-    /// Whether unread replies could take the connection's window.
+    /// Returns whether unread replies could fill the connection's window: over half of it is
+    /// unread, and the open streams' initial windows add up to over three quarters of it.
     pub(crate) fn is_crowded(&self) -> bool {
         let connection = self.connection_window() as usize;
         let promised = self.sharing.unwrap_or(0) as usize * self.first.0 as usize;
@@ -195,17 +207,18 @@ impl Windows {
             false => self.first.0,
         };
         match self.sharing {
-            // A sole client stays on its connection, so small windows would slow all its other calls.
+            // Do not shrink the windows for a sole client. It stays on this connection, so small
+            // windows would slow all its other calls.
             Some(streams) if self.is_crowded() && !self.has_sole_client => {
                 let share = self.connection_window() / CROWDED_SHARE / streams;
-                // A power of two, so that it seldom changes.
+                // Round down to a power of two, so that the window seldom changes.
                 usual.min(1 << share.max(MIN_STREAM_WINDOW).ilog2())
             }
             _ => usual,
         }
     }
 
-    /// Sends a PING, unless the last one has no answer yet.
+    /// Sends a PING, unless the previous one is still unacknowledged.
     pub(crate) fn ping(&mut self) {
         if self.pinged.is_none() && self.pings.send_ping(Ping::opaque()).is_ok() {
             self.pinged = Some(Instant::now());
@@ -216,8 +229,8 @@ impl Windows {
         self.pinged.is_some()
     }
 
-    /// Queues a SETTINGS frame, which the peer must acknowledge. Returns `false` if the last one
-    /// has not been acknowledged.
+    /// Queues a SETTINGS frame with the current stream window, which the peer must acknowledge.
+    /// Returns `false` if the previous one has not been acknowledged.
     pub(crate) fn send_settings(&mut self, machine: &mut impl Machine) -> bool {
         let window = self.stream_window();
         let is_sent = machine.set_stream_window(window);
@@ -228,7 +241,7 @@ impl Windows {
         is_sent
     }
 
-    /// How many SETTINGS frames have been sent or queued, the connection's first included.
+    /// Returns the number of SETTINGS frames sent or queued, including the connection's first.
     pub(crate) const fn settings_sent(&self) -> u64 {
         self.settings_sent
     }
