@@ -1,12 +1,15 @@
-//! The rules that say which methods batch, and how.
+//! Loads, checks and describes the policy: the rules that say which methods batch, and how. This
+//! crate also reloads policies, and infers them for `ferry init`.
 //!
-//! A policy file is read in three steps, each of which promises more than the last: text
-//! becomes a tree that knows the place of each value (`yaml`), the tree becomes the file's
-//! shape (`sections`), and the shape becomes a [`Policy`] (`load`, with names resolved by
-//! `method`). Whoever holds a [`Policy`] need not check anything again.
+//! A policy file is read in three steps:
 //!
-//! All faults of a file are reported at once, since an operator who has to fix them one at a
-//! time gives up before the last.
+//! 1. `yaml` parses the text into a tree that records the position of each value.
+//! 2. `sections` reads that tree into typed sections.
+//! 3. `load` checks the sections and builds a [`Policy`], with `method` resolving the rules' names
+//!    against the descriptors.
+//!
+//! A [`Policy`] is therefore valid, and its users need not check it again. All errors in a file are
+//! reported at once, so that an operator need not fix them one run at a time.
 //!
 //! This crate is a part of `ferry`, and has no stable interface of its own.
 

@@ -1,4 +1,5 @@
-//! The `upstream.broadcast` key: methods whose calls go to every endpoint.
+//! Checks `upstream.broadcast` for the loader. That setting lists the methods whose calls go to
+//! every endpoint.
 
 use super::descriptors::Descriptors;
 use crate::{
@@ -6,8 +7,8 @@ use crate::{
     yaml::{At, Found},
 };
 
-/// The paths of the `named` methods. They need no descriptors, but are checked against any that
-/// there are.
+/// Returns the gRPC paths of the `named` methods, and reports each one that is malformed, streams
+/// or is enforced. The methods need no descriptors, but are checked against them where they exist.
 pub(crate) fn check(
     named: &[At<String>],
     methods: &[Method],

@@ -1,4 +1,5 @@
-//! Resolves `on_duplicate_key`.
+//! Checks a rule's `on_duplicate_key`, which says how entries with the same key may share a batch,
+//! and resolves it for the plan.
 
 use ferry_layers::wire::{
     KeyUse,
@@ -12,7 +13,8 @@ use crate::{
 
 const NEEDS_KEY: &str = "needs entry_key; name the fields that form an entry's key, or write [.] for a string or a number";
 
-/// What the keys are used for. If each may occur only once in a batch, the method must have some.
+/// Returns what the scan must do with the entries' keys. Reports `next_batch` without an
+/// `entry_key`.
 pub(super) fn key_use(file: &MethodFile, found: &mut Found) -> Option<KeyUse> {
     match file.form.keys.value {
         Duplicates::NextBatch if file.entry_key.is_empty() => {
@@ -24,7 +26,8 @@ pub(super) fn key_use(file: &MethodFile, found: &mut Found) -> Option<KeyUse> {
     }
 }
 
-/// Whether the setting is `sequential`. Reports a reply that could not answer a key twice.
+/// Returns whether the setting is `sequential`. Reports an error if the method is a read, has no
+/// key, or has a reply that cannot distinguish two entries with the same key.
 pub(super) fn is_sequential(file: &MethodFile, rules: &Rules, found: &mut Found) -> Option<bool> {
     if file.form.keys.value != Duplicates::Sequential {
         return Some(false);
@@ -33,13 +36,13 @@ pub(super) fn is_sequential(file: &MethodFile, rules: &Rules, found: &mut Found)
         .status_lists
         .iter()
         .any(|list| matches!(list.matching, Matching::Key(_)));
-    // Such parts may list only the failures.
+    // With `missing: empty`, the parts may list only the failed entries.
     let omits_parts = matches!(rules.matching, Matching::Key(_))
         && (file.form.reply.missing.iter()).any(|missing| missing.value == Missing::Empty);
     let why = if rules.read {
         "applies only to writes; remove it"
     } else if file.entry_key.is_empty() {
-        // The key keeps the halves of a bisected batch in order.
+        // The key is needed to keep the halves of a bisected batch in order.
         NEEDS_KEY
     } else if (rules.is_map || lists_by_key || omits_parts) && rules.generated_id.is_none() {
         "the reply names entries only by their key, so it cannot tell two of one key apart; use next_batch"

@@ -1,4 +1,5 @@
-//! What a write to the embedded groups needs, whatever the policy says.
+//! Adds the constraints that a write to the embedded store needs, whatever its rule says. They are
+//! applied when the rule's plan is compiled.
 
 use ferry_base::command::Kind as Write;
 use ferry_layers::wire::{Condition, FieldState, Require};
@@ -10,10 +11,10 @@ use crate::{
     yaml::{At, Found},
 };
 
-/// The embedded group keeps a key's length in 16 bits, as MQTT does.
+/// The longest key in bytes. The store keeps a key's length in 16 bits, as MQTT does.
 const MAX_KEY: usize = 65_535;
 
-/// Refuses a `batched_field` from which the groups do not read the entries of this `write`.
+/// Reports a `batched_field` other than the one from which the store reads the entries of `write`.
 pub(super) fn check_list(
     write: Option<Write>,
     file: &MethodFile,
@@ -33,15 +34,15 @@ pub(super) fn check_list(
     found.add(*at, what)
 }
 
-/// Requires and bounds the names of a record. One without a name, or with one that is too long, would be
-/// written and could not be read.
+/// Limits the key fields of an entry to `MAX_KEY` bytes, and requires the fields that name its
+/// record. A record with an empty or over-long name could be written, but never read.
 pub(super) fn bound_names(
     write: Write,
     keys: &[Vec<FieldDescriptor>],
     types: &mut Types,
     entry_type: usize,
 ) -> Option<()> {
-    // A bound on the message that holds a key bounds the key.
+    // For a nested key, bound the top-level field that holds it, which bounds the key too.
     let keys = keys.iter().filter_map(|steps| steps.first());
     let keys = keys.map(FieldDescriptor::number);
     for key in keys.chain(write.names().iter().chain(write.group_key()).copied()) {
@@ -54,7 +55,8 @@ pub(super) fn bound_names(
     Some(())
 }
 
-/// Keeps a conditional write unbatched. Its condition would be judged together with calls that have none.
+/// Returns the condition that keeps a conditional write unbatched, if `write` can be conditional.
+/// In a batch, the write's condition would be evaluated together with calls that have none.
 pub(super) fn condition(write: Write) -> Option<Condition> {
     write.condition().map(|path| Condition {
         path: path.to_vec(),

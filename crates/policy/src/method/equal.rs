@@ -1,4 +1,5 @@
-//! Checks a read without a batch form, whose equal calls become one.
+//! Compiles the rule for a read that has no batch form. Calls of such a method merge only if their
+//! requests are equal, and then share one upstream call.
 
 use std::sync::Arc;
 
@@ -14,7 +15,8 @@ use crate::{
     yaml::Found,
 };
 
-/// The reply is held in memory, so it needs a bound. This one is far above what clients accept by default.
+/// The bound on a reply, which is needed because the reply is held in memory. It is far above what
+/// clients accept by default.
 const MAX_REPLY_BYTES: usize = 512 << 20;
 
 pub(super) fn check(
@@ -76,7 +78,7 @@ pub(super) fn check(
     })
 }
 
-/// The method's descriptor, unless there is none and the policy needs none.
+/// Returns the method's descriptor, or `None` if there is none and the rule can do without it.
 fn described(
     file: &MethodFile,
     descriptors: &Descriptors,
@@ -88,7 +90,8 @@ fn described(
         return Err("must be package.Service/Method".into());
     }
     let service = selector.split('/').next();
-    // The built-in descriptors have only some methods of their services.
+    // A missing method is an error only in the policy's own descriptors. The built-in ones have
+    // only some methods of their services.
     let is_expected = descriptors
         .own_services()
         .iter()

@@ -1,7 +1,9 @@
-//! Gives the rule of a batch method the error handling of the rules that call it.
+//! Lets the rule of a batch method inherit `on_error` from the rules that name that method under
+//! `call`. This runs before the rules are compiled.
 //!
-//! `on_error.atomic` is a promise about the batches that ferry makes. It holds for the method's own callers
-//! only if they can send nothing else, since an option such as `allow_partial` may undo it.
+//! A rule's `on_error.atomic` is a promise only about the batches that ferry builds for it. The
+//! batch method's own callers could set an option such as `allow_partial`, which breaks that
+//! promise. So their rule inherits only if it leaves every such call unbatched.
 
 use ferry_layers::wire::FieldState;
 use prost_reflect::Kind;
@@ -9,7 +11,7 @@ use prost_reflect::Kind;
 use super::{descriptors::Descriptors, request::form::Form};
 use crate::{sections::MethodFile, yaml::Found};
 
-/// Completes each of `files` that has no `on_error` of its own.
+/// Applies the inheritance to each rule in `files` that has no `on_error` of its own.
 pub(super) fn complete(files: &mut [MethodFile], descriptors: &Descriptors) {
     for heir in 0..files.len() {
         let own = &files[heir];
@@ -32,7 +34,8 @@ pub(super) fn complete(files: &mut [MethodFile], descriptors: &Descriptors) {
     }
 }
 
-/// Whether every call that `batch` merges is one that ferry could have made for `single`.
+/// Returns whether the rule `batch` may inherit from `single`. That requires `single` to be atomic,
+/// and every call that `batch` merges to be a request that ferry could have built for `single`.
 fn can_inherit(batch: &MethodFile, single: &MethodFile, descriptors: &Descriptors) -> bool {
     let calls_it = single.form.call.as_ref().map(|it| &it.value) == Some(&batch.selector.value);
     if !calls_it
@@ -41,7 +44,7 @@ fn can_inherit(batch: &MethodFile, single: &MethodFile, descriptors: &Descriptor
     {
         return false;
     }
-    // Its faults are reported when it is checked itself.
+    // Discard the errors of `single` here. They are reported when that rule is compiled.
     let method = descriptors.method(&single.selector.value).ok();
     let form = method.and_then(|it| Form::of(single, &it, descriptors, &mut Found::default()));
     let Some(form) = form.filter(|form| form.holder.as_ref().is_none_or(|_| has_only_list(form)))
@@ -53,7 +56,8 @@ fn can_inherit(batch: &MethodFile, single: &MethodFile, descriptors: &Descriptor
         conditions.any(|(own, is)| *is == state && last_step(&own.value) == last_step(path))
     };
     let mut unset = form.wrap.iter().flat_map(|wrap| &wrap.empty);
-    // The single callers may never set an option that they share with the batch.
+    // The single method's callers might never set an option that they share with the batch, so the
+    // promise does not cover that option either.
     let is_option = |name: &&str| {
         let field = form.batched.parent_message().get_field_by_name(name);
         field.is_none_or(|it| matches!(it.kind(), Kind::Bool | Kind::Enum(_) | Kind::Message(_)))
@@ -67,7 +71,7 @@ fn can_inherit(batch: &MethodFile, single: &MethodFile, descriptors: &Descriptor
         && conditions.all(|(field, is)| keeps_out(&field.value, *is))
 }
 
-/// Whether the messages around a nested list have no other field.
+/// Returns whether each message around a nested list has only the field that leads to the list.
 fn has_only_list(form: &Form) -> bool {
     let mut message = form.target.input();
     while message != *form.batched.parent_message() {
@@ -88,7 +92,8 @@ fn last_step(path: &str) -> &str {
     path.rsplit('.').next().unwrap_or(path)
 }
 
-/// Retries stay with the caller's rule: `idempotent` is a promise about one entry.
+/// Copies the error handling of `caller` to `heir`. Retries are not inherited, because `idempotent`
+/// is a promise about a single entry.
 fn inherit(heir: &mut MethodFile, caller: &MethodFile) {
     let (own, given) = (&mut heir.rejections, &caller.rejections);
     own.is_atomic = true;

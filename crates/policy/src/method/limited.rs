@@ -1,4 +1,5 @@
-//! Checks the methods that `limited` names.
+//! Checks the `limited` list for the loader. It names the methods whose unbatched calls wait for
+//! the concurrency limit.
 
 use super::descriptors::Descriptors;
 use crate::{
@@ -8,7 +9,8 @@ use crate::{
 
 const HEALTH: &str = "grpc.health.v1.Health/";
 
-/// The methods need no descriptors, but are checked against any that there are.
+/// Returns the valid items of `named`, and reports the others. The methods need no descriptors, but
+/// are checked against them where they exist.
 pub(crate) fn check(
     named: Vec<LimitedFile>,
     descriptors: &Descriptors,

@@ -1,6 +1,7 @@
-//! Checks one method of the policy, and turns its names into a plan of field numbers.
+//! Checks the policy's rules against the descriptors, and compiles the names in each rule into a
+//! plan of field numbers. The loader calls [`check_all`].
 //!
-//! Each of `descriptors`, `request` and `reply` uses only those before it.
+//! Imports between the submodules run one way: `reply` uses `request`, and both use `descriptors`.
 
 pub(crate) mod broadcast;
 mod descriptors;
@@ -37,14 +38,14 @@ pub(crate) use reply::is_rpc_status_type;
 pub use reply::reported::ReplyErrors;
 pub(crate) use standing::{Judge, Running};
 
-/// A method that has passed its checks.
+/// A compiled rule, with the types of its key and the roles of its reply's fields.
 struct Checked {
     method: Method,
     key_types: Vec<Kind>,
     reply_fields: Vec<ReplyField>,
 }
 
-/// Checks every method, and returns those without a fault.
+/// Checks every rule, and returns the compiled methods of those without an error.
 pub(crate) fn check_all(
     mut files: Vec<MethodFile>,
     descriptors: &Descriptors,
@@ -58,7 +59,7 @@ pub(crate) fn check_all(
     let mut keys = Vec::with_capacity(files.len());
     for file in files {
         if found.is_full() {
-            break; // as in `Section::open`: finding the nearest name takes time
+            break; // Enough errors. Each further one costs a search for the nearest name.
         }
         let (at, path) = (file.selector.at, file.path.clone());
         let Some(Checked {
@@ -85,7 +86,7 @@ pub(crate) fn check_all(
     methods
 }
 
-/// Checks one method.
+/// Checks and compiles one rule.
 fn check(
     mut file: MethodFile,
     descriptors: &Descriptors,
@@ -169,8 +170,8 @@ fn check(
     })
 }
 
-/// Resolves the names in `file` into the plan for `method`. `write` is the method's write to
-/// the embedded groups, if there are any.
+/// Compiles the rule `file` into the plan for `method`, and also returns the roles of the reply's
+/// fields. `write` is the store's command for the method, if the upstream is the embedded store.
 fn plan(
     file: &MethodFile,
     method: &MethodDescriptor,
@@ -183,7 +184,8 @@ fn plan(
     let (request, entry) = (method.input(), whole.as_ref().unwrap_or(&form.entry));
     embedded::check_list(write, file, form, found)?;
     form.check_entry_settings(file, found)?;
-    // The embedded groups take only the batch form, and shard a single form by its top-level fields.
+    // Neither of these applies to the embedded store. It takes only the batch form, and shards a
+    // single form by its top-level fields.
     let lifts_element = write.is_none() && form.lifts_element(file);
     let takes_both_forms = write.is_none()
         && form.wrap.is_none()
@@ -250,8 +252,8 @@ fn plan(
     let mut types = Types::default();
     let request_type = types.own(&request);
     if let Some(lift) = lift.iter().find(|lift| lift.from == request.full_name()) {
-        // The single form is part of the same message: its fields are lifted into the entry, so
-        // they no longer keep calls apart.
+        // The single form is part of the same message. Its fields are lifted into the entry, so
+        // remove them from the request's type, where they would join the partition.
         types.forget(request_type, |number| {
             lift.fields.iter().any(|lifted| lifted.from == number)
         });
@@ -260,7 +262,8 @@ fn plan(
     if let (Some(lift), Some(_)) = (&lift, &form.wrap) {
         keep_required(lift, &request, &mut types, entry_type)?;
     }
-    // The scan sees a whole entry as the one field of a message around it.
+    // If one field holds the whole entry, the scan sees the entry as the only field of a wrapper
+    // message.
     let around_entry = whole.as_ref().map(|_| form.batched.number());
     if let Some(number) = around_entry {
         let within = types.own(entry);
@@ -295,7 +298,8 @@ fn plan(
     rules.sort_by = sort::fields(file, form, &rules, found)?;
     rules.entries_holder.clone_from(&form.holder);
     call_id::resolve(file, (method, form), (&mut reply, &mut rules), found)?;
-    // A request that is an entry as a whole keeps its id.
+    // Keep the call id out of the partition. A request that is an entry as a whole keeps its id
+    // inside that entry.
     if let Some(id) = rules
         .call_id
         .filter(|_| form.wrap.is_none() || lift.is_some())
@@ -308,7 +312,7 @@ fn plan(
         let path = |steps: &Vec<_>| [around_entry.as_slice(), &fields::numbers(steps)].concat();
         keys.iter().map(path).collect()
     } else if wrap.is_some() {
-        // The scan sees a lifted value as the one field of a message around it.
+        // The scan sees a lifted value as the only field of a wrapper message.
         vec![vec![form.batched.number()]]
     } else {
         vec![Vec::new()]
@@ -335,7 +339,9 @@ fn plan(
     }
 }
 
-/// With `call`, the caller's own method refuses a `request` without its required fields.
+/// Requires each field of the entry that is lifted from a required field of `request`. Under
+/// `call`, a batch bypasses the caller's own method, which would have rejected a request without
+/// that field.
 fn keep_required(
     lift: &Lift,
     request: &MessageDescriptor,
@@ -351,9 +357,10 @@ fn keep_required(
     Some(())
 }
 
-/// Sets which calls may leave unbatched, and by which path.
+/// Sets which calls may be sent unbatched, and to which method.
 fn set_exits(file: &MethodFile, calls_another: bool, write: Option<Write>, rules: &mut Rules) {
-    // A check that the policy declares must not be passed by a call that it cannot read.
+    // Do not forward an unreadable call if the rule declares checks, since that call would bypass
+    // them.
     let has_checks = !file.require.is_empty() || !file.form.max_field_bytes.is_empty();
     rules.forwards_unreadable = write.is_none() && !has_checks;
     rules.forwards_oversized = rules.forwards_unreadable && !file.bounds.has_max_message_bytes;
@@ -362,7 +369,7 @@ fn set_exits(file: &MethodFile, calls_another: bool, write: Option<Write>, rules
     rules.own_path = calls_another.then(|| format!("/{}", file.selector.value));
 }
 
-/// The size bounds of the entry's fields, by field number.
+/// Resolves `max_field_bytes` to the numbers of the entry's fields, each with its bound.
 fn max_field_bytes(
     file: &MethodFile,
     entry: &MessageDescriptor,
@@ -391,8 +398,8 @@ fn max_field_bytes(
     (bounds.len() == file.form.max_field_bytes.len()).then_some(bounds)
 }
 
-/// The fields that `names` refers to by dotted path from the `entry`, each a single value;
-/// `None` if any is invalid.
+/// Resolves each of `names` as a dotted path from `entry` to a singular field. Returns `None` if
+/// any name is invalid or repeated.
 fn entry_fields(
     entry: &MessageDescriptor,
     names: &[At<String>],
@@ -423,7 +430,8 @@ fn entry_fields(
     (fields.len() == names.len()).then_some(fields)
 }
 
-/// Checks that all `required` fields are the entry's own.
+/// Returns the `required` fields, and reports any that is nested rather than a direct field of the
+/// entry.
 fn own(
     required: Vec<Vec<FieldDescriptor>>,
     file: &MethodFile,
@@ -439,8 +447,8 @@ fn own(
     required.into_iter().zip(&file.require).map(own).collect()
 }
 
-/// The scalars that `keys` consist of. A message stands for its fields, since its encodings differ
-/// and would count as different keys.
+/// Expands `keys` to their scalar fields. A message is replaced by its fields, because equal
+/// messages can have different encodings, which would count as different keys.
 fn scalar(
     keys: Vec<Vec<FieldDescriptor>>,
     file: &MethodFile,

@@ -1,7 +1,8 @@
-//! Compiles .proto files without the imports that only define options, which projects seldom ship.
+//! Lets `files.rs` compile .proto files whose imports are missing, if those imports only define
+//! options. Projects seldom ship such files.
 //!
-//! An absent file counts as empty, and options that no present file defines are removed. A type from
-//! an absent file stays an error.
+//! A missing file is treated as empty, and options that no present file defines are removed. Using
+//! a type from a missing file is still an error.
 
 use std::{collections::HashSet, path::Path};
 
@@ -14,19 +15,20 @@ use protox::{
     file::{File, FileResolver},
 };
 
-/// The numbers by which a source location names a file's messages, and a message's fields and inner messages.
+/// Field numbers from descriptor.proto, which make up the path of a source location: a file's
+/// messages, and a message's fields and nested messages.
 const MESSAGES: i32 = 4;
 const FIELDS: i32 = 2;
 const INNER_MESSAGES: i32 = 3;
 
-/// What a file and its imports have and lack.
+/// The result of following a file's imports, transitively.
 #[derive(Default)]
 pub(super) struct Survey {
-    /// The number of imports that were found.
+    /// The number of files that were found, including the first one.
     pub(super) present: usize,
-    /// The names of those that were not.
+    /// The names of the imports that were not found.
     pub(super) absent: Vec<String>,
-    /// The full names of their extensions, each after a dot.
+    /// The full names of the extensions that the found files define, each with a leading dot.
     extensions: Vec<String>,
 }
 
@@ -70,6 +72,7 @@ impl Survey {
         }
     }
 
+    /// Returns whether the found files define every extension that `option` names.
     fn defines(&self, option: &UninterpretedOption) -> bool {
         option
             .name
@@ -82,7 +85,8 @@ impl Survey {
     }
 }
 
-/// Removes the options that the survey does not know from each of these descriptors. Their types share no trait.
+/// Removes from each of `$descriptors` the options that `$survey` does not define. This is a macro
+/// because the descriptor types share no trait.
 macro_rules! strip {
     ($survey:expr, $descriptors:expr) => {
         for descriptor in $descriptors {
@@ -95,7 +99,8 @@ macro_rules! strip {
     };
 }
 
-/// The files of another resolver, with an empty one for each that it lacks.
+/// Wraps a resolver, so that a missing file reads as empty, and the other source files lose their
+/// undefined options.
 pub(super) struct WithoutAbsent<R> {
     pub(super) files: R,
     pub(super) survey: Survey,
@@ -126,7 +131,8 @@ impl<R> WithoutAbsent<R> {
         );
     }
 
-    /// A field's options become comments in `locations`, where `ferry init` finds a validation rule's limit.
+    /// Strips the undefined options from `messages`. Each field's options are first saved as
+    /// comments in `locations`, where `ferry init` looks for the limit of a validation rule.
     fn strip_messages(
         &self,
         messages: &mut [DescriptorProto],

@@ -1,10 +1,12 @@
-//! Finds the fields of a message by name, and compares their types.
+//! Looks up a message's fields by name, and compares the types of fields. The compilers of requests
+//! and replies share these helpers and their error messages.
 
 use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor, Value};
 
 use crate::yaml::{At, Found, fault, nearest};
 
-/// The field of `message` with this `name`, or an error that suggests the nearest valid name.
+/// Returns the field `name` of `message`, or an error that suggests a similar name or lists all
+/// names.
 pub(crate) fn field(message: &MessageDescriptor, name: &str) -> Result<FieldDescriptor, String> {
     message.get_field_by_name(name).ok_or_else(|| {
         let names: Vec<_> = message
@@ -26,7 +28,8 @@ pub(crate) fn field(message: &MessageDescriptor, name: &str) -> Result<FieldDesc
     })
 }
 
-/// Resolves a dotted path to its fields.
+/// Resolves the dotted path `name` to its fields, starting at `request`. Errors are reported under
+/// the setting `at`.
 pub(crate) fn path(
     request: &MessageDescriptor,
     name: &At<String>,
@@ -54,7 +57,7 @@ pub(crate) fn path(
     Some(steps)
 }
 
-/// The field of `message` that `name` was probably meant to be.
+/// Returns the field of `message` of which `name` is probably a misspelling.
 pub(crate) fn meant(message: &MessageDescriptor, name: &str) -> Option<FieldDescriptor> {
     let fields: Vec<_> = message.fields().collect();
     let near = fault::meant(name, fields.iter().map(|field| field.name()))?;
@@ -65,11 +68,11 @@ pub(crate) fn numbers(steps: &[FieldDescriptor]) -> Vec<u32> {
     steps.iter().map(FieldDescriptor::number).collect()
 }
 
-/// Why an absent `field` does not mean 0 or empty, if that is so: proto2 has explicit defaults,
-/// and enumerations whose first value can be any number.
+/// Returns an error message if an absent `field` does not read as 0, false or empty. That is
+/// possible in proto2, which has explicit defaults, and enums whose first value can be any number.
 pub(crate) fn own_default(field: &FieldDescriptor) -> Option<&'static str> {
     if field.cardinality() == Cardinality::Required {
-        return None; // Never absent: a message without it is refused.
+        return None; // A required field is never absent in a valid message.
     }
     let own = match field.default_value() {
         Value::List(_) | Value::Map(_) => false,
@@ -81,16 +84,16 @@ pub(crate) fn own_default(field: &FieldDescriptor) -> Option<&'static str> {
     )
 }
 
-/// A field's type as the .proto file writes it.
+/// Returns the type of `field` as a .proto file writes it.
 pub(crate) fn kind(field: &FieldDescriptor) -> String {
     let kind = match field.kind() {
-        // Each map has an entry type with a name of its own, even if two maps are of the same
-        // type.
+        // Spell out the key and value types. Each map has an entry type with a name of its own, so
+        // two maps of the same type would otherwise differ.
         Kind::Message(entry) if field.is_map() => {
             let (key, value) = (entry.map_entry_key_field(), entry.map_entry_value_field());
             return format!("map<{}, {}>", kind(&key), kind(&value));
         }
-        // It is encoded in another way than a message of the same type.
+        // A group is encoded differently from a message of the same type.
         Kind::Message(message) if field.is_group() => format!("group {}", message.full_name()),
         Kind::Message(message) => message.full_name().to_owned(),
         Kind::Enum(kind) => kind.full_name().to_owned(),
@@ -102,12 +105,13 @@ pub(crate) fn kind(field: &FieldDescriptor) -> String {
     }
 }
 
-/// Whether values of `one` are encoded like values of `other`.
+/// Returns whether both fields have the same type, including whether they are repeated.
 pub(crate) fn alike(one: &FieldDescriptor, other: &FieldDescriptor) -> bool {
     kind(one) == kind(other)
 }
 
-/// Why a value of `one` does not mean the same as a value of `other`; `None` if it does.
+/// Returns why a value of `one` cannot be copied to `other` with the same meaning, or `None` if it
+/// can. The types, the membership of a oneof and the defaults must agree.
 pub(crate) fn unlike(one: &FieldDescriptor, other: &FieldDescriptor) -> Option<String> {
     if !alike(one, other) {
         let (is, must) = (kind(one), kind(other));
@@ -129,9 +133,11 @@ pub(crate) fn unlike(one: &FieldDescriptor, other: &FieldDescriptor) -> Option<S
     other_default(one, other)
 }
 
-/// Why a value that a caller leaves out of `one` is read as something else in `other`.
+/// Returns an error message if a value that a caller omits from `one` would be read as a different
+/// default in `other`.
 pub(crate) fn other_default(one: &FieldDescriptor, other: &FieldDescriptor) -> Option<String> {
-    // A message's default is an empty message, which never equals one from another file.
+    // Do not compare the defaults of messages. Both are empty, but empty messages from different
+    // files never compare equal.
     let is_told = one.cardinality() == Cardinality::Required
         || matches!(one.kind(), Kind::Message(_))
         || one.default_value() == other.default_value();
@@ -145,7 +151,8 @@ pub(crate) fn other_default(one: &FieldDescriptor, other: &FieldDescriptor) -> O
     })
 }
 
-/// Whether another field's value can replace that of `field`.
+/// Returns whether `field` is a member of a oneof, other than the synthetic oneof of an `optional`
+/// field.
 pub(crate) fn is_choice(field: &FieldDescriptor) -> bool {
     let choice = field.containing_oneof();
     choice.is_some_and(|choice| !choice.is_synthetic())

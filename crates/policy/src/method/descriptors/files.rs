@@ -1,5 +1,8 @@
-//! Reads .proto files and descriptor sets. A .proto file is compiled in this process, so no
-//! compiler has to be installed. Imports of Google's common protos need no file.
+//! Builds descriptor pools for `Descriptors`, from .proto files, descriptor sets and server
+//! reflection.
+//!
+//! A .proto file is compiled in this process, so no compiler has to be installed. Google's common
+//! protos are built in, so importing them needs no file.
 
 use std::{
     cmp::Reverse,
@@ -28,19 +31,22 @@ use super::{
 };
 use crate::yaml::regular_file;
 
-/// How a gzip file begins (RFC 1952).
+/// The magic number at the start of a gzip file (RFC 1952).
 const GZIP: [u8; 2] = [0x1f, 0x8b];
 /// The most bytes that a descriptor file may have.
 const MAX_BYTES: u64 = 32 << 20;
-/// The fault of a .proto file of an edition.
+/// The advice for a .proto file that uses an edition.
 const EDITION: &str = "editions are supported only in a compiled descriptor set: make one with protoc \
                        --include_imports --descriptor_set_out, and list that";
-/// grpc-js makes one file of each package. The imports of more than these are not guessed.
+/// The most files for which `with_all_imports` guesses the imports. grpc-js serves one file for
+/// each package.
 const MAX_PACKAGES: usize = 256;
-/// How many folders above a .proto file are tried as the root of its imports.
+/// The most folders above a .proto file that are tried as the root of its imports.
 const MAX_ROOTS: usize = 16;
 
-/// The pool of one descriptor file, which is read according to its extension.
+/// Reads the file at `path` into a pool. A file that ends in `.proto` is compiled, with `folders`
+/// searched for imports, and the imported files added to `imported`. Any other file must be a
+/// descriptor set, which may be gzipped.
 pub(super) fn pool(
     path: &Path,
     folders: &[PathBuf],
@@ -71,13 +77,14 @@ pub(super) fn pool(
     }
 }
 
-/// The pool of a descriptor set from a file. If it lacks a type, the error names the missing import.
+/// Decodes a descriptor set from a file, treating missing imports as empty. If that fails, decodes
+/// it again strictly, so that the error names the missing import.
 fn decode_file(bytes: Vec<u8>) -> Result<DescriptorPool, String> {
     decode(bytes.clone(), true).or_else(|_| decode(bytes, false))
 }
 
-/// The pool of the files that a server has given. Servers often lack imports that only define
-/// options, so a missing one counts as empty.
+/// Decodes the descriptor set that server reflection returned. Servers often lack imports that only
+/// define options, so a missing import is treated as empty.
 pub(super) fn reflected(set: &[u8]) -> Result<DescriptorPool, String> {
     footprint::check(set)?;
     decode(set.to_vec(), true).or_else(|error| {
@@ -87,7 +94,7 @@ pub(super) fn reflected(set: &[u8]) -> Result<DescriptorPool, String> {
     })
 }
 
-/// Adds to an `error` the imports that a server has not given with its `set`.
+/// Appends to `error` the names of the imports that the server's `set` lacks.
 fn with_absent_files(error: String, set: &[u8]) -> String {
     let imports = missing_imports(&FileDescriptorSet::decode(set).unwrap_or_default(), true);
     let absent = Vec::from_iter(
@@ -105,7 +112,9 @@ fn with_absent_files(error: String, set: &[u8]) -> String {
     )
 }
 
-/// `set` with each file importing all others, if none lists its imports, as with grpc-js.
+/// Returns `set` with each file importing all the others. This repairs the reflection of grpc-js,
+/// which lists no imports. Returns `None` if any file lists imports, or if there are too many
+/// files.
 fn with_all_imports(set: &[u8]) -> Option<Vec<u8>> {
     let mut set = FileDescriptorSet::decode(set)
         .ok()
@@ -122,7 +131,8 @@ fn with_all_imports(set: &[u8]) -> Option<Vec<u8>> {
     Some(set.encode_to_vec())
 }
 
-/// The pool of a compiled descriptor set.
+/// Decodes a compiled descriptor set into a pool, adding the built-in files that it imports. If it
+/// `may_lack_imports`, any other missing import is treated as empty.
 fn decode(mut bytes: Vec<u8>, may_lack_imports: bool) -> Result<DescriptorPool, String> {
     let set = FileDescriptorSet::decode(&bytes[..]).ok();
     let Some(mut set) = set.filter(|set| !set.file.is_empty()) else {
@@ -133,7 +143,7 @@ fn decode(mut bytes: Vec<u8>, may_lack_imports: bool) -> Result<DescriptorPool, 
     bytes.extend(FileDescriptorSet { file }.encode_to_vec());
     let has_editions = set.file.iter().any(|file| file.syntax() == "editions");
     editions::as_proto2(&mut set, &bytes)?;
-    // The library would end the process if it met another syntax.
+    // prost-reflect would crash the process on any other syntax.
     let known = |syntax: &str| matches!(syntax, "" | "proto2" | "proto3");
     if let Some(file) = set.file.iter().find(|file| !known(file.syntax())) {
         let (name, syntax) = (file.name(), file.syntax());
@@ -144,10 +154,10 @@ fn decode(mut bytes: Vec<u8>, may_lack_imports: bool) -> Result<DescriptorPool, 
     if has_editions {
         bytes = editions::patched(&set, &bytes);
     }
-    // Each attempt decodes the set again, so that only one copy is in memory.
+    // Each attempt below decodes the set again, so that only one copy is in memory at a time.
     drop(set);
     let decoded = || FileDescriptorSet::decode(&bytes[..]).map_err(|_| footprint::NOT_A_SET);
-    // Only this keeps custom options and JSON names.
+    // Try `decode` first, because only it keeps both the custom options and the JSON names.
     if let Ok(pool) = DescriptorPool::decode(&bytes[..]) {
         return Ok(pool);
     }
@@ -162,8 +172,8 @@ fn decode(mut bytes: Vec<u8>, may_lack_imports: bool) -> Result<DescriptorPool, 
         .map_err(|error| format!("{error:?}{}", remedy(&error)))
 }
 
-/// The built-in files that `set` imports and lacks, and empty ones for all others if it `may_lack`
-/// them.
+/// Returns the files that `set` imports but does not contain, as far as they are built in. If
+/// `may_lack` is set, an empty file stands in for each of the others.
 fn missing_imports(set: &FileDescriptorSet, may_lack: bool) -> Vec<FileDescriptorProto> {
     let mut built_in = ChainFileResolver::new();
     built_in.add(common());
@@ -193,7 +203,7 @@ fn missing_imports(set: &FileDescriptorSet, may_lack: bool) -> Vec<FileDescripto
     files
 }
 
-/// Google's common protos.
+/// Returns a resolver for Google's common protos.
 fn common() -> DescriptorSetFileResolver {
     DescriptorSetFileResolver::decode(GOOGLE).expect("the build script wrote these descriptors")
 }
@@ -205,7 +215,8 @@ fn remedy(error: &DescriptorError) -> &'static str {
     }
 }
 
-/// The library refuses two fields with the same JSON name, which proto2 allows.
+/// Sets each field's JSON name to its own name. prost-reflect rejects two fields with the same JSON
+/// name, although proto2 allows them.
 fn forget_json_names(messages: &mut [DescriptorProto]) {
     for message in messages {
         for field in &mut message.field {
@@ -215,9 +226,12 @@ fn forget_json_names(messages: &mut [DescriptorProto]) {
     }
 }
 
-/// Compiles a .proto file, and reports which files it imports. The root of its imports is the
-/// nearest folder above it from which all of them are found. They are looked for in the listed
-/// `folders` too; one that holds the file is the first root that is tried.
+/// Compiles a .proto file, and adds the files that it imports to `imported`.
+///
+/// The import root is the first folder from which all imports are found. The listed `folders` that
+/// contain the file are tried first, and then the folders above the file, nearest first. Imports
+/// are also looked up in all listed `folders`. If no root has every import, the root that has the
+/// most is used, and the missing imports are treated as empty.
 fn compile(
     path: &Path,
     folders: &[PathBuf],
@@ -241,7 +255,7 @@ fn compile(
         let mut compiler = protox::Compiler::with_file_resolver(files(root, folders));
         match open(&mut compiler, root) {
             Ok(pool) => return Ok(pool),
-            // Another root may have the import. Any other error would stay the same.
+            // Another root may have the import. Any other error would recur under every root.
             Err(error) if error.is_file_not_found() => {
                 not_found.insert(root, error);
             }
@@ -276,12 +290,12 @@ fn compile(
     })
 }
 
-/// Where a compiler finds files: in `root`, then in the listed `folders`, then among the built-in
-/// ones.
+/// Returns the compiler's resolver. It searches protobuf's own files, then `root`, then the listed
+/// `folders`, and last Google's common protos.
 fn files(root: &Path, folders: &[PathBuf]) -> ShallowImports<ChainFileResolver> {
     let mut files = ChainFileResolver::new();
-    // Protobuf's own files come first from the compiler, which does not know the syntax that
-    // newer ones on disk are written in.
+    // Prefer the compiler's copies of protobuf's own files. Newer copies on disk may use syntax
+    // that the compiler does not support.
     files.add(GoogleFileResolver::new());
     let statements = Rc::default();
     files.add(ShallowFiles(root.to_owned(), Rc::clone(&statements)));
@@ -292,7 +306,7 @@ fn files(root: &Path, folders: &[PathBuf]) -> ShallowImports<ChainFileResolver> 
     ShallowImports::of(files)
 }
 
-/// What is wrong with a .proto file, with file, line and column.
+/// Formats a compiler error with its file, line and column.
 fn at_its_place(error: &protox::Error) -> String {
     let told = format!("{error:?}");
     match told.ends_with("but found 'edition'") {

@@ -1,29 +1,30 @@
-//! Estimates the memory that a descriptor set needs, before it is decoded. Two bytes on the wire can
-//! become a kilobyte, so the size of the file does not bound it.
+//! Estimates the memory that a descriptor set will need, so that `files.rs` can reject a huge set
+//! before decoding it. The file's size is no useful bound, since two bytes on the wire can become a
+//! kilobyte.
 
 use ferry_layers::wire::{WireType, records};
 use prost_reflect::{Kind, MessageDescriptor, ReflectMessage as _, prost_types::FileDescriptorSet};
 
 pub(super) const NOT_A_SET: &str = "neither a .proto file nor a compiled descriptor set";
 
-/// Half of the memory that the Helm chart gives a sidecar.
+/// The most memory that a set may need: half of what the Helm chart gives a sidecar.
 const MAX_BYTES: usize = 512 << 20;
-/// What a file takes beyond another definition.
+/// The cost of a file, in addition to `DEFINITION_BYTES`.
 const FILE_BYTES: usize = 8 << 10;
-/// A file, message, field or other definition, with its indexes.
+/// The cost of a file, message, field or other named definition, with its indexes.
 const DEFINITION_BYTES: usize = 1_536;
-/// A source location, or a definition's options.
+/// The cost of a source location, or of a definition's options.
 const NOTE_BYTES: usize = 256;
-/// An item of a list of names or numbers.
+/// The cost of an element of a repeated field, or of an unknown field.
 const ITEM_BYTES: usize = 64;
-/// How many copies of a text exist while a pool is built.
+/// The number of copies of each string that exist while a pool is built.
 const TEXT_COPIES: usize = 6;
-/// How much packed numbers and custom options grow when they are decoded.
+/// The factor by which packed numbers and custom options grow when they are decoded.
 const GROWTH: usize = 24;
-/// prost decodes no deeper.
+/// prost's recursion limit.
 const MAX_DEPTH: usize = 100;
 
-/// Refuses a `set` that is malformed or would take too much memory.
+/// Returns an error if `set` is malformed, or would need too much memory.
 pub(super) fn check(set: &[u8]) -> Result<(), String> {
     add(
         set,
@@ -34,7 +35,8 @@ pub(super) fn check(set: &[u8]) -> Result<(), String> {
     )
 }
 
-/// Adds a `message` to the `total`. Its full name begins with `name_bytes` of enclosing names.
+/// Adds the cost of `message`, whose type is `of`, to `total`. `name_bytes` is the length of the
+/// enclosing names, with which its full name begins.
 fn add(
     message: &[u8],
     of: &MessageDescriptor,
@@ -91,7 +93,7 @@ mod tests {
 
     use super::{super::Descriptors, *};
 
-    /// A file with a thousand fields.
+    /// Returns an encoded descriptor set of one file with a thousand fields.
     fn file(package: &str) -> Vec<u8> {
         let field = FieldDescriptorProto {
             name: Some("some_field".into()),

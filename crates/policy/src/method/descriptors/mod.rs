@@ -1,8 +1,8 @@
-//! Resolves names against protobuf descriptors, and describes message types in the form that a
-//! plan needs.
+//! Resolves the policy's names against protobuf descriptors, and converts message types to the form
+//! that a plan needs. The loader, `ferry init` and `ferry verify` use [`Descriptors`].
 //!
-//! Each source is a pool of its own. The policy's pools come before the built-in one, so that a
-//! policy can bring its own version of a service that ferry knows.
+//! Each source of descriptors has its own pool. The policy's pools are searched before the built-in
+//! ones, so that a policy can supply its own version of a service that ferry knows.
 
 mod absent_imports;
 mod editions;
@@ -37,7 +37,7 @@ pub(super) use value_path::{Place, is_integer, single, type_name};
 #[derive(Clone, Debug)]
 pub struct Descriptors {
     pools: Vec<DescriptorPool>,
-    /// How many of them are not built in.
+    /// The number of leading `pools` that are not built in.
     own: usize,
     /// Whether all of the policy's files could be read.
     is_whole: bool,
@@ -46,16 +46,18 @@ pub struct Descriptors {
 }
 
 impl Descriptors {
-    /// Opens the files that the policy names, relative to `folder`, and then the built-in ones.
+    /// Opens the `files` that the policy names, relative to `folder`, and adds the built-in
+    /// descriptors.
     pub(crate) fn open(files: &[At<String>], folder: &Path, found: &mut Found) -> Self {
         let (mut pools, mut imported) = (Vec::with_capacity(files.len() + 1), Vec::new());
         let (mut is_whole, mut read) = (true, HashSet::new());
         let paths: Vec<_> = files.iter().map(|file| folder.join(&file.value)).collect();
-        // A folder describes nothing itself: imports are looked for in it.
+        // A listed folder is only a search path for imports.
         let folders = paths.iter().filter(|path| path.is_dir());
         let folders: Vec<_> = folders.flat_map(fs::canonicalize).collect();
         for (i, (file, path)) in files.iter().zip(&paths).enumerate() {
-            // With aliases, a short policy can list one file thousands of times.
+            // Read each file only once. With YAML aliases, a short policy can list one file
+            // thousands of times.
             if path.is_dir() || fs::canonicalize(path).is_ok_and(|place| !read.insert(place)) {
                 continue;
             }
@@ -84,10 +86,10 @@ impl Descriptors {
         }
     }
 
-    /// Opens `files`, and the descriptor set that server reflection has given.
+    /// Opens `files`, and the descriptor set that server reflection returned, if any.
     ///
     /// # Errors
-    /// Why one of them cannot be read.
+    /// If one of them cannot be read. Only the first reason is returned.
     pub fn of(files: &[PathBuf], reflected: Option<&[u8]>) -> Result<Self, String> {
         let named = |path: &PathBuf| At {
             value: path.display().to_string(),
@@ -115,7 +117,7 @@ impl Descriptors {
         all
     }
 
-    /// The services that are not built in, each once.
+    /// Returns the services that are not built in, without duplicates.
     pub fn own_services(&self) -> Vec<ServiceDescriptor> {
         let mut seen = HashSet::new();
         let all = self.pools[..self.own]
@@ -125,7 +127,8 @@ impl Descriptors {
             .collect()
     }
 
-    /// A name in them that no .proto file could have. In a policy it might be read as YAML.
+    /// Returns a message, field or method name that no .proto file could have declared, if there is
+    /// one. `ferry init` rejects such a name, because it might be read as YAML syntax in a policy.
     pub fn invalid_name(&self) -> Option<String> {
         let pools = self.pools[..self.own].iter();
         let messages: Vec<_> = pools.flat_map(DescriptorPool::all_messages).collect();
@@ -148,18 +151,20 @@ impl Descriptors {
         })
     }
 
-    /// Whether a file that could not be read may describe the service of `selector`. The file
-    /// has a fault of its own, so nobody needs to be told that the service is unknown.
+    /// Returns whether the service of `selector` is unknown, but may be in a file that could not be
+    /// read. That file's error is already reported, so a second error about the service would be
+    /// noise.
     pub(super) fn may_lack(&self, selector: &str) -> bool {
         let mut services = self.pools.iter().flat_map(DescriptorPool::services);
         let service = selector.split('/').next();
         !self.is_whole && !services.any(|known| Some(known.full_name()) == service)
     }
 
-    /// The method that `selector` (`package.Service/Method`) names.
+    /// Returns the method that `selector` (`package.Service/Method`) names.
     ///
     /// # Errors
-    /// If there is none, with the nearest name.
+    /// If the selector is malformed, or no descriptor has the method. The message suggests a
+    /// similar name, if there is one.
     pub fn method(&self, selector: &str) -> Result<MethodDescriptor, String> {
         let form = "must be package.Service/Method";
         let (service, method) = selector.split_once('/').ok_or(form)?;
@@ -196,7 +201,8 @@ impl Descriptors {
             })
     }
 
-    /// Refuses a `selector` that is malformed, or that a descriptor shows to be a stream.
+    /// Returns an error if `selector` is malformed, or names a streaming method. A method without a
+    /// descriptor passes.
     pub(super) fn may_be_unary(&self, selector: &str) -> Result<(), &'static str> {
         let is_name = |name: &str| !name.is_empty() && !name.contains(['/', '*', ' ']);
         let parts = selector.split_once('/');
@@ -211,7 +217,7 @@ impl Descriptors {
         }
     }
 
-    /// The method that `selector` was probably meant to name.
+    /// Returns the method of which `selector` is probably a misspelling.
     pub(super) fn meant(&self, selector: &str) -> Option<MethodDescriptor> {
         let (service, method) = selector.trim_start_matches('/').split_once('/')?;
         let all = self.services();
@@ -225,7 +231,7 @@ impl Descriptors {
         pools.flat_map(DescriptorPool::services).collect()
     }
 
-    /// The message type `name`, given in full or as seen from `package`.
+    /// Returns the message type `name`, which is either a full name or relative to `package`.
     #[doc(hidden)]
     pub fn message(&self, name: &str, package: &str) -> Result<MessageDescriptor, String> {
         let local = format!("{package}.{name}");
@@ -233,7 +239,8 @@ impl Descriptors {
             let mut pools = self.pools.iter();
             pools.find_map(|pool| pool.get_message_by_name(name))
         };
-        // In every file before any other, as another may have one of this name without a package.
+        // Search all pools for the relative name first. Another pool may have a message of the same
+        // name without a package.
         named(&local).or_else(|| named(name)).ok_or_else(|| {
             let all: Vec<_> = self
                 .pools
@@ -258,7 +265,7 @@ impl Descriptors {
     }
 }
 
-/// The one of `all` services that `name` was probably meant to be. The package may be missing.
+/// Returns the service of which `name` is probably a misspelling. `name` may omit the package.
 fn meant_service<'a>(name: &str, all: &'a [ServiceDescriptor]) -> Option<&'a ServiceDescriptor> {
     let names = |known: &'a ServiceDescriptor| [known.full_name(), known.name()];
     let near = fault::meant(name, all.iter().flat_map(names))?;
@@ -266,25 +273,27 @@ fn meant_service<'a>(name: &str, all: &'a [ServiceDescriptor]) -> Option<&'a Ser
     all.find(|known| known.full_name() == near || known.name() == near)
 }
 
-/// The names by which a policy can refer to `message` for a method of `package`.
+/// Returns the names by which the rule for a method of `package` can refer to `message`.
 fn seen_from<'a>(message: &'a MessageDescriptor, package: &str) -> impl Iterator<Item = &'a str> {
     let is_near = message.package_name() == package && message.parent_message().is_none();
     let full = std::iter::once(message.full_name());
     full.chain(is_near.then(|| message.name()))
 }
 
-/// The message types that can be reached from a request, in the form that `wire` needs.
+/// Collects the message types that are reachable from a request, in the form that `wire` needs.
 #[derive(Default)]
 pub(crate) struct Types {
     messages: Vec<Message>,
     known: HashMap<String, usize>,
-    /// The types whose fields are still to be read. A chain of types may be too long for the stack.
+    /// The types whose fields have yet to be read. This work list replaces recursion, which a long
+    /// chain of types could overflow.
     unread: Vec<(usize, MessageDescriptor)>,
 }
 
 impl Types {
-    /// Adds a copy of a type that no other use shares, so that rules can be set on its fields.
-    /// Its fields refer to the shared types.
+    /// Adds a private copy of `message`, so that constraints can be set on its fields without
+    /// affecting other uses of the type. Its fields refer to the shared types. Returns the copy's
+    /// index.
     pub(super) fn own(&mut self, message: &MessageDescriptor) -> usize {
         let own = self.add(message);
         while let Some((index, message)) = self.unread.pop() {
@@ -308,7 +317,7 @@ impl Types {
         if let Some(&index) = self.known.get(message.full_name()) {
             return index;
         }
-        // Registered before its fields are read, because a type may contain itself.
+        // Register the type before its fields are read, because a type may contain itself.
         self.known
             .insert(message.full_name().into(), self.messages.len());
         self.add(message)
@@ -335,7 +344,7 @@ impl Types {
         }
     }
 
-    /// The field with this `number` of the type `message`.
+    /// Returns the field `number` of the type with the index `message`.
     pub(super) fn field_mut(&mut self, message: usize, number: u32) -> Option<&mut Field> {
         self.messages[message]
             .fields
@@ -343,19 +352,19 @@ impl Types {
             .find(|field| field.number == number)
     }
 
-    /// Drops the fields of the type `message` for which `lifted` holds.
+    /// Removes from the type with the index `message` each field whose number satisfies `lifted`.
     pub(super) fn forget(&mut self, message: usize, lifted: impl Fn(u32) -> bool) {
         let fields = &mut self.messages[message].fields;
         fields.retain(|field| !lifted(field.number));
     }
 
-    /// All types that were added.
+    /// Returns all types that were added.
     pub(super) fn into_messages(self) -> Vec<Message> {
         self.messages
     }
 }
 
-/// How a value of `kind` is encoded. A message counts as bytes.
+/// Returns how a value of `kind` is encoded. A message is treated as bytes.
 pub(super) const fn scalar_kind(kind: &ProtoKind) -> Kind {
     match kind {
         ProtoKind::String => Kind::Text,
@@ -370,18 +379,18 @@ pub(super) const fn scalar_kind(kind: &ProtoKind) -> Kind {
     }
 }
 
-/// Whether both are the same type. Each file is a pool of its own, so a type that two files
-/// import has two descriptors.
+/// Returns whether both descriptors are of the same type. They are compared by name: each listed
+/// file has its own pool, so a type that two files import has two descriptors.
 pub(super) fn same(one: &MessageDescriptor, other: &MessageDescriptor) -> bool {
     one.full_name() == other.full_name()
 }
 
-/// The values of `field` that decoders treat differently.
+/// Returns which values of `field` some decoders accept and others reject.
 fn non_portable(field: &FieldDescriptor) -> NonPortable {
     match field.kind() {
         _ if field.parent_file().syntax() != Syntax::Proto2 => NonPortable::Nothing,
         ProtoKind::String => NonPortable::NotUtf8,
-        // In a list, such a value is only missing afterwards, which no decoder refuses.
+        // In a list, an unknown enum value is merely left out, which no decoder treats as an error.
         ProtoKind::Enum(kind) if !field.is_list() => {
             NonPortable::NoneOf(kind.values().map(|value| value.number()).collect())
         }
@@ -389,8 +398,8 @@ fn non_portable(field: &FieldDescriptor) -> NonPortable {
     }
 }
 
-/// The index of the oneof that `field` belongs to. The oneof behind an `optional` field does
-/// not count, because it has no other member.
+/// Returns the index of the oneof that `field` belongs to. The synthetic oneof of an `optional`
+/// field is ignored, because it has no other member.
 fn choice(field: &FieldDescriptor) -> Option<u32> {
     let choice = field.containing_oneof()?;
     let mut all = choice.parent_message().oneofs();

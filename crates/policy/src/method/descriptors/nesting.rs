@@ -1,5 +1,6 @@
-//! Bounds the depth and length of .proto files, before the compiler reads them. The compiler
-//! recurses for each level, and takes kilobytes for each statement.
+//! Limits the nesting depth and the length of .proto files, before `files.rs` passes them to the
+//! compiler. The compiler recurses for each level, and needs kilobytes of memory for each
+//! statement.
 
 use std::{
     cell::{Cell, RefCell},
@@ -14,14 +15,14 @@ use protox::{
     file::{File, FileResolver, IncludeFileResolver},
 };
 
-/// The most levels of messages, of an option's value, and of an option's name together. It also
-/// bounds a chain of imports.
+/// The most levels of nesting, summed over messages, an option's value and an option's dotted name.
+/// It is also the longest chain of imports.
 const DEPTH_MAX: usize = 64;
 /// The most statements in a file and its imports. Each item of a list counts as one.
 const STATEMENTS_MAX: usize = 100_000;
 
-/// The .proto files below a folder, except those beyond the bounds. The folders of one compilation
-/// share a count of statements.
+/// Resolves the .proto files below a folder, and rejects those that exceed the bounds. The second
+/// field counts statements, and is shared by all folders of one compilation.
 pub(super) struct ShallowFiles(pub(super) PathBuf, pub(super) Rc<Cell<usize>>);
 
 impl ShallowFiles {
@@ -37,7 +38,7 @@ impl FileResolver for ShallowFiles {
 
     fn open_file(&self, name: &str) -> Result<File, Error> {
         let path = self.0.join(name);
-        // The compiler says why a file cannot be read.
+        // Ignore a read error here. The compiler's own resolver reports it below.
         let text = path.is_file().then(|| fs::read(&path).ok()).flatten();
         let text = text.unwrap_or_default();
         let Some(statements) = statements(&text) else {
@@ -47,7 +48,7 @@ impl FileResolver for ShallowFiles {
         if self.1.get() > STATEMENTS_MAX {
             return Err(Error::new(TooLong));
         }
-        // protoc accepts a byte order mark and Latin-1 in comments, and this compiler does not.
+        // protoc accepts a byte order mark, and Latin-1 in comments, but protox does not.
         match text.strip_prefix(b"\xef\xbb\xbf") {
             Some(text) => File::from_source(name, &String::from_utf8_lossy(text)),
             None if str::from_utf8(&text).is_err() => {
@@ -58,11 +59,11 @@ impl FileResolver for ShallowFiles {
     }
 }
 
-/// The files of another resolver, except those at the end of too long a chain of imports.
+/// Wraps a resolver, and rejects a file at the end of a chain of more than `DEPTH_MAX` imports.
 pub(super) struct ShallowImports<R> {
     files: R,
-    /// For each imported file, how many files lead to it. The compiler opens files depth first,
-    /// so the last file to import one is the one that it is opened for.
+    /// For each imported file, the length of the chain of imports that leads to it. The compiler
+    /// opens files depth first, so the latest file to import it is the one for which it is opened.
     depths: RefCell<HashMap<String, usize>>,
 }
 
@@ -95,7 +96,7 @@ impl<R: FileResolver> FileResolver for ShallowImports<R> {
 #[error("{0}: {1} nest more than {DEPTH_MAX} levels deep")]
 struct TooDeep(String, &'static str);
 
-/// The compiler's errors are shown in their `Debug` form.
+/// Prints the plain message, because compiler errors are shown in their `Debug` form.
 impl std::fmt::Debug for TooDeep {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         std::fmt::Display::fmt(self, f)
@@ -112,8 +113,8 @@ impl std::fmt::Debug for TooLong {
     }
 }
 
-/// Counts the statements outside comments and strings; `None` if open brackets and the dots of a
-/// name nest too deeply.
+/// Counts the statements in `text`, outside comments and strings. Returns `None` if the open
+/// brackets and the dots of a name together exceed `DEPTH_MAX`.
 fn statements(mut text: &[u8]) -> Option<usize> {
     let mut statements = 0;
     let (mut brackets, mut dots) = (0_usize, 0);

@@ -1,5 +1,6 @@
-//! Gives renamed fields and enum values their earlier names. A rename changes nothing on the wire, so a
-//! running rule can go on using those.
+//! Detects fields and enum values that a new release has renamed, and restores their earlier names
+//! in its descriptors. A rename changes nothing on the wire, so `standing.rs` can keep a running
+//! rule that uses the earlier names.
 
 use std::{
     collections::{BTreeMap, HashSet},
@@ -14,12 +15,14 @@ use prost_reflect::{
 
 use super::files::reflected;
 
-/// The earlier names, by the full name of the message or enum, a dot, and the present name.
+/// Maps the present name of a field or enum value to its earlier name. The key is prefixed with the
+/// full name of the message or enum, and a dot.
 #[derive(Debug, Default)]
 pub(crate) struct Renames(BTreeMap<String, String>);
 
 impl Renames {
-    /// Compares the earlier and the present type in each of `pairs`, and all types within them.
+    /// Finds the renames between the earlier and the present type of each of `pairs`, including the
+    /// types of their fields.
     pub(crate) fn find(mut pairs: Vec<(MessageDescriptor, MessageDescriptor)>) -> Self {
         let mut renames = Self::default();
         let mut seen = HashSet::new();
@@ -65,7 +68,8 @@ impl Renames {
         all.map(|(new, old)| format!("{old} to {new}")).collect()
     }
 
-    /// `pool` with the earlier names; `None` if nothing was renamed.
+    /// Returns a copy of `pool` with the earlier names. Returns `None` if nothing was renamed, or
+    /// if the result is not a valid pool.
     pub(crate) fn undo(&self, pool: &DescriptorPool) -> Option<DescriptorPool> {
         if self.0.is_empty() {
             return None;

@@ -1,4 +1,5 @@
-//! Turns fields of the descriptors into the paths by which `wire` finds their values.
+//! Defines [`Place`], a path of fields through the descriptors, and converts it to the `Path` by
+//! which `wire` finds the value in an encoded message.
 
 use ferry_layers::wire::rules::{Path, Step, ValueType};
 use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor};
@@ -6,21 +7,22 @@ use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor};
 use super::{fields, scalar_kind};
 use crate::yaml::{At, Found};
 
-/// How deep the messages of a key may nest. It also ends types that contain themselves.
+/// The deepest nesting of messages in a key. This also stops the recursion of types that contain
+/// themselves.
 const KEY_DEPTH: usize = 4;
-/// The most fields that a key may have at all depths together.
+/// The most fields that a key may have, summed over all depths.
 const KEY_FIELDS: usize = 64;
 
-/// A value that lies in an element of a list, or is the element.
+/// The location and type of a value, relative to a root such as a reply or an element of a list.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Place {
-    /// The fields that lead to it.
+    /// The fields that lead from the root to the value; empty for the root itself.
     pub(crate) steps: Vec<FieldDescriptor>,
     pub(crate) kind: Kind,
 }
 
 impl Place {
-    /// A value of this `kind` that is the element itself.
+    /// Returns the place of a root of type `kind`.
     pub(crate) const fn root(kind: Kind) -> Self {
         let steps = Vec::new();
         Self { steps, kind }
@@ -30,7 +32,7 @@ impl Place {
         self.kind.as_message()
     }
 
-    /// Its field `field`.
+    /// Returns the place of `field` within this value.
     pub(crate) fn child(&self, field: &FieldDescriptor) -> Self {
         Self {
             steps: [&self.steps[..], std::slice::from_ref(field)].concat(),
@@ -38,13 +40,13 @@ impl Place {
         }
     }
 
-    /// Its fields that hold a single value.
+    /// Returns the places of this value's singular fields.
     pub(crate) fn children(&self) -> Vec<Self> {
         let fields = self.message().into_iter().flat_map(|own| own.fields());
         fields.filter(single).map(|f| self.child(&f)).collect()
     }
 
-    /// The other single values of the message that holds it.
+    /// Returns the places of the other singular fields in the message that holds this value.
     pub(crate) fn siblings(&self) -> Vec<Self> {
         let Some((field, around)) = self.steps.split_last() else {
             return Vec::new();
@@ -58,17 +60,18 @@ impl Place {
         siblings
     }
 
-    /// Whether it is `outer`, or lies inside it.
+    /// Returns whether this place is `outer`, or lies inside it.
     pub(crate) fn is_within(&self, outer: &Self) -> bool {
         self.steps.starts_with(&outer.steps)
     }
 
-    /// The name of its field; empty for the element itself.
+    /// Returns the name of the last field, or an empty string for the root.
     pub(crate) fn name(&self) -> &str {
         self.steps.last().map_or("", FieldDescriptor::name)
     }
 
-    /// The single value that the dotted `name` leads to from here; a dot is this one itself.
+    /// Resolves the dotted `name` from this place, through singular fields only. The name `.` means
+    /// this place itself.
     pub(crate) fn resolve(&self, name: &At<String>, at: &str, found: &mut Found) -> Option<Self> {
         if name.value == "." {
             return Some(self.clone());
@@ -84,7 +87,8 @@ impl Place {
         Some(steps.iter().fold(self.clone(), |to, step| to.child(step)))
     }
 
-    /// Its path. If it is a message, the path does not say what it consists of.
+    /// Returns the `wire` path to this value. For a message, the path does not list its fields;
+    /// `key` does.
     pub(crate) fn path(&self) -> Path {
         let step = |field: &FieldDescriptor| {
             let members = field.containing_oneof().into_iter();
@@ -108,7 +112,8 @@ impl Place {
         }
     }
 
-    /// Its path as a key; `None` if it is a message with lists, or too large.
+    /// Returns the `wire` path to this value as a key, with the fields of any message. Returns
+    /// `None` if such a message has lists or groups, or exceeds `KEY_DEPTH` or `KEY_FIELDS`.
     pub(crate) fn key(&self) -> Option<Path> {
         self.key_within(KEY_DEPTH, &mut { KEY_FIELDS })
     }
@@ -126,18 +131,18 @@ impl Place {
         Some(path)
     }
 
-    /// How it is encoded, if it is a number.
+    /// Returns the wire type of this value, if it is a number.
     pub(crate) fn number_wire(&self) -> Option<ferry_layers::wire::WireType> {
         let value = self.path().value;
         matches!(value, ValueType::Number(_)).then(|| value.wire())
     }
 
-    /// Whether both are values of one type.
+    /// Returns whether both values have the same type.
     pub(crate) fn is_like(&self, other: &Self) -> bool {
         type_name(&self.kind) == type_name(&other.kind)
     }
 
-    /// Whether it is an integer that is encoded as a plain varint.
+    /// Returns whether this value is an integer that is encoded as a plain varint.
     pub(crate) fn is_integer(&self) -> bool {
         is_integer(&self.kind)
     }
@@ -150,7 +155,7 @@ pub(crate) fn is_integer(kind: &Kind) -> bool {
     )
 }
 
-/// A type as the .proto file writes it.
+/// Returns the name of a type as a .proto file writes it.
 pub(crate) fn type_name(kind: &Kind) -> String {
     match kind {
         Kind::Message(message) => message.full_name().to_owned(),
@@ -159,7 +164,7 @@ pub(crate) fn type_name(kind: &Kind) -> String {
     }
 }
 
-/// Whether `field` holds one value, and is no group.
+/// Returns whether `field` is singular, and not a group.
 pub(crate) fn single(field: &FieldDescriptor) -> bool {
     field.cardinality() != Cardinality::Repeated && !field.is_group()
 }

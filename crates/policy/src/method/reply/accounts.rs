@@ -1,4 +1,9 @@
-//! Finds the fields of a reply whose meaning is known without a guess, and those that everyone overlooks.
+//! Finds which fields of a reply are accounted for, and which are overlooked. The warnings and the
+//! lines of `ferry check -v` are derived from this.
+//!
+//! A field is *accounted for* if the policy or a standard type says what each of its values means.
+//! A field of a write's reply is *overlooked* if no caller gets it, ferry does not read it, and
+//! nothing accounts for it.
 
 use ferry_layers::wire::rules::{Fails, Missing, Path, StatusRule};
 
@@ -12,7 +17,8 @@ use crate::{
     sections::{MethodFile, RoleSource},
 };
 
-/// The rule by which `row` fails calls, and the value at which the paths of that rule begin.
+/// Returns the status rule by which `row` fails calls, and the place from which that rule's paths
+/// start.
 fn status<'t>(table: &'t Table, row: &'t Row) -> Option<(&'t StatusRule, &'t Place)> {
     match &row.role {
         Role::BatchError(error) => Some((&error.status, &table.layout.reply)),
@@ -24,13 +30,14 @@ fn status<'t>(table: &'t Table, row: &'t Row) -> Option<(&'t StatusRule, &'t Pla
     }
 }
 
+/// Returns the place that `path` leads to, starting at `from`.
 pub(super) fn follow(from: &Place, path: &Path) -> Option<Place> {
     path.steps.iter().try_fold(from.clone(), |outer, step| {
         Some(outer.child(&outer.message()?.get_field(step.number)?))
     })
 }
 
-/// The fields whose values make `row` fail a call.
+/// Returns the fields whose values decide whether `row` fails a call.
 pub(super) fn deciding(table: &Table, row: &Row) -> Vec<Place> {
     if let Role::Required(_) = row.role {
         return vec![row.place.clone()];
@@ -48,13 +55,13 @@ pub(super) fn deciding(table: &Table, row: &Row) -> Vec<Place> {
     places
 }
 
-/// The field that has the text of the failures that `row` reports.
+/// Returns the field with the error message for the failures that `row` reports.
 pub(super) fn text(table: &Table, row: &Row) -> Option<Place> {
     let (rule, root) = status(table, row)?;
     follow(&follow(root, &rule.at)?, rule.message.as_ref()?)
 }
 
-/// The fields of which `row` says, without a guess, what every value means.
+/// Returns the fields that `row` accounts for.
 pub(super) fn accounted_by(table: &Table, row: &Row) -> Vec<Place> {
     let whole = vec![row.place.clone()];
     let is_known = matches!(row.source, RoleSource::Policy | RoleSource::StandardType);
@@ -78,7 +85,8 @@ pub(super) fn accounted_by(table: &Table, row: &Row) -> Vec<Place> {
     }
 }
 
-/// The fields of a write's reply that no caller gets, that ferry does not read, and that nothing accounts for.
+/// Returns the overlooked fields of a write's reply. Timestamps and durations outside the parts are
+/// exempt.
 pub(super) fn overlooked(table: &Table, file: &MethodFile) -> Vec<Place> {
     if file.form.read.is_some() {
         return Vec::new();
@@ -89,10 +97,11 @@ pub(super) fn overlooked(table: &Table, file: &MethodFile) -> Vec<Place> {
         heeded.extend(deciding(table, row));
         heeded.extend(text(table, row));
         let is_heeded = match &row.role {
-            // A suspect has a warning of its own.
+            // A suspect field already has a warning of its own.
             Role::Key | Role::Count(_) | Role::Suspect => true,
             Role::Summary { summary, .. } => summary.fails_calls,
-            // What lies inside a status only describes its failure.
+            // The fields inside a status only describe its failure, unless that status is the whole
+            // part.
             _ => status(table, row).is_some() && !is_whole_part(table, &row.place),
         };
         heeded.extend(is_heeded.then(|| row.place.clone()));

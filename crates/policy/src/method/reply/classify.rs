@@ -1,4 +1,5 @@
-//! Gives each field of a batch's reply its role: by the policy, by a standard type, or by its name.
+//! Builds the [`Table`] of a batch's reply, which gives each field its role. A role comes from the
+//! policy, from a standard type, or from the field's name. The parent module lists the steps.
 
 use ferry_layers::wire::{
     Expected, ReplyCheck,
@@ -26,10 +27,11 @@ use crate::{
     yaml::{At, Found, Position},
 };
 
-/// The reply to the batches of `method`, which have this `form`.
+/// The input of the classification: the rule (`whole`), the callers' `method`, and the `form` of
+/// its batches.
 pub(super) struct Subject<'a> {
     pub(super) whole: &'a MethodFile,
-    /// Where faults of the reply as a whole are reported.
+    /// The position at which errors about the reply as a whole are reported.
     pub(super) at: Position,
     pub(super) method: &'a MethodDescriptor,
     pub(super) form: &'a Form,
@@ -89,7 +91,7 @@ impl Subject<'_> {
         Some(table)
     }
 
-    /// Adds the fields under `reply.require`.
+    /// Adds rows for the fields under `reply.require`.
     fn required(&self, rows: &mut Rows, found: &mut Found) -> Option<()> {
         let reply = self.form.target.output();
         let mut are_valid = true;
@@ -109,7 +111,8 @@ impl Subject<'_> {
         are_valid.then_some(())
     }
 
-    /// Adds the parts in the field `name`, and their fields. Also returns the fields that callers do not get.
+    /// Adds rows for the list of parts in the field `name`, and for the fields of a part. Returns
+    /// the split, and the fields of the callers' reply that a batch does not supply.
     fn split(
         &self,
         name: &At<String>,
@@ -132,7 +135,8 @@ impl Subject<'_> {
         splitting.classify(self.method, rows, found)
     }
 
-    /// Checks that every caller can get a copy of the reply. Returns the fields that such a copy lacks.
+    /// Checks that every caller can get a copy of a reply without parts. Returns the fields of the
+    /// callers' reply that such a copy lacks.
     fn copy(&self, layout: &Layout, found: &mut Found) -> Option<Vec<String>> {
         let (path, file) = (&*self.whole.path, self.file());
         let keys = [
@@ -155,7 +159,7 @@ impl Subject<'_> {
         let Some(lacks) = Fit::lacks_of_copy(&reply, &own, &layout.removed) else {
             return found.add(self.at, self.unsplit(layout));
         };
-        // A copy without any of the caller's fields is likely a mistake in the rule.
+        // A copy that has none of the callers' fields probably means a mistake in the rule.
         if !lacks.is_empty() && lacks.len() == own.fields().len() && file.lacks.is_none() {
             let what = format!(
                 "{}. If callers need no field, write under reply: lacks: [{}]",
@@ -179,7 +183,7 @@ impl Subject<'_> {
         Some(lacks)
     }
 
-    /// Why callers cannot get a copy of the reply.
+    /// Returns the error message, with advice, for a reply that callers cannot get a copy of.
     fn unsplit(&self, layout: &Layout) -> String {
         let (method, target) = (self.method, &self.form.target);
         let has_list = target
@@ -217,7 +221,7 @@ impl Subject<'_> {
         )
     }
 
-    /// Refuses a rule whose callers would lack a required field.
+    /// Reports an error if one of the fields that callers would lack is required.
     fn check_lacks(&self, lacks: &[String], found: &mut Found) -> Option<()> {
         let own = self.method.output();
         let mut fields = lacks.iter().filter_map(|name| own.get_field_by_name(name));
@@ -231,11 +235,12 @@ impl Subject<'_> {
         found.add(self.at, format!("{}.reply: {what}", self.whole.path))
     }
 
-    /// Adds the fields of the reply, and of the messages around its parts.
+    /// Adds rows for the fields outside the parts: those of the reply, and of the messages around
+    /// the list.
     fn outside_parts(&self, layout: &mut Layout, rows: &mut Rows, found: &mut Found) -> Option<()> {
         let (root, file, split) = (self.root(), self.file(), layout.split.as_ref());
         let refusals = split.map(summary::refusals).unwrap_or_default();
-        // Callers of another method get nothing but their parts, and what fills them.
+        // Callers of another method get only their parts, and the fields under `reply.fill`.
         let envelope = Envelope {
             reply: &root,
             holder: split.map_or(&root, |split| &split.parts.holder),
@@ -284,6 +289,7 @@ impl Subject<'_> {
     }
 }
 
+/// Returns the `reply.missing` setting. The outer `None` means that an error was reported.
 fn missing(file: &MethodFile, found: &mut Found) -> Option<Option<Missing>> {
     match &file.form.reply.missing {
         Some(At {
@@ -297,6 +303,7 @@ fn missing(file: &MethodFile, found: &mut Found) -> Option<Option<Missing>> {
     }
 }
 
+/// Resolves one item of `reply.require` to its field and its check.
 fn held(
     path: &str,
     file: &HeldFile,

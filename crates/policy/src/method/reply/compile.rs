@@ -1,4 +1,5 @@
-//! Derives from the table of a reply the rules by which `wire` splits and judges it.
+//! Converts the [`Table`] of a reply into the [`Rules`] and the [`ReplyShape`] by which `wire`
+//! splits that reply and finds its errors.
 
 use ferry_layers::wire::{
     ReplyShape, SplitShape, StatusShape,
@@ -96,7 +97,8 @@ fn add_row(table: &Table, row: &Row, rules: &mut Rules) {
     }
 }
 
-/// The fields of the messages outside the parts, in which unknown ones are withheld.
+/// Returns the known field numbers of the messages outside the parts, by which `wire` detects
+/// unknown fields there.
 fn known_fields(Table { layout, .. }: &Table, file: &MethodFile) -> KnownFields {
     let mut known = KnownFields {
         dropped: layout.removed.clone(),
@@ -105,7 +107,8 @@ fn known_fields(Table { layout, .. }: &Table, file: &MethodFile) -> KnownFields 
     };
     let mut levels = layout.levels.clone();
     levels[0].1.extend(&layout.removed);
-    // The messages of a stream are read as one, in which any field may repeat.
+    // The messages of a stream are concatenated, so any field may repeat and would look like a
+    // list.
     let is_streamed = layout
         .split
         .iter()
@@ -170,7 +173,8 @@ pub(super) fn shape(table: &Table) -> ReplyShape {
     }
 }
 
-/// The status of a part as a [`SplitShape`] has it, if its `rule` is like that of `google.rpc.Status`.
+/// Converts the status `rule` of a part to the simpler form in a [`SplitShape`]. Returns `None`
+/// unless the status is laid out like `google.rpc.Status`.
 fn standard_status(rule: &StatusRule) -> Option<StatusShape> {
     let only = |path: &Path| match &path.steps[..] {
         [step] => Some(step.number),
@@ -186,8 +190,8 @@ fn standard_status(rule: &StatusRule) -> Option<StatusShape> {
     })
 }
 
-/// The messages of a stream are read as one, in which a later member of a oneof must not hide
-/// earlier parts or errors.
+/// Makes the paths of a streamed reply ignore oneofs. The messages of a stream are concatenated,
+/// and a later member of a oneof must not hide earlier parts or errors.
 fn ignore_oneofs(rules: &mut Rules) {
     let summaries = rules.summaries.iter_mut().map(|summary| &mut summary.error);
     let statuses = rules

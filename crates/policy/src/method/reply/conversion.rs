@@ -1,4 +1,5 @@
-//! Resolves how a part becomes the reply of another method: `reply.unwrap`, `wrap` and `fill`.
+//! Resolves how a part becomes the caller's reply if batches go to another method: `reply.unwrap`,
+//! `reply.wrap` and `reply.fill`. `parts.rs` uses this for a rule with `call`.
 
 use ferry_layers::wire::{Fill, rules::Stream};
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
@@ -22,8 +23,8 @@ fn numbers(of: &MessageDescriptor) -> Vec<u32> {
 }
 
 impl Splitting<'_> {
-    /// Adds the fields of a part that goes to a caller of `method`. Also returns the fields that such
-    /// a caller does not get.
+    /// Adds rows for the fields of a part that goes to a caller of `method`. Returns the
+    /// conversion, and the fields of the caller's reply that a batch does not supply.
     pub(super) fn convert(
         &self,
         method: &MethodDescriptor,
@@ -51,7 +52,9 @@ impl Splitting<'_> {
         Some((conversion, lacks))
     }
 
-    /// Converts a part of which callers get one field, or the fields that they know. Returns those that they lack.
+    /// Resolves the conversion of a part that is not wrapped whole. Callers get either its
+    /// unwrapped field, or those of its fields that their own reply has. Returns the fields of
+    /// their reply that stay empty.
     fn convert_fields(
         &self,
         method: &MethodDescriptor,
@@ -110,8 +113,9 @@ impl Splitting<'_> {
         Some(lacks)
     }
 
-    /// Adds the fields of a part whose callers get the `unwrapped` one, or else those that their `own` reply has.
-    /// Returns the numbers of the fields that this reply need not have.
+    /// Adds rows for the fields of a part. Callers get the `unwrapped` field, or else the fields
+    /// that their `own` reply has too. Returns the numbers of the part's fields that this reply
+    /// need not have.
     fn classify_fields(
         &self,
         unwrapped: Option<&FieldDescriptor>,
@@ -126,7 +130,8 @@ impl Splitting<'_> {
         let is_beside_status = |field: &FieldDescriptor| {
             is_given(field) && !rows.has_written_status(&parts.field(field))
         };
-        // A part that is found by a key may have more than a direct call gets, such as that key.
+        // A part may have extra fields if it is unwrapped, or if it is matched by a key that a
+        // direct call does not return.
         let may_have_more = unwrapped.is_some()
             || file.matching.is_some() && parts.fields().iter().any(is_beside_status);
         let choice = unwrapped.and_then(FieldDescriptor::containing_oneof);
@@ -144,7 +149,8 @@ impl Splitting<'_> {
                     statuses::suspect_within(&place, rows);
                 }
             }
-            // The other fields are beside an unwrapped reply, not in it.
+            // An unwrapped reply needs no exemptions: the part's other fields lie beside it, not in
+            // it.
             if unwrapped.is_none()
                 && (is_extra || rows.reads_in_part(&place) || rows.reports_no_failure(&place))
             {
@@ -155,14 +161,16 @@ impl Splitting<'_> {
         spared
     }
 
-    /// The pairs by which `reply.fill` could supply fields that the callers' `own` reply `lacks`.
+    /// Suggests pairs of names for `reply.fill`, which could supply the fields that the callers'
+    /// `own` reply `lacks`.
     fn fillable(&self, lacks: &[String], own: &MessageDescriptor) -> Vec<(String, String)> {
         if self.parts.stream == Some(Stream::Parts) {
             return Vec::new();
         }
         let pair = |name: &String| {
             let inner = own.get_field_by_name(name).filter(single)?;
-            // That two fields are flags or numbers does not relate them.
+            // A common scalar type is no evidence that two fields are related, so their names must
+            // match too.
             let is_related = |outer: &FieldDescriptor| match inner.kind() {
                 Kind::Message(_) | Kind::Enum(_) => true,
                 Kind::Bool => outer.name() == name,
@@ -178,7 +186,8 @@ impl Splitting<'_> {
         lacks.iter().filter_map(pair).collect()
     }
 
-    /// Resolves `reply.wrap`: the field `name` of the callers' `reply` takes a `part`. Returns its other fields.
+    /// Resolves `reply.wrap`, by which the field `name` of the callers' `reply` takes a part of the
+    /// type `part`. Returns the names of that reply's other fields.
     fn wrap(
         &self,
         name: &At<String>,
@@ -198,7 +207,7 @@ impl Splitting<'_> {
         Some(others.map(|other| other.name().to_owned()).collect())
     }
 
-    /// Resolves `reply.unwrap`: the field `name` of an `element` is the caller's reply.
+    /// Resolves `reply.unwrap`, by which the field `name` of an `element` is the caller's reply.
     fn unwrapped(
         &self,
         name: &At<String>,
@@ -215,6 +224,8 @@ impl Splitting<'_> {
         Some(inner)
     }
 
+    /// Resolves one pair of `reply.fill`: the field `from` beside the parts supplies the field `to`
+    /// of the callers' reply type, `part`.
     fn fill(
         &self,
         part: &MessageDescriptor,

@@ -1,4 +1,5 @@
-//! Decides which fields ferry removes from a batch's reply that callers get as another type.
+//! Decides which fields ferry removes from a reply without parts, if callers decode their copy as
+//! another type. `classify.rs` uses this for a rule with `call`.
 
 use ferry_layers::wire::rules::Count;
 use prost_reflect::{FieldDescriptor, Kind, MethodDescriptor};
@@ -16,8 +17,9 @@ use crate::{
     vocabulary::loader::{self, Counted},
 };
 
-/// Adds the fields under `reply.drop`, and the times, log positions and counts that the reply of `method`
-/// has no field for. Returns their numbers.
+/// Adds rows for the removed fields, and returns their numbers. These are the fields under
+/// `reply.drop` or declared to report no failure, and any times, log positions and counts. A field
+/// that fits the reply of `method` is kept.
 pub(super) fn classify(
     file: &ReplyFile,
     method: &MethodDescriptor,
@@ -29,7 +31,8 @@ pub(super) fn classify(
         return Vec::new();
     }
     let root = Place::root(Kind::Message(reply.clone()));
-    // An unknown name is no error: the policy has to fit the releases before the field, too.
+    // An unknown name is not an error, because the policy must also fit releases that lack the
+    // field.
     let written = file.drop.iter().filter_map(|name| {
         let named = reply.get_field_by_name(&name.value);
         named.map_or_else(|| name.value.parse().ok(), |field| Some(field.number()))
@@ -66,7 +69,8 @@ pub(super) fn classify(
             _ => {}
         }
     }
-    // `created` and `updated` may divide the entries between them, or each count all.
+    // With several counts of successes, such as `created` and `updated`, it is unknown whether they
+    // add up to the entries or each count all. Check none of them.
     let of_successes = counts
         .iter()
         .filter(|(_, counted)| *counted == Counted::Successes);
@@ -93,7 +97,7 @@ pub(super) fn classify(
     removed
 }
 
-/// Whether `kind` is an integer that is not in zigzag encoding, which plans do not decode.
+/// Returns whether a plan can read `kind` as a count: an integer that is not zigzag-encoded.
 pub(super) const fn can_count(kind: &Kind) -> bool {
     matches!(
         kind,

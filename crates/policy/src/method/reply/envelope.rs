@@ -1,4 +1,8 @@
-//! Finds the failures that a reply may report outside its parts, at any depth.
+//! Guesses which fields outside a reply's parts report failures, at any depth. `classify.rs` runs
+//! this after adding the errors that the policy names.
+//!
+//! The *holder* is the message that holds the list of parts. The *envelope* is everything else in
+//! the reply: the other fields of each *level*, from the reply down to the holder.
 
 use ferry_layers::wire::{
     Fill,
@@ -18,27 +22,27 @@ use crate::{
     vocabulary::loader::{self, is_failure_name},
 };
 
-/// Bounds the search below one field: types that refer to each other have very many paths.
+/// Bounds the search below one field, since types that refer to each other have very many paths.
 const MAX_FIELDS: usize = 1024;
 
-/// The message of a reply that holds its parts, and what callers get of the rest.
+/// The envelope of a reply, and which of its fields callers get.
 pub(super) struct Envelope<'a> {
     pub(super) reply: &'a Place,
     pub(super) holder: &'a Place,
     pub(super) is_read: bool,
-    /// Callers get every field of the reply, apart from the `removed` ones.
+    /// Whether callers get every field of the reply, apart from the `removed` ones.
     pub(super) is_copied: bool,
     pub(super) removed: &'a [u32],
-    /// The policy allows lists among those fields.
+    /// Whether the policy allows lists among the copied fields.
     pub(super) copies_lists: bool,
-    /// Where a part may show that its entry was turned down.
+    /// The rules by which a part may show that its entry was declined.
     pub(super) refusals: &'a [StatusRule],
     /// The holder's fields under `reply.fill`.
     pub(super) filled: &'a [Fill],
 }
 
 impl Envelope<'_> {
-    /// The messages from the reply down to the holder.
+    /// Returns the messages from the reply down to the holder.
     pub(super) fn levels(&self) -> Vec<Place> {
         let mut levels = vec![self.reply.clone()];
         for step in &self.holder.steps {
@@ -47,7 +51,7 @@ impl Envelope<'_> {
         levels
     }
 
-    /// The path to each of those levels, and the numbers of its fields.
+    /// Returns the path to each level, with the numbers of that level's fields.
     pub(super) fn known_fields(&self) -> Vec<(Path, Vec<u32>)> {
         let of_level = |level: &Place| {
             let fields = level.message().into_iter().flat_map(|own| own.fields());
@@ -56,7 +60,8 @@ impl Envelope<'_> {
         self.levels().iter().map(of_level).collect()
     }
 
-    /// The fields of all levels, except for the `parts` and the way to them. Lists come first.
+    /// Returns the fields of all levels, lists first. Omits the holder's field `parts`, and the
+    /// fields that lead to the holder.
     pub(super) fn fields(&self, parts: Option<u32>) -> Vec<Place> {
         let mut all: Vec<_> = self.levels().iter().flat_map(fields_of).collect();
         all.retain(|place| {
@@ -67,7 +72,8 @@ impl Envelope<'_> {
         all
     }
 
-    /// The steps from the holder to `place`; none if it lies elsewhere.
+    /// Returns the steps from the holder to `place`, or an empty slice if `place` is not inside the
+    /// holder.
     fn below_holder<'p>(&self, place: &'p Place) -> &'p [FieldDescriptor] {
         place
             .steps
@@ -75,12 +81,13 @@ impl Envelope<'_> {
             .unwrap_or_default()
     }
 
-    /// Whether callers get the value at `place`.
+    /// Returns whether callers get the value at `place`.
     pub(super) fn gives(&self, place: &Place) -> bool {
         self.in_own_reply(place).is_some()
     }
 
-    /// Where a caller's reply has the value at `place`, if it does.
+    /// Returns the path at which a caller's reply has the value at `place`, or `None` if callers do
+    /// not get it.
     fn in_own_reply(&self, place: &Place) -> Option<Path> {
         let mut path = place.path();
         if self.removed.contains(&path.steps.first()?.number) {
@@ -99,7 +106,8 @@ impl Envelope<'_> {
         Some(path)
     }
 
-    /// Whether callers may get the error at `place` as it is.
+    /// Returns whether the error at `place` may be copied to every caller: they get the field, and
+    /// it has no list that the policy forbids copying.
     fn copies(&self, place: &Place) -> bool {
         let has_list = place
             .message()
@@ -107,14 +115,16 @@ impl Envelope<'_> {
         self.gives(place) && (self.copies_lists || !has_list)
     }
 
-    /// Adds what looks like a status in one of the [`fields`](Self::fields).
+    /// Adds rows for the values that look like statuses in `field`, which is one of the
+    /// [`fields`](Self::fields).
     pub(super) fn guess(&self, field: &Place, rows: &mut Rows) {
         let mut statuses: Vec<Place> = Vec::new();
         for place in with_descendants(field) {
             if rows.is_explained(&place) && !rows.has_at(&place, Role::is_outer_status) {
                 continue;
             }
-            // A status in any other message may be the state of some resource.
+            // A status is about the call only if its name or the enclosing fields say so. Otherwise
+            // it may be the state of some resource.
             let around = &place.steps[field.steps.len() - 1..place.steps.len() - 1];
             let is_of_call = loader::is_error_of_call(place.name())
                 || around
@@ -122,7 +132,8 @@ impl Envelope<'_> {
                     .all(|step| loader::describes_call(step.name()));
             let is_within = |status: &Place| place.steps.starts_with(&status.steps);
             if statuses.iter().any(is_within) {
-                // A status with a success code may still count failures.
+                // Inside a status, look only for a flag or count of failures, which may be set
+                // beside a success code.
                 let is_sum = is_failure_name(place.name()) && summary::is_flag_or_count(&place);
                 if is_of_call
                     && is_sum
@@ -147,12 +158,14 @@ impl Envelope<'_> {
         }
     }
 
-    /// Returns whether `place` looks like a list of statuses.
+    /// Returns whether `place` looks like a list of statuses. If so, it may get a row as a status
+    /// list or as a suspect.
     fn guess_list(&self, place: &Place, is_of_call: bool, rows: &mut Rows) -> bool {
         let Some(mut list) = statuses::guess_list(place, self.holder) else {
             return false;
         };
-        // Away from the parts, a status in each element is not enough: Jina's `routes` have one.
+        // A list that is not beside the parts also needs a telling name. A status in each element
+        // is not enough: Jina's `routes` have one.
         let is_named = is_failure_name(place.name()) || loader::lists_statuses(place.name());
         if list.holder.is_none() || is_of_call && is_named {
             if list.holder.is_some() && !self.gives(place) {
@@ -173,7 +186,8 @@ impl Envelope<'_> {
         true
     }
 
-    /// Returns whether `place` looks like an error of the whole batch.
+    /// Returns whether `place` looks like an error. If so, it may get a row as an error of the
+    /// whole batch, a summary or a suspect.
     fn guess_error(&self, place: &Place, is_of_call: bool, rows: &mut Rows) -> bool {
         let Some(mut error) = statuses::guess_error(place) else {
             return false;
@@ -197,8 +211,8 @@ impl Envelope<'_> {
             }
             return true;
         }
-        // Callers read such a field themselves. ferry needs it only where it explains an absent
-        // holder, or where a header would carry one read's error to the others.
+        // Callers that get the field can read it themselves. ferry then needs it only if it may
+        // explain an absent holder, or if a header would spread one read's error to the others.
         let is_needed = !self.holder.steps.is_empty() || self.is_read && place.steps.len() > 1;
         if !is_given || is_needed {
             let is_copied = self.copies(place);
@@ -216,7 +230,8 @@ impl Envelope<'_> {
         true
     }
 
-    /// Reads the `error` at `place` as a summary, and returns whether it does.
+    /// Adds the `error` at `place` as a summary, and returns whether it did. A success flag is not
+    /// always added, since a server may never set it.
     fn guess_summary(&self, place: &Place, error: &ErrorRule, rows: &mut Rows) -> bool {
         let mut summary = summary::of(place, error.clone());
         let is_given = self.gives(place);
@@ -240,7 +255,7 @@ impl Envelope<'_> {
         true
     }
 
-    /// Adds a `summary` that lies in a status, or is some of its codes.
+    /// Adds a `summary` that is a field inside a status, or is some of a status's codes.
     fn add_summary(&self, place: &Place, summary: Summary, rows: &mut Rows) {
         let summary = self.completed(place, summary, rows);
         rows.add(
@@ -253,12 +268,14 @@ impl Envelope<'_> {
         );
     }
 
-    /// The `summary` at `place`, with what callers get of it.
+    /// Completes the `summary` at `place` with whether it may fail calls, and how callers get it.
     fn completed(&self, place: &Place, mut summary: Summary, rows: &Rows) -> Summary {
-        // A status for each entry outweighs a guess, and a writer that gets the field can judge it.
+        // A guessed summary fails no call if each entry has its own status, or if the caller of a
+        // write gets the field and can judge it.
         let is_judged = self.gives(place) && !self.is_read && self.holder.steps.is_empty();
         summary.fails_calls &= !rows.has_entry_statuses() && !is_judged;
-        // A count inside a message of statistics may count results, such as declined payments.
+        // A count inside a nested message of statistics may count results, such as declined
+        // payments.
         let is_nested = !self
             .holder
             .steps
@@ -284,7 +301,8 @@ pub(super) fn fields_of(place: &Place) -> Vec<Place> {
     fields.map(|field| place.child(&field)).collect()
 }
 
-/// `field` and the fields within it, level by level. Lists and recursive types are not entered.
+/// Returns `field` and the fields within it, breadth first. Does not descend into lists or
+/// recursive types, and stops at about `MAX_FIELDS`.
 pub(super) fn with_descendants(field: &Place) -> Vec<Place> {
     let mut all = vec![field.clone()];
     let mut next = 0;

@@ -1,7 +1,8 @@
-//! Whether a message of another method's reply can stand for the reply that callers wait for.
+//! Decides whether a message from another method's reply can serve as the callers' own reply.
+//! `conversion.rs` asks this of a part, and `classify.rs` of a whole reply.
 //!
-//! It can if it is of the same type, or if callers know each of its fields, by name and type.
-//! Fields whose number differs are written under the caller's.
+//! A message fits if it has the callers' type, or if that type has each of its fields, with the
+//! same name and type. A part's fields are renumbered where the numbers differ.
 
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 
@@ -10,18 +11,20 @@ use crate::{
     sections::ReplyFile,
 };
 
-/// How a message stands for a caller's reply.
+/// How a part maps to a caller's reply.
 #[derive(Debug, Default)]
 pub(super) struct Fit {
-    /// The numbers of its fields there and in the caller's reply; `None` if both are of one type.
+    /// Each field's number in the part and in the caller's reply; `None` if both have the same
+    /// type.
     pub(super) renumber: Option<Vec<(u32, u32)>>,
     /// The names of the fields that only the caller's reply has.
     pub(super) lacks: Vec<String>,
 }
 
 impl Fit {
-    /// Fails with a field that callers do not know. They need not know those that ferry has `read`
-    /// itself: a status, a key, an index.
+    /// Maps `part` to the callers' `reply`. Fails if the part has a field that the reply lacks,
+    /// unless its number is in `read`. That lists the fields that callers do not need, such as a
+    /// status, key or index that ferry reads itself.
     pub(super) fn of(
         part: &MessageDescriptor,
         reply: &MessageDescriptor,
@@ -54,8 +57,8 @@ impl Fit {
         })
     }
 
-    /// The fields of a `batch` reply, beside the `dropped` ones, that keep it from being copied as `reply`.
-    /// A copy is not renumbered.
+    /// Returns the fields of the `batch` reply that prevent copying it as `reply`, ignoring the
+    /// `dropped` ones. A copy is not renumbered, so the numbers must agree too.
     pub(super) fn misfits(
         batch: &MessageDescriptor,
         reply: &MessageDescriptor,
@@ -67,7 +70,8 @@ impl Fit {
         batch.fields().filter(|field| !fits(field)).collect()
     }
 
-    /// The fields of `reply` that such a copy lacks; `None` if it cannot stand for `reply`.
+    /// Returns the fields of `reply` that a copy of the `batch` reply lacks, or `None` if such a
+    /// copy does not fit.
     pub(super) fn lacks_of_copy(
         batch: &MessageDescriptor,
         reply: &MessageDescriptor,
@@ -84,7 +88,8 @@ impl Fit {
             .then(|| lacks.map(|field| field.name().to_owned()).collect())
     }
 
-    /// The number under which callers know `field` in their `reply`, if they do.
+    /// Returns the number of the field in the callers' `reply` that corresponds to `field`, if
+    /// there is one.
     pub(super) fn number(field: &FieldDescriptor, reply: &MessageDescriptor) -> Option<u32> {
         let known = reply.get_field_by_name(field.name())?;
         // A member of a oneof may be written to a field outside one, but not the reverse.
@@ -93,7 +98,7 @@ impl Fit {
         fits.then(|| known.number())
     }
 
-    /// What to do about a `part` that does not stand for `reply`, for the reason `why`.
+    /// Returns the advice for a `part` that does not fit `reply`, for the reason `why`.
     pub(super) fn remedy(
         part: &MessageDescriptor,
         reply: &MessageDescriptor,

@@ -1,4 +1,5 @@
-//! Resolves `reply.legacy`, and finds the fields of a reply that only old clients seem to read.
+//! Resolves `reply.legacy`, the singular field in which legacy clients read their part. Also finds
+//! the fields that only such clients seem to read, for advice. `parts.rs` uses both.
 
 use ferry_layers::wire::rules::LegacyReply;
 use prost_reflect::FieldDescriptor;
@@ -16,7 +17,8 @@ use crate::{
 };
 
 impl Splitting<'_> {
-    /// Resolves the field `name`. The `rows` must already have the written statuses.
+    /// Resolves `reply.legacy` to the field `name`, and adds its row. `rows` must already have the
+    /// statuses that the policy names.
     pub(super) fn add_legacy_part(
         &self,
         name: &At<String>,
@@ -69,14 +71,15 @@ impl Splitting<'_> {
         Some(())
     }
 
-    /// Why the rule has no callers that the key could serve; `None` if it has.
+    /// Returns why `reply.legacy` cannot apply to this rule, or `None` if it can.
     fn has_no_legacy_callers(&self) -> Option<&'static str> {
         match &self.whole.lift {
             _ if self.form.wrap.is_some() => Some(
                 "is for old clients of the same method; with call, name the caller's field with reply.wrap",
             ),
             None => Some("needs lift, which makes an entry of an old client's request"),
-            // Such calls are converted even if they go unbatched, and ferry relays those replies unread.
+            // With `lift.from`, even unbatched calls are converted, and ferry relays their replies
+            // without reading them.
             Some(lift) if lift.from.is_some() => Some(
                 "cannot be combined with lift.from: ferry maps an old reply only if the request still has \
                  both forms",
@@ -85,11 +88,13 @@ impl Splitting<'_> {
         }
     }
 
+    /// Returns whether `field` is singular, and has the type of a part.
     pub(super) fn takes_part(&self, field: &FieldDescriptor) -> bool {
         single(field) && type_name(&field.kind()) == type_name(&self.parts.part.kind)
     }
 
-    /// Whether the policy expects `field` in the reply to a batch.
+    /// Returns whether `field` is under `reply.errors` or `reply.require`, so that the policy
+    /// expects it in a batch's reply.
     fn is_checked(&self, field: &FieldDescriptor) -> bool {
         let file = &self.whole.form.reply;
         let name = self.parts.holder.child(field).path().name;
@@ -99,7 +104,7 @@ impl Splitting<'_> {
             .any(|written| written.value == name)
     }
 
-    /// Adds the fields that old clients seem to read, and that no batch fills.
+    /// Adds rows for the fields that legacy clients seem to read, and that no batch fills.
     pub(super) fn add_old_answers(&self, rows: &mut Rows) {
         let holder = &self.parts.holder;
         let is_legacy_part = |role: &Role| matches!(role, Role::LegacyPart(_));
@@ -128,7 +133,8 @@ impl Splitting<'_> {
         }
     }
 
-    /// Whether `field` is the singular of the list, or repeats what a part has.
+    /// Returns whether `field` looks like the answer for legacy clients: it is the singular of the
+    /// list of parts, or it duplicates something in a part.
     fn seems_old(&self, field: &FieldDescriptor) -> bool {
         let list = self.parts.name.value.rsplit('.').next().unwrap_or_default();
         let is_singular = Name::of(field.name()).likeness(&Name::of(list)) == Likeness::Same;
@@ -141,8 +147,8 @@ impl Splitting<'_> {
             || self.is_of_flat_part(field)
     }
 
-    /// Whether `field` belongs to a copy of a part's results at the top of the reply. The copy may lack
-    /// the key and the status, which only a list needs.
+    /// Returns whether `field` belongs to a flat copy of a part's result fields beside the list.
+    /// The copy may lack the key and the status, which only a list needs.
     fn is_of_flat_part(&self, field: &FieldDescriptor) -> bool {
         let is_result = |own: &FieldDescriptor| {
             let name = own.name();

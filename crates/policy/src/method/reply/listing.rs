@@ -1,4 +1,5 @@
-//! Reduces the table of a reply to one line for each field, for `ferry check -v` and `ferry verify`.
+//! Reduces the [`Table`] of a reply to one line for each field, for `ferry check -v` and
+//! `ferry verify`.
 
 use std::collections::BTreeMap;
 
@@ -11,14 +12,15 @@ use crate::{
     sections::{FieldRole, MethodFile, ReplyField, RoleSource},
 };
 
-/// The lines so far, in the order of the field numbers.
+/// The lines collected so far, ordered by their paths of field numbers.
 struct Lines<'a> {
     table: &'a Table,
     by_numbers: BTreeMap<Vec<u32>, ReplyField>,
 }
 
 impl Lines<'_> {
-    /// The line of the field at `place`. It gets this `role`, unless it has a weightier one.
+    /// Returns the line of the field at `place`, creating it if necessary. The line takes `role`,
+    /// unless it already has one that comes earlier in `FieldRole`.
     fn with_role(&mut self, place: &Place, role: FieldRole, source: RoleSource) -> &mut ReplyField {
         let line = self
             .by_numbers
@@ -50,7 +52,7 @@ pub(super) fn of(table: &Table, file: &MethodFile) -> Vec<ReplyField> {
     }
     for row in table.rows.iter() {
         let accounted = accounted_by(table, row);
-        // The fields of a status that is accounted for as a whole need no lines of their own.
+        // If a status is accounted for as a whole, its fields need no lines of their own.
         let is_inner = |place: &Place| {
             accounted
                 .iter()

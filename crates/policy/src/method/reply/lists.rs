@@ -1,4 +1,5 @@
-//! Finds the lists that every caller would get whole, although they may hold something for each entry.
+//! Finds the lists in a reply that would be copied whole to every caller. Such a list may have an
+//! element for each entry, which would leak to the other callers, so the loader rejects it.
 
 use std::collections::HashSet;
 
@@ -9,8 +10,8 @@ use crate::{
     yaml::{Found, Position},
 };
 
-/// Refuses lists in `reply` outside of its `parts`, unless the policy allows them: each caller
-/// gets a copy of all that is not a part.
+/// Reports a list in `reply` outside the fields `parts`, unless the policy sets `reply.replicate`.
+/// Every caller gets a copy of whatever is not a part.
 pub(super) fn no_list_for_all(
     (path, at): (&str, Position),
     file: &ReplyFile,
@@ -29,8 +30,8 @@ pub(super) fn no_list_for_all(
     }
 }
 
-/// Finds a list in `reply`, at any depth, except for its fields `parts`. A list may hold
-/// something for each entry, which would then reach the wrong callers.
+/// Returns a list or map in `reply` at any depth, skipping the top-level fields whose numbers are
+/// in `parts`.
 pub(super) fn list_in(reply: &MessageDescriptor, parts: &[u32]) -> Option<FieldDescriptor> {
     let mut seen = HashSet::from([reply.full_name().to_owned()]);
     let mut rest = vec![reply.clone()];

@@ -1,5 +1,8 @@
-//! Resolves `reply.match`: how the parts of a reply are matched with entries. Without that key,
-//! finds the fields that entries and parts have in common, by which positions are verified.
+//! Resolves `reply.match`, which says how a reply's parts are matched with entries, for `parts.rs`.
+//!
+//! Without that setting, parts in a list are matched by position. This module then finds the
+//! *clues*: fields that entries and parts have in common, by which the positions are verified at
+//! run time.
 
 use ferry_layers::wire::{
     WireType,
@@ -21,7 +24,7 @@ use crate::{
     yaml::{At, Found},
 };
 
-/// The most common fields that are compared in each reply.
+/// The most clues that are compared in each reply.
 const MAX_CLUES: usize = 8;
 
 /// How parts are matched with entries.
@@ -31,18 +34,19 @@ pub(super) struct Pairing {
     pub(super) is_inferred: bool,
     pub(super) is_in_order: bool,
     pub(super) generated_id: Option<(u32, WireType)>,
-    /// They go by position, although neither the policy nor a key says that this is right.
+    /// Whether parts are matched by position, although neither the policy nor a common id supports
+    /// that.
     pub(super) is_unverified: bool,
 }
 
-/// The entries of a method, and the parts of its replies.
+/// The two sides of a match: a method's entries, and the parts of its replies.
 pub(super) struct Sides<'a> {
     file: &'a MethodFile,
     form: &'a Form,
     parts: &'a Parts,
     /// An element of the batch's list.
     element: Place,
-    /// What the policy calls an entry: the element, or the caller's request within it.
+    /// The entry as the policy's paths see it: the element, or the caller's request within it.
     entry: Place,
 }
 
@@ -57,12 +61,13 @@ impl<'a> Sides<'a> {
         }
     }
 
-    /// Whether entries are strings or bytes.
+    /// Returns whether entries are scalars, such as strings, bytes or numbers.
     fn is_scalar(&self) -> bool {
         self.element.message().is_none()
     }
 
-    /// Resolves how parts are matched with entries, and adds the fields by which they are.
+    /// Resolves how parts are matched with entries, and adds a row for each field of a part that
+    /// the match uses.
     pub(super) fn resolve(&self, rows: &mut Rows, found: &mut Found) -> Option<Pairing> {
         let at = format!("{}.reply.match", self.file.path);
         let written = self.file.form.reply.matching.as_ref();
@@ -129,7 +134,8 @@ impl<'a> Sides<'a> {
         Some(pairing)
     }
 
-    /// The entry's side of the key that `reply.match` names.
+    /// Returns the entry's field that `reply.match` names, if it matches by a single key or by a
+    /// generated id.
     pub(super) fn entry_key(&self, found: &mut Found) -> Option<Place> {
         match &self.file.form.reply.matching.as_ref()?.value {
             MatchFile::Key { pairs, .. } if pairs.len() == 1 => {
@@ -140,7 +146,7 @@ impl<'a> Sides<'a> {
         }
     }
 
-    /// A value of a part. `key` is that of a map, whose value is the part.
+    /// Resolves `name` within a part. If the parts are a map's values, `key` means the map's key.
     fn in_part(&self, name: &At<String>, at: &str, found: &mut Found) -> Option<Place> {
         match self.parts.is_map() && name.value == "key" {
             true => self.parts.element.resolve(name, at, found),
@@ -148,7 +154,8 @@ impl<'a> Sides<'a> {
         }
     }
 
-    /// The field that ferry fills with an id, which no caller may fill too.
+    /// Resolves the field that ferry fills with a generated id. Reports an error if callers can set
+    /// that field too.
     fn generated(
         &self,
         name: &At<String>,
@@ -177,7 +184,9 @@ impl<'a> Sides<'a> {
         Some((id, (number, wire)))
     }
 
-    /// What the keys of a map are: the entry itself, its key, or its only field of their type.
+    /// Infers which value of an entry is the key of the reply's map. The candidates are a scalar
+    /// entry itself, else the `entry_key`, else the entry's fields. Exactly one must have the key's
+    /// type and, if there are several candidates, a name like a key's.
     fn map_key(&self, at: &str, found: &mut Found) -> Option<KeyPair> {
         let key = self.parts.element.children().into_iter().next()?;
         let mut candidates = match (&self.file.entry_key[..], self.is_scalar()) {
@@ -200,20 +209,20 @@ impl<'a> Sides<'a> {
         }
     }
 
-    /// The fields of `entry_key`, whose faults are reported elsewhere.
+    /// Returns the fields under `entry_key`. Errors in that setting are reported elsewhere.
     fn written_keys(&self) -> Vec<Place> {
         let keys = self.file.entry_key.iter();
         keys.filter_map(|name| self.entry.resolve(name, "", &mut Found::default()))
             .collect()
     }
 
-    /// The fields that entries and parts have in common, those that identify first.
+    /// Returns the clues, with the ids first.
     fn clues(&self) -> Vec<Clue> {
         let part = &self.parts.part;
         let unwrap = self.file.form.reply.unwrap.as_ref().map(|name| &name.value);
         let is_of =
             |place: &Place, other: &Place| place.message().is_some() && place.is_like(other);
-        // A part's own fields, and those of the record or the request that it holds.
+        // Compare a part's own fields, and those of a record or request that it holds.
         let (held, others): (Vec<_>, Vec<_>) = part.children().into_iter().partition(|field| {
             unwrap.is_some_and(|name| name == field.name())
                 || is_of(field, &self.entry)
@@ -238,7 +247,7 @@ impl<'a> Sides<'a> {
             let same = |part: &&Place| part.name() == entry.name();
             pairs.extend(near.iter().filter(same).map(|p| (entry, p, identifies)));
             pairs.extend(far.iter().filter(same).map(|p| (entry, p, false)));
-            // `book_id` may become a book's `id`, or the end of its `name`.
+            // An entry's `book_id` may come back as a book's `id`, or as the end of its `name`.
             let is_own_id = |part: &&Place| {
                 let of = part
                     .steps
@@ -261,7 +270,8 @@ impl<'a> Sides<'a> {
             let list = self.form.batched.name();
             let mut names = vec![list, list.strip_suffix('s').unwrap_or(list)];
             names.extend(lifted.map(|(from, _)| &*from.value));
-            // A count may equal another entry's id by chance.
+            // Compare a whole part with the entry, unless the part is a number: a count may equal
+            // another entry's id by chance.
             pairs.extend(
                 part.number_wire()
                     .is_none()
@@ -302,7 +312,8 @@ impl<'a> Sides<'a> {
     }
 }
 
-/// Flags, states, measurements and times repeat by chance.
+/// Returns whether a value of `kind` can identify an entry. Flags, states, measurements and times
+/// cannot, because they repeat by chance.
 fn can_identify(kind: &Kind) -> bool {
     match kind {
         Kind::Bool | Kind::Enum(_) | Kind::Float | Kind::Double => false,
@@ -311,7 +322,8 @@ fn can_identify(kind: &Kind) -> bool {
     }
 }
 
-/// The path of a field that holds the position of an entry.
+/// Returns the path of `index`, a field that holds an entry's position. Reports an error unless it
+/// is an integer directly in the element, or the element itself.
 pub(super) fn index_of(
     index: &Place,
     name: &At<String>,
@@ -324,7 +336,8 @@ pub(super) fn index_of(
     }
 }
 
-/// Checks that both values can be compared as keys.
+/// Pairs a value of the entry with one of the part, and reports an error unless they can be
+/// compared as keys.
 pub(super) fn key_pair(
     (entry, entry_name): (&Place, &At<String>),
     (part, part_name): (&Place, &At<String>),

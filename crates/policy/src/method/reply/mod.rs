@@ -1,18 +1,18 @@
-//! Resolves the `reply` key, from names to field numbers: how a batch's reply is split among
-//! its callers, and where it reports failures.
+//! Compiles a rule's `reply` setting from names to field numbers: how a batch's reply is split
+//! among its callers, and where it reports failures.
 //!
-//! `classify` gives each field of the reply its role in a `table`. It is the only step that interprets
-//! names. `compile`, `warnings` and `listing` derive from that table the rules for `wire`, what
-//! `ferry check` warns of, and what `ferry check -v` shows.
+//! `classify` gives each field of the reply its role in a `table`, and is the only step that
+//! interprets names. Three modules derive their results from that table: `compile` the rules for
+//! `wire`, `warnings` the warnings of `ferry check`, and `listing` the lines of `ferry check -v`.
 //!
 //! Rows are added in this order, and a later step may read the rows of an earlier one:
 //!
-//! 1. `classify`, `no_failure` and `tallies`: the fields that the policy lists.
-//! 2. `dropped`: the fields that a reply without parts loses.
-//! 3. `parts`: the list of parts. Within it come `matching`, the written `statuses`, `legacy`, then
-//!    `conversion` or the guessed statuses, and last `summary`.
-//! 4. The written errors outside the parts, in `statuses`.
-//! 5. `envelope` and `silence`: the guesses about each other field outside the parts.
+//! 1. `classify`, `no_failure` and `tallies` add the fields that the policy lists.
+//! 2. `dropped` adds the fields that are removed from a reply without parts.
+//! 3. `parts` adds the list of parts. It runs `matching`, the `statuses` that the policy names,
+//!    `legacy`, then `conversion` or the guessed statuses, and last `summary`.
+//! 4. `statuses` adds the errors outside the parts that the policy names.
+//! 5. `envelope` and `silence` add the guesses about the remaining fields outside the parts.
 
 mod accounts;
 mod classify;
@@ -48,7 +48,7 @@ use crate::{
     yaml::{At, Found, Position},
 };
 
-/// What follows from the table of a reply.
+/// The compiled `reply` setting.
 #[derive(Default)]
 pub(super) struct Reply {
     pub(super) shape: ReplyShape,
@@ -56,8 +56,8 @@ pub(super) struct Reply {
     pub(super) fields: Vec<ReplyField>,
 }
 
-/// Resolves the `reply` of `method`, whose batches have this `form`. Faults of the reply as a whole
-/// are reported `at`.
+/// Compiles the `reply` setting of the rule `whole` for `method`, whose batches have this `form`.
+/// Errors about the reply as a whole are reported at the position `at`.
 pub(super) fn check(
     whole: &MethodFile,
     at: Position,
@@ -95,12 +95,12 @@ pub(super) fn check(
     })
 }
 
-/// Whether `kind` is `google.rpc.Status`, or a copy of that type.
+/// Returns whether `kind` is `google.rpc.Status`, or a copy of that type.
 pub(crate) fn is_rpc_status_type(kind: Kind) -> bool {
     status_type::is_rpc_status(&Place::root(kind))
 }
 
-/// Refuses the first of these `keys` that is set. All of them are about the parts of a reply.
+/// Reports the first of `keys` that is set under `reply`, with the message `what`.
 fn none_of(
     keys: &[&str],
     (path, file): (&str, &ReplyFile),
@@ -126,6 +126,7 @@ fn none_of(
     }
 }
 
+/// Returns the field `name` of `message`, or reports an error under the setting `path`.
 fn named(
     message: &MessageDescriptor,
     name: &At<String>,

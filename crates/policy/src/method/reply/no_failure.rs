@@ -1,4 +1,5 @@
-//! Resolves `reply.no_failure`: the fields that ferry must not take for a status.
+//! Resolves `reply.no_failure` for `classify.rs`. That setting lists the fields that ferry must not
+//! take for a status.
 
 use super::{
     accounts::deciding,
@@ -10,8 +11,9 @@ use crate::{
     yaml::Found,
 };
 
-/// Adds the listed fields of `reply`. Returns the paths that it lacks, each with the reason. Those are
-/// no errors, since the policy has to fit the releases before and after a field.
+/// Adds rows for the listed fields of `reply`. Returns a warning for each path that the reply
+/// lacks. Such a path is not an error, because the policy must fit releases both with and without
+/// the field.
 pub(super) fn classify(file: &MethodFile, reply: &Place, rows: &mut Rows) -> Vec<String> {
     let listed = &file.form.reply.no_failure;
     rows.has_no_failure = listed.is_some();
@@ -25,7 +27,7 @@ pub(super) fn classify(file: &MethodFile, reply: &Place, rows: &mut Rows) -> Vec
     unknown
 }
 
-/// The field of `reply` at this dotted `path`, or why it has none.
+/// Returns the field of `reply` at the dotted `path`, or the reason why there is none.
 pub(super) fn locate(reply: &Place, path: &str) -> Result<Place, String> {
     path.split('.').try_fold(reply.clone(), |outer, step| {
         let message = outer
@@ -35,7 +37,7 @@ pub(super) fn locate(reply: &Place, path: &str) -> Result<Place, String> {
     })
 }
 
-/// Refuses a listed field by which another setting fails calls.
+/// Reports a listed field that another setting uses to fail calls.
 pub(super) fn check(file: &MethodFile, table: &Table, found: &mut Found) -> Option<()> {
     let written = table.rows.iter().filter(|row| row.source.is_written());
     let read = Vec::from_iter(

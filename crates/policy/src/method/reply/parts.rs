@@ -1,4 +1,5 @@
-//! Resolves `reply.subresponse_field`: the list, map or stream of parts, and the fields of a part.
+//! Resolves `reply.subresponse_field` to the list, map or stream of parts, and classifies the
+//! fields of a part. `classify.rs` uses this for every reply that has parts.
 
 use ferry_layers::wire::rules::Stream;
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
@@ -18,18 +19,19 @@ use crate::{
     yaml::{At, Found},
 };
 
-/// Where a reply has its parts.
+/// The location of a reply's parts.
 pub(super) struct Parts {
     pub(super) name: At<String>,
-    /// The message that holds their list: the reply, or one within it.
+    /// The message that holds the list of parts: the reply, or a message within it.
     pub(super) holder: Place,
     pub(super) number: u32,
-    /// An element of their list.
+    /// An element of the list, as a root.
     pub(super) element: Place,
     /// The part: the element, or its value if the list is a map.
     pub(super) part: Place,
     pub(super) stream: Option<Stream>,
-    /// Their list, from the reply. It is the reply itself if each message of a stream is a part.
+    /// The list, relative to the reply. If each message of a stream is a part, this is the reply
+    /// itself.
     pub(super) list: Place,
 }
 
@@ -94,7 +96,7 @@ impl Parts {
             .collect()
     }
 
-    /// The way from the reply to what lies at `place` in an element of the list.
+    /// Converts a `place` within an element of the list to a place relative to the reply.
     pub(super) fn locate(&self, place: &Place) -> Place {
         place
             .steps
@@ -102,13 +104,13 @@ impl Parts {
             .fold(self.list.clone(), |to, step| to.child(step))
     }
 
-    /// The rest of a `path` from the reply, if it leads to a field inside a part.
+    /// Returns the rest of the dotted `path` from the reply, if it leads to a field inside a part.
     pub(super) fn within<'p>(&self, path: &'p str) -> Option<&'p str> {
         path.strip_prefix(&self.locate(&self.part).path().name)?
             .strip_prefix('.')
     }
 
-    /// The way from the reply to this `field` of a part.
+    /// Returns the place of a part's `field`, relative to the reply.
     pub(super) fn field(&self, field: &FieldDescriptor) -> Place {
         self.locate(&self.part.child(field))
     }
@@ -116,7 +118,7 @@ impl Parts {
 
 pub(super) const NO_PARTS: &str = "must be a repeated message, one for each entry";
 
-/// A reply that is split into parts.
+/// The input for classifying a reply that is split into parts.
 pub(super) struct Splitting<'a> {
     pub(super) whole: &'a MethodFile,
     pub(super) form: &'a Form,
@@ -130,7 +132,8 @@ impl Splitting<'_> {
         &self.whole.form.reply
     }
 
-    /// Adds the parts and their fields. Also returns the fields that callers of `method` do not get.
+    /// Adds rows for the list of parts, and for the fields of a part. Returns the split, and the
+    /// fields of the reply of `method` that a batch does not supply.
     pub(super) fn classify(
         self,
         method: &MethodDescriptor,
@@ -183,7 +186,7 @@ impl Splitting<'_> {
         Some((split, lacks))
     }
 
-    /// Adds that callers get every field of their part.
+    /// Adds a row for each field of a part, to record that callers get it.
     pub(super) fn pass_on_all(&self, rows: &mut Rows) {
         let parts = &self.parts;
         for field in parts.fields() {
@@ -191,7 +194,7 @@ impl Splitting<'_> {
         }
     }
 
-    /// Refuses the lists of which each caller of the batch's own method would get every element.
+    /// Reports any other list that would be copied whole to each caller of the batch method itself.
     fn no_other_lists(&self, rows: &Rows, found: &mut Found) -> Option<()> {
         let (file, parts) = (self.file(), &self.parts);
         let at = (&*self.whole.path, parts.name.at);
@@ -216,7 +219,7 @@ impl Splitting<'_> {
         }
         no_list_for_all(at, file, self.reply, &divided, &remedy, found)?;
         for step in &parts.holder.steps {
-            // The members of its oneof go to no caller.
+            // Skip the other members of the step's oneof, which no caller gets.
             let rivals = Place::root(step.kind())
                 .child(step)
                 .path()
@@ -229,19 +232,20 @@ impl Splitting<'_> {
         Some(())
     }
 
-    /// Adds the fields that look like statuses, in the parts of the callers' own method.
+    /// Adds rows for a part's fields that look like statuses, for a rule without `call`.
     fn guess_statuses(&self, rows: &mut Rows) {
         let parts = &self.parts;
         let has_status = self.file().status.is_some();
         let mut fields = parts.fields();
         fields.retain(|field| !rows.has_written_status(&parts.field(field)));
-        // The caller of an older message does not look for a status in the parts.
+        // A legacy client does not look for a status in the parts, so ferry has to fail its call.
         let has_old_field = rows.has(|role| matches!(role, Role::LegacyPart(_)));
         let is_older = self.whole.lift.iter().any(|lift| lift.from.is_some())
             || rows.has(|role| matches!(role, Role::LegacyPart(field) if !field.keeps_failures));
         if is_older {
             for field in &fields {
-                // A server may clear `success` and leave the code unset.
+                // Guess flags even beside a named status: a server may clear `success` and leave
+                // the code unset.
                 if !has_status || has_old_field && field.kind() == Kind::Bool {
                     statuses::guess_in_part(parts, field, rows);
                 }
