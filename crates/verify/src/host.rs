@@ -1,4 +1,5 @@
-//! What a verification needs from the program that runs it.
+//! The interface through which a verification reaches the user and starts a proxy. The `ferry`
+//! binary implements it.
 
 use std::fmt;
 
@@ -7,17 +8,19 @@ use ferry_policy::Policy;
 use ferry_proxy::{telemetry::Metrics, upstream::RemoteClient};
 use futures_util::future::LocalBoxFuture;
 
-/// The user's terminal, and the assembly of the proxy.
+/// Gives a verification access to the user's terminal, and starts proxies for it.
 pub trait Host {
     /// Shows a notice or a warning.
     fn say(&self, line: fmt::Arguments<'_>);
 
-    /// Shows what is being done, after so many of all `steps`.
+    /// Shows `what` the verification is doing, with `done` of its `steps` completed.
     fn progress(&self, what: &str, done: usize, steps: usize);
-    /// The user's yes or no to a question. Without a terminal, it returns `None` at once.
+    /// Asks the user a yes-or-no question. Returns `None` for any other answer, and at once if
+    /// there is no terminal.
     fn confirm(&self, question: &str) -> Option<bool>;
 
-    /// The line that the user types after a question. Without a terminal, it returns `None` at once.
+    /// Asks the user a question, and returns the line that they type. Returns `None` at once if
+    /// there is no terminal.
     fn ask(&self, question: &str) -> Option<String>;
 
     /// Starts the real proxy in this process.
@@ -28,10 +31,10 @@ pub trait Host {
     ) -> LocalBoxFuture<'a, Result<Started>>;
 }
 
-/// A proxy, which runs until this is dropped.
+/// A running proxy, which stops when this value is dropped.
 pub struct Started {
-    /// A client of its listener.
+    /// A client that is connected to the proxy's listener.
     pub client: RemoteClient,
-    /// Whether a batch of several calls has succeeded for the method with this path.
+    /// Returns whether a batch of several calls has succeeded for the method with the given path.
     pub has_shared_answer: Box<dyn Fn(&str) -> bool>,
 }

@@ -1,8 +1,11 @@
-//! `ferry verify`: sends sample requests singly and in batches, compares the answers and the stored
-//! records, and can write what it has found into the policy.
+//! Implements `ferry verify` and `ferry record`. `verify` sends sample requests unbatched and in
+//! batches, compares the answers and the stored records, and can write its findings into the
+//! policy. `record` takes such samples from real clients.
 //!
-//! `steps` sends the samples as they are through the real proxy. `trials` derives further batches
-//! from them, and `decide` finds the keys under which their callers get what direct calls do.
+//! The module `steps` sends the samples unchanged through the real proxy. `trials` derives further
+//! batches from them, and `decide` finds the settings under which their callers get the same
+//! answers as in direct calls. `edit` applies those settings to the policy, and `report` presents
+//! the result.
 //!
 //! This crate is a part of `ferry`, and has no stable interface of its own.
 

@@ -1,12 +1,14 @@
-//! Finds methods that count as writes only because their names do not look like reads. Their owner is asked
-//! whether they change anything.
+//! Finds the *presumed writes*: methods that ferry takes for writes only because nothing marks them
+//! as reads, such as `Score`. `ferry verify` and `ferry record` ask the owner whether they change
+//! anything.
 
 use ferry_policy::{Effect, Method, Mode};
 use prost_reflect::MethodDescriptor;
 
 use crate::{edit::draft::Draft, trials::baseline::Baseline};
 
-/// Whether `rule` is that of a write, although no verb in the name of its `method` says so.
+/// Returns whether `rule` treats `method` as a write, although no verb in its name suggests one. A
+/// rule that is off, bisects or retries does not count.
 pub(crate) fn by_name(rule: &Method, method: &MethodDescriptor) -> bool {
     rule.mode != Mode::Off
         && rule.on_error.bisect.is_empty()
@@ -15,11 +17,12 @@ pub(crate) fn by_name(rule: &Method, method: &MethodDescriptor) -> bool {
         && matches!(Effect::of(method), Effect::Unknown | Effect::Read)
 }
 
-/// Whether neither the policy nor a trial says that the method of `baseline` stores anything.
+/// Returns whether the method of `baseline` is still only a presumed write after its trials: no
+/// read showed that it stores anything, and the policy does not say what it does.
 pub(crate) fn after_trials(baseline: &Baseline<'_>, draft: &Draft<'_>) -> bool {
     let rule = draft.rule(baseline.selector());
     let sample = baseline.templates[0].sample;
-    // CreateEmbedding stores nothing either.
+    // A method that is named like a create may only compute a result, as `CreateEmbedding` does.
     let may_compute = sample.effect == Effect::Create
         && is_drafted_write(rule)
         && rule.plan.reply().split.is_some();
@@ -28,7 +31,8 @@ pub(crate) fn after_trials(baseline: &Baseline<'_>, draft: &Draft<'_>) -> bool {
         && !is_answered(draft, baseline.selector())
 }
 
-/// Whether the owner has said in the policy what the method does.
+/// Returns whether the owner has said in the policy what the method does, by `read` or
+/// `on_error.atomic`.
 pub(crate) fn is_answered(draft: &Draft<'_>, selector: &str) -> bool {
     draft.has(selector, "read") || draft.has(selector, "on_error.atomic")
 }
@@ -41,7 +45,7 @@ pub(crate) fn question(method: &str) -> String {
     format!("Does {method} change anything?")
 }
 
-/// The question about these `methods`, and how to answer it.
+/// Returns the lines that ask about these `methods`, and say how to answer.
 pub(crate) fn lines(methods: &[&str]) -> Vec<String> {
     if methods.is_empty() {
         return Vec::new();

@@ -1,4 +1,6 @@
-//! What the owner of the service says in this run: which batch methods are atomic, independent or sequential, and where they report refusals.
+//! Holds the owner's answers in this run: which batch methods are atomic, independent or
+//! sequential, and in which fields they report refusals. The answers come from flags, or from
+//! questions at the terminal. `steps::session` passes them to the checks in `decide`.
 
 use std::{
     cell::RefCell,
@@ -15,11 +17,12 @@ use crate::{
     owner::refusal_answers::{self, OpenField, Sign, Stored},
 };
 
-/// What no trial can notice, so that the owner has to know it.
+/// Describes the refusals that no trial can notice, for the messages that leave them to the owner.
 pub(crate) const BLIND_SPOT: &str =
     "a refusal that shows only as a zero id, an empty part or a varying text";
 
-/// The owner's answers, by the paths of the batch methods. `None` stands for a question without an answer.
+/// The owner's answers, by the path of the batch method. `None` means that the question was asked
+/// and not answered, so it is not asked again.
 #[derive(Default)]
 pub(crate) struct Promises {
     atomic: RefCell<BTreeMap<String, Option<bool>>>,
@@ -28,14 +31,15 @@ pub(crate) struct Promises {
     refusals: RefCell<BTreeMap<String, Option<Vec<Sign>>>>,
 }
 
-/// The rules that a flag can be about.
+/// The kinds of rule that a flag may name.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum About {
     Writes,
     ReadsToo,
 }
 
-/// The path of the batch method that `name` means: a method of `policy`, or its batch method.
+/// Returns the path of the batch method that `name`, the argument of `flag`, refers to. `name` may
+/// be a method of `policy` or its batch method, with or without the service.
 fn batch_method<'a>(
     flag: &str,
     name: &str,
@@ -113,11 +117,13 @@ impl Promises {
         self.sequential.contains(&rule.target)
     }
 
+    /// Returns the owner's answer on whether the batch method of `rule` is atomic, without asking.
     pub(crate) fn about(&self, rule: &Method) -> Option<bool> {
         self.atomic.borrow().get(&rule.target).copied().flatten()
     }
 
-    /// Asks about the batch method of `rule`, unless it was named or asked about already.
+    /// Returns whether the batch method of `rule` is atomic. Asks the owner, unless a flag has
+    /// named the method or the question has already been asked.
     pub(crate) fn ask(&self, host: &dyn Host, rule: &Method, has_statuses: bool) -> Option<bool> {
         let mut answers = self.atomic.borrow_mut();
         *answers
@@ -136,12 +142,15 @@ impl Promises {
             .or_insert_with(|| host.confirm(&independent_question(&rule.target[1..])))
     }
 
-    /// The fields in which the batch method of `rule` reports refusals, if the owner has said that.
+    /// Returns the fields in which the batch method of `rule` reports refusals, if the owner has
+    /// answered.
     pub(crate) fn refusals(&self, rule: &Method) -> Option<Vec<Sign>> {
         self.refusals.borrow().get(&rule.target).cloned().flatten()
     }
 
-    /// Asks about these `fields` of its `reply`, until the answer is valid or empty.
+    /// Asks which of these `fields` of `reply` report refusals, unless a flag or an earlier
+    /// question has covered the batch method. Repeats the prompt until the answer is valid. An
+    /// empty answer gives `None`.
     pub(crate) fn ask_refusals(
         &self,
         host: &dyn Host,
@@ -176,7 +185,8 @@ impl Promises {
     }
 }
 
-/// Several answers about one field add up their values. Otherwise the later one holds.
+/// Adds `sign` to `signs`. Two lists of codes for one field are merged. Any other answer about a
+/// field replaces the earlier one.
 fn add(signs: &mut Vec<Sign>, sign: Option<Sign>) {
     let Some(sign) = sign else {
         return;
@@ -200,7 +210,8 @@ pub(crate) fn independent_question(batch_method: &str) -> String {
     )
 }
 
-/// A method that `has_statuses` for its entries may skip some, so only its failed calls matter.
+/// Returns the question about atomicity. A method that `has_statuses` for its entries may skip some
+/// in an OK reply, so it is asked only about calls that fail as a whole.
 pub(crate) fn atomic_question(batch_method: &str, has_statuses: bool) -> String {
     let question = if has_statuses {
         format!("If a call of {batch_method} fails as a whole, even midway, does it store nothing?")

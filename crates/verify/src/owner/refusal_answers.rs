@@ -1,4 +1,6 @@
-//! The question about the fields in which a batch reports a refused entry, and the owner's answer.
+//! Words the question about the fields in which a batch reports a refused entry, and parses the
+//! owner's answer, such as `results.code:0,201`. `decide::refusals` chooses the fields to ask
+//! about, and turns the answer into settings.
 
 use anyhow::{Context as _, Result, bail, ensure};
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
@@ -6,27 +8,27 @@ use serde::Serialize;
 
 /// The answer that no field reports a refusal.
 pub(crate) const NONE: &str = "none";
-/// Stands for the values of a field that is absent or empty unless its write was refused.
+/// The answer for a field that is absent or empty unless the write was refused.
 const EMPTY: &str = "empty";
-/// Stands for the value of a count that a refusal lowers.
+/// The answer for a count that equals the number of entries unless some were refused.
 pub(crate) const ENTRIES: &str = "entries";
-/// Stands for the values of a number that looks like a sum of the parts, and counts something else.
+/// The answer for a number that seems to count the parts, but counts something else.
 pub(crate) const ANY: &str = "any";
 
 /// A field that the owner is asked about.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct OpenField {
     pub(crate) path: String,
-    /// What the trials saw there.
+    /// A description of the field's values in the trials.
     pub(crate) seen: String,
 }
 
-/// A field that reports refusals.
+/// A field that reports refusals, with its values that mean stored.
 #[derive(Clone, Debug)]
 pub(crate) struct Sign {
-    /// Its dotted path from the batch's reply.
+    /// The field's dotted path from the batch's reply.
     pub(crate) path: String,
-    /// The fields on that path.
+    /// The fields along that path, outermost first.
     pub(crate) steps: Vec<FieldDescriptor>,
     pub(crate) stored: Stored,
 }
@@ -34,17 +36,19 @@ pub(crate) struct Sign {
 /// The values of a field that mean that a write was stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Stored {
+    /// These values of an integer, an enum or a bool.
     Codes(Vec<i64>),
+    /// The field is absent or empty.
     Empty,
-    /// The number of the batch's entries.
+    /// The field equals the number of the batch's entries.
     Entries,
-    /// Certain texts, or numbers of a type that is no code. No setting can list them.
+    /// Certain texts, or numbers of a type that cannot be a code. No setting can list those.
     Unlisted,
-    /// All of them: the field is no sign of anything.
+    /// Every value: the field reports nothing.
     Any,
 }
 
-/// Whether a status can read its code from a field of this kind.
+/// Returns whether ferry can read a status code from a field of this kind.
 pub(crate) fn is_code(kind: &Kind) -> bool {
     matches!(
         kind,
@@ -83,7 +87,7 @@ impl Sign {
         })
     }
 
-    /// Reads `FIELD:VALUE,VALUE`, or `none`.
+    /// Parses one answer, of the form `FIELD:VALUE,VALUE`. Returns `None` for the answer `none`.
     pub(crate) fn parse(text: &str, reply: &MessageDescriptor) -> Result<Option<Self>> {
         if [NONE, "no", "n"].contains(&&*text.to_lowercase()) {
             return Ok(None);
@@ -133,7 +137,8 @@ impl Sign {
         Self::new(path, reply, stored).map(Some)
     }
 
-    /// Whether it shows only that an entry was refused, and has no code for the reason.
+    /// Returns whether the field shows only that an entry was refused, and has no code for the
+    /// reason.
     pub(crate) fn is_flag_or_text(&self) -> bool {
         matches!(self.field().kind(), Kind::Bool | Kind::String | Kind::Bytes)
     }
@@ -167,7 +172,7 @@ fn number(field: &FieldDescriptor, value: &str) -> Result<i64> {
     }
 }
 
-/// `a, b or c`.
+/// Joins the paths of `fields` in the form `a, b or c`.
 pub(crate) fn any_of(fields: &[OpenField]) -> String {
     let paths = Vec::from_iter(fields.iter().map(|field| &*field.path));
     match paths.split_last() {
@@ -176,7 +181,8 @@ pub(crate) fn any_of(fields: &[OpenField]) -> String {
     }
 }
 
-/// The question about these `fields`, with a line for each, and an example.
+/// Returns the lines of the question about these `fields`: the question itself, one line for each
+/// field, and an example.
 pub(crate) fn question(batch_method: &str, fields: &[OpenField], is_read: bool) -> Vec<String> {
     let names = any_of(fields);
     let head = if is_read {
@@ -202,7 +208,7 @@ pub(crate) fn question(batch_method: &str, fields: &[OpenField], is_read: bool) 
         .collect()
 }
 
-/// How to answer that question at a terminal.
+/// Returns the prompt that says how to answer the question at a terminal.
 pub(crate) fn prompt(is_read: bool) -> String {
     format!(
         "Type {NONE}, or FIELD:VALUES for each such field, with all its values that mean {}, as in \
@@ -211,7 +217,7 @@ pub(crate) fn prompt(is_read: bool) -> String {
     )
 }
 
-/// The word for an entry that has succeeded.
+/// Returns the word that the questions use for an entry that has succeeded.
 pub(crate) const fn success(is_read: bool) -> &'static str {
     if is_read { "answered" } else { "stored" }
 }

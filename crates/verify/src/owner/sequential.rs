@@ -1,9 +1,11 @@
-//! What it costs to keep the writes to one key apart, and the promise that lets them merge.
+//! The report's texts about writes to one key: which calls the rule keeps in separate batches, and
+//! the offer of `--sequential`, which lets them merge.
 
 use ferry_layers::wire::{KeyUse, rules::Matching};
 use ferry_policy::Method;
 
-/// Names the fields in which two writes must differ to share a batch, if `rule` has any.
+/// Returns the fields in which two writes must differ to share a batch, worded to follow "calls
+/// with the same". Returns `None` if `rule` has no such fields.
 pub(crate) fn separating_fields(rule: &Method) -> Option<String> {
     let (plan, rules) = (&rule.plan, rule.plan.rules());
     if rules.read || rules.is_sequential {
@@ -23,7 +25,8 @@ pub(crate) fn separating_fields(rule: &Method) -> Option<String> {
     (!keys.is_empty()).then(|| keys.join(", or the same "))
 }
 
-/// The lines that offer the promise for the batch `method`. `again` repeats this verification.
+/// Returns the lines that offer `--sequential` for the batch `method`. `again` is the command that
+/// repeats this verification.
 pub(crate) fn offer(method: &str, again: &str) -> [String; 3] {
     [
         format!("Does {method} check and apply each entry against the state that the one before left, and answer each in order?"),

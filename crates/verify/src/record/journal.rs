@@ -1,4 +1,4 @@
-//! Appends lines to a file of samples, and never changes those that it has.
+//! Appends the `Recorder`'s samples to the samples file. It never changes existing lines.
 
 use std::{
     fs::{File, Permissions},
@@ -11,19 +11,21 @@ use anyhow::{Context as _, Result, ensure};
 
 use crate::samples::file::{Line, MAX_FILE_BYTES, MAX_LINES, read_lines};
 
-/// Messages are users' data.
+/// The file's mode. Only its owner may read it, since recorded messages hold users' data.
 const OWNER_ONLY: u32 = 0o600;
 
 pub(crate) struct Journal {
     path: PathBuf,
-    /// The lines that the file had at first.
+    /// The lines that the file had when it was opened.
     pub(crate) earlier: Vec<Line>,
-    /// No line has this number or a later one, in its place or in its name.
+    /// A number above that of every existing line, and above the N of every sample named `rN`. It
+    /// makes the names and keys of new samples unique.
     pub(crate) next_number: usize,
 }
 
 impl Journal {
-    /// Creates the file if there is none. A bare request in it is for the `default` method.
+    /// Opens the file, and creates it if necessary. A line that is only a request belongs to the
+    /// `default` method.
     pub(crate) fn open(path: &Path, default: Option<&str>) -> Result<Self> {
         ensure!(
             path != "-" && (path.is_file() || !path.exists()),
@@ -44,7 +46,7 @@ impl Journal {
         })
     }
 
-    /// Adds all `lines` or none. The file is opened anew, since an editor may have replaced it.
+    /// Appends all `lines`, or none. Opens the file again, since an editor may have replaced it.
     pub(crate) fn append(&mut self, lines: &[Line]) -> Result<()> {
         let append = || {
             let mut file = private_file(&self.path)?;

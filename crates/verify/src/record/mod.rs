@@ -1,4 +1,5 @@
-//! `ferry record`: turns a few of the calls that pass through the proxy into samples.
+//! Implements `ferry record`, which turns a few of the calls that pass through the proxy into
+//! samples. The `ferry` binary runs the proxy, and offers the calls to a [`Recorder`].
 
 mod journal;
 mod other_form;
@@ -39,31 +40,37 @@ use crate::{
     },
 };
 
-/// A unary method is busy from this number of calls, and a streaming one from its first.
+/// The number of calls from which an unrecorded unary method is reported as busy. A streaming
+/// method is reported from its first call.
 const BUSY_CALLS: u64 = 10;
-/// The most busy methods that are named.
+/// The most busy methods that one report names.
 const MAX_NAMED: usize = 10;
-/// A longer value of a header may be a token, whatever its name.
+/// The longest value of a routing header that is stored. A longer value may be a token, whatever
+/// the header's name.
 const MAX_ROUTE_BYTES: usize = 200;
 
-/// Saves samples of some methods.
+/// Selects calls of the recorded methods, and saves them as samples.
 pub struct Recorder<'a> {
     policy: &'a Policy,
     descriptors: &'a Descriptors,
-    /// By the paths of their methods.
+    /// The state of each recorded method, by its path.
     tracks: BTreeMap<String, Track<'a>>,
     journal: Journal,
-    /// The values of the headers that saved calls had, and that are not stored.
+    /// For each header that is not stored, its distinct values in the saved calls. A sample holds
+    /// only the position of its value in this list, from 1.
     withheld: BTreeMap<String, Vec<String>>,
-    /// The saved fields that are named like credentials.
+    /// The places in the saved requests that may hold credentials: fields that are named like
+    /// secrets, and requests that seem to contain a token.
     secrets: BTreeSet<String>,
     digits: BTreeMap<String, Digits>,
-    /// The last state of each method that [`Self::news`] has returned.
+    /// For each method, the state that [`Self::news`] last reported: the number of samples, or
+    /// `usize::MAX` once there are enough, and whether clients send another form.
     reported: BTreeMap<String, (usize, bool)>,
 }
 
 impl<'a> Recorder<'a> {
-    /// For the methods of `policy`, and the `others` that the user has named. It appends to `file`.
+    /// Creates a recorder for the methods of `policy`, and the `others` that the user has named. It
+    /// appends samples to `file`.
     pub fn open(
         file: &Path,
         policy: &'a Policy,
@@ -108,12 +115,13 @@ impl<'a> Recorder<'a> {
         })
     }
 
-    /// The paths of the methods whose calls it wants.
+    /// Returns the paths of the methods whose calls should be offered to the recorder.
     pub fn paths(&self) -> impl Iterator<Item = String> {
         self.tracks.keys().cloned()
     }
 
-    /// The plans, by their paths, whose legacy form the upstream's request lacks. Such calls need lifting.
+    /// Returns the path and the plan of each method whose legacy form is another message than the
+    /// upstream's request. The proxy must lift such calls before it forwards them.
     pub fn lifts(&self) -> impl Iterator<Item = (String, Arc<Plan>)> {
         let tracks = self.tracks.values().filter(|track| track.legacy.is_some());
         let rules = tracks.filter_map(|track| track.rule);
@@ -122,7 +130,8 @@ impl<'a> Recorder<'a> {
             .map(|rule| (rule.path.clone(), Arc::clone(&rule.plan)))
     }
 
-    /// How to complete each rule whose clients send another form. The policy lies in this `folder`.
+    /// Returns advice on how to complete each rule whose clients send a form that the descriptors
+    /// lack. `folder` is the policy's directory.
     pub fn rules_to_complete(&self, folder: &Path) -> Vec<String> {
         let forms = self
             .tracks
@@ -133,7 +142,8 @@ impl<'a> Recorder<'a> {
             .collect()
     }
 
-    /// Saves this call if it is useful.
+    /// Saves this call as a sample if it is useful, along with any earlier calls that it makes
+    /// useful.
     pub fn offer(&mut self, exchange: &Exchange) -> Result<()> {
         let chosen = self
             .tracks
@@ -154,7 +164,8 @@ impl<'a> Recorder<'a> {
         Ok(())
     }
 
-    /// The sample for a `call` to `path`, and for a write the read of its record.
+    /// Returns the sample for a `call` to `path`. For a write, a read of its record follows if one
+    /// can be derived.
     fn lines(&mut self, path: &str, call: Candidate) -> Vec<Line> {
         let track = &self.tracks[path];
         let form = track.form_of(&call.message);
@@ -206,7 +217,8 @@ impl<'a> Recorder<'a> {
         [line].into_iter().chain(read).collect()
     }
 
-    /// The read of the record of a `write`, which gets a name if the read needs its reply.
+    /// Returns a sample that reads the record of `write`. Gives `write` a name if that read needs
+    /// its reply.
     fn read_back(&self, track: &Track<'_>, write: &mut Line) -> Option<Line> {
         let name = format!("r{}", self.journal.next_number);
         let drafts = self
@@ -229,7 +241,9 @@ impl<'a> Recorder<'a> {
                     Some((method.clone(), read_like(write, &name, draft, read)?))
                 })
             });
-        // With old keys, `verify` skips the read until the owner has put a placeholder into the write.
+        // If the write got no placeholder, accept a read with fixed values too. The write's todo
+        // asks the owner to put a placeholder into its key, and `verify` then copies that into the
+        // read.
         let has_old_keys = Needs::of(&write.request).is_empty();
         let names_record = |request: &Value| {
             !Needs::of(request).is_empty() || has_old_keys && !leaves(request).is_empty()
@@ -251,7 +265,8 @@ impl<'a> Recorder<'a> {
         })
     }
 
-    /// A line for each method whose state has changed. `counts` has the calls of all paths.
+    /// Returns a line for each method whose state has changed since the last call, and for each
+    /// newly busy method. `counts` has the number of calls for every path.
     pub fn news(&mut self, counts: &BTreeMap<String, u64>) -> Vec<String> {
         let mut news = Vec::new();
         for (path, track) in self.tracks.iter().filter(|(_, track)| track.was_called()) {
@@ -284,7 +299,8 @@ impl<'a> Recorder<'a> {
         news
     }
 
-    /// The busiest methods that are not recorded: each path, and a line that says why.
+    /// Returns the busiest methods that are not recorded, each as its path and a line that says
+    /// why.
     fn busy(&self, counts: &BTreeMap<String, u64>) -> Vec<(String, String)> {
         let mut others =
             Vec::from_iter(counts.iter().filter(|(path, _)| {
@@ -318,7 +334,8 @@ impl<'a> Recorder<'a> {
             .collect()
     }
 
-    /// All that it has, and what the user has to look at.
+    /// Returns the final report: the state of each method, and the warnings and questions for the
+    /// user.
     pub fn summary(&self, counts: &BTreeMap<String, u64>) -> Vec<String> {
         let mut lines = Vec::from_iter(self.tracks.values().map(Track::to_string));
         lines.extend(self.busy(counts).into_iter().map(|(_, line)| line));
@@ -349,20 +366,22 @@ impl<'a> Recorder<'a> {
         lines
     }
 
-    /// Whether it has saved any call.
+    /// Returns whether any call has been saved.
     pub fn has_samples(&self) -> bool {
         self.tracks
             .values()
             .any(|track| !track.selection.saved.is_empty())
     }
 
-    /// The headers that saved calls had, and that may be credentials.
+    /// Returns the names of the headers that saved calls had, and that were not stored because they
+    /// may be credentials.
     pub fn withheld(&self) -> Vec<String> {
         self.withheld.keys().cloned().collect()
     }
 }
 
-/// `eyJ` begins each JWT, and a space follows a scheme such as `Bearer`.
+/// Returns whether a header's `value` may be a credential. Every JWT begins with `eyJ`, and a space
+/// follows a scheme such as `Bearer`.
 fn may_be_token(value: &str) -> bool {
     value.len() > MAX_ROUTE_BYTES
         || value.contains("eyJ")

@@ -1,6 +1,8 @@
-//! Notices clients whose single form has left the descriptors, and says how to describe it. Pure.
+//! Detects clients that send a single form which the descriptors no longer have, and words the
+//! advice on how to describe that form. `Track` feeds it the requests. It does no IO.
 //!
-//! Such a call has unknown fields in place of the list. A client that is only newer has them beside the list.
+//! Such a request has unknown fields instead of the list of entries. A client that is merely newer
+//! than the descriptors sends unknown fields along with the list.
 
 use std::{collections::BTreeSet, fmt, path::Path};
 
@@ -9,9 +11,9 @@ use ferry_policy::{Method, Policy};
 use prost_reflect::{FieldDescriptor, Kind, MethodDescriptor};
 use serde_json::json;
 
-/// Clients choose the numbers, so a set keeps at most this many.
+/// The most field numbers that each set keeps, since clients control how many there are.
 const MAX_NUMBERS: usize = 32;
-/// The file that the advice asks for.
+/// The file that the advice asks the user to create.
 const FILE: &str = "legacy.proto";
 
 pub(crate) struct OtherForm {
@@ -19,7 +21,7 @@ pub(crate) struct OtherForm {
     list: FieldDescriptor,
     /// The reply's list of parts.
     parts: Option<String>,
-    /// A field beside that list which seems to answer old clients.
+    /// A field beside the list of parts that seems to be the reply to legacy clients.
     old_reply: Option<OldReply>,
     /// The numbers of the unknown fields in calls without entries.
     instead: BTreeSet<u32>,
@@ -28,7 +30,8 @@ pub(crate) struct OtherForm {
 }
 
 impl OtherForm {
-    /// `None` if `rule` has a `lift`, or cannot get one on its own path.
+    /// Returns `None` if `rule` already has a `lift`, or if its method is not a batch method with a
+    /// top-level list of entries.
     pub(crate) fn of(rule: &Method, method: &MethodDescriptor) -> Option<Self> {
         if rule.path != rule.target || rule.plan.lift().is_some() {
             return None;
@@ -49,6 +52,7 @@ impl OtherForm {
         })
     }
 
+    /// Notes the numbers of the unknown fields in a request.
     pub(crate) fn hear(&mut self, message: &[u8]) {
         let numbers = || records(message).flatten().map(|record| record.number);
         let seen = if numbers().any(|number| number == self.list.number()) {
@@ -63,12 +67,17 @@ impl OtherForm {
         }
     }
 
+    /// Returns whether some unknown field has occurred only in calls without entries.
     pub(crate) fn is_seen(&self) -> bool {
         !self.instead.is_subset(&self.beside)
     }
 
-    /// The wire has no names, and a wrong guess would swap values. So the owner supplies the message, and the
-    /// loader checks the rule against it. The clients' whole file would replace the server's request.
+    /// Returns the instructions for adding a `lift`, if clients send another form. `folder` is the
+    /// policy's directory.
+    ///
+    /// The wire format has no field names, and a wrong guess would swap values. So the owner
+    /// supplies the message, and the policy loader checks the rule against it. The owner must
+    /// rename that message, since the clients' unchanged file would replace the server's request.
     pub(crate) fn advice(&self, policy: &Policy, folder: &Path) -> Option<String> {
         if !self.is_seen() {
             return None;

@@ -1,7 +1,12 @@
-//! Decides which calls of one method are worth saving. Pure.
+//! Decides which calls of one method are worth saving as samples. Each `Track` has one `Selection`.
+//! It does no IO.
 //!
-//! A line is never taken back, so a call is saved only once it is known to be useful. Until then it waits
-//! for company among the latest few.
+//! A saved line is never removed, so a call is saved only once it is known to be useful. Until then
+//! it waits in a bounded queue for *company*: calls with which it can share a batch.
+//!
+//! For example, suppose that two calls of tenant A are saved. The first two calls of tenant B wait,
+//! unless they set new fields. With the third, B's calls make a larger batch than A's, so all three
+//! are saved.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -10,32 +15,37 @@ use ferry_policy::Method;
 
 use crate::samples::sharing::{Candidate, repeats_key};
 
-/// So many calls that can share a batch show whether the server keeps their order.
+/// The number of saved calls that must be able to share a batch, to show whether the server keeps
+/// their order.
 pub(crate) const ENOUGH: usize = 4;
-/// More of them are saved, up to this number, for larger trial batches.
+/// Calls that can share a batch are saved up to this number, for larger trial batches.
 const PLENTY: usize = 8;
-/// The first calls are saved in any case, so that `verify` can say what keeps them apart.
+/// The number of first calls that are saved even without company, so that `verify` can say what
+/// keeps them apart.
 const FIRST: usize = 2;
-/// The most calls that are saved for their fields alone.
+/// The most calls that are saved only because they set a new field.
 const MAX_NOVEL: usize = 6;
-/// The most reads of absent records that are saved. Only clients know which records were deleted.
+/// The most reads of absent records that are saved. They are useful because only clients know which
+/// records were deleted.
 const MAX_MISSES: usize = 6;
 const MAX_SAVED: usize = 24;
 const MAX_WAITING: usize = 64;
-/// The bytes of the saved messages, and those of the waiting ones.
+/// The limit on the bytes of the saved messages, and separately on those of the waiting ones.
 const MAX_BYTES: usize = 16 << 20;
 
-/// A successful call, or a read that got NOT_FOUND.
+/// A call that could become a sample: a successful call, or a read that got NOT_FOUND.
 #[derive(Clone)]
 pub(crate) struct Heard {
-    /// The names of its own headers that `call` lacks.
+    /// The names of the client's headers that are left out of `call`, apart from those of the
+    /// protocol.
     pub(crate) omitted: Vec<String>,
     pub(crate) call: Candidate,
-    /// A hash of its request without any request id, and of its headers.
+    /// A hash of the request and of the headers in `call`, to detect repeated calls. It leaves out
+    /// a request id that would keep calls apart, or that the rule treats as a call id.
     pub(crate) content: u64,
     /// The request as the rule reads it, if it can merge.
     pub(crate) piece: Option<Piece>,
-    /// The fields that its request and its reply set.
+    /// The fields that the request and the reply set, and the values of their enums.
     pub(crate) fields: BTreeSet<String>,
 }
 
@@ -43,8 +53,10 @@ pub(crate) struct Selection<'a> {
     rule: Option<&'a Method>,
     pub(crate) saved: Vec<Heard>,
     waiting: VecDeque<Heard>,
+    /// The number of calls that were saved only because they set a new field.
     novel: usize,
-    /// Saved too, but they make no batch of valid calls.
+    /// The saved reads that got NOT_FOUND. They are not in `saved`, since they do not count towards
+    /// a batch of valid calls.
     misses: Vec<Heard>,
 }
 
@@ -77,7 +89,8 @@ impl<'a> Selection<'a> {
                 })
     }
 
-    /// The places of the `others` that can all be in one batch with `call`.
+    /// Returns the indices of some `others` that can all be in one batch with `call`, chosen
+    /// greedily.
     fn company<'c>(
         &self,
         call: &'c Heard,
@@ -94,7 +107,7 @@ impl<'a> Selection<'a> {
         places
     }
 
-    /// The most saved calls that can share a batch.
+    /// Returns the size of the largest batch that is found among the saved calls.
     pub(crate) fn largest_batch(&self) -> usize {
         let sizes = self
             .saved
@@ -112,7 +125,8 @@ impl<'a> Selection<'a> {
         self.saved.len() >= MAX_SAVED || bytes_of(&self.saved) >= MAX_BYTES
     }
 
-    /// Returns a read that got NOT_FOUND, if it is to be saved. The batch method may still find its record.
+    /// Offers a read that got NOT_FOUND, and returns it if it should be saved. Such a read tests
+    /// whether the batch method still returns a deleted record.
     pub(crate) fn offer_miss(&mut self, call: Heard) -> Option<Heard> {
         let has_room = self.misses.len() < MAX_MISSES
             && bytes_of(self.saved.iter().chain(&self.misses)) < MAX_BYTES;
@@ -128,7 +142,8 @@ impl<'a> Selection<'a> {
         Some(call)
     }
 
-    /// Returns the calls to save now.
+    /// Offers a successful call, and returns the calls to save now. They may include calls that
+    /// were waiting.
     pub(crate) fn offer(&mut self, call: Heard) -> &[Heard] {
         let before = self.saved.len();
         if self.is_full()
@@ -144,7 +159,8 @@ impl<'a> Selection<'a> {
         let is_novel = self.novel < MAX_NOVEL && call.fields.iter().any(is_new);
         let company = self.company(&call, self.saved.iter().chain(&self.waiting));
         let largest = self.largest_batch();
-        // Another partition may take the lead only while none has enough.
+        // Once the saved calls make a batch of `ENOUGH`, only extend a saved batch. Do not start
+        // another from waiting calls.
         let is_better = company.len() >= largest
             && largest < PLENTY
             && (largest < ENOUGH || company.iter().all(|place| *place < before));
@@ -165,7 +181,7 @@ impl<'a> Selection<'a> {
         } else if before >= FIRST {
             self.novel += 1;
         }
-        // Only equal calls of such a method merge.
+        // Only equal calls of such a method merge, so save the first call twice.
         if self.merges_equal() && before == 0 {
             self.saved.push(call.clone());
         }

@@ -1,4 +1,5 @@
-//! What has been heard and saved of one method.
+//! The recording state of one method. A `Track` decodes each call that the `Recorder` offers,
+//! passes it to the method's `Selection`, and describes the progress to the user.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -38,7 +39,7 @@ pub(crate) struct Track<'a> {
     pub(crate) selector: String,
     pub(crate) method: MethodDescriptor,
     pub(crate) rule: Option<&'a Method>,
-    /// The message under `lift.from`, if it is not the method's request.
+    /// The message that `lift.from` names, if it is not the method's request type.
     pub(crate) legacy: Option<MessageDescriptor>,
     pub(crate) other_form: Option<OtherForm>,
     pub(crate) is_read: bool,
@@ -46,7 +47,7 @@ pub(crate) struct Track<'a> {
     policy: &'a Policy,
     descriptors: &'a Descriptors,
     errors: ReplyErrors,
-    /// Why the last call that could not be a sample was none.
+    /// Why the last unusable call could not be a sample.
     last_problem: Option<String>,
 }
 
@@ -77,7 +78,7 @@ impl<'a> Track<'a> {
         }
     }
 
-    /// The type of a client's `message`.
+    /// Returns the type of a client's `message`: the legacy form or the method's request.
     pub(crate) fn form_of(&self, message: &Bytes) -> MessageDescriptor {
         match (&self.legacy, self.rule) {
             (Some(legacy), Some(rule)) if has_single_form(&rule.plan, message) => legacy.clone(),
@@ -89,9 +90,10 @@ impl<'a> Track<'a> {
         self.other_form.as_ref().is_some_and(OtherForm::is_seen)
     }
 
-    /// Returns the calls to save now.
+    /// Offers a call, and returns the calls to save now.
     pub(crate) fn offer(&mut self, exchange: &Exchange) -> Vec<Heard> {
-        // Refused calls count too: the server may no longer know their form.
+        // Look at failed calls too: the server may refuse them because it no longer knows their
+        // form.
         if let Some(form) = &mut self.other_form
             && let Some(message) = exchange.request()
         {
@@ -139,7 +141,8 @@ impl<'a> Track<'a> {
         let output = self.method.output();
         let mut reply = in_json(reply, &output);
         add_fields("reply", &mut reply, &output, &mut fields);
-        // Such calls are company once the policy has a `call_id`, which `verify` then suggests.
+        // Ignore request ids when deciding which calls can share a batch. Such calls merge once the
+        // policy has a `call_id`, which `verify` then suggests.
         let mut piece = self.rule.and_then(|rule| mergeable(rule, &message));
         let mut anonymous = request.clone();
         if remove_request_ids(&mut anonymous)
@@ -157,7 +160,8 @@ impl<'a> Track<'a> {
         }
         let headers = self.relevant(&exchange.headers);
         let names = exchange.headers.keys().map(ToString::to_string);
-        // Every client sends the headers of the protocol, and so does `verify`.
+        // Do not list the protocol's headers as omitted. Every client sends them, and so does
+        // `verify`.
         let omitted = names.filter(|name| {
             !headers.contains_key(name)
                 && self.policy.metadata.role(name) != Role::Dropped
@@ -178,7 +182,8 @@ impl<'a> Track<'a> {
         })
     }
 
-    /// The `headers` that a batch would carry for all of its calls, or that keep a call unbatched.
+    /// Returns the `headers` that affect merging: those that all calls of a batch must share, and
+    /// those that keep a call unbatched.
     fn relevant(&self, headers: &HeaderMap) -> BTreeMap<String, String> {
         let mut relevant = BTreeMap::new();
         for name in headers.keys() {
@@ -201,7 +206,7 @@ impl<'a> Track<'a> {
         relevant
     }
 
-    /// What keeps its saved calls apart under the policy as it is.
+    /// Returns the causes that keep the saved calls in separate batches under the current policy.
     pub(crate) fn separators(&self) -> Vec<Separator> {
         let calls = Vec::from_iter(self.selection.saved.iter().map(|heard| heard.call.clone()));
         let sharing = self.rule.map(|rule| Sharing {
@@ -264,7 +269,8 @@ fn add_fields(
     });
 }
 
-/// Removes those outside any list, and returns whether there was one.
+/// Removes the fields that are named like request ids, at any depth outside lists. Returns whether
+/// there were any.
 fn remove_request_ids(message: &mut Value) -> bool {
     let Some(fields) = message.as_object_mut() else {
         return false;

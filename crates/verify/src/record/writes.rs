@@ -1,4 +1,5 @@
-//! Makes a recorded write fit for replay: a todo, new keys, and a read of its record. Pure.
+//! Makes a recorded write safe to replay, for the `Recorder`. The write gets a todo for the owner
+//! to review, placeholders in its key, and a read of its record. This module does no IO.
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use prost_reflect::{Kind, MessageDescriptor};
@@ -14,11 +15,15 @@ use crate::samples::{
 
 const WITH_NEW_KEYS: &str = "verify repeats this write thousands of times, with new keys. Check that this does no harm, and remove this note";
 const WITH_OLD_KEYS: &str = "verify repeats this write thousands of times. Put {{run}} or {{number}} into its key if it has one, check that this does no harm, and remove this note";
-/// The lengths of the groups of a UUID.
+/// The lengths of the hyphen-separated groups of a UUID.
 const UUID_GROUPS: [usize; 5] = [8, 4, 4, 4, 12];
 
-/// Gives the write on the line of this `number` its todo, and placeholders in the field to `renew`: its path,
-/// and whether the calls of a batch share it.
+/// Adds a todo to the write on `line`, and placeholders that make each replay write a new record.
+/// `number` is the line's unique number.
+///
+/// `renew` has the dotted path of the field that takes the placeholders, and whether the calls of a
+/// batch share that field. If any of its values cannot take a placeholder, all stay unchanged, and
+/// the todo asks the owner to add one.
 pub(crate) fn make_replayable(
     line: &mut Line,
     number: usize,
@@ -54,7 +59,8 @@ pub(crate) fn make_replayable(
     }
 }
 
-/// Hands out a method's keys of 32 bits. Those leave room for one digit after the placeholder.
+/// Hands out the placeholders for one method's 32-bit keys. Such a key has room for only one digit
+/// after `{{number}}`, so a method gets at most ten.
 #[derive(Default)]
 pub(crate) struct Digits {
     used: u8,
@@ -68,7 +74,7 @@ impl Digits {
     }
 }
 
-/// Where `request` has the field at a dotted `path`, in all of its entries.
+/// Returns the JSON pointers to the field at the dotted `path`, in every entry of `request`.
 fn pointers_to(path: &str, request: &Value) -> Vec<String> {
     let mut values = Vec::new();
     all_leaves(request, "", &mut values);
@@ -76,7 +82,8 @@ fn pointers_to(path: &str, request: &Value) -> Vec<String> {
     pointers.filter(|pointer| dotted(pointer) == path).collect()
 }
 
-/// A placeholder that is the same for all calls with this `old` scope, so that they can still share a batch.
+/// Returns a placeholder to replace the scope `old`, or `None` if the scope is not a string. Calls
+/// with the same old scope get the same placeholder, so that they can still share a batch.
 fn fresh_scope(old: &str, kind: &Kind) -> Option<String> {
     match kind {
         Kind::String if is_uuid(old) && old.chars().all(is_word_char) => {
@@ -99,7 +106,9 @@ fn kind_at(request: &MessageDescriptor, pointer: &str) -> Option<Kind> {
         })
 }
 
-/// A placeholder of the form of the `old` key, for the entry at this `place` of a `line`. `None` for 32 bits.
+/// Returns a key with a placeholder, in the same form as the `old` key, for the entry with index
+/// `place` on `line`. For example, `users/42` in the first entry of line 7 becomes
+/// `users/{{run}}-r7-0`. Returns `None` unless the key is a string, bytes or a 64-bit integer.
 fn fresh_key(old: &str, kind: &Kind, line: usize, place: usize) -> Option<String> {
     Some(match kind {
         Kind::String => {
@@ -136,8 +145,12 @@ fn fresh_key(old: &str, kind: &Kind, line: usize, place: usize) -> Option<String
     })
 }
 
-/// The request that is to the recorded `write` what `read` is to the `draft` of the same method. It refers to
-/// the reply of `write` by this `name`.
+/// Returns a request that reads the record of the recorded `write`. It is modelled on `read`, which
+/// reads the record of `draft`, a drafted sample of the same method.
+///
+/// Where `read` repeats a placeholder of `draft`, the result has the value of that field in
+/// `write`. Where `read` uses the reply to `draft`, the result uses the reply to `write`, under
+/// `name`.
 pub(crate) fn read_like(write: &Line, name: &str, draft: &Line, read: &Line) -> Option<Value> {
     let own_reply = draft.name.as_ref().map(|own| ["{{", own, "."].concat());
     let written = leaves(&draft.request);
@@ -146,7 +159,7 @@ pub(crate) fn read_like(write: &Line, name: &str, draft: &Line, read: &Line) -> 
         .into_iter()
         .filter(|(_, value)| !Needs::of(value).is_empty())
     {
-        // All scopes of a draft have one value, so the field's name decides between them.
+        // All scope fields of a draft have the same value, so prefer the field with the same name.
         let sources = written.iter().filter(|(_, own)| *own == value);
         let source =
             sources.min_by_key(|(own, _)| own.rsplit('/').next() != pointer.rsplit('/').next());
@@ -165,7 +178,7 @@ pub(crate) fn read_like(write: &Line, name: &str, draft: &Line, read: &Line) -> 
     (!Needs::of(&request).is_empty()).then_some(request)
 }
 
-/// The strings and numbers in `value`, by their JSON pointers.
+/// Collects the strings and numbers in `value` with their JSON pointers. Skips lists of floats.
 fn all_leaves<'v>(value: &'v Value, pointer: &str, found: &mut Vec<(String, &'v Value)>) {
     match value {
         Value::Array(all) if all.first().is_some_and(Value::is_f64) => {}

@@ -1,4 +1,5 @@
-//! The findings about one method, as a verdict and a checklist.
+//! Formats one method's section of the text report: a verdict, followed by the passed checks, the
+//! differences, the warnings and the advice.
 
 use std::fmt;
 
@@ -23,30 +24,31 @@ const SHOWN_DIFFERENCES: usize = 3;
 
 pub(crate) struct Checklist<'a> {
     pub(crate) found: &'a Findings,
-    /// As the file now has it.
+    /// The method's rule, after any edits of `--write`.
     pub(crate) rule: &'a Method,
     pub(crate) options: &'a Options,
-    /// Whether the passed checks share one line, as they do among many methods.
+    /// Whether to print the passed checks on one line, as in a report about many methods.
     pub(crate) is_brief: bool,
-    /// Whether its reply has a field that is neither supplied nor accepted.
+    /// Whether the rule is stopped, because it does not fit the service's descriptors.
     pub(crate) is_stopped: bool,
 }
 
-/// The first line of a method that has not passed, and the reason that gives its next step.
+/// The verdict on a method that has not passed, and the reason whose step is printed after
+/// `to fix:`.
 struct Verdict {
     line: String,
     reason: Option<Reason>,
 }
 
 impl Checklist<'_> {
-    /// The verdict, unless the method has passed.
+    /// Returns the verdict, or `None` if the method has passed.
     fn failure(&self) -> Option<Verdict> {
         let found = self.found;
         let stating = |word: &str, reason: Reason| Verdict {
             line: format!("{word}: {reason}"),
             reason: Some(reason),
         };
-        // The lines below such a verdict have its details.
+        // Such a verdict omits its reason, since the lines below it give the details.
         let brief = |word: &str, reason| Verdict {
             line: word.to_owned(),
             reason,
@@ -138,10 +140,11 @@ impl Checklist<'_> {
         checks
     }
 
-    /// The failures first.
+    /// Returns a line for each difference to show, with the failures first.
     fn differences(&self) -> Vec<String> {
         let mut flaws = Vec::from_iter(&self.found.trials);
-        // Those calls were not sent, and the reason says why.
+        // Under `--write`, omit the trials whose calls the rule keeps apart. The method's reason
+        // already says why they would not share a batch.
         flaws.retain(|flaw| {
             self.options.verbose
                 || !matches!(flaw.kind, FlawKind::KeptApart(_))
@@ -180,7 +183,8 @@ impl Checklist<'_> {
         all.into_iter().map(line).collect()
     }
 
-    /// What stays in doubt, unless the verdict says it.
+    /// Returns the lines for the warnings, the open questions and the uncovered fields. Omits a
+    /// question that the verdict or a warning already states.
     fn warnings(&self) -> Vec<String> {
         let found = self.found;
         let mut warnings = Vec::from_iter(
@@ -259,7 +263,7 @@ impl fmt::Display for Checklist<'_> {
         }
         let mut advice = found.advice.iter().filter(|advice| match &advice.topic {
             Topic::Reason(reason) => found.observed.as_ref() != Some(reason),
-            // With --write, the question at the end stands for this advice.
+            // Under `--write`, the question at the end of the report replaces this advice.
             Topic::Bisection => !(self.options.write && found.asks.needs_atomicity()),
             Topic::Other => true,
         });

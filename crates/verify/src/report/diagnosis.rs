@@ -1,4 +1,5 @@
-//! Says why the samples of a method cannot test it: the server refuses them, or they share no batch.
+//! Finds out why the samples of a method cannot test it: the server refuses them, or they cannot
+//! share a batch. The report and `--write` give this cause instead of a vaguer doubt.
 
 use std::collections::BTreeMap;
 
@@ -15,21 +16,26 @@ use crate::{
     trials::answers::{Answers, failure_of, has_succeeded},
 };
 
-/// The most samples of a method that are looked at. Each is compared with all others.
+/// The most samples of a method that are checked for whether they can share a batch. Each is
+/// compared with all others.
 const MAX_CANDIDATES: usize = 100;
 
+/// The problems of one method's samples. The default has none.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Diagnosis {
-    /// Why the first sample fails, if all do.
+    /// How the first sample fails, if all samples that were sent fail.
     pub(crate) refusal: Option<Refusal>,
-    /// Whether it has recordings, and none succeeds.
+    /// Whether recorded samples were sent, and all of them failed.
     pub(crate) refuses_replays: bool,
-    /// Whether no sample was sent, since each needs the reply to another.
+    /// Whether no sample was sent, since each needs the reply to another sample.
     lacks_input: bool,
+    /// The causes that keep the samples in separate batches. Empty if at least two can share a
+    /// batch.
     pub(crate) separators: Vec<Separator>,
-    /// A warning about the recorded calls that can join no batch.
+    /// A warning about the recorded calls that cannot join any batch.
     pub(crate) unmerged: Option<String>,
-    /// Whether it is about recorded samples, and so about real clients.
+    /// Whether the method has recorded samples. `separators` and `unmerged` then describe only
+    /// those, and so real clients.
     pub(crate) is_recorded: bool,
 }
 
@@ -113,7 +119,7 @@ impl Diagnosis {
         }
     }
 
-    /// Why the samples cannot test the method, if that is so.
+    /// Returns why the samples cannot test the method, or `None` if they can.
     pub(crate) fn reason(&self) -> Option<Reason> {
         if let Some(refusal) = self.refusal {
             return Some(Reason::SamplesRefused {
@@ -126,13 +132,14 @@ impl Diagnosis {
         self.apart()
     }
 
-    /// Why no two of its samples share a batch, if that is so.
+    /// Returns why no two samples can share a batch, or `None` if some can.
     pub(crate) fn apart(&self) -> Option<Reason> {
         (!self.separators.is_empty()).then(|| Reason::SamplesApart(self.separators.clone()))
     }
 }
 
-/// The policy's own conditions are worth a warning only if they hold for most `calls`.
+/// Returns a warning if some recorded `calls` cannot merge. Calls that the policy's own conditions
+/// keep unbatched count only if more than half of the calls cannot merge.
 fn unmerged(sharing: &Sharing<'_>, calls: &[Candidate]) -> Option<String> {
     let mut reasons = Vec::from_iter(calls.iter().filter_map(|call| sharing.scan(call).err()));
     if reasons.len() * 2 <= calls.len() {

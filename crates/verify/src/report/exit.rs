@@ -1,4 +1,5 @@
-//! Which reasons fail a verification, under which flag. The exit code is 1 if there is any.
+//! Decides which reasons fail a verification, and under which flag. `verification.rs` reports a
+//! failure, and so exit code 1, if there is any such reason or if nothing was tested.
 
 use std::fmt;
 
@@ -11,7 +12,7 @@ use super::{
 };
 use crate::{decide::reason::Reason, options::Options};
 
-/// What makes a reason fail the verification.
+/// When a reason fails the verification: always, or only under `--strict` or `--complete`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Level {
@@ -42,7 +43,8 @@ impl fmt::Display for Failure {
     }
 }
 
-/// Whether the run has compared or timed anything. If not, it fails without a reason of any method.
+/// Returns whether the run has called or timed any method. If not, it fails although no method has
+/// a reason.
 pub(crate) fn has_tested(verified: &Verified<'_>) -> bool {
     verified.findings.iter().any(|found| !found.skipped)
         || verified
@@ -51,7 +53,7 @@ pub(crate) fn has_tested(verified: &Verified<'_>) -> bool {
             .any(|timing| timing.capacity.is_some())
 }
 
-/// The reasons for which a run with these `options` fails, each once.
+/// Returns the reasons for which a run with these `options` fails, without duplicates.
 pub(crate) fn failures(
     verified: &Verified<'_>,
     summary: &Summary,
@@ -117,7 +119,8 @@ fn always(found: &Findings, options: &Options) -> Option<Reason> {
     if !options.write {
         return found.failure();
     }
-    // `--write` leaves a method that fails observed, which is a good result.
+    // `--write` leaves a failing method observed, which is a valid result. So it fails only for a
+    // method without a valid sample.
     found.has_no_valid_sample.then(|| {
         found
             .diagnosis

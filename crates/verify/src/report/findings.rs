@@ -1,4 +1,5 @@
-//! What `ferry verify` has found out about one method.
+//! Collects what `ferry verify` has found about one method, and derives its verdict. The passes,
+//! the trials and the timing add to the `Findings`; the other modules of `report` read them.
 
 use std::{collections::BTreeSet, fmt};
 
@@ -27,28 +28,30 @@ use crate::{
 const UNTESTED_PROMISE: &str = "no trial can refute on_error.atomic, since the reads need an id that a refused batch \
     does not return; if the service can find records by a field that callers send, add such a read";
 
-/// The result for the samples of one method.
+/// The results for one method. They are also its item in the JSON report.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct Findings {
     pub(crate) method: String,
     samples: usize,
-    /// Whether it may write, and was not called.
+    /// Whether the method was not called, because it may write or because of `lacks_records`.
     pub(crate) skipped: bool,
-    /// Whether that is because its samples need such a method.
+    /// Whether the method was skipped because its samples need records from writes that may not be
+    /// sent.
     #[serde(skip)]
     pub(crate) lacks_records: bool,
-    /// Calls that were compared, in all orders.
+    /// The number of calls that were compared, summed over all orders.
     compared: usize,
-    /// Compared calls that succeeded when sent singly.
+    /// The number of compared calls that succeeded when sent directly.
     succeeded: usize,
-    /// The most entries of one batch.
+    /// The most entries that one batch had in the passes.
     largest_batch: usize,
-    /// Why calls were forwarded instead.
+    /// The reasons that the proxy gave for sending calls unbatched.
     unbatched: BTreeSet<String>,
+    /// The differences that the samples have shown in the passes through the proxy.
     pub(crate) differences: Vec<Found>,
     /// The differences that the trials have shown.
     pub(crate) trials: Vec<Flaw>,
-    /// The fields that differ between single calls too.
+    /// The fields that also differ between direct calls, and so are not compared.
     pub(crate) varies: BTreeSet<String>,
     #[serde(skip)]
     pub(crate) comparison: Comparison,
@@ -57,21 +60,21 @@ pub(crate) struct Findings {
     pub(crate) open: Vec<Question>,
     #[serde(flatten)]
     pub(crate) asks: Asks,
-    /// Why `--write` does not enforce it.
+    /// Why `--write` does not enforce the method.
     pub(crate) observed: Option<Reason>,
     pub(crate) warnings: Vec<Warning>,
-    /// The fields that keep a call unbatched, since no sample has set them.
+    /// The fields that keep a call unbatched, since no passed trial had them.
     #[serde(skip)]
     pub(crate) uncovered: Vec<String>,
     #[serde(skip)]
     batch_method: String,
-    /// Whether trials were made, and its samples were enough for them.
+    /// Whether trials ran, and the samples were sufficient for them.
     #[serde(skip)]
     has_enough_samples: bool,
-    /// Whether `--write` needed a valid sample of it, and had none.
+    /// Whether `--write` needed a valid sample of the method, and had none.
     #[serde(skip)]
     pub(crate) has_no_valid_sample: bool,
-    /// Whether its trials have shown that an invalid call fails only itself.
+    /// Whether the trials have shown that an invalid call fails only its own caller.
     #[serde(skip)]
     pub(crate) isolates_errors: bool,
     /// See [`Conclusion::shares_call_errors`].
@@ -80,28 +83,31 @@ pub(crate) struct Findings {
     /// See [`Conclusion::is_order_promised`].
     #[serde(skip)]
     pub(crate) is_order_promised: bool,
-    /// The failed trial that no advice cures.
+    /// The first failure that remains even with the advised settings.
     #[serde(skip)]
     failed_trial: Option<Reason>,
-    /// The check that its legacy form has passed.
+    /// The checklist's line about the legacy form, if that form has passed its comparison.
     #[serde(skip)]
     pub(crate) legacy: Option<&'static str>,
-    /// How its two forms differ, if that was found without `--write`.
+    /// How the single form differs from the batch form, if a run without `--write` found a
+    /// difference.
     #[serde(skip)]
     pub(crate) wrong_lift: Option<Reason>,
-    /// What its samples lack.
+    /// The problems of the method's samples, if they are worth reporting.
     #[serde(skip)]
     pub(crate) diagnosis: Diagnosis,
     /// What an entry costs, if that could be measured.
     pub(crate) cost: Option<Cost>,
     pub(crate) capacity: Option<Capacity>,
-    /// Whether those were tried.
+    /// Whether the report should say so if `cost` and `capacity` are both missing. It is false
+    /// under `--skip-timing`, and for a method that merges only equal calls.
     #[serde(skip)]
     pub(crate) is_timed: bool,
-    /// Whether calls have shared a batch. One call may have many entries.
+    /// Whether calls have shared a batch. `largest_batch` cannot show that, since one call may have
+    /// many entries.
     #[serde(skip)]
     pub(crate) has_merged: bool,
-    /// Whether such a batch has succeeded, so that a batched answer was compared.
+    /// Whether a shared batch has succeeded, so that a batched answer was compared.
     shared_batch_succeeded: bool,
     #[serde(skip)]
     last_error: String,
@@ -109,24 +115,26 @@ pub(crate) struct Findings {
     was_misrouted: bool,
 }
 
+/// A difference between a sample's direct answer and its answer through the proxy.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Found {
     /// The sample's line.
     pub(crate) line: usize,
-    /// The first order in which it showed, from 1.
+    /// The first order of the samples in which the difference showed, counted from 1.
     pub(crate) order: u32,
-    /// Whether it makes the verification fail.
+    /// Whether the difference fails the verification. A minor one does so only in a strict pass.
     pub(crate) fails: bool,
     #[serde(flatten)]
     pub(crate) difference: Difference,
 }
 
-/// What the user should know, although it changes no mode.
+/// Something that the user should know, although it does not change the method's mode.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Warning {
-    /// A reason that does not end the batching of an enforced rule.
+    /// A reason that is reported, but does not stop an enforced rule from batching.
     Doubt(Reason),
-    /// The conditions on these `fields` stay, since the trials without them did not pass.
+    /// The conditions on these `fields` stay in the rule, since the trials did not pass without
+    /// them.
     StayUnbatched {
         fields: Vec<String>,
         why: Reason,
@@ -176,7 +184,8 @@ impl Findings {
         }
     }
 
-    /// Compares the two answers to the sample on a line, in an order.
+    /// Compares a sample's direct answer with its answer through the proxy, and records the
+    /// differences. `place` has the sample's line, and the number of the order.
     pub(crate) fn compare(
         &mut self,
         place: (usize, u32),
@@ -200,7 +209,7 @@ impl Findings {
         }
     }
 
-    /// Adds what the trials have come to.
+    /// Adds the conclusion of the method's trials.
     pub(crate) fn on_trials(&mut self, baseline: &Baseline<'_>, conclusion: &Conclusion) {
         self.trials.extend(conclusion.flaws.iter().cloned());
         self.advice.extend(conclusion.advice.iter().cloned());
@@ -221,7 +230,8 @@ impl Findings {
         self.is_timed &= !baseline.rule.plan.rules().merges_equal;
     }
 
-    /// Calls that set an `unbatched` field do not merge. No trial had the `unset` ones.
+    /// Records the `unbatched` fields, whose calls do not merge. Warns about the other `unset`
+    /// fields, which no trial had.
     pub(crate) fn on_coverage(&mut self, unbatched: Vec<String>, mut unset: Vec<String>) {
         unset.retain(|field| !unbatched.contains(field));
         if !unset.is_empty() {
@@ -230,12 +240,14 @@ impl Findings {
         self.uncovered = unbatched;
     }
 
-    /// Keeps a `diagnosis` that explains the verdict, or that shows real clients to gain nothing.
+    /// Keeps `diagnosis` and adds its warnings, if it explains the verdict or is about recorded
+    /// calls. In the latter case it may show that real clients would gain nothing.
     pub(crate) fn on_diagnosis(&mut self, diagnosis: Diagnosis) {
         if self.skipped || self.has_merged && self.succeeded > 0 && !diagnosis.is_recorded {
             return;
         }
-        // After a failed trial, its samples went through the proxy unmerged for that reason alone.
+        // After a failed trial, the proxy did not merge the method's calls at all. Do not blame the
+        // samples for that.
         let has_failed = self
             .observed
             .as_ref()
@@ -259,7 +271,8 @@ impl Findings {
         }
     }
 
-    /// The policy has the `written` settings.
+    /// Records the results of the timing, and adds advice where they differ from the policy's
+    /// `written` settings.
     pub(crate) fn on_timed(
         &mut self,
         cost: Option<Cost>,
@@ -294,18 +307,19 @@ impl Findings {
         }
     }
 
-    /// Notes that calls have shared a batch.
+    /// Notes that calls have shared a batch, and whether any such batch `has_succeeded`.
     pub(crate) const fn on_merged(&mut self, has_succeeded: bool) {
         self.has_merged = true;
         self.shared_batch_succeeded = has_succeeded;
     }
 
-    /// Whether every shared batch failed, so that all answers came from single calls.
+    /// Returns whether every shared batch failed, so that all answers came from unbatched calls.
     pub(crate) const fn lacks_shared_answer(&self) -> bool {
         self.has_merged && !self.shared_batch_succeeded
     }
 
-    /// Adds a difference of the sample on `line`, unless an earlier order has shown it.
+    /// Adds a difference for the sample on `line`, unless an earlier order has shown one in the
+    /// same field.
     fn add(&mut self, (line, order): (usize, u32), difference: Difference, strict: bool) {
         let is_it = |it: &Found| it.line == line && it.difference.field == difference.field;
         if !self.differences.iter().any(is_it) {
@@ -318,19 +332,20 @@ impl Findings {
         }
     }
 
-    /// Whether a field of the replies differs, and not only a status.
+    /// Returns whether a sample has a failing difference in something other than its status.
     pub(crate) fn differs_in_reply(&self) -> bool {
         let mut found = self.differences.iter();
         found.any(|it| it.fails && !it.difference.field.starts_with("status"))
     }
 
-    /// Whether the smallest trial that differs is a large batch.
+    /// Returns whether the smallest trial with a flaw is a large batch.
     pub(crate) fn differs_by_size(&self) -> bool {
         let smallest = self.trials.iter().min_by_key(|flaw| flaw.calls);
         smallest.is_some_and(Flaw::is_of_large_batch)
     }
 
-    /// Whether a call got the answer of a proxy that does not know the host.
+    /// Returns whether a call through the proxy got HTTP 404, which suggests that the upstream
+    /// routes by host.
     pub(crate) const fn was_misrouted(&self) -> bool {
         self.was_misrouted
     }
@@ -345,12 +360,12 @@ impl Findings {
             || self.advice.iter().any(|advice| advice.is_unsafe)
     }
 
-    /// Its batch method, if the owner has yet to say whether that is atomic.
+    /// Returns the batch method, if the owner has yet to say whether it is atomic.
     pub(crate) fn unconfirmed(&self) -> Option<&str> {
         self.asks.needs_atomicity().then_some(&self.batch_method)
     }
 
-    /// Why it was not called, if that is so.
+    /// Returns why the method was not called, or `None` if it was.
     pub(crate) const fn not_called(&self) -> Option<Reason> {
         if !self.skipped {
             None
@@ -361,7 +376,8 @@ impl Findings {
         }
     }
 
-    /// The first way in which a sample or a trial got another answer through the proxy.
+    /// Returns the first failing difference of a sample, or else the first flaw of a trial.
+    /// `--write` uses this as the reason to observe the method after the passes through the proxy.
     pub(crate) fn obstacle(&self) -> Option<Reason> {
         match self.differences.iter().find(|found| found.fails) {
             Some(found) => Some(found.reason()),
@@ -369,7 +385,7 @@ impl Findings {
         }
     }
 
-    /// Why a caller would get a wrong answer, if one would.
+    /// Returns why a caller would get a wrong answer, or `None` if no caller would.
     pub(crate) fn difference(&self) -> Option<Reason> {
         let of_sample = self.differences.iter().find(|found| found.fails);
         let of_trial = self.trials.iter().find(|flaw| flaw.is_wrong);
@@ -379,7 +395,7 @@ impl Findings {
             .or(of_trial.map(Reason::of_flaw))
     }
 
-    /// Whether it was called, and only better samples can lead to a verdict.
+    /// Returns whether the method was called, but needs better samples for a verdict.
     pub(crate) fn needs_samples(&self) -> bool {
         !self.skipped
             && (!self.has_enough_samples
@@ -390,13 +406,15 @@ impl Findings {
                     .is_some_and(|reason| reason.needs_samples()))
     }
 
-    /// Why its samples have shown nothing, if that is so.
+    /// Returns why the passes have shown nothing: a reason from `vacuous`, or that no shared batch
+    /// succeeded.
     pub(crate) fn doubt(&self) -> Option<Reason> {
         self.vacuous()
             .or(self.lacks_shared_answer().then_some(Reason::NoSharedAnswer))
     }
 
-    /// Why equal answers prove nothing, if that is so.
+    /// Returns why equal answers would prove nothing: no call was compared, none succeeded, or none
+    /// merged.
     pub(crate) fn vacuous(&self) -> Option<Reason> {
         if self.compared == 0 {
             return Some(Reason::SamplesNeedOthers);
@@ -417,13 +435,14 @@ impl Findings {
         )
     }
 
-    /// Why the rule fails as it is written, if it does.
+    /// Returns why the rule fails as it is written, or `None` if it passes or was not called.
     pub(crate) fn failure(&self) -> Option<Reason> {
         if self.skipped {
             return None;
         }
         if let Some(difference) = self.difference() {
-            // The settings that cure a difference are more use than the difference itself.
+            // Prefer the cause of a difference, or the settings that fix it, to the difference
+            // itself.
             let cause = self
                 .wrong_lift
                 .clone()
@@ -436,17 +455,19 @@ impl Findings {
             .or(urgent.map(|advice| self.reason_for(advice)))
     }
 
-    /// The first advice without which some calls get another answer than directly.
+    /// Returns the reason for the first required advice: one without which some calls get another
+    /// answer than a direct call.
     pub(crate) fn missing_settings(&self) -> Option<Reason> {
         let required = self.advice.iter().find(|advice| advice.is_required);
         required.map(|advice| self.reason_for(advice))
     }
 
-    /// The reason for which the method fails while it lacks this `advice`.
+    /// Returns the reason for which the method fails until this `advice` is followed.
     pub(crate) fn reason_for(&self, advice: &Advice) -> Reason {
         match &advice.topic {
             Topic::Reason(reason) => reason.clone(),
-            // Writing those settings would make a promise that the owner was never asked for.
+            // Ask for the promise instead. By copying the advised settings, the owner would make it
+            // without having been asked.
             Topic::Bisection if self.asks.needs_atomicity() => self.lacking_promise(),
             Topic::Bisection | Topic::Other => Reason::NeedsSettings {
                 why: advice.why.clone(),

@@ -1,4 +1,5 @@
-//! What a verification has found, and how it is shown.
+//! The results of a verification, and their presentation: the text and JSON reports, the exit code
+//! and the next steps. `verification.rs` assembles the report from these parts.
 
 pub(crate) mod checklist;
 pub(crate) mod diagnosis;

@@ -1,4 +1,6 @@
-//! What the user has to do after a verification, with commands to paste.
+//! Builds the last lines of the report: the questions to the owner, and what the user should do
+//! next, with commands to paste. See "Next steps" in docs/dev/verify.md for the rules that they
+//! follow.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +21,8 @@ use crate::{
     samples::{Sample, Samples, sharing::Separator},
 };
 
-/// Fails if a recorded write would be sent without a header that it had. That may have chosen its account.
+/// Fails if a recorded write would be replayed without a header that `ferry record` withheld. That
+/// header may have selected the account that the write goes to.
 pub(crate) fn ensure_withheld_headers(options: &Options, samples: &Samples) -> Result<()> {
     let writes = samples
         .all()
@@ -33,14 +36,15 @@ pub(crate) fn ensure_withheld_headers(options: &Options, samples: &Samples) -> R
     Ok(())
 }
 
-/// The flags for the withheld headers of `samples` that the user has not given.
+/// Returns a `-H` flag for each withheld header of `samples` that the user has not given.
 fn lacking_headers<'a>(options: &Options, samples: impl Iterator<Item = &'a Sample>) -> String {
     let mut names = BTreeSet::from_iter(samples.flat_map(|sample| sample.withheld.keys()));
     names.retain(|name| !options.headers.contains_key(*name));
     Vec::from_iter(names.iter().map(|name| format!(" -H '{name}: VALUE'"))).concat()
 }
 
-/// The last lines of a report. `draft` is the policy as the file now has it.
+/// Returns the last lines of the report. `draft` is the policy after any edits of `--write`, and
+/// `is_ok` says whether the verification has passed.
 pub(crate) fn next_steps(
     options: &Options,
     findings: &[Findings],
@@ -80,7 +84,8 @@ pub(crate) fn next_steps(
         steps.lines.insert(first_question, note.into());
     }
     steps.last_command(&gaps, has_question, is_ok);
-    // Otherwise the last command leads to another verification anyway.
+    // Offer the command for `read: true` only if the last command does not lead to another
+    // verification anyway.
     if options.write
         && options.allow_writes
         && !gaps.needs_recording
@@ -94,14 +99,14 @@ pub(crate) fn next_steps(
     steps.lines
 }
 
-/// What the user has been asked to supply.
+/// The things that the report has asked the user to supply.
 #[derive(Default)]
 struct Gaps {
     /// Some recordings still have their todo.
     needs_approval: bool,
     /// No client has been recorded yet.
     needs_recording: bool,
-    /// A write can only be enforced by hand.
+    /// A write cannot be read back, so only the user can set its mode to `enforce`.
     needs_mode: bool,
 }
 
@@ -115,7 +120,8 @@ struct Steps<'a> {
 }
 
 impl<'a> Steps<'a> {
-    /// Names the headers that refused recordings had, and that their replays lack.
+    /// For methods whose recordings all fail, names the headers that the recorded calls had and
+    /// their replays lack.
     fn refused_replays(&mut self) {
         let refused = self
             .findings
@@ -133,7 +139,8 @@ impl<'a> Steps<'a> {
         }
     }
 
-    /// This command with further headers, if the server may have refused samples for lack of those.
+    /// Returns the command that repeats this verification with further headers, if the server may
+    /// have refused samples for lack of them.
     fn with_credentials(&mut self) -> Option<String> {
         let (options, samples) = (self.options, self.samples);
         let again = &options.commands.again;
@@ -228,7 +235,8 @@ impl<'a> Steps<'a> {
         gaps
     }
 
-    /// Leaves a write to its owner, if reading it back is all that the trials lack. Returns whether there is one.
+    /// Suggests `mode: enforce` for each write whose only doubt is that nothing reads it back.
+    /// Returns whether there is such a write.
     fn unreadable_writes(&mut self) -> bool {
         let before = self.lines.len();
         for found in self.findings {
@@ -262,7 +270,8 @@ impl<'a> Steps<'a> {
         self.lines.len() > before
     }
 
-    /// Offers bisection for the writes that pass without it, since their entries have their own statuses.
+    /// Offers `--atomic` for the writes that pass without bisection, since their entries have their
+    /// own statuses.
     fn offer_atomic(&mut self) {
         let policy = self.policy;
         let target = |found: &Findings| Some(&rule_of(policy, &found.method)?.target[1..]);
@@ -294,7 +303,7 @@ impl<'a> Steps<'a> {
         }
     }
 
-    /// Offers to merge the writes to one key, where their trials have passed.
+    /// Offers `--sequential` for each batch method whose trials with a repeated key have passed.
     fn offer_sequential(&mut self) {
         let passed = self.findings.iter().filter(|found| {
             found.asks.offers_sequential && found.observed.is_none() && !found.fails()
@@ -308,7 +317,8 @@ impl<'a> Steps<'a> {
         }
     }
 
-    /// Asks what only the owner knows. Returns whether a question has no command for the answer no.
+    /// Adds the questions that only the owner can answer. Returns whether any of them has a command
+    /// only for the answer yes, so that the last command must cover the answer no.
     fn questions(&mut self) -> bool {
         let again = &self.options.commands.again;
         let before = self.lines.len();
@@ -365,8 +375,8 @@ impl<'a> Steps<'a> {
         }
     }
 
-    /// Asks whether a refused entry leaves the others stored. Returns whether any method needs that
-    /// answer, whatever is said about its fields.
+    /// Asks whether the other entries are stored when one is refused. Returns whether any method
+    /// needs that answer regardless of the answer about its fields.
     fn ask_independent(&mut self) -> bool {
         let again = &self.options.commands.again;
         let mut is_needed: BTreeMap<&str, bool> = BTreeMap::new();
@@ -396,7 +406,9 @@ impl<'a> Steps<'a> {
         is_needed.into_values().any(|is_needed| is_needed)
     }
 
-    /// Asks about the batch methods of known writes, or of presumed ones, for which `--atomic` may not apply.
+    /// Asks about atomicity: for the presumed writes if `may_be_read`, and otherwise for the known
+    /// writes. For a presumed write, the command has the further condition that the method writes
+    /// at all.
     fn ask_atomic(&mut self, may_be_read: bool) {
         let asked = self
             .findings
@@ -420,7 +432,8 @@ impl<'a> Steps<'a> {
         }
     }
 
-    /// The methods whose rules resend writes, although the owner has yet to answer.
+    /// Returns the methods whose rules bisect, and so resend writes, although the owner has not
+    /// promised atomicity.
     fn bisecting_without_promise(&self) -> Vec<&'a str> {
         let bisects = |found: &Findings| {
             rule_of(self.policy, &found.method).is_some_and(|rule| !rule.on_error.bisect.is_empty())
@@ -432,7 +445,8 @@ impl<'a> Steps<'a> {
             .collect()
     }
 
-    /// Ends with a command that makes progress, if there is one.
+    /// Adds the final line: a command that makes progress if there is one, and otherwise what to
+    /// change first.
     fn last_command(&mut self, gaps: &Gaps, has_question: bool, is_ok: bool) {
         let (options, findings, policy) = (self.options, self.findings, self.policy);
         let commands = &options.commands;

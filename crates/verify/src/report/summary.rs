@@ -1,4 +1,5 @@
-//! What a pass of `ferry verify` does not cover.
+//! Sums up what a verification leaves unchecked or unresolved, across all methods. The summary
+//! follows the methods' sections in the report, and `exit` derives failures from it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,20 +17,21 @@ use crate::{
 pub(crate) struct Summary {
     /// The enforced methods that had no samples, or were not called.
     pub(super) unverified: Vec<String>,
-    /// The enforced methods whose replies have a field that is neither supplied nor accepted, each with the remedy.
+    /// The stopped rules that were or are enforced, each with its explanation and remedy.
     pub(super) stopped: BTreeMap<String, String>,
     open: Vec<Open>,
-    /// The methods in which calls fail each other until their advice is followed.
+    /// The methods that are not left observed, and whose required advice has not been followed.
     unadvised: Vec<String>,
     /// The lines of the samples that are marked `todo`.
     unfinished: Vec<usize>,
-    /// For each method, the fields that keep a call unbatched since no sample has set them.
+    /// For each method, the fields that keep a call unbatched since no passed trial had them.
     uncovered: BTreeMap<String, Vec<String>>,
-    /// The batch methods of which the owner has yet to say whether they are atomic.
+    /// The batch methods for which the owner has yet to say whether they are atomic.
     unconfirmed: BTreeSet<String>,
     #[serde(skip)]
     has_one_service: bool,
-    /// Whether a write was tried whose batch reply has any field.
+    /// Whether an enforced write has merged calls, and its batch reply has any field. That reply
+    /// could then hold a refusal that no trial can notice.
     #[serde(skip)]
     has_blind_spot: bool,
 }
@@ -41,7 +43,7 @@ struct Open {
 }
 
 impl Summary {
-    /// `policy` is what `--write` has made of the `original`.
+    /// Creates the summary. `policy` is the `original` with the edits of `--write`.
     pub(crate) fn of(
         findings: &[Findings],
         original: &Policy,

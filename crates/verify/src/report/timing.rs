@@ -1,4 +1,5 @@
-//! What the timing of a `limited` method has found.
+//! The report's section for a method under `limited`, which is timed but not compared.
+//! `steps::limited` produces it.
 
 use std::fmt;
 
@@ -6,7 +7,7 @@ use serde::Serialize;
 
 use crate::{decide::advice::Advice, speed::capacity::Capacity};
 
-/// The result for one method.
+/// The measured capacity of one `limited` method.
 #[derive(Debug, Serialize)]
 pub(crate) struct Timing {
     pub(crate) method: String,
