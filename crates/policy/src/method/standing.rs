@@ -36,8 +36,8 @@ pub(crate) struct Running<'a> {
 
 impl Running<'_> {
     /// Returns the release from which the plan of `file` is built. That is the last one to appear,
-    /// unless an earlier one has all its reply fields and more. If ferry starts during a rollout,
-    /// the old release may appear last, and its plan would drop the new fields.
+    /// unless an earlier one has all of that release's reply fields and more. If ferry starts
+    /// during a rollout, the old release may appear last, and its plan would drop the new fields.
     fn newest_for(&self, file: &MethodFile) -> &DescriptorPool {
         let adds_to = |one: &DescriptorPool, other: &DescriptorPool| {
             let fields = |side| [one, other].map(|release| self.fields(file, release, side));
@@ -156,9 +156,10 @@ impl Judge<'_> {
         checked
     }
 
-    /// Returns the warning about a retired field that ferry must not take out of the rule on its
-    /// own, if there is one. Either the rule in force still merges calls that set the field, or
-    /// legacy calls would lose it even at a replica that still stores it.
+    /// Returns the warning about a retired field that ferry must not remove from the rule
+    /// automatically, if there is one. Removal is harmful if the rule in force still merges calls
+    /// that set the field. It is also harmful under `lift.from`: legacy calls would lose the field
+    /// even at a replica that still stores it.
     fn harmful_retirement<'s>(&self, path: &str, standing: &'s Standing) -> Option<&'s String> {
         let in_force = self.in_force.and_then(|rules| rules.get(path));
         standing.retired.iter().find(|field| {
@@ -266,8 +267,8 @@ impl<'a> Rule<'a> {
                 return Some(checked);
             }
         };
-        // An edit may have just given the rule the newest release's names, so look for renames in
-        // the other releases relative to this fit.
+        // An edit may have just updated the rule to the newest release's field names. Use this fit
+        // as the baseline for finding renames in the other releases.
         self.earlier = Some(fit.pool.clone());
         let mut others = self
             .running

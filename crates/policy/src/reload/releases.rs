@@ -29,7 +29,7 @@ const GONE_IF_OPEN: Duration = Duration::from_secs(90);
 /// How long reads may miss a release at an address before ferry searches for it with frequent
 /// reads.
 const SEARCH_AFTER: Duration = Duration::from_secs(20);
-/// How long ferry does not search for a release after it was last seen.
+/// How long the search for a release pauses after that release was last seen.
 const SEARCH_PAUSE: Duration = Duration::from_secs(5);
 /// The maximum number of tracked releases. Beyond that, the least recently seen one is dropped.
 const MAX_RELEASES: usize = 8;

@@ -231,8 +231,8 @@ impl Candidate<'_> {
         } else {
             children_named(&within, &loader::code_fields(), is_code)
         };
-        // All codes share one `ok` list, so flags and numbers cannot be mixed. Keep only those of
-        // the same sort as the first.
+        // All codes share one `ok` list, so flags and numbers cannot be mixed. The first code
+        // decides which of the two are kept.
         let is_flag = codes.first().is_some_and(|first| first.kind == Kind::Bool);
         codes.retain(|place| (place.kind == Kind::Bool) == is_flag);
         Some(codes)

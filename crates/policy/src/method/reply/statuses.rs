@@ -252,8 +252,8 @@ fn lists_only_failures(file: &MethodFile, part: &Candidate<'_>, may_fail_with_ze
     }
 }
 
-/// Returns whether the value 0 of `code` may be the reason for a failure. It is not in a flag, in a
-/// gRPC code, or in an enum whose 0 is named like a completed write.
+/// Returns whether the value 0 of `code` may stand for a failure. It cannot in a flag, in a gRPC
+/// code, or in an enum whose 0 is named like a completed write.
 fn may_be_reason(code: &Place, status: &StatusFile) -> bool {
     match &code.kind {
         Kind::Bool => false,
@@ -550,7 +550,8 @@ impl<'a> Listed<'a> {
         })
     }
 
-    /// Guesses which field of an element holds the position of its entry.
+    /// Guesses which field of an element holds the position of its entry. In a map, that is the key
+    /// if it is an integer, and otherwise an integer value.
     fn index(&self) -> Option<Place> {
         // In a list such as `failed_indexes`, the element itself is the position.
         if self.element.is_integer() && self.list.name().contains("ind") {

@@ -193,8 +193,9 @@ pub(super) enum Role {
     /// An error that a caller reads in its own part. It fails no call, but is counted when a
     /// summary is checked.
     ShownError(StatusRule),
-    /// A field of a part that looks like an error, and that ferry passes on unchanged. For a read,
-    /// ferry first confirms the error by an unbatched call.
+    /// A field of a part that looks like an error, and that ferry passes on unchanged. In a shared
+    /// batch of reads, ferry first resends the call to confirm the error, unless its code has
+    /// proved reliable.
     PassedError(StatusRule),
     /// An error of the whole batch.
     BatchError(ErrorRule),

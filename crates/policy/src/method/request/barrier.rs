@@ -65,8 +65,8 @@ pub(crate) fn check(
                 let place = methods.iter().position(|one| one.path[1..] == *name);
                 place.map(|place| &keys[place])
             };
-            // A method is missing from `methods` if it has an error, which has already been
-            // reported.
+            // A method is missing from `methods` if it has no plan, for example because of an error
+            // that has already been reported.
             let (Some(own), Some(other)) = (keys(of), keys(name)) else {
                 continue;
             };

@@ -14,9 +14,9 @@ use crate::{
     yaml::{At, Found},
 };
 
-/// Adds the rule's `call_id`, if it has one, to `rules`. If the reply of `method` has a field of
-/// the same name, callers get their id back in it. A top-level id is therefore removed from the
-/// lists of lacking, shared and unread fields in `reply`.
+/// Adds the rule's `call_id`, if it has one, to `rules`. If the reply of `method` has a string or
+/// bytes field of the same name, callers get their id back in it. A top-level id is therefore
+/// removed from the lists `lacks`, `for_all` and `unread` of `reply`.
 pub(crate) fn resolve(
     file: &MethodFile,
     (method, form): (&MethodDescriptor, &Form),

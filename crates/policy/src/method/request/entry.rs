@@ -16,7 +16,7 @@ use crate::{
 
 impl Form {
     /// Returns the place of an entry within an element of the batch's list: the element itself, or
-    /// the field under `wrap`. Paths in the policy start from this place.
+    /// the field under `wrap`. The paths of an entry's key fields start from this place.
     pub(crate) fn entry_place(&self) -> Place {
         let element = Place::root(self.batched.kind());
         let wrapped = self.wrap.as_ref().and_then(|wrap| wrap.field.as_ref());

@@ -138,8 +138,8 @@ fn reads_counts(own: &KnownFields, other: &KnownFields) -> bool {
     sent.all(|&number| counted(own, number) == counted(other, number))
 }
 
-/// Returns whether the rule `own` reads the other release's statuses as its rule `other` does.
-/// `root` is the type at which the paths of both rules begin.
+/// Returns whether the rule `own` reads the other release's statuses in the same way as `other`,
+/// the rule of that release. `root` is the type at which the paths of both rules begin.
 fn reads_status(own: &StatusRule, other: &StatusRule, root: &Declared) -> bool {
     is_same_path(&own.at, &other.at)
         && pairwise(&own.codes, &other.codes, is_same_path)
