@@ -32,8 +32,8 @@ impl Difference {
     }
 }
 
-/// Decodes `bytes` as a message of the type `kind`, and returns it as JSON, including its unknown
-/// fields. If the bytes cannot be decoded, returns them as an escaped string.
+/// Decodes `bytes` as a message of the type `kind`, and returns it as JSON, including its top-level
+/// unknown fields. If the bytes cannot be decoded, returns them as an escaped string.
 pub fn in_json(bytes: &[u8], kind: &MessageDescriptor) -> Value {
     let options = SerializeOptions::new().use_proto_field_name(true);
     let raw = |bytes: &[u8]| json!(bytes.escape_ascii().to_string());

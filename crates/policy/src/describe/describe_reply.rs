@@ -8,7 +8,7 @@ use ferry_layers::wire::{
 
 use crate::sections::{Method, name};
 
-/// Returns the topics and descriptions for the additional `Rules` of the method's plan: matching,
+/// Returns the topics and descriptions for the `Rules` of the method's plan, such as matching,
 /// statuses, errors, counts, call ids and audits.
 pub(super) fn lines(method: &Method) -> Vec<(&'static str, String)> {
     let (plan, mut lines) = (&method.plan, Vec::new());
