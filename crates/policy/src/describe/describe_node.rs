@@ -11,7 +11,7 @@ use crate::{
 
 /// Describes the node in `file`, as `ferry node --print-config` prints it.
 ///
-/// Certificates and keys are named, but not read.
+/// The TLS files are not read.
 #[must_use]
 pub fn describe_node(file: &NodeFile) -> String {
     let mut text = String::new();
