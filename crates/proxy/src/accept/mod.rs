@@ -1,8 +1,8 @@
-//! Where calls arrive: sockets, connections, frames, routes.
+//! The proxy's client side: accepts connections, guards them, and dispatches their calls.
 //!
-//! A [`Server`](connection::Server) accepts connections and guards them, and its
-//! [`Dispatcher`](request::Dispatcher) answers their calls. The dispatcher forwards a call, or reads
-//! it, inspects it and submits it to the [`pipeline`](crate::pipeline).
+//! A [`Server`](connection::Server) accepts and guards connections, and a
+//! [`Dispatcher`](request::Dispatcher) answers their calls. The dispatcher either forwards a call,
+//! or reads it, inspects it and submits it to the [`pipeline`](crate::pipeline).
 
 pub mod connection;
 pub(crate) mod guard;

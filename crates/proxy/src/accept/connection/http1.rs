@@ -1,4 +1,5 @@
-//! Serves a connection that speaks HTTP/1, where the policy passes such requests on.
+//! Serves an HTTP/1 connection with hyper. `serve_on` hands a connection over to this file if the
+//! policy allows forwarding HTTP/1 requests.
 
 use std::{convert::Infallible, pin::pin, sync::Arc};
 
@@ -21,14 +22,14 @@ use crate::{
     memory,
 };
 
-/// hyper's smallest read buffer.
+/// The smallest read buffer that hyper accepts.
 const MIN_BUFFER_BYTES: usize = 8 << 10;
 
-/// Whether HTTP/1 is passed on under the policy in force.
+/// Returns whether the current policy allows forwarding HTTP/1 requests.
 pub(crate) type SpeaksHttp1 = Arc<dyn Fn() -> bool + Send + Sync>;
 
-/// Serves `socket` until its client leaves or a drain ends it. The head of each request must come
-/// within `frame_timeout`, which therefore also ends an idle connection.
+/// Serves `socket` until its client disconnects or a drain ends the connection. Each request's
+/// headers must arrive within `frame_timeout`, so that timeout also closes an idle connection.
 pub(super) async fn serve<IO, F, Fut>(
     socket: IO,
     client: &Arc<ClientConnection>,
@@ -60,7 +61,7 @@ pub(super) async fn serve<IO, F, Fut>(
         };
         answered.map(Ok::<_, Infallible>)
     });
-    // It has one request at a time.
+    // An HTTP/1 connection carries one request at a time, so it counts as one stream.
     client.set_streams(1);
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
@@ -71,7 +72,7 @@ pub(super) async fn serve<IO, F, Fut>(
         .serve_connection(TokioIo::new(socket), service);
     let mut connection = pin!(connection);
     let served = tokio::select! {
-        biased; // a request that has come by now is served
+        biased; // serve a request that has already arrived
         served = &mut connection => served,
         () = drain_begins(drain) => {
             connection.as_mut().graceful_shutdown();

@@ -1,10 +1,13 @@
-//! One task for each connection, which polls the connection's streams itself.
+//! Polls an HTTP/2 connection and all its streams in one task. `lifecycle.rs` drives the resulting
+//! future, [`Inline`].
 //!
-//! The obvious other way is to spawn a task for each stream. That costs a small unary call
-//! more than everything else that ferry does with it: a trip through the scheduler there and
-//! one back, and a write to the socket for each call. Here the futures of streams are handed
-//! to their connection, which polls the HTTP/2 machine and the streams in turn until nothing
-//! moves. So it answers all calls that became ready with one write.
+//! A task for each stream would cost a small unary call more than everything else that ferry does
+//! with it: two trips through the scheduler, and a socket write of its own. Instead, the *machine*,
+//! which is the future that drives h2, hands each new stream's future to `Inline`. All replies that
+//! become ready together are then sent in one write.
+//!
+//! A *round* polls the machine and then the streams. A *turn* is one poll of `Inline`. It repeats
+//! rounds until nothing makes progress, or until other tasks should get the thread.
 
 use std::{
     future::Future,
@@ -24,15 +27,17 @@ use futures_util::{
 
 use crate::clients::ReadBudget;
 
-/// Rounds of polling before other connections of this thread have their turn.
+/// Maximum number of rounds in one turn.
 const ROUNDS: usize = 32;
-/// Streams that may arrive or end in one turn. Rounds alone do not bound a turn, since a
-/// single round polls every stream that a client has open. Tasks that a stream woke on this
-/// thread, above all a batch worker, wait until the turn ends: tokio keeps the task that was
-/// woken last where no other thread can take it.
+/// A turn ends once this many streams have arrived or ended in it. `ROUNDS` alone does not bound a
+/// turn, since one round can poll every open stream.
+///
+/// Turns must be short because a task that a stream has woken, such as a batch worker, cannot run
+/// until the turn ends. tokio keeps the most recently woken task in a slot from which no other
+/// thread can steal it.
 const STREAMS: usize = 512;
 
-/// Hands the futures of streams from the HTTP/2 machine to their connection.
+/// The queue through which the machine hands the futures of new streams to [`Inline`].
 pub(super) struct Streams<S> {
     arrived: Arc<Mutex<Vec<S>>>,
 }
@@ -59,30 +64,32 @@ impl<S> Streams<S> {
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, Vec<S>> {
-        // Only ever contended if a connection moved threads in mid-poll,
-        // which it does not: the lock is there to make the executor `Sync`.
+        // The lock is never contended, because only the connection's task uses it. It exists to
+        // make `Streams` `Sync`.
         lock(&self.arrived)
     }
 }
 
-/// A connection and the streams it carries, as one future.
+/// A future that polls a connection's machine and its streams, and ends when the machine does.
 pub(super) struct Inline<C, S> {
     connection: Pin<Box<C>>,
     arrived: Streams<S>,
-    /// A stream that panics is reset; the connection's others go on.
+    /// The futures of the open streams. Panics are caught, so that only the stream that panicked is
+    /// reset.
     running: FuturesUnordered<CatchUnwind<AssertUnwindSafe<S>>>,
     turn: Arc<Turn>,
-    /// Who woke the HTTP/2 machine, and who woke streams. Only what was woken is polled: a poll
-    /// of the machine that has nothing to do costs a dozen locks.
+    /// Records wake-ups of the machine, as `streams` does for the streams. Only the side that was
+    /// woken is polled, because a needless poll of the machine takes a dozen locks.
     machine: Relay,
     streams: Relay,
     budget: ReadBudget,
-    /// How many streams have ever arrived.
+    /// The total number of streams that have arrived.
     opened: u64,
 }
 
 impl<C: Future, S: Future> Inline<C, S> {
-    /// `budget` is what the connection's socket counts its reads in.
+    /// Creates the future. `budget` must be the one to which the connection's socket charges its
+    /// reads. It is refilled at the start of each turn.
     pub(super) fn new(connection: C, arrived: Streams<S>, budget: ReadBudget) -> Self {
         let turn = Arc::new(Turn::default());
         Self {
@@ -97,24 +104,24 @@ impl<C: Future, S: Future> Inline<C, S> {
         }
     }
 
-    /// How many streams are open.
+    /// Returns the number of streams whose futures have not finished.
     pub(super) fn open(&self) -> usize {
         self.running.len()
     }
 
-    /// How many streams were ever opened.
+    /// Returns the total number of streams that have arrived.
     pub(super) fn opened(&self) -> u64 {
         self.opened
     }
 
-    /// The HTTP/2 machine, to ask it to shut down gracefully. It is polled next, since it wakes
-    /// nobody for that.
+    /// Returns the machine, so that the caller can send a PING or a GOAWAY. Those actions trigger
+    /// no wake-up, so this also marks the machine as woken.
     pub(super) fn connection(&mut self) -> Pin<&mut C> {
         self.machine.set_woken();
         self.connection.as_mut()
     }
 
-    /// Has the HTTP/2 machine polled next, though nothing woke it.
+    /// Marks the machine as woken, so that the next round polls it.
     pub(super) fn wake_machine(&self) {
         self.machine.set_woken();
     }
@@ -123,7 +130,8 @@ impl<C: Future, S: Future> Inline<C, S> {
         self.machine.is_woken() || self.streams.is_woken()
     }
 
-    /// Polls once what was woken. Returns how many streams arrived or ended.
+    /// Runs one round. Returns how many streams arrived or ended, and the result of polling the
+    /// machine.
     fn poll_round(&mut self) -> (usize, Poll<C::Output>) {
         let mut done = Poll::Pending;
         if self.machine.take_wake() {
@@ -165,15 +173,16 @@ impl<C: Future, S: Future> Future for Inline<C, S> {
             }
             streams += moved;
             if self.budget.is_spent() {
-                // There is more to read, but others go first. The socket wakes nobody for it.
+                // Yield to other tasks. The socket stopped reading without registering a waker, so
+                // mark the machine as woken for the next turn.
                 self.machine.set_woken();
                 break;
             }
             if moved > 0 || self.is_woken() {
                 continue;
             }
-            // From here on, a wake reaches the task. One that came between the check above and
-            // this line has only set a flag, so check again.
+            // Once `polling` is false, wake-ups reach the task again. A wake-up between the check
+            // above and this store has only set its flag, so check the flags once more.
             self.turn.polling.store(false, Ordering::SeqCst);
             if !self.is_woken() {
                 return Poll::Pending;
@@ -186,16 +195,16 @@ impl<C: Future, S: Future> Future for Inline<C, S> {
     }
 }
 
-/// Whether the task polls at the moment, and how it is woken.
+/// Whether a turn is in progress, and the waker of the connection's task.
 #[derive(Default)]
 struct Turn {
     polling: AtomicBool,
     parent: AtomicWaker,
 }
 
-/// Passes wakes on to the task, except those that come while it polls, as when an answer wakes
-/// the machine that is about to write it. For these a flag is enough, which saves a trip
-/// through the scheduler.
+/// A waker that sets a flag, and also wakes the task unless a turn is in progress. During a turn
+/// the flag is enough, which saves a trip through the scheduler. That is the common case when a
+/// reply wakes the machine that will write it.
 struct Relay {
     wakes: Arc<Wakes>,
     waker: Waker,
@@ -207,7 +216,7 @@ struct Wakes {
 }
 
 impl Relay {
-    /// It begins as woken, since nobody has been polled yet.
+    /// Creates a relay that is already woken, so that the first round polls its future.
     fn new(turn: &Arc<Turn>) -> Self {
         let wakes = Arc::new(Wakes {
             woken: AtomicBool::new(true),
@@ -228,7 +237,7 @@ impl Relay {
     }
 
     fn take_wake(&self) -> bool {
-        // Mostly there is none, and then a look is enough.
+        // The flag is usually clear, and a load is cheaper than a swap.
         self.is_woken() && self.wakes.woken.swap(false, Ordering::SeqCst)
     }
 }
@@ -255,7 +264,7 @@ mod tests {
 
     use super::*;
 
-    /// Streams that arrive each time the connection is polled.
+    /// Number of streams that arrive each time the connection is polled.
     const ARRIVE: usize = 100;
 
     #[tokio::test]

@@ -1,13 +1,19 @@
-//! Decides when a client is pinged, and when it counts as frozen. Pure.
+//! Decides when to ping a client, and when to close its connection because it does not answer.
+//! `lifecycle.rs` asks at each periodic check. PURE (no clock, IO or async).
 //!
-//! A PING queues behind the replies that the client has not read, and socket buffers hold megabytes
-//! of those. So any activity restarts the timeout, and the client gets extra time to read them.
+//! A PING queues behind the replies that the client has not read, and socket buffers can hold
+//! megabytes of those. So any activity of the client restarts the timeout, and the client gets
+//! extra time to read the replies.
+//!
+//! For example, the interval is 10 s, and a silent client has been sent 1 MiB. It is pinged after
+//! 10 s. It then has another 10 s to answer, plus 16 s to read the replies.
 
 use std::time::Duration;
 
-/// The slowest rate at which a silent client is assumed to read, in bytes a second.
+/// The slowest rate at which a silent client is assumed to read, in bytes per second.
 const MIN_READ_RATE: u64 = 64 << 10;
-/// The most extra time for reading. It equals the time for which a TCP peer may accept no data.
+/// Cap on the extra time for reading. It equals the TCP user timeout, after which the kernel closes
+/// a connection whose peer accepts no data.
 const MAX_READ_TIME: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,14 +22,15 @@ pub(super) enum Action {
     Close,
 }
 
-/// A connection at one check.
+/// The state of a connection at one periodic check.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sample {
-    /// The planned time since the last check, so that a stall of ferry does not count against the client.
+    /// The planned time since the last check. The real time would count a stall of ferry against
+    /// the client.
     pub(super) elapsed: Duration,
-    /// A PING has no answer yet. Flow control sends them too, and only one can be outstanding.
+    /// Whether a PING is unanswered. Flow control sends PINGs too, and only one can be outstanding.
     pub(super) is_pinging: bool,
-    /// The client has been active since the last check.
+    /// Whether the client has been active since the last check.
     pub(super) is_active: bool,
     /// Bytes written to the client since the connection began.
     pub(super) written_bytes: u64,
@@ -32,14 +39,16 @@ pub(super) struct Sample {
 /// The keep-alive state of one connection.
 #[derive(Debug, Default)]
 pub(super) struct KeepAlive {
-    /// The time since the last PING, or since the client's last activity while that had no answer.
+    /// The time since the last keep-alive PING. While that PING is unanswered, any activity of the
+    /// client resets this to zero.
     waited: Duration,
-    /// Bytes that the client has certainly read.
+    /// The number of written bytes that the client has certainly read, because it answered a PING
+    /// that followed them.
     read_bytes: u64,
     pending: Option<PendingPing>,
 }
 
-/// Bounds on the position of a PING among the bytes written to the client.
+/// The range in which an unanswered PING lies, as offsets into the bytes written to the client.
 #[derive(Debug)]
 struct PendingPing {
     min_offset: u64,
@@ -59,7 +68,8 @@ impl KeepAlive {
         };
         if sample.is_active {
             self.waited = Duration::ZERO;
-            // It may have answered, and flow control may have sent another PING since.
+            // The client may have answered our PING. The outstanding one is then a later PING from
+            // flow control, which can lie behind everything written so far.
             ping.max_offset = sample.written_bytes;
         }
         let read_time = Duration::from_secs((ping.max_offset - self.read_bytes) / MIN_READ_RATE);
@@ -89,8 +99,9 @@ mod tests {
 
     const INTERVAL: Duration = Duration::from_secs(10);
 
-    /// The second in which a connection is closed. It got `written_bytes` at its start, and its
-    /// client answers PINGs and is active until these seconds.
+    /// Returns the second at which a connection is closed, if it is. The client was sent
+    /// `written_bytes` at the start. It answers PINGs until second `answers_until`, and is active
+    /// until second `active_until`.
     fn closed_at(written_bytes: u64, answers_until: u32, active_until: u32) -> Option<u32> {
         let mut keep_alive = KeepAlive::default();
         let mut is_pinging = false;

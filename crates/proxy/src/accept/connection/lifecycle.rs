@@ -1,9 +1,9 @@
-//! The life of a connection: it is served, checked now and then, and in the end asked to
-//! leave.
+//! Drives one HTTP/2 connection for `serve_http2`, enforces its timeouts, and decides when to close
+//! it. A connection is *asked to leave* by a GOAWAY, after which its open calls may still finish.
 //!
-//! Whatever takes too long is found by a periodic check, not by a timer for each thing that
-//! may. However many calls a connection carries, it is checked once a second, or more often
-//! only if its timeouts are shorter than two seconds. An idle one is not checked until its idle
+//! One periodic *check* enforces all timeouts, so no frame or stream needs a timer of its own for
+//! them. The check runs once a second, or more often if the frame or idle timeout is under two
+//! seconds. An idle connection *dozes*: its checks are suspended until shortly before its idle
 //! timeout.
 
 use std::{
@@ -30,24 +30,26 @@ use crate::{
     clients::{ClientConnection, HANDOVER_GRACE, Idle, SPARE_STREAMS, StreamTable},
 };
 
-/// An idle timeout may be longer than a timer can be set for.
+/// Maximum time for which checks are suspended. An idle timeout can be too long to set a timer for.
 const LONGEST_DOZE: Duration = Duration::from_secs(3_600);
 
-/// Why a connection is no longer served.
+/// The reason why a connection is no longer served.
 pub(super) enum Closed<T> {
-    /// It ended, with this result.
+    /// The connection ended on its own, with this result.
     Ended(T),
-    /// A frame began and did not come whole in time.
+    /// A frame or a header block stayed incomplete for `frame_timeout`.
     FrameTimeout,
-    /// Its client did not answer a keep-alive PING.
+    /// The client did not answer a keep-alive PING.
     PingTimeout,
-    /// It was asked to leave and did not: its client does not respond.
+    /// The connection was asked to leave, but its client neither closed it nor read from it in
+    /// time.
     Unresponsive,
-    /// It was asked to leave and has not, and too many such connections keep room for streams.
+    /// The connection was asked to leave `frame_timeout` ago or earlier, and still keeps more than
+    /// its share of the unused stream slots. See `clients/stream_table.rs`.
     TooMuchRoom,
 }
 
-/// One connection, its streams, and what bounds its life.
+/// One connection with its streams, and the state of its timeouts.
 pub(super) struct Lifecycle<'a, C, S> {
     inline: Inline<C, S>,
     client: &'a ClientConnection,
@@ -56,23 +58,25 @@ pub(super) struct Lifecycle<'a, C, S> {
     table: StreamTable,
     checks: Interval,
     keep_alive: KeepAlive,
-    /// How many streams had ever been opened by the last check.
+    /// The total number of streams that had been opened at the last check.
     streams_opened: u64,
-    /// How long it has had no call.
+    /// How long the connection has had no call.
     idle_for: Duration,
-    /// Its place in line to make room for others, while it is idle.
+    /// While the connection is idle, its place in the queue of those that the listener evicts to
+    /// admit new ones.
     idle: Option<Idle<'a>>,
-    /// Since when it has not been checked, because it is idle.
+    /// When the checks were suspended, while the connection dozes.
     dozes_since: Option<Instant>,
     leaving: Option<Leaving>,
 }
 
-/// A connection that was asked to leave.
+/// The state of a connection that has been asked to leave.
 struct Leaving {
     asked: Instant,
-    /// Since when it has had no open stream and has taken no bytes.
+    /// Since when the connection has had no running stream, and its client has read nothing.
     quiet_since: Instant,
-    /// The next process waits for its end.
+    /// Whether this is a *handover*: a drain of an inherited socket. The next process waits for
+    /// this connection to end, so a shorter timeout applies.
     hands_over: bool,
 }
 
@@ -104,10 +108,16 @@ impl<'a, C: Future + Unpin, S: Future> Lifecycle<'a, C, S> {
 
     /// Serves the connection until it ends.
     ///
-    /// It is asked to leave when `drain` begins, when it is old or has been idle for too long, when
-    /// it is idle and others want in, or when it keeps too much room for streams. It then gets a
-    /// GOAWAY, and calls that were accepted are still answered.
-    /// After that, its client has as long to leave as it has for a frame.
+    /// The connection is asked to leave if:
+    ///
+    /// - `drain` completes;
+    /// - it exceeds its maximum age or its idle timeout;
+    /// - it is idle, and the listener evicts it to admit a new connection;
+    /// - it keeps too many unused stream slots; or
+    /// - a health watch has dismissed it.
+    ///
+    /// Calls that were accepted before the GOAWAY are still answered. After that, the client has
+    /// `frame_timeout` to close the connection.
     pub(super) fn poll<IO: AsyncRead + AsyncWrite + Unpin, F, Fut>(
         &mut self,
         cx: &mut Context<'_>,
@@ -117,8 +127,8 @@ impl<'a, C: Future + Unpin, S: Future> Lifecycle<'a, C, S> {
         self.wake();
         loop {
             let ended = Pin::new(&mut self.inline).poll(cx);
-            // Streams that are polled here do not count: an answer ends its stream here, but
-            // the HTTP/2 machine keeps it until the client takes it.
+            // Take the number of open streams from the monitor, not from `inline`. A stream's
+            // future ends with its reply, but h2 keeps the stream until that reply is written.
             let (open, resets) = self.monitor.accepted(self.inline.opened());
             self.client.set_streams(open);
             let in_use = open.max(self.requests.unfinished());
@@ -128,8 +138,9 @@ impl<'a, C: Future + Unpin, S: Future> Lifecycle<'a, C, S> {
             }
             let check_due = self.checks.poll_tick(cx).is_ready();
             if check_due {
-                // A client that takes no answers may be read again once others have ended their
-                // calls (`monitor.rs`), and they wake nobody here.
+                // The socket may have paused reading because the listener had too many open calls
+                // (`monitor.rs`). Calls that end on other connections do not wake this task, so
+                // poll the machine at each check.
                 self.inline.wake_machine();
                 let frame_timeout = self.client.guards().frame_timeout;
                 if self.monitor.is_incomplete_for(frame_timeout) {
@@ -149,12 +160,13 @@ impl<'a, C: Future + Unpin, S: Future> Lifecycle<'a, C, S> {
                 }
                 let patience = self.client.guards().frame_timeout;
                 if is_oversized && leaving.asked.elapsed() >= patience {
-                    // Nobody else is closed for this room while its client is told why.
+                    // Stop counting this connection's slots now, so that they cause no other
+                    // connection to be closed while the final GOAWAY is written.
                     self.client.set_spare_streams(0, true);
                     return Poll::Ready(Closed::TooMuchRoom);
                 }
-                // The last part of a reply that is read slowly waits in the HTTP/2 machine,
-                // after its stream here has ended.
+                // Writes count as activity too. If a client reads slowly, the end of its reply
+                // stays in h2 after the stream's future has finished.
                 if self.monitor.has_written() || self.inline.open() > 0 {
                     leaving.quiet_since = Instant::now();
                 } else if leaving.quiet_since.elapsed() >= patience
@@ -167,7 +179,7 @@ impl<'a, C: Future + Unpin, S: Future> Lifecycle<'a, C, S> {
                 if leaving.hands_over {
                     self.checks.reset_after(HANDOVER_GRACE / 8);
                 }
-                continue; // polls for the next check
+                continue; // to register the waker for the next check
             }
             let unused = check_due && self.is_unused();
             let idle = self.idle.as_mut();
@@ -201,10 +213,12 @@ impl<'a, C: Future + Unpin, S: Future> Lifecycle<'a, C, S> {
         }
     }
 
-    /// Only a connection with open calls is pinged, since no other holds anything upstream.
+    /// Returns the keep-alive action that is due, if any. Only a connection with open calls is
+    /// pinged, since an idle one ties up nothing at the upstream.
     fn check_keep_alive(&mut self, is_pinging: bool) -> Option<Action> {
         let interval = self.client.keep_alive()?;
-        // A handover checks more often than once a period, and has its own time limit.
+        // Skip a handover, which has its own timeout. Its checks are also more frequent than the
+        // period that the sample would report.
         let hands_over = self
             .leaving
             .as_ref()
@@ -221,8 +235,9 @@ impl<'a, C: Future + Unpin, S: Future> Lifecycle<'a, C, S> {
         self.keep_alive.check(interval, sample)
     }
 
-    /// Puts off the checks of an idle connection until shortly before its idle timeout, if they can
-    /// find nothing else. Returns whether it has.
+    /// Suspends the checks of an idle connection until shortly before its idle timeout, and returns
+    /// whether it did. The checks continue while a frame is incomplete, or the connection keeps
+    /// many unused stream slots.
     fn doze(&mut self, cx: &mut Context<'_>) -> bool {
         let rest = self
             .client
@@ -241,7 +256,7 @@ impl<'a, C: Future + Unpin, S: Future> Lifecycle<'a, C, S> {
         self.dozes_since.is_some()
     }
 
-    /// Resumes the checks, since something has happened.
+    /// Resumes the checks if the connection was dozing.
     fn wake(&mut self) {
         if let Some(since) = self.dozes_since.take() {
             self.idle_for += since.elapsed();
@@ -251,7 +266,8 @@ impl<'a, C: Future + Unpin, S: Future> Lifecycle<'a, C, S> {
         }
     }
 
-    /// Checks whether it keeps more room for streams than the listener can spare.
+    /// Updates the count of this connection's unused stream slots, and returns whether it exceeds
+    /// the connection's share. Call this once per check.
     fn is_oversized(&mut self) -> bool {
         self.table.advance(self.checks.period());
         let is_leaving = self.leaving.is_some();
@@ -260,7 +276,8 @@ impl<'a, C: Future + Unpin, S: Future> Lifecycle<'a, C, S> {
         self.client.exceeds_spare_share()
     }
 
-    /// Checks whether there has been no call for too long.
+    /// Updates the idle time, and returns whether it has reached the idle timeout. An idle
+    /// connection also joins the queue for eviction. Call this once per check.
     fn is_unused(&mut self) -> bool {
         let is_idle = self.inline.open() == 0 && self.inline.opened() == self.streams_opened;
         self.streams_opened = self.inline.opened();

@@ -1,4 +1,5 @@
-//! The HTTP/2 machine of a client's connection: it hands out the streams that arrive.
+//! The *machine* of a client connection: the future that drives h2, from the handshake on. It
+//! starts a [`Stream`] for each request, and hands it to `inline.rs`, which polls both.
 
 use std::{
     future::Future,
@@ -26,17 +27,23 @@ use crate::{
     http2::{MALFORMED, Received, Windows, field},
 };
 
-/// The first receive window of a connection: large enough that a burst of small calls never waits
-/// for a WINDOW_UPDATE. Where there are many connections, each newcomer's is smaller.
+/// The range of a connection's initial receive window, in bytes. The window is large enough that a
+/// burst of small calls never waits for a WINDOW_UPDATE.
+///
+/// The more connections are open, the smaller a new one's window. The memory budget can lower it
+/// further, to a quarter of this minimum.
 const CONNECTION_WINDOW: (u32, u32) = (1 << 20, 8 << 20);
-/// The number of stalled uploads that fill a connection's window and so block its other calls.
+/// The ratio of a connection's receive window to a stream's. It takes this many stalled uploads to
+/// fill the connection's window and block its other calls.
 const UPLOADS: u32 = 8;
-/// How many calls a client may make and reset before ferry has looked at them; past it, the
-/// HTTP/2 machine closes the connection. This is more than can arrive in one turn
-/// (`read_budget.rs`): it is for `abuse.rs`, which judges resets over time, to close it.
+/// Maximum number of streams that a client may open and reset before ferry has accepted them.
+/// Beyond that, h2 closes the connection.
+///
+/// The value is higher than the calls that one turn is meant to read (`read_budget.rs`). That
+/// leaves the decision to `abuse.rs`, which judges resets over time.
 const RESETS_A_TURN: usize = 256;
 
-/// What the machine needs of its connection.
+/// The parts of a connection that its machine uses.
 pub(super) struct Surroundings<Fut> {
     pub(super) certificate: Option<ClientCertificate>,
     pub(super) requests: Arc<Requests>,
@@ -45,7 +52,7 @@ pub(super) struct Surroundings<Fut> {
     pub(super) received: Arc<Mutex<Received>>,
 }
 
-/// Serves one connection with `answer`.
+/// Drives h2 for one connection, and calls `answer` for each request.
 pub(super) struct Machine<IO, F, Fut> {
     state: State<IO>,
     window: u32,
@@ -78,8 +85,9 @@ impl<IO: AsyncRead + AsyncWrite + Unpin, F, Fut> Machine<IO, F, Fut> {
             .max_pending_accept_reset_streams(RESETS_A_TURN)
             .initial_window_size(window / UPLOADS)
             .initial_connection_window_size(window)
-            // These two count over a connection's whole life, so they would end honest ones.
-            // `inbox.rs` bounds what small frames take, and `abuse.rs` the rate of errors.
+            // Disable these two limits. h2 counts them over a connection's whole life, so they
+            // would eventually close well-behaved connections. Instead, `inbox.rs` bounds the
+            // memory of small frames, and `abuse.rs` the rate of errors.
             .data_frame_budget(usize::MAX)
             .max_local_error_reset_streams(None)
             .handshake(socket);
@@ -92,7 +100,7 @@ impl<IO: AsyncRead + AsyncWrite + Unpin, F, Fut> Machine<IO, F, Fut> {
         }
     }
 
-    /// Sends a PING, unless the last one has no answer yet.
+    /// Sends a PING, unless one is still unanswered or the handshake has not finished.
     pub(super) fn ping(&mut self) {
         if let State::Serving(_, windows) = &mut self.state {
             windows.ping();
@@ -103,7 +111,8 @@ impl<IO: AsyncRead + AsyncWrite + Unpin, F, Fut> Machine<IO, F, Fut> {
         matches!(&self.state, State::Serving(_, windows) if windows.is_pinging())
     }
 
-    /// Sends GOAWAY. Calls that were made by then are still answered.
+    /// Begins a graceful shutdown with GOAWAY. Calls that the client has already made are still
+    /// answered.
     pub(super) fn leave(&mut self) {
         self.is_leaving = true;
         if let State::Serving(connection, _) = &mut self.state {

@@ -1,7 +1,9 @@
-//! One connection: HTTP/2 with prior knowledge, its guards, its drain.
+//! Serves client connections. [`Server`] accepts them. This file detects each one's protocol, and
+//! assembles the layers that serve and guard HTTP/2 with prior knowledge.
 //!
-//! A client that speaks HTTP/1 is served by `http1.rs`, or told in HTTP/1 that it is not. One that
-//! floods the connection, or stops in the middle of a frame, gets a GOAWAY that says why.
+//! An HTTP/1 client is served by `http1.rs` if the policy allows that, and otherwise gets a 505
+//! response. An HTTP/2 client that floods the connection, or stalls in the middle of a frame, gets
+//! a GOAWAY that names the reason.
 
 mod http1;
 mod inline;
@@ -50,16 +52,16 @@ use crate::{
 };
 pub use server::Server;
 
-/// How every HTTP/2 connection begins.
+/// The first line of the HTTP/2 connection preface.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n";
 
-/// How a handshake record of TLS begins: <https://www.rfc-editor.org/rfc/rfc8446#section-5.1>
+/// The first bytes of a TLS handshake record: <https://www.rfc-editor.org/rfc/rfc8446#section-5.1>
 const TLS_HELLO: &[u8] = &[22, 3];
 const TLS_CLIENT: &str = "a TLS client called a plaintext port; set tls under listen in the policy, or turn TLS off in the client";
-/// How long a client may take to read why its connection ends.
+/// How long ferry tries to write the final GOAWAY to a client that a guard has cut off.
 const GOAWAY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// [`serve_on`] a port without HTTP/1.
+/// Calls [`serve_on`] with HTTP/1 disabled.
 #[cfg(test)]
 pub(super) async fn serve<IO, F, Fut>(
     socket: IO,
@@ -76,8 +78,8 @@ pub(super) async fn serve<IO, F, Fut>(
     serve_on(&speaks_http1, socket, certificate, client, drain, answer).await;
 }
 
-/// Serves one accepted socket, of whatever kind, until its client leaves or
-/// the drain is over.
+/// Detects the protocol of an accepted socket, and serves it until the client disconnects, or a
+/// guard or a drain ends the connection. TLS, if any, must be established already.
 pub(super) async fn serve_on<IO, F, Fut>(
     speaks_http1: &SpeaksHttp1,
     mut socket: IO,
@@ -93,7 +95,7 @@ pub(super) async fn serve_on<IO, F, Fut>(
     let mut first = BytesMut::with_capacity(PREFACE.len());
     let detecting = detect_protocol(&mut socket, &mut first);
     let detected = tokio::select! {
-        biased; // a client that has said what it speaks by now is served
+        biased; // serve a client whose first bytes have already arrived
         detected = timeout(client.guards().handshake_timeout, detecting) => detected,
         () = handshake_grace_ends(&mut drain) => return,
     };
@@ -101,11 +103,11 @@ pub(super) async fn serve_on<IO, F, Fut>(
         Ok(Ok(Protocol::Http2)) => {}
         Ok(Ok(Protocol::Http1)) if speaks_http1() => {
             let socket = ReadAhead::with_prefix(first[..].into(), socket);
-            // Boxed, so that a connection of HTTP/2 does not pay for its size.
+            // Boxed, so that this future's size does not add to that of every HTTP/2 connection.
             return Box::pin(http1::serve(socket, &client, &mut drain, answer)).await;
         }
         Ok(Ok(Protocol::Http1)) => {
-            // The client may be gone: then there is nobody to tell.
+            // A write error is ignored below, since the client may be gone already.
             let answer = format!(
                 "HTTP/1.1 505 HTTP Version Not Supported\r\nconnection: close\r\n\
                  content-type: text/plain\r\ncontent-length: {}\r\n\r\n{HTTP_1}",
@@ -114,7 +116,8 @@ pub(super) async fn serve_on<IO, F, Fut>(
             let _ = socket.write_all(answer.as_bytes()).await;
             return;
         }
-        // A probe that opens a connection and closes it is no abuse.
+        // A TCP health probe connects and closes without sending anything. Do not count that as a
+        // refusal.
         Ok(Ok(Protocol::Other) | Err(_)) if first.is_empty() => return,
         Ok(Ok(Protocol::Other)) if first.starts_with(TLS_HELLO) => {
             return client.refuse_for(Refusal::Handshake, &TLS_CLIENT);
@@ -164,9 +167,9 @@ where
     let driven = socket.flush_after_poll(machine);
     let inline = Inline::new(driven, streams, monitor.budget().clone());
     let mut lifecycle = Lifecycle::new(inline, client, &monitor, requests);
-    // Unconstrained: tokio's budget assumes that a task has one future. Here a thousand may
-    // share a task, and each exhausted budget would cost a wake-up. `Inline` bounds its own
-    // rounds, and `ReadBudget` what is read in them.
+    // Disable tokio's cooperative budget, which assumes one future per task. Here a thousand may
+    // share the task, and each exhausted budget would cost a wake-up. Instead, `Inline` bounds the
+    // rounds of each poll, and `ReadBudget` bounds how much they read.
     let closed = unconstrained(async {
         let mut drain = pin!(drain_begins(drain));
         poll_fn(|cx| lifecycle.poll(cx, drain.as_mut(), |driven| driven.connection())).await
@@ -175,7 +178,7 @@ where
     drop(lifecycle);
     let (refusal, why) = match (monitor.abuse(), closed) {
         (None, Closed::Ended(ended)) => return ended,
-        // It was asked to go. If that was a refusal, it has been counted.
+        // If a guard asked the connection to leave, the refusal was counted at that time.
         (None, Closed::Unresponsive) => return Ok(()),
         (None, Closed::PingTimeout) => {
             tracing::info!(
@@ -191,7 +194,7 @@ where
     };
     client.refuse(refusal);
     client.start_cooldown();
-    // A client that does not read this does not learn why.
+    // Best effort: a client that is not reading misses the reason.
     let _ = timeout(GOAWAY_TIMEOUT, async {
         goaway.write_all(&goaway_frame(why)).await?;
         goaway.shutdown().await
@@ -200,9 +203,8 @@ where
     Ok(())
 }
 
-/// The frame that ends a connection: a GOAWAY with ENHANCE_YOUR_CALM, and the reason in words.
-/// Its last stream is the highest there can be, since it is no longer known which calls were
-/// taken.
+/// Returns a GOAWAY frame with ENHANCE_YOUR_CALM, and `why` as its debug data. Its last stream ID
+/// is the maximum, because it is no longer known which calls were accepted.
 fn goaway_frame(why: &str) -> Vec<u8> {
     const ANY_STREAM: u32 = u32::MAX >> 1;
     let payload = [
@@ -221,7 +223,7 @@ enum Protocol {
     Other,
 }
 
-/// Reads just enough of the first bytes to tell what the client speaks.
+/// Reads just enough bytes into `first` to identify the client's protocol.
 async fn detect_protocol(
     socket: &mut (impl AsyncRead + Unpin),
     first: &mut BytesMut,

@@ -1,4 +1,5 @@
-//! Uploads in virtual time: over a long path, and in small messages that nobody reads yet.
+//! Tests the flow control of uploads in virtual time: a large one over a network path with high
+//! latency, and many small messages that the server is slow to read.
 
 use bytes::Bytes;
 use ferry_policy::Guards;
@@ -12,7 +13,8 @@ use tokio::{
 use super::*;
 use crate::http2::long_path::{ROUND_TRIP, long_path};
 
-/// A client of a server that reads each request after `pause`, and says how long it was.
+/// Returns a client of a new server. The server reads each request after `pause`, and reports the
+/// body's length in the header `x-bytes`.
 async fn client((near, far): (DuplexStream, DuplexStream), pause: Duration) -> SendRequest<Bytes> {
     let answer = move |request: Request<IncomingBody>| async move {
         sleep(pause).await;

@@ -1,8 +1,10 @@
-//! The listener: accepts connections, gives each a task of its own, and drains them.
+//! The [`Server`], which accepts a listener's connections, performs their TLS handshakes, serves
+//! each in a task of its own, and drains them at shutdown.
 //!
-//! A client that had connected before a drain began is still served. Where the socket is kept
-//! open for the next process, clients that were not accepted yet are left to that process. If
-//! the drain then takes long, they are served here after all, until it is over.
+//! A client that connected before a drain began is still served. The exception is an *inherited*
+//! socket, which stays open for the next process: clients that have not been accepted yet are left
+//! to that process. If such a drain takes long, this process accepts them again meanwhile, and
+//! drains them in a further *round*.
 
 use std::{fmt, future::Future, io, pin::pin, sync::Arc, time::Duration};
 
@@ -33,19 +35,22 @@ use crate::{
     clients::{ClientConnection, Clients, handshake_grace_ends, listener_closes},
 };
 
-/// Bytes that are read before the TLS handshake: a client's hello, or most of it.
+/// Size of the buffer for the first read of a TLS connection. It holds most or all of a
+/// ClientHello.
 const HELLO: usize = 1 << 10;
 
-/// How long a drain leaves new clients of an inherited socket waiting.
+/// How long a round of a drain leaves the new clients of an inherited socket waiting, before it
+/// accepts them again.
 const UNSERVED: Duration = Duration::from_millis(700);
 
-/// No round of a drain serves new clients if it begins later, so that their calls have time to end.
+/// A round that begins later than this after the start of the drain accepts no new clients, so that
+/// the calls of those already accepted have time to finish.
 const LAST_SERVING_ROUND: Duration = Duration::from_secs(10);
 
-/// What is left when a listener stops accepting.
+/// The state that remains when a listener has stopped accepting.
 struct Stopped {
     connections: JoinSet<()>,
-    /// Serves an inherited socket again.
+    /// Starts a new server on the same socket. `None` unless the socket is inherited.
     reopen: Option<Box<dyn FnOnce() -> Server + Send>>,
 }
 
@@ -61,7 +66,7 @@ impl fmt::Debug for Stopped {
     }
 }
 
-/// A listening server.
+/// A server that accepts connections on one listener until it is drained.
 #[derive(Debug)]
 pub struct Server {
     address: ListenAddress,
@@ -71,12 +76,13 @@ pub struct Server {
 }
 
 impl Server {
-    /// Answers every call that arrives on `listener` with `answer`, inside TLS if `tls` is
+    /// Starts a server that answers every call on `listener` with `answer`, over TLS if `tls` is
     /// given.
     ///
-    /// The future of `answer` is polled inside the connection's task: it may parse, enqueue
-    /// and await, and must leave longer work to other tasks. A connection keeps the `guards`
-    /// that were in force when it began; what they refuse is counted in `refusals`.
+    /// The future that `answer` returns is polled in the connection's task. It may parse, enqueue
+    /// and await, but must leave longer work to other tasks. Each connection keeps the `guards`
+    /// that were in force when it was accepted. Everything that the guards refuse is counted in
+    /// `refusals`.
     ///
     /// # Panics
     /// If it is called outside a tokio runtime.
@@ -94,8 +100,8 @@ impl Server {
         Self::with_http1(listener, tls, guards, refusals, answer, Arc::new(|| false))
     }
 
-    /// Like `on`, but `answer` also gets the requests of HTTP/1 connections that begin while
-    /// `speaks_http1` holds.
+    /// Starts a server like [`on`](Self::on), which also serves HTTP/1. `answer` gets the requests
+    /// of each HTTP/1 connection that begins while `speaks_http1` returns true.
     pub fn with_http1<F, Fut>(
         listener: Listener,
         tls: Option<ServerTls>,
@@ -127,30 +133,33 @@ impl Server {
         }
     }
 
-    /// The listener's TLS, if it has any; it can be changed while the listener runs.
+    /// Returns the listener's TLS configuration, if it has one. The configuration can be replaced
+    /// while the server runs.
     #[must_use]
     pub fn tls(&self) -> Option<&ServerTls> {
         self.tls.as_ref()
     }
 
-    /// The address that it listens on. For port 0, this has the port that the system chose.
+    /// Returns the address on which the server listens. If port 0 was requested, it has the port
+    /// that the system chose.
     #[must_use]
     pub fn address(&self) -> &ListenAddress {
         &self.address
     }
 
-    /// Stops intake (the socket closes, connections get GOAWAY), lets accepted calls be
-    /// answered, and closes what is left after `patience`. Returns how many connections had to
-    /// be closed.
+    /// Shuts the server down gracefully: stops accepting, sends GOAWAY on all connections, and
+    /// waits for the accepted calls to be answered. Closes the connections that are still open
+    /// after `patience`, and returns their number.
     pub async fn drain(self, patience: Duration) -> usize {
         self.drain_until(tokio::time::sleep(patience)).await
     }
 
-    /// Like `drain`, but closes the remaining connections when `over` completes.
+    /// Shuts the server down like [`drain`](Self::drain), but closes the remaining connections when
+    /// `over` completes.
     pub async fn drain_until(self, over: impl Future<Output = ()>) -> usize {
         let (begun, mut closed) = (Instant::now(), 0);
         let (mut over, mut serving) = (pin!(over.fuse()), Some(self));
-        // Each round drains the clients that came during the one before.
+        // Each round drains the clients that were accepted during the previous round.
         while let Some(server) = serving.take()
             && let Some(mut stopped) = server.stop().await
         {
@@ -175,7 +184,7 @@ impl Server {
     }
 
     async fn stop(self) -> Option<Stopped> {
-        // The receivers may all be gone: then there is nothing to drain.
+        // An error means that no receiver is left, so there is nothing to drain.
         let _ = self.draining.send(true);
         self.accepting.await.ok()
     }
@@ -194,8 +203,9 @@ where
     F: Fn(Request<IncomingBody>) -> Fut + Clone + Send + Sync + 'static,
     Fut: Future<Output = Response<ResponseBody>> + Send + 'static,
 {
-    // A client reconnects as soon as it gets GOAWAY. An inherited socket must have stopped accepting
-    // by then, or the new connection would be drained too.
+    // A client reconnects as soon as it gets GOAWAY. On an inherited socket, connections therefore
+    // start draining only after accepting has stopped. Otherwise this process would accept the new
+    // connection, and drain that too.
     let (stopped, after_accepting) = watch::channel(false);
     let drain = if listener.is_inherited() {
         after_accepting
@@ -209,8 +219,8 @@ where
     let mut connections = JoinSet::new();
     let admit = |(socket, peer): (Box<dyn Stream>, String), connections: &mut JoinSet<()>| {
         let guards = guards.load_full();
-        // A connection too many is closed at once, so that its client does not wait for an
-        // answer that never comes.
+        // Close an excess connection at once, so that its client does not wait for an answer that
+        // will never be sent.
         if !clients.has_room(connections.len(), &guards) {
             return clients.refuse(Refusal::Connections, &peer);
         }
@@ -237,7 +247,7 @@ where
             biased;
             () = &mut closes => break,
             _ = pulse.tick() => clients.beat(),
-            // Connections are reaped as they end.
+            // Reap the tasks of connections that have ended.
             Some(_) = connections.join_next() => {}
             accepted = listener.accept() => match accepted {
                 Ok(newcomer) => admit(newcomer, &mut connections),
@@ -257,9 +267,11 @@ where
             reopen: Some(Box::new(reopen)),
         };
     }
-    // Accepts those that are already in line, but not everybody who comes after them.
+    // Accept the connections that are already in the backlog. The bound keeps new arrivals from
+    // prolonging this forever.
     for _ in 0..BACKLOG {
-        // Unconstrained: tokio's budget would run out before the line does.
+        // Unconstrained, since tokio's cooperative budget would run out before the backlog is
+        // empty.
         match unconstrained(listener.accept()).now_or_never() {
             Some(Ok(newcomer)) => admit(newcomer, &mut connections),
             Some(Err(_left)) => {}
@@ -272,8 +284,10 @@ where
     }
 }
 
-/// The socket that calls go over, once its client may begin: inside TLS, if the listener has any.
-/// `None` if the handshake fails or takes too long, or if a drain stops waiting for it.
+/// Waits out any cooldown of the client's host, and performs the TLS handshake if `tls` is given.
+/// Returns the socket to serve, and the client's certificate.
+///
+/// Returns `None` if the handshake fails, times out, or outlasts a drain's grace period.
 async fn secured(
     socket: Box<dyn Stream>,
     tls: Option<Arc<ServerConfig>>,
@@ -286,7 +300,7 @@ async fn secured(
     };
     let within = client.guards().handshake_timeout;
     let shaken = tokio::select! {
-        biased; // a client whose handshake is done by now is served
+        biased; // serve a client whose handshake has already finished
         shaken = timeout(within, handshake(socket, tls)) => shaken,
         () = handshake_grace_ends(drain) => return None,
     };
@@ -309,8 +323,8 @@ async fn secured(
     }
 }
 
-/// `None` if the client left before it said anything. A probe that opens a connection and
-/// closes it is not a failed handshake.
+/// Performs the TLS handshake. Returns `None` if the client disconnects without sending anything,
+/// so that a TCP health probe does not count as a failed handshake.
 async fn handshake(
     mut socket: Box<dyn Stream>,
     tls: Arc<ServerConfig>,
@@ -342,7 +356,7 @@ mod tests {
 
     use super::*;
 
-    /// More clients than can wait at a listener for which no backlog is set.
+    /// More clients than fit the default backlog of a listener.
     const CLIENTS: usize = 300;
     const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -350,7 +364,8 @@ mod tests {
     async fn who_was_cut_waits_when_it_comes_back_and_other_machines_do_not() {
         let clients = Clients::of_a_test();
         let (_drain, drains) = watch::channel(false);
-        // How long a client waits until it is served, if it says this and hangs up.
+        // Returns how long a client at `peer` waits to be served. The client sends the preface and
+        // `says`, and then closes its side.
         let waits = async |peer: &str, says: &[u8]| {
             let (mut own, socket) = duplex(1 << 20);
             let opening = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
@@ -365,7 +380,8 @@ mod tests {
             connection::serve(socket, None, client, drains.clone(), answer).await;
             waited
         };
-        // A call, GET / over http, and empty DATA frames for it; frames of no known type.
+        // Two floods: a call (GET / over http) followed by empty DATA frames, and frames of an
+        // unknown type.
         let call = [0, 0, 3, 1, 4, 0, 0, 0, 1, 0x82, 0x84, 0x86];
         let empty = [&call[..], &[0, 0, 0, 0, 0, 0, 0, 0, 1].repeat(200)].concat();
         let unknown = [0, 0, 0, 0xfa, 0, 0, 0, 0, 0].repeat(50_000);
@@ -387,7 +403,8 @@ mod tests {
         let server = Server::on(listener, None, Arc::default(), Arc::default(), answer);
         let mut drain = pin!(server.drain(PATIENCE));
         assert_eq!(poll!(&mut drain), Poll::Pending, "it has been told");
-        // The system connects it; this thread's other tasks do not run meanwhile.
+        // The kernel completes the connection. This call blocks the thread, so the server cannot
+        // accept it meanwhile.
         let client = std::net::TcpStream::connect_timeout(&address, PATIENCE);
         let client = client.expect("there is room in line").local_addr();
         drain.await;
@@ -406,7 +423,8 @@ mod tests {
         let ListenAddress::Tcp(address) = *server.address() else {
             panic!("it listens on TCP");
         };
-        // The system connects them; this thread's other tasks do not run meanwhile.
+        // The kernel completes the connections. These calls block the thread, so the server cannot
+        // accept them meanwhile.
         let connect = |_| std::net::TcpStream::connect_timeout(&address, PATIENCE);
         let sockets: Result<Vec<_>, _> = (0..CLIENTS).map(connect).collect();
         let sockets = sockets.expect("there is room in line");

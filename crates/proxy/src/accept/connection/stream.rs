@@ -1,5 +1,5 @@
-//! One stream of a client's connection: its answer is awaited and sent, while its request is
-//! taken in.
+//! The future of one HTTP/2 stream from a client. It awaits the response and sends it, and
+//! meanwhile receives the rest of the request body. `machine.rs` creates one for each request.
 
 use std::{
     error::Error,
@@ -17,7 +17,7 @@ use pin_project_lite::pin_project;
 use crate::accept::request::{Intake, response::ResponseBody};
 
 pin_project! {
-    /// Ends when both the request and the reply have.
+    /// A future that completes once both the request and the reply have ended.
     pub(super) struct Stream<F> {
         intake: Option<Intake>,
         #[pin]
@@ -74,17 +74,19 @@ impl<F: Future<Output = Response<ResponseBody>>> Future for Stream<F> {
     }
 }
 
-/// Sends the body of a reply as the client's window opens.
+/// Sends a reply's body as the client's flow-control window allows.
 struct Sender {
     body: ResponseBody,
     to: SendStream<Bytes>,
-    /// Data that waits for the window. The first part does not, since most replies have no other.
+    /// The next chunk, which waits for room in the window. The first chunk goes to h2 without
+    /// waiting, since most replies have only one.
     waiting: Option<Bytes>,
     has_begun: bool,
 }
 
 impl Sender {
-    /// Sends the head. `None` if nothing follows it, or the client has left.
+    /// Sends the response headers, and returns a sender for the body. Returns `None` if there is no
+    /// body, or if the headers could not be sent.
     fn begin(response: Response<ResponseBody>, respond: &mut SendResponse<Bytes>) -> Option<Self> {
         let (mut head, body) = response.into_parts();
         let is_all = body.is_end_stream();
@@ -102,7 +104,8 @@ impl Sender {
         })
     }
 
-    /// Ready when all has been sent, or with `None` if the client has left.
+    /// Sends as much of the body as possible. Resolves to `Some` once the stream has been ended, or
+    /// to `None` if the client has reset it or sending failed.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Option<()>> {
         loop {
             if self.waiting.is_some() {
@@ -147,7 +150,8 @@ impl Sender {
     }
 }
 
-/// The reset that an `error` stands for: the upstream's own, if it has sent one.
+/// Returns the code with which to reset the stream after `error`: the upstream's own code if it
+/// sent one, and otherwise INTERNAL_ERROR.
 fn reason_of(error: &(dyn Error + 'static)) -> Reason {
     let mut causes = std::iter::successors(Some(error), |error| (*error).source());
     let reason = causes.find_map(|cause| cause.downcast_ref::<h2::Error>()?.reason());

@@ -1,4 +1,5 @@
-//! Connections in virtual time that keep room for many more calls than they make.
+//! Tests, in virtual time, that connections are closed if h2 keeps far more stream slots for them
+//! than their calls use, and that idle connections are rarely polled.
 
 use bytes::Bytes;
 use ferry_base::telemetry::Refusals;
@@ -10,7 +11,8 @@ use tokio::{io::duplex, task::JoinHandle, time::sleep};
 use super::*;
 use crate::clients::Clients;
 
-/// The calls of one connection's burst. The listener keeps room for three bursts and a half.
+/// Number of calls in one connection's burst. The listener allows slots for three and a half
+/// bursts.
 const BURST: u32 = 1_000;
 /// Long enough for every connection to be asked to leave, and to be closed if it does not.
 const LONG: Duration = Duration::from_secs(60);
@@ -37,7 +39,9 @@ impl Listener {
         }
     }
 
-    /// A call is answered when its request has ended, unless its path says otherwise.
+    /// Opens a connection. The server answers a call once its request has ended, except on two
+    /// paths. On `/early` it answers at once and keeps reading, and on `/reset` it answers at once
+    /// and drops the request.
     async fn connect(&self) -> Caller {
         let guards = Arc::new(Guards {
             max_streams: BURST + 1,
@@ -62,14 +66,15 @@ impl Listener {
         Caller { calls, served }
     }
 
-    /// How many were asked to leave, and how many were cut.
+    /// Returns how many connections were asked to leave, and how many were cut off.
     fn refused(&self) -> [u64; 2] {
         [Refusal::Idle, Refusal::Streams].map(|refusal| self.refusals.count(refusal))
     }
 }
 
 impl Caller {
-    /// Begins so many calls, and waits until they have arrived.
+    /// Opens this number of `calls` without ending their requests, and waits until they have
+    /// arrived.
     async fn begin(&mut self, calls: u32, path: &str) -> Vec<SendStream<Bytes>> {
         let mut uploads = Vec::new();
         for _ in 0..calls {
@@ -82,12 +87,12 @@ impl Caller {
         uploads
     }
 
-    /// Has so many calls open at once, and ends them.
+    /// Opens this number of `calls` at once, and then ends their requests.
     async fn burst(&mut self, calls: u32, path: &str) {
         for mut upload in self.begin(calls, path).await {
             let ended = upload.send_data(Bytes::new(), true);
             assert_eq!(ended.is_err(), path == "/reset");
-            // Its client does not give the call up before it is answered.
+            // Keep the stream until the call is answered, so that the client does not cancel it.
             tokio::spawn(async move {
                 sleep(Duration::from_millis(5)).await;
                 drop(upload);
@@ -106,7 +111,8 @@ fn left(callers: &[Caller]) -> usize {
 #[ignore = "slow"]
 async fn connections_that_keep_room_for_too_many_calls_are_asked_to_leave_and_modest_ones_are_not()
 {
-    // Calls that are open, that are answered while they still send, and that ferry has reset.
+    // The bursts consist of calls that stay open, calls that are answered while they still send,
+    // and calls that ferry resets.
     for (path, bursts) in [("/open", 1), ("/early", 1), ("/reset", 10)] {
         let listener = Listener::new();
         let mut modest = listener.connect().await;
@@ -131,7 +137,7 @@ async fn connections_that_keep_room_for_too_many_calls_are_asked_to_leave_and_mo
 async fn a_long_call_goes_on_after_a_burst_until_too_many_such_connections_do_not_leave() {
     let listener = Listener::new();
     let (mut callers, mut long_calls) = (Vec::new(), Vec::new());
-    // Three may stay, and three more may take their time to leave.
+    // Three connections may stay, and three more may remain open after they were asked to leave.
     for (connections, refused) in [(3, [0, 0]), (6, [3, 0]), (10, [7, 4])] {
         while callers.len() < connections {
             let mut caller = listener.connect().await;

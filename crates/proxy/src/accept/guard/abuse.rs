@@ -1,17 +1,24 @@
-//! Judges a client by its frames as they go by. PURE.
+//! Detects clients that flood an HTTP/2 connection with control frames or rapid resets.
+//! `monitor.rs` passes in the bytes of both directions, and throttles or closes the connection
+//! accordingly. PURE (no clock, IO or async).
 //!
-//! The HTTP/2 machine bounds what it stores, but not the work that it can be made to do. A
-//! PING costs it an answer, and a SETTINGS frame a walk over all streams. A call that is reset
-//! as soon as it is made costs as much as any call, and a header block that never ends blocks
-//! its whole connection. Only the headers of frames are looked at here, nine bytes each; what is
-//! in them stays the machine's business.
+//! h2 bounds its memory, but not the work that a client can cause. A PING needs an answer, and a
+//! SETTINGS frame a walk over all streams. A call that is reset at once (a *rapid reset*) costs as
+//! much as any other call. A header block that never ends blocks its whole connection. The detector
+//! reads only the nine-byte header of each frame from the client, and leaves the payload to h2.
 //!
-//! Frames that carry nothing are paid for by frames that carry something, in either direction,
-//! and by time. So a client may send a ping for every answer that it gets, to measure its
-//! round trips, and is not taken for an attacker. What is not paid for comes out of a burst.
-//! Even a burst cannot be spent at any speed: past a tenth of it, a client is read only so
-//! fast that it takes a second to spend the whole, which leaves the machine to others
-//! meanwhile. Once the burst is spent, the connection is closed.
+//! A *control frame* here is any frame that carries no part of a call. Such frames spend tokens
+//! from one [`TokenBucket`], and rapid resets from another. Time refills the buckets, and so does
+//! useful traffic in either direction. A client may therefore send a PING for every reply, to
+//! measure its round trips.
+//!
+//! A bucket holds ten seconds' worth of tokens. A client that spends more than a tenth of them at
+//! once is *throttled*: it is read so slowly that emptying the bucket takes a second, which leaves
+//! the CPU to other clients. Once the bucket is empty, the connection is closed.
+//!
+//! For example, with 100 control frames allowed per second, a flood's first 100 PINGs are read at
+//! once. The next ones are read at 1,000 per second, and the connection is closed after about
+//! 1,100.
 
 use std::time::{Duration, Instant};
 
@@ -23,55 +30,61 @@ use crate::http2::frames::{
     SETTINGS, WINDOW_UPDATE,
 };
 
-/// The cost of a PING, and of most other frames that carry nothing. The unit is a quarter of
-/// it.
+/// The cost of a PING and of most other control frames, in tokens. The cheapest frames cost a
+/// quarter of this.
 const PING: u64 = 4;
-/// What a SETTINGS frame costs: it is applied to every open stream.
+/// The cost of a SETTINGS frame, in tokens. It is high because the settings are applied to every
+/// open stream.
 const SETTINGS_COST: u64 = 10 * PING;
-/// The bytes written to the client that earn it one unit. The answer to a PING (17 bytes) must not
-/// pay for the PING; a message with its trailers must.
+/// Number of bytes written to the client that earn it one token. The answer to a PING (17 bytes)
+/// must not pay for that PING, but a message with its trailers must.
 const PAID_BY: u64 = 16;
-/// What each DATA frame that a client gets earns beside that, however small it is. Clients in Go
-/// answer it with a PING and a WINDOW_UPDATE, to measure their bandwidth.
+/// Further tokens that the client earns for each non-empty DATA frame written to it, however small.
+/// Go clients answer such a frame with a PING and a WINDOW_UPDATE, to measure their bandwidth.
 const PAID_BY_FRAME: u64 = PING + PING / 4;
-/// How many seconds' worth a burst is. One of them may be spent at once, and the others within
-/// a second.
+/// Capacity of a bucket, in seconds of its refill rate. One second's worth may be spent at once,
+/// and the rest over about a second.
 const BURST: u64 = 10;
-/// Bytes of the header of a gRPC message. A DATA frame with less than that carries nothing,
+/// Size of a gRPC message's prefix, in bytes. A smaller DATA frame counts as a control frame,
 /// unless it ends its stream.
 const MESSAGE_HEAD: u32 = 5;
 
-/// A call that is reset sooner than this was never meant to be answered. Callers that give up
-/// in earnest take longer, even impatient ones.
+/// A reset is rapid if it is read within this time of its call's headers. Such a call was never
+/// meant to be answered, since even impatient callers wait longer. `RecentStreams` measures the
+/// time only roughly.
 const RAPID: Duration = Duration::from_millis(2);
-/// What such a reset costs, where each call that is made earns one. So a client that hedges,
-/// and resets every other call at once, may do so for ever.
+/// The cost of a rapid reset, in tokens. Each new call earns one token, so a hedging client may
+/// reset every second call at once indefinitely.
 const RAPID_RESET_COST: u64 = 2;
 
-/// How often a client is pardoned for the resets that piled up while it was not read. One that
-/// floods is held up all the time, and would otherwise be pardoned for everything.
+/// Minimum time between two pardons; see `AbuseDetector::pardon`. A flooding client is throttled
+/// all the time, and would otherwise be pardoned for all its resets.
 const PARDON: Duration = Duration::from_secs(1);
-/// Each connection is looked at once a second. If nobody did for so long, ferry stood still.
+/// If a connection was neither read nor checked for this long, ferry itself has stalled, since each
+/// connection is checked once a second.
 const STANDSTILL: Duration = Duration::from_secs(2);
 
-/// Why a connection is closed.
+/// The kind of abuse for which a connection is closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Abuse {
-    /// More frames that carry nothing than its calls and time pay for. Calls that come to
-    /// nothing count among them.
+    /// The client sent more control frames than traffic and time have paid for. Calls that h2
+    /// rejects on arrival count as control frames.
     Control,
-    /// More calls that are reset as soon as they are made than calls that are left alone.
+    /// The client sent more rapid resets, or provoked more stream errors, than its other calls, its
+    /// replies and time have paid for.
     Resets,
 }
 
-/// An allowance that refills with time, and with what earns it.
+/// A token bucket that is refilled by time and by `earn`. It also tracks how fast tokens are spent,
+/// to throttle the client.
 #[derive(Debug)]
 struct TokenBucket {
     tokens: u64,
     capacity: u64,
-    /// How much each second adds.
+    /// Tokens added per second.
     rate: u64,
-    /// What was spent and has been neither earned nor waited for since.
+    /// Tokens that were spent recently. Earned tokens reduce the debt, and time reduces it at
+    /// `BURST` times `rate`. The client is throttled while the debt exceeds `rate`.
     debt: u64,
     refilled: Option<Instant>,
 }
@@ -97,7 +110,8 @@ impl TokenBucket {
         let refilled = *self.refilled.get_or_insert(now);
         let passed = now.saturating_duration_since(refilled);
         let brought = u128::from(self.rate) * passed.as_micros() / 1_000_000;
-        // A fraction of one is not lost: its time stays uncounted until the next call.
+        // Advance `refilled` only if a whole token is due, so that frequent calls still accumulate
+        // one.
         if brought > 0 {
             let brought = u64::try_from(brought).unwrap_or(u64::MAX);
             self.earn(brought);
@@ -110,8 +124,8 @@ impl TokenBucket {
         self.debt > self.rate
     }
 
-    /// How long to wait before more may be spent: until the debt is no more than a second
-    /// adds. Waiting for one second pays for the whole burst.
+    /// Returns how long the client must wait until its debt has fallen to `rate`, or `None` if it
+    /// is not throttled. One second of waiting clears a debt as large as the whole bucket.
     fn throttle(&self) -> Option<Duration> {
         if !self.is_throttled() {
             return None;
@@ -123,7 +137,7 @@ impl TokenBucket {
         ))
     }
 
-    /// Spends `amount`. Returns whether there was enough.
+    /// Spends `amount` tokens, and returns whether there were enough.
     fn spend(&mut self, amount: u64) -> bool {
         self.debt = self.debt.saturating_add(amount);
         match self.tokens.checked_sub(amount) {
@@ -133,7 +147,7 @@ impl TokenBucket {
         true
     }
 
-    /// Takes back what was earned, without adding to the debt.
+    /// Takes back earned tokens, without adding to the debt.
     fn forfeit(&mut self, amount: u64) {
         self.tokens = self.tokens.saturating_sub(amount);
     }
@@ -143,14 +157,14 @@ impl TokenBucket {
     }
 }
 
-/// Tells which streams were opened just now, without a note of each, since their numbers only
-/// rise.
+/// Determines whether a stream was opened within the last `RAPID` or so. Stream IDs only rise, so
+/// it is enough to store the highest ID at the start of the last two time slices.
 #[derive(Debug, Default)]
 struct RecentStreams {
     last: u32,
-    /// The highest number when the current slice of time began.
+    /// The highest stream ID when the current time slice began.
     slice: u32,
-    /// The highest stream number when the previous slice of time began.
+    /// The highest stream ID when the previous time slice began.
     before: u32,
     began: Option<Instant>,
 }
@@ -175,46 +189,48 @@ impl RecentStreams {
     }
 }
 
-/// Follows the frames of one connection, in both directions.
+/// Tracks the frames of one connection in both directions, and charges the client for them.
 #[derive(Debug)]
 pub(super) struct AbuseDetector {
     reader: FrameReader,
-    /// A header block has begun and goes on in the next frame.
+    /// Whether a header block has begun, and continues in the next frame.
     block_open: bool,
     /// Since when a frame or a header block has been incomplete.
     incomplete_since: Option<Instant>,
     control: TokenBucket,
     resets: TokenBucket,
     opened: RecentStreams,
-    /// Calls that were opened.
+    /// The total number of streams that the client has opened.
     calls: u64,
-    /// How many of those came to nothing.
+    /// How many of `calls` h2 never passed on to ferry. The client has been charged for these.
     faulty: u64,
-    /// How many resets are still paid for by the calls that were made.
+    /// The number of RST_STREAM frames that the client may still send without spending control
+    /// tokens. Each new call adds one.
     unreset: u64,
     open: OpenStreams,
-    /// How many more resets are pardoned, since their calls may have waited long while nobody
-    /// read them.
+    /// The number of further rapid resets that are pardoned; see `pardon`.
     pardoned: u64,
-    /// Whether some were, of all that has been read without a break.
+    /// Whether a reset has been pardoned since the socket last had nothing to read.
     has_pardoned: bool,
-    /// When resets were last pardoned.
+    /// When a pardon was last granted.
     pardoned_at: Option<Instant>,
-    /// When the client was last read, or its connection checked, and for how long nobody had done
-    /// that before.
+    /// When the connection was last read or checked, and how long that was after the previous time.
     looked_at: Option<(Instant, Duration)>,
-    /// ferry holds clients back, so the rest of a refused call may be read long after its end.
+    /// Whether memory is short, so that ferry may delay reading. The rest of a refused call can
+    /// then be read long after its stream was closed, which must not count against the client.
     pub(super) is_read_late: bool,
-    /// The client's first SETTINGS have come, which every client sends and which cost nothing.
+    /// Whether the client's first SETTINGS frame has arrived. Every client must send that frame, so
+    /// it is free.
     settings_seen: bool,
-    /// The last stream whose malformed headers have been reported.
+    /// The highest stream ID whose malformed headers have been reported.
     explained: u32,
+    /// Bytes written to the client that have not earned a token yet; always below `PAID_BY`.
     written: u64,
 }
 
 impl AbuseDetector {
-    /// Allows `control` frames that carry nothing and `resets` calls that are reset at once,
-    /// each a second and beyond what is paid for, and `streams` open streams.
+    /// Creates a detector that allows `control` control frames and `resets` rapid resets per
+    /// second, beyond those that traffic pays for. It tracks up to `streams` open streams.
     pub(super) fn new(control: u32, resets: u32, streams: u32) -> Self {
         Self {
             reader: FrameReader::after(PREFACE),
@@ -238,27 +254,32 @@ impl AbuseDetector {
         }
     }
 
-    /// Whether the client has spent more than it may at once. Time that has passed since the
-    /// last `read` or `throttle` is not taken into account.
+    /// Returns whether the client has spent tokens too quickly. Ignores the time that has passed
+    /// since the last call of `read` or `throttle`.
     pub(super) fn is_throttled(&self) -> bool {
         self.control.is_throttled() || self.resets.is_throttled()
     }
 
-    /// How long the client is not to be read, if it has to wait.
+    /// Returns how long to stop reading from the client, or `None` if it is not throttled.
     pub(super) fn throttle(&mut self, now: Instant) -> Option<Duration> {
         self.control.refill(now);
         self.resets.refill(now);
         let delay = self.control.throttle().max(self.resets.throttle())?;
         if let Some(since) = &mut self.incomplete_since {
-            // While it is not read, the rest of its frame cannot arrive.
+            // Do not count the pause towards the frame timeout, since the rest of the frame cannot
+            // be read during it.
             *since = (*since).max(now + delay);
         }
         self.pardon(now, Duration::ZERO);
         Some(delay)
     }
 
-    /// Pardons the resets that come now, since they may have waited: a burst of them, or one for
-    /// each second for which ferry `stood_still`.
+    /// Grants a *pardon*: the next rapid resets only lose the token that their call earned. While
+    /// ferry is not reading, calls and their resets pile up in the socket, so ordinary
+    /// cancellations look rapid.
+    ///
+    /// A pardon covers as many resets as the bucket holds tokens, multiplied by the seconds for
+    /// which ferry `stood_still`, if that is more than one.
     fn pardon(&mut self, now: Instant, stood_still: Duration) {
         let last = self.pardoned_at;
         if last.is_none_or(|last| now.saturating_duration_since(last) >= PARDON) {
@@ -268,11 +289,11 @@ impl AbuseDetector {
         }
     }
 
-    /// Somebody looks at the connection: it is read, or checked as it is once a second. That
-    /// shows whether ferry stood still, which no client can bring about by its silence.
+    /// Records that the connection is read or checked `now`. Checks run once a second even if the
+    /// client is silent, so only a stall of ferry can cause a long gap between two calls.
     ///
-    /// Returns for how long nobody had looked, now or the last time: after a standstill timers
-    /// fire first, so a check mostly finds it, and what has waited is read after that.
+    /// Returns the longer of the last two gaps. After a stall, timers fire first, so a check
+    /// usually sees the long gap, and the read that needs to know of it follows.
     pub(super) fn look(&mut self, now: Instant) -> Duration {
         let (last, before) = self.looked_at.unwrap_or((now, Duration::ZERO));
         let passed = now.saturating_duration_since(last);
@@ -280,29 +301,35 @@ impl AbuseDetector {
         if passed >= STANDSTILL
             && let Some(since) = &mut self.incomplete_since
         {
-            *since = now; // the rest of its frame may be there, unread
+            *since = now; // the rest of the frame may have arrived during the stall
         }
         passed.max(before)
     }
 
-    /// ferry does not read the client now. As in a standstill, what piles up is not its fault.
+    /// Records that ferry is not reading the client, because memory is short. That counts as a
+    /// stall of ferry, so the client is not blamed for the resets that pile up, or for an
+    /// incomplete frame.
     pub(super) fn hold_back(&mut self, now: Instant) {
         self.looked_at = Some((now, STANDSTILL));
         self.incomplete_since = self.incomplete_since.and(Some(now));
     }
 
-    /// Takes the listener's `pulse` for the last look, so that an idle time is no standstill.
+    /// Replaces the time of the last check with the listener's `pulse`, its once-a-second
+    /// heartbeat. Otherwise the time in which an idle connection had no checks would look like a
+    /// stall of ferry.
     pub(super) fn resume(&mut self, pulse: Option<(Instant, Duration)>) {
         self.looked_at = pulse;
     }
 
-    /// All that the client had sent has been read, so what comes now was sent just now.
+    /// Records that the socket has nothing more to read. This ends any pardon, since later frames
+    /// have not waited.
     pub(super) fn caught_up(&mut self) {
         (self.pardoned, self.has_pardoned) = (0, false);
     }
 
-    /// All that was read has been handled, and `calls` calls have come of it since the
-    /// beginning. The others were refused as they were made, and cost more than they earned.
+    /// Charges the client for streams that h2 rejected on arrival, at twice what their headers
+    /// earned. `calls` is the total number of streams that h2 has passed on. Call this only when h2
+    /// has processed everything that was read.
     ///
     /// # Errors
     /// If the connection must be closed.
@@ -317,10 +344,8 @@ impl AbuseDetector {
         }
     }
 
-    /// Reads `bytes` that the client sent. Returns how many frames began in them.
-    ///
-    /// # Errors
-    /// If the connection must be closed.
+    /// Charges the client for the frames in `bytes`, which it has sent. Returns the number of frame
+    /// headers that were completed.
     pub(super) fn read(&mut self, mut bytes: &[u8], now: Instant) -> Result<usize, Abuse> {
         self.control.refill(now);
         self.resets.refill(now);
@@ -345,16 +370,17 @@ impl AbuseDetector {
         Ok(frames)
     }
 
-    /// The headers of `stream` are malformed, and that has been reported.
+    /// Records that the malformed headers of `stream` have been reported, so that `wrote` does not
+    /// report its reset too.
     pub(super) fn explain(&mut self, stream: u32) {
         self.explained = self.explained.max(stream);
     }
 
-    /// These bytes went to the client. They pay for resets too: a call that was answered was
-    /// meant, however soon its stream is reset afterwards.
+    /// Credits the client for `bytes` that were written to it. They refill the bucket for resets
+    /// too: a call that was answered was genuine, however soon its stream is reset afterwards.
     ///
-    /// `on_fault` is told the cause of each stream that the HTTP/2 machine has reset. Those that a
-    /// client provokes cost it as much as its own rapid resets.
+    /// Calls `on_fault` with a description for each RST_STREAM in `bytes` that the client has
+    /// provoked. Except for REFUSED_STREAM, these are charged like rapid resets.
     ///
     /// # Errors
     /// If the connection must be closed.
@@ -388,30 +414,32 @@ impl AbuseDetector {
         self.control.earn(self.written / PAID_BY);
         self.resets.earn(self.written / PAID_BY);
         self.written %= PAID_BY;
-        // Each has earned one by its call, and nearly one by its reset.
+        // Charge double, because each of these streams has earned nearly two tokens: one for its
+        // call, and almost one for the bytes of its RST_STREAM.
         match self.resets.spend(provoked * 2 * RAPID_RESET_COST) {
             true => Ok(()),
             false => Err(Abuse::Resets),
         }
     }
 
-    /// How many calls are open: their answer has not ended, and neither side has reset them.
+    /// Returns the number of open calls: those whose reply has not ended, and that neither side has
+    /// reset.
     pub(super) fn open(&self) -> usize {
         self.open.count()
     }
 
-    /// How many streams ferry has reset since the beginning, wrapping around.
+    /// Returns the total number of streams that ferry has reset. The count wraps around.
     pub(super) fn resets_written(&self) -> usize {
         self.open.resets()
     }
 
-    /// Whether a frame or a header block has been incomplete for at least `span`.
+    /// Returns whether a frame or a header block has been incomplete for at least `span`.
     pub(super) fn is_incomplete_for(&self, span: Duration, now: Instant) -> bool {
         let since = self.incomplete_since;
         since.is_some_and(|since| now.saturating_duration_since(since) >= span)
     }
 
-    /// Whether calls were lately reset as soon as they were made.
+    /// Returns whether the client has recently sent rapid resets, or provoked stream errors.
     pub(super) fn is_resetting(&self) -> bool {
         self.has_pardoned || !self.resets.is_full()
     }
@@ -420,7 +448,7 @@ impl AbuseDetector {
         self.reader.is_incomplete() || self.block_open
     }
 
-    /// Accounts for a frame, of which the header is here.
+    /// Charges or credits the client for the frame that begins with `header`.
     fn begin(&mut self, header: FrameHeader) -> Result<(), Abuse> {
         let FrameHeader {
             length,
@@ -461,7 +489,7 @@ impl AbuseDetector {
                     }
                 }
                 match self.unreset.checked_sub(1) {
-                    // Paid for by a call that was made.
+                    // Each call may be reset once without spending control tokens.
                     Some(unreset) => {
                         self.unreset = unreset;
                         return Ok(());

@@ -1,10 +1,9 @@
-//! Finds the headers of frames in a stream of bytes, however it is cut into pieces, and tells
-//! which calls are still open. PURE.
+//! Finds the HTTP/2 frame headers in a byte stream, however it is split into chunks, and tracks
+//! which calls are still open. `abuse.rs` uses both. PURE (no clock, IO or async).
 //!
-//! The HTTP/2 machine takes an answer as soon as it is given, and keeps it until the client
-//! has read it. The future of a call ends before that. So the number of calls that a client
-//! holds open cannot be told from their futures, only from the frames that were really
-//! written.
+//! h2 accepts a reply at once, and buffers it until the client makes room for it. The call's future
+//! has ended by then. So the number of calls that a client holds open cannot be derived from their
+//! futures, only from the frames that were really written.
 
 use std::collections::VecDeque;
 
@@ -12,18 +11,18 @@ use h2::Reason;
 
 use crate::http2::frames::{DATA, END_STREAM, FRAME_HEADER, FrameHeader, HEADERS, RST_STREAM};
 
-/// Finds the headers of frames in one direction of a connection.
+/// Finds the frame headers in one direction of a connection.
 #[derive(Debug, Default)]
 pub(super) struct FrameReader {
     header: [u8; FRAME_HEADER],
-    /// How many bytes of the next header have come.
+    /// The number of bytes of the next header that are in `header`.
     have: usize,
-    /// How many bytes of the current frame are still to come.
+    /// The number of payload bytes of the current frame that have not been seen yet.
     left: u32,
 }
 
 impl FrameReader {
-    /// Starts after `left` bytes that are not a frame.
+    /// Creates a reader that first skips `left` bytes, such as the connection preface.
     pub(super) fn after(left: u32) -> Self {
         Self {
             left,
@@ -31,8 +30,8 @@ impl FrameReader {
         }
     }
 
-    /// Takes off `bytes` what belongs to the current payload or to the next header. Returns that
-    /// header once it is whole.
+    /// Advances `bytes` past the current payload or the next header, as far as `bytes` reaches.
+    /// Returns the header if this completes one.
     pub(super) fn next(&mut self, bytes: &mut &[u8]) -> Option<FrameHeader> {
         if self.left > 0 {
             let taken = bytes.len().min(self.left as usize);
@@ -41,7 +40,7 @@ impl FrameReader {
             return None;
         }
         let header = match bytes.split_first_chunk() {
-            // Nearly every header comes whole, and is read where it lies.
+            // Fast path: nearly every header lies within one chunk, and needs no buffering.
             Some((header, behind)) if self.have == 0 => {
                 *bytes = behind;
                 *header
@@ -63,27 +62,29 @@ impl FrameReader {
         Some(header)
     }
 
-    /// Whether a frame has begun and is not whole yet.
+    /// Returns whether a frame has begun and is not complete yet.
     pub(super) fn is_incomplete(&self) -> bool {
         self.have > 0 || self.left > 0
     }
 }
 
-/// The calls of a connection whose answer has not ended and that neither side has reset.
+/// The open calls of a connection: those whose reply has not ended, and that neither side has
+/// reset.
 #[derive(Debug)]
 pub(super) struct OpenStreams {
-    /// Their streams in ascending order, which is the order in which they are opened.
+    /// The IDs of the open streams in ascending order, which is the order in which they were
+    /// opened.
     streams: VecDeque<u32>,
     most: usize,
     written: FrameReader,
-    /// How many resets were written, wrapping around.
+    /// The total number of RST_STREAM frames written. The count wraps around.
     resets: usize,
     /// The stream of the RST_STREAM frame that is being written.
     resetting: Option<u32>,
 }
 
 impl OpenStreams {
-    /// Follows at most `most` calls; the HTTP/2 machine refuses any others.
+    /// Creates a tracker for at most `most` calls. h2 refuses any further ones.
     pub(super) fn new(most: u32) -> Self {
         Self {
             streams: VecDeque::new(),
@@ -98,33 +99,35 @@ impl OpenStreams {
         self.streams.len()
     }
 
-    /// How many streams ferry has reset since the beginning, wrapping around.
+    /// Returns the total number of streams that ferry has reset. The count wraps around.
     pub(super) fn resets(&self) -> usize {
         self.resets
     }
 
-    /// The client has made a call.
+    /// Records that the client has opened `stream`.
     pub(super) fn begin(&mut self, stream: u32) {
         if self.streams.len() < self.most {
             self.streams.push_back(stream);
         }
     }
 
-    /// The call has ended, by either side. Ending it twice does no harm.
+    /// Records that either side has ended `stream`. Does nothing if the stream is not open.
     pub(super) fn end(&mut self, stream: u32) {
         if let Ok(place) = self.streams.binary_search(&stream) {
             self.streams.remove(place);
         }
     }
 
-    /// These bytes have been written to the client. Returns how many DATA frames that are not
-    /// empty began in them, and tells `on_reset` of each stream that was reset.
+    /// Processes `bytes` that were written to the client, and returns how many non-empty DATA
+    /// frames began in them. Calls `on_reset` with the stream and the error code of each completed
+    /// RST_STREAM.
     pub(super) fn wrote(&mut self, mut bytes: &[u8], mut on_reset: impl FnMut(u32, Reason)) -> u64 {
         let (all, mut frames) = (bytes, 0);
         while !bytes.is_empty() {
             let Some(header) = self.written.next(&mut bytes) else {
                 if let Some(stream) = self.resetting.take_if(|_| !self.written.is_incomplete()) {
-                    // Every code that HTTP/2 defines fits the frame's last byte.
+                    // Read only the frame's last byte: every error code that HTTP/2 defines fits in
+                    // it.
                     on_reset(stream, u32::from(all[all.len() - bytes.len() - 1]).into());
                 }
                 continue;
@@ -159,7 +162,8 @@ mod tests {
             frame(DATA, 0, 3, 200),
             frame(HEADERS, 4 | END_STREAM, 1, 9),
             frame(HEADERS, 4 | END_STREAM, 3, 9),
-            // The server does not wait for the rest of the request.
+            // A reset after the reply, as when the server does not wait for the rest of the
+            // request.
             frame(RST_STREAM, 0, 3, 4),
             frame(RST_STREAM, 0, 5, 4),
         ];

@@ -1,4 +1,5 @@
-//! What a connection's frames may cost, before HTTP/2 sees them.
+//! Guards against clients that flood an HTTP/2 connection. `connection/` wraps each socket in a
+//! [`FrameMonitor`], which sees the client's frames before h2 does.
 
 mod abuse;
 mod http2_frames;

@@ -1,7 +1,9 @@
-//! A socket whose frames are monitored on their way to the HTTP/2 machine.
+//! Wraps a client's socket, and passes the bytes of both directions to the detector in `abuse.rs`.
+//! The connection's task queries the results through a [`FrameMonitor`].
 //!
-//! It stops reading a client that floods it, or that has too many calls open and takes no
-//! answers, and fails once `abuse.rs` says that the connection must end.
+//! The socket pauses reading if the client floods it, or if memory is short and the client uses too
+//! much. It also pauses if the client reads no replies while it has too many open calls, or while
+//! memory is short. Reads fail once the detector finds abuse.
 
 use std::{
     future::Future,
@@ -25,10 +27,11 @@ use crate::{
     memory,
 };
 
-/// Bytes of the answers to a few pings, 17 each.
+/// Number of written bytes that do not count as progress. It covers the answers to a few PINGs,
+/// which have 17 bytes each.
 const PONGS: usize = 256;
 
-/// What has been seen of one connection; shared by its socket and its task.
+/// A handle to the traffic statistics of one connection, shared by its socket and its task.
 #[derive(Clone, Debug)]
 pub(crate) struct FrameMonitor {
     state: Arc<Mutex<State>>,
@@ -39,7 +42,7 @@ pub(crate) struct FrameMonitor {
 struct State {
     detector: AbuseDetector,
     abuse: Option<Abuse>,
-    /// Bytes written to the client since [`FrameMonitor::has_written`] last said so.
+    /// Bytes written to the client since [`FrameMonitor::has_written`] last returned true.
     written: usize,
     /// Bytes written to the client since the connection began.
     written_total: u64,
@@ -68,7 +71,7 @@ impl FrameMonitor {
         }
     }
 
-    /// Wraps `io`, and monitors its frames.
+    /// Wraps `io` in a socket that reports to this monitor.
     pub(crate) fn wrap<IO>(&self, io: IO) -> MonitoredSocket<IO> {
         MonitoredSocket {
             io,
@@ -83,26 +86,27 @@ impl FrameMonitor {
         self.client.budget()
     }
 
-    /// Why the connection must end, if it must.
+    /// Returns the abuse for which the connection must be closed, if any.
     pub(crate) fn abuse(&self) -> Option<Abuse> {
         self.lock().abuse
     }
 
-    /// Whether a frame or a header block has been incomplete for at least `span`. Has to be asked
-    /// once a second.
+    /// Returns whether a frame or a header block has been incomplete for at least `span`. Call this
+    /// once a second: the detector takes a longer gap for a stall of ferry.
     pub(crate) fn is_incomplete_for(&self, span: Duration) -> bool {
         let (now, detector) = (now(), &mut self.lock().detector);
         detector.look(now);
         detector.is_incomplete_for(span, now)
     }
 
-    /// The connection is checked again, after a time without checks.
+    /// Records that the periodic checks resume after an idle time, which must not count as a stall
+    /// of ferry.
     pub(crate) fn resume(&self) {
         self.lock().detector.resume(self.client.clients().pulse());
     }
 
-    /// Whether the client has taken anything since this was last true. The answers to a few
-    /// pings do not count.
+    /// Returns whether more than `PONGS` bytes have been written to the client since this last
+    /// returned true.
     pub(crate) fn has_written(&self) -> bool {
         let mut state = self.lock();
         let is_more = state.written > PONGS;
@@ -116,25 +120,30 @@ impl FrameMonitor {
         self.lock().written_total
     }
 
-    /// Whether, since the last call, the client has sent bytes or made room in a full socket. It also
-    /// counts as active while it is throttled, since ferry would not see its bytes.
+    /// Returns whether, since the last call, the client has sent bytes or made room in a full
+    /// socket. A client also counts as active while it is throttled or held back, since ferry would
+    /// not see its bytes.
     pub(crate) fn take_activity(&self) -> bool {
         std::mem::take(&mut self.lock().is_active)
     }
 
-    /// All that was read has been handled, and `calls` calls have come of it since the
-    /// beginning. Returns how many are still open, including those whose answers wait for
-    /// their client; and how many streams ferry has reset.
+    /// Charges the client for streams that h2 rejected on arrival. `calls` is the total number of
+    /// streams that h2 has passed on. Call this only when h2 has processed everything that was
+    /// read.
+    ///
+    /// Returns the number of open calls, including those whose reply is still unsent, and the total
+    /// number of streams that ferry has reset.
     pub(crate) fn accepted(&self, calls: u64) -> (usize, usize) {
         let mut state = self.lock();
         if let Err(abuse) = state.detector.accepted(calls) {
-            // Nothing more is read of this client.
+            // This makes the next read fail.
             state.abuse = Some(abuse);
         }
         (state.detector.open(), state.detector.resets_written())
     }
 
-    /// The headers of `stream` are malformed, and that has been reported.
+    /// Records that the malformed headers of `stream` have been reported, so that its reset is not
+    /// reported too.
     pub(crate) fn explain(&self, stream: u32) {
         self.lock().detector.explain(stream);
     }
@@ -143,7 +152,7 @@ impl FrameMonitor {
         self.lock().detector.throttle(now())
     }
 
-    /// Contended only if a connection moved threads in mid-poll, which it does not.
+    /// Locks the state. The lock is never contended, because only the connection's task uses it.
     fn lock(&self) -> MutexGuard<'_, State> {
         lock(&self.state)
     }
@@ -164,22 +173,23 @@ impl FrameMonitor {
     }
 }
 
-/// The monitored socket itself.
+/// A socket that reports its traffic to a [`FrameMonitor`], and delays or fails reads as required.
 #[derive(Debug)]
 pub(crate) struct MonitoredSocket<IO> {
     io: IO,
     monitor: FrameMonitor,
-    /// Until when its client is not read, if it is held up.
+    /// The timer after which reading may resume, while the client is throttled or held back.
     throttled: Option<Pin<Box<Sleep>>>,
-    /// The client takes no more bytes: the last write was pending.
+    /// Whether the last write returned `Pending`, which means that the client is not reading.
     is_full: bool,
-    /// The client is not read until it takes bytes again.
+    /// Whether a read was deferred because of `is_full`. The next write that completes then wakes
+    /// the task.
     paused: bool,
 }
 
 impl<IO> MonitoredSocket<IO> {
-    /// Ready once the client may be read: it has waited, or answers have paid for it; and the
-    /// memory budget does not hold it back.
+    /// Resolves once the client may be read. Time or written replies must have ended its
+    /// throttling, and the memory budget must not be holding it back.
     fn poll_throttled(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         while self.monitor.lock().detector.is_throttled() {
             if let Some(throttled) = &mut self.throttled {
@@ -208,8 +218,8 @@ impl<IO: AsyncRead + Unpin> AsyncRead for MonitoredSocket<IO> {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         if self.monitor.budget().is_spent() {
-            // No waker is registered: `Inline` sees the spent budget too, and polls again after
-            // the others have had theirs.
+            // No waker is needed: `Inline` sees the spent budget too, and polls again after
+            // yielding to other tasks.
             return Poll::Pending;
         }
         if self.poll_throttled(cx).is_pending() {
@@ -217,8 +227,8 @@ impl<IO: AsyncRead + Unpin> AsyncRead for MonitoredSocket<IO> {
             return Poll::Pending;
         }
         if self.is_full && (self.monitor.client.exceeds_stream_share() || memory::is_short()) {
-            // Any call that it makes now would be refused, and the refusal kept with all the
-            // answers that it has not taken yet.
+            // Do not read further calls. They would be refused, and each refusal would be buffered
+            // behind the replies that the client has not read.
             self.paused = true;
             return Poll::Pending;
         }
@@ -238,7 +248,8 @@ impl<IO: AsyncRead + Unpin> AsyncRead for MonitoredSocket<IO> {
 }
 
 impl<IO: AsyncWrite + Unpin> MonitoredSocket<IO> {
-    /// Notes that the first `written` of `bytes` went out.
+    /// Records the result `written` of a write of `bytes`, and returns it. Wakes the task if the
+    /// write allows reading to resume.
     fn wrote(
         &mut self,
         cx: &Context<'_>,
@@ -352,7 +363,8 @@ mod tests {
         assert!((10 * CONTROL..13 * CONTROL).contains(&sent), "{sent}");
     }
 
-    /// These calls, each made and reset, as they arrive together at a server that reads late.
+    /// Returns the frames that open and reset each of these `calls`, as a server sees them if it
+    /// reads late.
     fn given_up(calls: std::ops::Range<u32>) -> Vec<u8> {
         let both = |call: u32| {
             let stream = (2 * call + 1).to_be_bytes();
@@ -363,7 +375,7 @@ mod tests {
         calls.flat_map(both).collect()
     }
 
-    /// Reads all `said` bytes that a client has sent, and tells how long that took.
+    /// Reads the `said` bytes that the client has sent, and returns how long that took.
     async fn read(socket: &mut MonitoredSocket<DuplexStream>, said: usize) -> Duration {
         let begun = Instant::now();
         let read = socket.read_exact(&mut vec![0; said]).await;
@@ -380,7 +392,7 @@ mod tests {
             client.write_all(said).await.expect("there is room");
             read(&mut socket, said.len()).await
         };
-        // As many as callers may have given up while ferry was not reading.
+        // A plausible number of cancellations to pile up while ferry was not reading.
         let first = [&PREFACE[..], &given_up(0..400)].concat();
         assert_eq!(say(&first).await, Duration::ZERO);
         let delay = say(&given_up(400..800)).await;

@@ -1,8 +1,9 @@
-//! The steps of one call, and the future that takes it through them.
+//! [`CallFuture`], the state machine that takes one call from its headers to its response. It does
+//! the waiting, and `dispatch.rs` decides each next step.
 //!
-//! [`CallFuture`] is a hand-written future because every call pays for its size. An `async fn`
-//! with the same steps took 4.7 kB, which was allocated and moved a few times before it first
-//! ran, and cost a tenth of all CPU.
+//! The future is written by hand to keep it small, since every call has one. An equivalent
+//! `async fn` takes 4.7 kB. Allocating and moving that before its first poll was measured at a
+//! tenth of all CPU time.
 
 use std::{
     future::Future,
@@ -38,25 +39,27 @@ use crate::{
     telemetry::CallCount,
 };
 
-/// A request that has not ended after this time may be a stream, whose client waits for a reply
-/// before it goes on. It is sent as it is, unless its route needs its message.
+/// How long to wait for the end of a request that may be a stream. A streaming client may wait for
+/// a reply before it sends more, so after this time the call is forwarded as it is. Does not apply
+/// if the method is known to be unary and its route needs the message.
 const UNARY_WITHIN: Duration = Duration::from_millis(100);
 
-/// A call about which nothing is decided yet. It is boxed, since it is large and passed on often.
+/// A call that has not been routed to a batch or forwarded yet. It is usually boxed, since it is
+/// large and moved often.
 pub(super) struct Arrived {
     pub(super) route: Arc<MethodRoute>,
     pub(super) head: Parts,
     pub(super) body: BodyReader,
-    /// What it is, unless that depends on its message.
+    /// The result of inspecting the call, or `None` if that depends on its message.
     pub(super) finding: Option<Finding>,
 }
 
 pin_project! {
-    /// One call on its way. Dropping it means that its caller has left.
+    /// A future that resolves to the response to one call. Dropping it cancels the call.
     pub struct CallFuture<S: Submit> {
         dispatcher: Option<Arc<Dispatcher<S>>>,
         from: Arc<ClientConnection>,
-        // Boxed: few calls have such a line, and every call pays for the size of this field.
+        // Boxed, because few calls are logged, and the field's size adds to every call's future.
         access: Option<Box<AccessLine>>,
         log: Option<Box<CallLog>>,
         count: CallCount,
@@ -79,14 +82,16 @@ pin_project! {
             record: Option<Arc<CallRecord>>,
             charge: Charge,
             latency: Option<HistogramTimer>,
-            // The call as it came, if it is an equal read, whose reply may be a stream or too large to hold.
+            // The original call, kept only for an equal read. It may have to be forwarded after
+            // all, if the reply is a stream or too large to buffer.
             kept: Option<Box<Kept>>,
             #[pin]
             answer: A,
         },
         Queued {
             kept: Option<Box<Kept>>,
-            // Boxed: only calls of batched methods have one.
+            // Why the call is unbatched. Boxed, because only calls of batched methods have a
+            // reason.
             reason: Option<Box<Reason>>,
             charge: Charge,
             admit: Queued,
@@ -167,7 +172,8 @@ impl<S: Submit> Future for CallFuture<S> {
                     ..
                 } => {
                     let outcome = ready!(answer.poll(cx));
-                    // Refusals are quick, and would hide the latency of an overload.
+                    // Leave refused calls out of the histogram. They are quick, and would hide the
+                    // latency of an overload.
                     if let Some(timer) = latency.take()
                         && matches!(outcome, Err(BatchError::Shed { .. } | BatchError::Closed))
                     {
@@ -221,7 +227,7 @@ impl<S: Submit> Future for CallFuture<S> {
                     continue;
                 }
                 StepProjection::Forwarding { response } => {
-                    *this.dispatcher = None; // the answer may begin long after the next reload
+                    *this.dispatcher = None; // a slow reply must not keep it alive past a reload
                     ready!(response.poll_unpin(cx))
                 }
                 StepProjection::Refused { response } => {

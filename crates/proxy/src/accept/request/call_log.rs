@@ -1,6 +1,8 @@
-//! Logs that a call was dropped, because its caller left or its deadline passed.
+//! Logs at debug level that a call was dropped, because its caller left or its deadline passed.
+//! `CallFuture` owns the log, and reports the call's progress to it.
 //!
-//! Wherever a call waits, its future is dropped or answered, so this one place covers every queue.
+//! In whichever queue a call waits, its future is eventually dropped or answered, so this one place
+//! covers all queues.
 
 use std::{cell::Cell, time::Instant};
 
@@ -9,7 +11,7 @@ use http::HeaderMap;
 use tonic::{Code, Status};
 use tracing::Span;
 
-/// What a call is waiting for.
+/// The event for which a call is waiting.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Stage {
     Request,
@@ -29,7 +31,7 @@ impl Stage {
     }
 }
 
-/// A call has one only under debug logging.
+/// The tracing span and the progress of one call. It exists only while debug logging is enabled.
 pub(super) struct CallLog {
     pub(super) span: Span,
     method: String,
@@ -39,7 +41,7 @@ pub(super) struct CallLog {
 }
 
 impl CallLog {
-    /// Boxed, since every call pays for the size of its future.
+    /// Creates the log of a new call. It is boxed to keep the future of every call small.
     #[cold]
     pub(super) fn boxed(span: Span, method: &str, deadline: Option<Instant>) -> Box<Self> {
         Box::new(Self {
@@ -54,7 +56,8 @@ impl CallLog {
         self.stage.set(Some(stage));
     }
 
-    /// The call is answered with these response `headers`.
+    /// Records that the call is answered with these response `headers`. Logs the call as dropped if
+    /// their status shows that its caller left or its deadline passed.
     #[cold]
     pub(super) fn on_answered(&self, headers: &HeaderMap) {
         let Some(stage) = self.stage.take() else {
@@ -63,7 +66,7 @@ impl CallLog {
         let status = headers.get(Status::GRPC_STATUS);
         let is_dropped = match status.map(|status| Code::from_bytes(status.as_bytes())) {
             Some(Code::Cancelled) if stage == Stage::Request => true,
-            // Before the deadline, these are the upstream's own errors or a batch's timeout.
+            // Before the deadline, these codes come from the upstream or from a batch's timeout.
             Some(Code::Cancelled | Code::DeadlineExceeded) => self.has_expired(),
             _ => false,
         };

@@ -1,7 +1,10 @@
-//! One call, from its headers to its answer: route, read, scan, enqueue, await.
+//! The [`Dispatcher`], which answers a listener's calls. It looks up each call's route, inspects
+//! the call, and then batches, forwards or refuses it. The waiting between these steps happens in
+//! `call_future.rs`.
 //!
-//! Whatever is wrong with a call is found here and reported to its caller alone, before the
-//! call joins any window.
+//! A call that fails a check is refused here, before it joins a window, so the error affects only
+//! its own caller. A *single* call is one that is sent outside any batch: a forwarded or an
+//! unbatched one.
 
 use std::sync::Arc;
 
@@ -53,53 +56,55 @@ use crate::{
     telemetry::{CallCount, MethodMetrics, outcome_name},
 };
 
-/// A larger call of a limited method takes no permit: it is more than gRPC servers accept by default.
+/// Maximum message size that is buffered for a call of a limited method. A larger call is forwarded
+/// without a permit, since gRPC servers reject it by default.
 const LIMITED_BYTES: usize = 4 << 20;
-/// From this size on, the callers of an equal read share its reply's memory.
+/// From this reply size on, in bytes, the callers of an equal read share the reply's memory instead
+/// of getting a copy each.
 const SHARED_BYTES: usize = 16 << 10;
 
-/// What has to be known of a method whose calls are batched, or observed.
+/// The settings and metrics of one batched or observed method.
 #[derive(Debug)]
 pub struct DispatchMethod<M = MethodMetrics> {
-    /// How its messages are scanned.
+    /// The plan by which the method's messages are scanned.
     pub plan: Arc<Plan>,
-    /// Most bytes a message may have.
+    /// Maximum size of a message, in bytes.
     pub max_message_bytes: usize,
-    /// Where its calls are counted.
+    /// The metrics in which the method's calls are counted.
     pub metrics: Arc<M>,
 }
 
 /// Answers every call of a listener.
 #[derive(Debug)]
 pub struct Dispatcher<S> {
-    /// Which paths batch.
+    /// Maps each method's path to its route.
     pub router: Router,
-    /// The batched methods, by the router's index.
+    /// The batched methods, at the indices that the router assigns to them.
     pub methods: Vec<DispatchMethod>,
-    /// What a call's metadata means for its batch.
+    /// The rules for how a call's metadata affects batching.
     pub metadata: MetadataRules,
-    /// How a shed call is answered.
+    /// The status with which a shed call is answered.
     pub shed: ShedAnswer,
-    /// Whether callers that ask are told what became of their calls.
+    /// Whether a caller that sends `ferry-explain` gets a report of how its call was handled.
     pub explain: bool,
     /// Whether batches are linked to their callers' spans.
     pub traced: bool,
-    /// Counts the calls that have a record.
+    /// Creates and counts the records of calls that are explained, traced or logged.
     pub records: CallRecords,
-    /// Which calls get a line in the access log, if any do.
+    /// The access log, if it is enabled. It decides which calls get a line.
     pub access: Option<AccessLog>,
-    /// Looks at calls of observed methods, if there are any.
+    /// The observer of the methods in observe mode, if there are any.
     pub observer: Option<Arc<Observer>>,
-    /// Takes calls that batch.
+    /// The pipeline to which batched calls are submitted.
     pub batched: S,
-    /// Takes all others.
+    /// Sends all other calls to the upstream.
     pub forward: Forwarder,
-    /// Answers `grpc.health.v1`, unless the upstream is asked for it.
+    /// Answers `grpc.health.v1`. With `None`, health checks go to the upstream.
     pub health: Option<Forwarder>,
 }
 
 impl<S: Submit> Dispatcher<S> {
-    /// Answers one call.
+    /// Begins to handle one call, and returns the future of its response.
     pub fn answer(self: Arc<Self>, mut request: Request<IncomingBody>) -> CallFuture<S> {
         let is_http1 = request.version() < Version::HTTP_2;
         if !is_http1 {
@@ -125,7 +130,8 @@ impl<S: Submit> Dispatcher<S> {
         }
         from.set_keep_alive(self.table().client_keep_alive);
         let refused = request.body().refused(request.headers());
-        // A probe that fails would have the process restarted, or taken out of service.
+        // Never refuse a health check for lack of memory. A failed check would get the process
+        // restarted, or taken out of service.
         let is_probe = path.starts_with(health::PREFIX);
         let refused = refused.filter(|status| !(memory::is_refusal(status) && is_probe));
         let refused = refused.or_else(|| is_http1.then(memory::refusal)?);
@@ -138,7 +144,7 @@ impl<S: Submit> Dispatcher<S> {
                 "refused a call"
             );
         }
-        // Health checks succeed even in an outage, and would hide it.
+        // Do not count health checks. They succeed even in an outage, and would hide it.
         let count = if is_probe {
             CallCount::default()
         } else {
@@ -157,7 +163,7 @@ impl<S: Submit> Dispatcher<S> {
         CallFuture::new(self, from, access, log, count, step)
     }
 
-    /// Whether a caller of the method with this `path` has got its answer from a shared batch.
+    /// Returns whether any call of the method at `path` has been answered from a shared batch.
     #[doc(hidden)]
     pub fn has_shared_answer(&self, path: &str) -> bool {
         self.table().get(path).replies.has_shared_answer()
@@ -184,7 +190,8 @@ impl<S: Submit> Dispatcher<S> {
         })
     }
 
-    /// The first step of a call: its body is read only if its route needs that.
+    /// Returns the first step of a call. The body is read first only if the route needs the message
+    /// or has a limit.
     #[inline]
     fn begin(
         &self,
@@ -228,7 +235,7 @@ impl<S: Submit> Dispatcher<S> {
         };
         match needs_message || call.route.is_limited() {
             true => Step::reading(Box::new(call), needs_message && !spec.may_stream),
-            // Most calls of a proxy have nothing to inspect.
+            // Fast path: most forwarded calls need no inspection.
             false
                 if finding.is_some_and(|it| {
                     decide(spec, it, Windows::InUse) == Decision::Single(None)
@@ -241,7 +248,8 @@ impl<S: Submit> Dispatcher<S> {
         }
     }
 
-    /// What a call is, now that `read` is known of its body: nothing if it is still coming.
+    /// Validates and scans a call. `read` is the result of reading its body, or `None` if the body
+    /// was not read or is still arriving.
     #[inline]
     fn inspect(
         &self,
@@ -276,7 +284,9 @@ impl<S: Submit> Dispatcher<S> {
         }
     }
 
-    /// Decides about a call, and begins what becomes of it.
+    /// Decides whether to batch a call, send it as a single call or refuse it, and returns its next
+    /// step. `read` is the result of reading its body, or `None` if the body was not read or is
+    /// still arriving.
     #[inline]
     pub(super) fn next(
         &self,
@@ -293,7 +303,8 @@ impl<S: Submit> Dispatcher<S> {
         };
         let idle = idle.filter(|_| may_skip());
         let is_bypassed = route.is_bypassed();
-        // Only the pipeline adds write ids, and converts a call whose method the upstream lacks.
+        // Even during a bypass, a call goes through the pipeline if it needs a write id, or may
+        // need converting because the upstream lacks its method. Only the pipeline does either.
         let may_need_conversion = || {
             inspected
                 .knowledge
@@ -396,7 +407,8 @@ impl<S: Submit> Dispatcher<S> {
         );
     }
 
-    /// Submits a mergeable call. If it `is_bypassed`, it shares no batch and skips the limit.
+    /// Submits a mergeable call to the pipeline. If it `is_bypassed`, it shares no batch and skips
+    /// the limit.
     #[inline]
     fn submit(
         &self,
@@ -427,7 +439,8 @@ impl<S: Submit> Dispatcher<S> {
             access.as_deref(),
             call.head.extensions.get().copied(),
         );
-        // A call to the embedded store has no record by default, but a receipt travels in one.
+        // A write receipt is delivered through the call's record, so create one if a receipt is
+        // requested. Calls to the embedded store have no record by default.
         let record = record.or_else(|| {
             receipt::is_asked(caller.identity.as_deref())
                 .then(|| Arc::new(CallRecord::unasked(Vec::new(), None, false)))
@@ -442,14 +455,14 @@ impl<S: Submit> Dispatcher<S> {
         let latency = self.methods[method].metrics.time_call();
         let answer = self.batched.submit(Call {
             method,
-            group: 0, // set when the call's group is found (`shard.rs`)
+            group: 0, // set later, by `pipeline/shard.rs`
             piece,
             identity: caller.identity,
             authority: caller.authority,
             deadline: call.body.deadline,
             record: record.clone(),
             is_unrecorded: caller.is_unrecorded,
-            barrier_guard: None, // set where its method has a barrier
+            barrier_guard: None, // set later, if the method has a barrier
         });
         Step::Waiting {
             method,
@@ -462,8 +475,8 @@ impl<S: Submit> Dispatcher<S> {
         }
     }
 
-    /// Sends a call outside any batch, with its `whole` body if that has been read. `reason` says
-    /// why, if its method batches.
+    /// Sends a single call, or queues it for a permit. `whole` is its body, if that has been read.
+    /// `reason` says why the call is unbatched, if its method batches.
     fn single(
         &self,
         call: Arrived,
@@ -542,8 +555,11 @@ impl<S: Submit> Dispatcher<S> {
         Step::refused(response)
     }
 
-    /// Streams the reply to an equal read that was not held for this `cause`. If that reply is gone, the
-    /// call is forwarded: its caller has seen nothing yet.
+    /// Answers an equal read whose reply the pipeline did not buffer, for this `cause`.
+    ///
+    /// With `Cause::PassedOn`, the caller gets a share of the streamed reply if one is left.
+    /// Otherwise its own call is forwarded, which is safe because the caller has received nothing
+    /// yet.
     pub(super) fn stream(&self, kept: Kept, cause: &Cause) -> Step<S::Answer> {
         let (call, whole) = kept.restore(self.table());
         let (route, uri) = (Arc::downgrade(&call.route), call.head.uri.clone());
@@ -577,8 +593,8 @@ impl<S: Submit> Dispatcher<S> {
         }
     }
 
-    /// Sends a single call that has been admitted. An observer sees it if it `is_new`. The future is
-    /// boxed, since it is large.
+    /// Sends a single call that has been admitted. `is_new` says that the observer, if there is
+    /// one, has not seen the call yet. The returned future is boxed, since it is large.
     #[inline]
     fn send(
         &self,
@@ -611,13 +627,15 @@ impl<S: Submit> Dispatcher<S> {
         let explanation = self.wants_explain(&head.headers);
         let explanation =
             explanation.then(|| caller::explained(&self.metadata, &head.headers, reason));
-        // Boxed, or each future that it passes through would hold a copy.
+        // Boxed, because each nested future that the request passes through would otherwise hold a
+        // copy.
         let request = Box::new(Request::from_parts(head, body));
-        // Allocated first, so that the future is built in place and not copied.
+        // Allocate first, so that the future is built in place and not copied.
         let response = Box::write(Box::new_uninit(), async move {
             let _charge = charge;
-            // Lets the connection notice that the call has been reset. Sent and reset at once, it
-            // is work for the upstream, which may then close a connection that others share.
+            // The client has recently reset calls at once, so yield to let the connection notice a
+            // reset of this one. Forwarding rapid resets would load the upstream, which might then
+            // close a connection that other clients share.
             if from.is_suspect() {
                 tokio::task::yield_now().await;
             }
@@ -628,7 +646,7 @@ impl<S: Submit> Dispatcher<S> {
             observed.inspect(|((it, method), at)| {
                 it.answered(*method, now() - *at, response.headers())
             });
-            // Appended, since another ferry upstream may have added its own.
+            // Append, because another ferry further upstream may have added its own explanation.
             explanation.map(|explanation| response.headers_mut().append(EXPLAIN, explanation));
             response
         });
@@ -637,7 +655,8 @@ impl<S: Submit> Dispatcher<S> {
         }
     }
 
-    /// Passes on a request of HTTP/1, unless a guard has `refused` it.
+    /// Forwards an HTTP/1 request. Answers with an HTTP error instead if a guard has `refused` it,
+    /// or if the policy forbids it.
     fn pass_http1(
         &self,
         route: &MethodRoute,
@@ -648,7 +667,7 @@ impl<S: Submit> Dispatcher<S> {
         let is_checked = inspect::validation(spec).is_some_and(|(_, refuses)| refuses)
             || matches!(spec.merge, Merge::Batch(_)) && spec.unreadable == Fallback::Refuse;
         let (code, why) = match refused {
-            // The policy has been reloaded since the connection began.
+            // A reload has disabled HTTP/1 since the connection began.
             _ if !self.table().http1 => (StatusCode::HTTP_VERSION_NOT_SUPPORTED, HTTP_1.to_owned()),
             Some(status)
                 if matches!(status.code(), Code::ResourceExhausted | Code::Unavailable) =>
@@ -659,13 +678,14 @@ impl<S: Submit> Dispatcher<S> {
                 )
             }
             Some(status) => (StatusCode::BAD_REQUEST, format!("{}\n", status.message())),
-            // gRPC-Web would carry a call past the checks that the policy declares.
+            // A gRPC-Web call would otherwise bypass the checks that the policy declares.
             None if is_checked => {
                 let why = "the policy checks the calls of this method; use gRPC over HTTP/2\n";
                 (StatusCode::UNSUPPORTED_MEDIA_TYPE, why.to_owned())
             }
             None => {
-                // Charged now, or a burst would be admitted before any of it counts.
+                // Charge the buffers now. Otherwise a whole burst would be admitted before any of
+                // its memory was counted.
                 let buffers = Charge::of(4 * HTTP1_BUFFER);
                 let forwarded = self
                     .forward
@@ -683,8 +703,9 @@ impl<S: Submit> Dispatcher<S> {
         Step::refused(response::http(code, why))
     }
 
-    /// Starts a record of the call if anything needs one: a caller that asks what became of its
-    /// call, the span of a traced batch, a log, or a remote upstream's metadata.
+    /// Returns the call's record, built from `record`, or `None` if nothing needs one. A record is
+    /// needed for `ferry-explain`, for a traced batch, for logging, and for a remote upstream's
+    /// metadata.
     fn record(
         &self,
         wants_explain: bool,
@@ -706,10 +727,12 @@ impl<S: Submit> Dispatcher<S> {
     }
 
     fn wants_explain(&self, headers: &HeaderMap) -> bool {
-        // Compared with the few headers there are, since a look-up would parse and hash it.
+        // Scan the few header names, because a lookup would have to parse and hash `EXPLAIN`.
         self.explain && headers.keys().any(|name| name.as_str() == EXPLAIN)
     }
 
+    /// Builds the response to a batched call from its `outcome`, and reports an error to the
+    /// metrics and the breaker.
     pub(super) fn reply(
         &self,
         method: usize,
@@ -758,7 +781,8 @@ impl<S: Submit> Dispatcher<S> {
                 metrics.on_error(&error, refused, entries);
                 let gateway_error = Failure::of_part(&error).and_then(Failure::gateway_error);
                 let mut response = relayed::failure(error, shed, metadata, to);
-                // Only a call of several entries can be another ferry's shared batch.
+                // Pass the gateway's HTTP status on if the caller may be another ferry. Only a call
+                // with several entries can be that ferry's shared batch.
                 if entries > 1
                     && let Some(error) = gateway_error
                 {
@@ -782,7 +806,7 @@ impl<S: Submit> Dispatcher<S> {
     }
 }
 
-/// Returns the reason for which the call was shed.
+/// Logs and returns the reason if `error` says that the call was shed.
 fn log_if_shed(error: &BatchError<Status>) -> Option<&'static str> {
     let BatchError::Shed { reason, .. } = error else {
         return None;

@@ -1,4 +1,6 @@
-//! The body of a call as it arrives, and the client that sends it.
+//! [`IncomingBody`], the request body that a connection passes to the dispatcher, for both HTTP/2
+//! and HTTP/1. It also links each call to its client's connection, and checks the guards that apply
+//! to a new call.
 
 use std::{
     error::Error,
@@ -26,17 +28,18 @@ use crate::{
     upstream::read_late_end,
 };
 
-/// The body of a call, as it is handed to whatever answers the call.
+/// The body of a client's request, which may still be arriving.
 #[derive(Debug)]
 pub struct IncomingBody {
-    /// What is read first: a body that came whole, or what was put back.
+    /// The bytes to yield before `rest`: a body that arrived in one frame with its headers, or
+    /// bytes that were put back.
     first: Option<Bytes>,
     rest: Rest,
     requests: Arc<Requests>,
     hold: Hold,
 }
 
-/// Leaves the rest of a large body unread while its client is held back for memory.
+/// Pauses the reading of a large body while memory is short and its client exceeds its share.
 #[derive(Debug, Default)]
 struct Hold {
     read: usize,
@@ -71,7 +74,8 @@ impl Rest {
     }
 }
 
-/// A body that had not all come with its head.
+/// An HTTP/2 body that did not arrive in one piece with its headers. It is shared by its reader and
+/// its [`Intake`].
 #[derive(Debug)]
 struct Upload {
     inbox: Inbox,
@@ -85,13 +89,14 @@ impl Drop for Upload {
     }
 }
 
-/// Fills the inbox of a body, whether or not anybody reads it. If this is dropped early, the body
-/// is broken.
+/// Moves a body's frames from h2 into its inbox, whether or not anybody is reading the body. The
+/// stream's future polls it. If it is dropped before the body has ended, the reader gets an error.
 #[derive(Debug)]
 pub(crate) struct Intake(Weak<Mutex<Upload>>, Unread);
 
 impl Intake {
-    /// Ready when the body has all come, or has been dropped.
+    /// Buffers the frames that have arrived. Resolves once the whole body has arrived, or its
+    /// reader has dropped it.
     pub(crate) fn poll(&self, cx: &mut Context<'_>) -> Poll<()> {
         let Some(upload) = self.0.upgrade() else {
             return Poll::Ready(());
@@ -119,7 +124,8 @@ impl Drop for Intake {
     }
 }
 
-/// The requests of one connection. Each body has a reference to it, so they need no other count.
+/// The state that all requests of one connection share. Each body holds an `Arc` of it, so the
+/// reference count also counts the bodies.
 #[derive(Debug)]
 pub(crate) struct Requests {
     from: Arc<ClientConnection>,
@@ -142,15 +148,17 @@ impl Requests {
         &self.unread
     }
 
-    /// How many bodies are still read, also of calls that have their answer.
+    /// Returns the number of request bodies that are still held, including those of calls that have
+    /// been answered.
     pub(crate) fn unfinished(self: &Arc<Self>) -> usize {
-        // Not the references of the connection's machine and of its lifecycle.
+        // Subtract the references that the connection's `Machine` and `Lifecycle` hold.
         Arc::strong_count(self).saturating_sub(2)
     }
 }
 
 impl IncomingBody {
-    /// The body of `stream`, and what takes it in unless it has all come.
+    /// Returns the body of `stream`. Unless the body has already arrived in one piece, also returns
+    /// the [`Intake`] that the caller must poll to receive it.
     pub(crate) fn of_http2(stream: RecvStream, requests: Arc<Requests>) -> (Self, Option<Intake>) {
         let mut inbox = Inbox::new(stream);
         inbox.fill(&mut Context::from_waker(Waker::noop()));
@@ -184,7 +192,7 @@ impl IncomingBody {
         }
     }
 
-    /// A body that has been read to its end.
+    /// Creates a body that has nothing left to read.
     pub(super) fn ended(requests: Arc<Requests>) -> Self {
         Self {
             first: None,
@@ -198,7 +206,7 @@ impl IncomingBody {
         self.requests
     }
 
-    /// Makes the bytes that were `read` of it come once more.
+    /// Puts back the bytes that were already `read`, so that the body yields them again.
     pub(super) fn put_back(mut self, read: Bytes) -> Self {
         if !read.is_empty() {
             self.first = Some(read);
@@ -206,7 +214,7 @@ impl IncomingBody {
         self
     }
 
-    /// All of it, if it is here in one piece.
+    /// Returns the whole body, if it has arrived and is in one piece.
     pub(super) fn whole(&self) -> Option<&Bytes> {
         self.first.as_ref().filter(|_| self.rest.is_over())
     }
@@ -215,7 +223,8 @@ impl IncomingBody {
         &self.requests.from
     }
 
-    /// The status to refuse the call with, if its headers or its client exceed a guard.
+    /// Returns the status with which to refuse the call, if its headers or its client exceed a
+    /// guard, or if memory is too short. Counts a guard's refusal.
     pub(super) fn refused(&self, headers: &HeaderMap) -> Option<Status> {
         let guards = self.from().guards();
         let (refusal, what) = if headers.len() > guards.max_headers {
@@ -241,8 +250,9 @@ impl IncomingBody {
         Some(Status::new(Code::ResourceExhausted, what))
     }
 
-    /// Answers a call that is refused by its head. Its end may still be on its way, and would
-    /// otherwise count as a fault of its client (`upstream/late_end.rs`).
+    /// Returns the response to a call that is refused before its body is read. The rest of the
+    /// request is drained in the background (`upstream/late_end.rs`), so that its late frames do
+    /// not count as errors of the client.
     pub(super) fn refuse(self, status: Status) -> http::Response<ResponseBody> {
         if !self.is_end_stream() {
             tokio::spawn(read_late_end(self));
@@ -306,7 +316,7 @@ mod tests {
     use super::*;
     use crate::accept::connection;
 
-    /// How a body ends.
+    /// An action that ends a request body.
     type Last = fn(&mut h2::SendStream<Bytes>);
 
     #[tokio::test]
@@ -314,7 +324,7 @@ mod tests {
         let (client, server) = duplex(1 << 20);
         let (read, mut came) = mpsc::unbounded_channel();
         let answer = move |request: Request<IncomingBody>| {
-            // Read as by a proxy: in another task than the connection's.
+            // Read the body outside the connection's task, as the proxy does.
             let (read, body) = (read.clone(), request.into_body().collect());
             tokio::spawn(async move { read.send(body.await.map(|body| body.to_bytes())) });
             async { Response::new(ResponseBody::Nothing) }

@@ -1,7 +1,9 @@
-//! What a call of a limited method keeps while it waits for its permit.
+//! [`Kept`], a compact copy of a call that may be forwarded later. The dispatcher keeps one while a
+//! single call waits for its permit, or an equal read waits for its reply.
 //!
-//! Its parsed head takes more than a kilobyte, and keeps the decoder's buffers alive. So the head is
-//! packed into lines, without its identity, and calls with equal heads share those.
+//! A parsed head (the method, URI and headers) takes more than a kilobyte, and keeps the header
+//! decoder's buffers alive. So the head is packed into lines of text, without the headers that its
+//! shared identity already holds. Consecutive calls with equal heads share one packed copy.
 
 use std::{
     cell::RefCell,
@@ -24,7 +26,8 @@ use super::{
 use crate::{call::Identity, route::table::Table, upstream::GRPC_TIMEOUT};
 
 thread_local! {
-    /// A buffer to pack into, and the last head. The calls of one client come in runs.
+    /// A scratch buffer for packing, and the head that this thread packed last. One client's calls
+    /// arrive in runs, so the next head is often equal to it.
     static LAST: RefCell<(Vec<u8>, Weak<PackedHead>)> = const { RefCell::new((Vec::new(), Weak::new())) };
 }
 
@@ -45,13 +48,13 @@ impl Kept {
         }
     }
 
-    /// Parses the headers of a call that is refused. They are not cached, since equal calls may
-    /// wait for long.
+    /// Returns the call's headers, for a call that is refused. The parsed head is not cached,
+    /// because other calls that share the packed head may keep it alive for long.
     pub(super) fn headers(&self) -> HeaderMap {
         self.head.parse().headers
     }
 
-    /// The call again, and its whole body.
+    /// Rebuilds the call, and returns it with its whole body.
     pub(super) fn restore(self, routes: &Table) -> (Arrived, Option<Bytes>) {
         let head = self.head.restored();
         let call = Arrived {
@@ -68,12 +71,14 @@ impl Kept {
     }
 }
 
-/// The head of a gRPC call.
+/// The head of a gRPC call, packed into one allocation.
 struct PackedHead {
-    /// Scheme, authority, path and method, then names and values in turn. None can contain a line feed.
+    /// One line each for the scheme, authority, path and method, followed by alternating header
+    /// names and values. None of these can contain a line feed.
     lines: Box<[u8]>,
     identity: Option<Arc<Identity>>,
-    /// Set once the first of several calls is sent. A clone costs less than parsing.
+    /// The parsed head, cached once the first of several calls that share it is sent. Cloning it is
+    /// cheaper than parsing again.
     parsed: OnceLock<Box<Parts>>,
 }
 
@@ -119,7 +124,8 @@ impl PackedHead {
             let shared = identity.filter(|it| it.headers.contains_key(name));
             if shared.is_none_or(|it| it.headers.get_all(name) != head.headers.get_all(name)) {
                 put(name.as_ref());
-                // The time that remains is written when the call is sent.
+                // Store a placeholder, so that heads with different timeouts are equal. The
+                // remaining time is written when the call is sent.
                 let is_rewritten = has_deadline && name.as_str() == GRPC_TIMEOUT;
                 put(if is_rewritten {
                     b"0u"

@@ -1,4 +1,5 @@
-//! One call: its body, the steps that take it along its route, and its response.
+//! Handles the calls that arrive on a connection. The [`Dispatcher`] reads each call's body, takes
+//! the call along its route, and builds its response.
 
 mod call_future;
 mod call_log;

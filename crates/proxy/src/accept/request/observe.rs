@@ -1,14 +1,18 @@
-//! Observes calls that are passed on untouched, and finds out what the policy would have made
-//! of each, had its method batched.
+//! Implements observe mode: finds out how each forwarded call of an observed method would have been
+//! handled, had the method been batched. The dispatcher wraps each forwarded body in an
+//! `ObservedBody` for this.
 //!
-//! The caller's frames go on as they come. References to them are kept, up to the method's
-//! bound, until the last one has come. Then the message is judged as the dispatcher would
-//! judge it, and the result is sent to the shadow's task, which models the windows
-//! (`shadows.rs`).
+//! The caller's frames are forwarded as they arrive. Their data is also kept, up to the method's
+//! size limit, until the body has ended. The message is then inspected as the dispatcher would
+//! inspect it. A call that would have been batched goes to the task in `shadows.rs`, which
+//! simulates the windows.
 //!
-//! Nothing here waits. A call goes unseen, and is counted as unseen, if the shadow's task is
-//! behind, if too much is kept of calls that have not come whole, or if enough has been
-//! decoded for its client in this turn.
+//! Observing never delays a call. Instead, the call is skipped and counted as *unseen* if:
+//!
+//! - the task's queue is full;
+//! - incomplete bodies already take too much memory; or
+//! - its message is compressed, and the connection has used up its budget for decompression in this
+//!   poll.
 
 use std::{
     mem,
@@ -58,13 +62,13 @@ use crate::{
     telemetry::ObservedMetrics,
 };
 
-/// How many calls the shadow's task may be behind.
+/// Capacity of the queue to the task in `shadows.rs`, in events.
 const QUEUE_MAX: usize = 4_096;
-/// Bytes that may be kept of all calls that have not come whole. Past it, calls go unseen:
-/// memory is not there for what is only observed.
+/// Maximum bytes that are kept of all incomplete bodies together. Beyond this, calls go unseen, so
+/// that observing cannot use up the proxy's memory.
 const KEPT_MAX: usize = 64 << 20;
 
-/// Looks at calls of observed methods.
+/// Inspects the calls of observed methods, and forecasts how they would be batched.
 #[derive(Debug)]
 pub struct Observer {
     methods: Vec<DispatchMethod<ObservedMetrics>>,
@@ -74,10 +78,12 @@ pub struct Observer {
 }
 
 impl Observer {
-    /// Starts to observe calls of `methods`. Their windows would follow `rules`, which are in
-    /// the same order. `limit` is how many batches might be in flight, if that is fixed. `kept`
-    /// counts the bytes that are kept, together with those of other observers. A task models the
-    /// windows until the observer is dropped.
+    /// Starts to observe the calls of `methods`, and spawns a task that simulates their windows
+    /// until the observer is dropped.
+    ///
+    /// - `rules` has the methods' rules for those windows, in the same order as `methods`.
+    /// - `limit` is a fixed limit on the batches in flight, or `None` for the default algorithm.
+    /// - `kept` counts the bytes that are kept of incomplete bodies. Observers may share it.
     #[must_use]
     pub fn start(
         methods: Vec<DispatchMethod<ObservedMetrics>>,
@@ -96,7 +102,8 @@ impl Observer {
         Self::with_limit(methods, rules, metadata, limit, &kinds, kept)
     }
 
-    /// Like `start`, but models any `limit`, with the settings of each method in `kinds`.
+    /// Starts to observe like [`start`](Self::start), but simulates any `limit`, with each method's
+    /// settings from `kinds`.
     #[doc(hidden)]
     #[must_use]
     pub fn with_limit(
@@ -119,14 +126,15 @@ impl Observer {
         })
     }
 
-    /// The plan and the largest message of a method.
+    /// Returns the method's plan, and its maximum message size in bytes.
     pub(super) fn plan(&self, method: usize) -> Option<(&Plan, usize)> {
         let method = self.methods.get(method)?;
         Some((&method.plan, method.max_message_bytes))
     }
 
-    /// A call of this method was answered `latency` after it was passed on. Servers send the error
-    /// of a unary call in these `headers`, unless they have sent metadata before.
+    /// Records that a call of `method` was answered `latency` after it was forwarded. Only an error
+    /// in the response `headers` is seen. Servers send a unary call's error there, unless they have
+    /// already sent metadata.
     pub(super) fn answered(&self, method: usize, latency: Duration, headers: &HeaderMap) {
         let own = &self.methods[method];
         let code = headers
@@ -134,11 +142,13 @@ impl Observer {
             .map(|it| Code::from_bytes(it.as_bytes()));
         own.metrics
             .on_answer(code.is_some_and(|code| would_fail_batch(code, own.plan.rules())));
-        // If the queue is full, this sample is lost; the next one will do.
+        // If the queue is full, drop this sample. A later one serves as well.
         let _ = self.shadow.try_send(ShadowEvent::Answer(method, latency));
     }
 
-    /// The `whole` body of a call has come, during this turn of its client.
+    /// Decides how a call with this `whole` body would have been handled. Counts it in the metrics
+    /// if it would have been unbatched or refused, and otherwise passes it to the simulation.
+    /// Decompression is charged to `budget`.
     pub(super) fn judge(
         &self,
         (route, method): (&MethodRoute, usize),
@@ -194,7 +204,7 @@ impl Observer {
             overhead: 0,
             bytes: piece.merged_len(),
         };
-        // A copy, which does not keep the message in memory.
+        // Copy these bytes, because a slice would keep the whole message in memory.
         let other = Bytes::copy_from_slice(piece.partition());
         let partition = Partition::of(
             method,
@@ -223,7 +233,8 @@ impl Observer {
     }
 }
 
-/// Whether a call that gets this `code` by itself would fail its whole batch, as far as the `rules` show.
+/// Returns whether a call that fails with `code` when sent alone would have failed its whole batch,
+/// as far as `rules` show.
 fn would_fail_batch(code: Code, rules: &Rules) -> bool {
     let is_missing =
         matches!(rules.missing, Some(Missing::Status(missing)) if missing == code as i32);
@@ -231,16 +242,16 @@ fn would_fail_batch(code: Code, rules: &Rules) -> bool {
     matches!(Topic::of(code), Topic::Record | Topic::Request) && !is_answered_apart
 }
 
-/// What is known of a call whose body is still coming.
+/// An observed call whose body is still arriving.
 struct ObservedCall {
     observer: Arc<Observer>,
     route: Arc<MethodRoute>,
     method: usize,
     head: Parts,
     deadline: Option<Instant>,
-    /// The bytes of its body; nothing is added once it is too large.
+    /// The body so far. Nothing is added once it exceeds the method's size limit.
     kept: BodyBuffer,
-    /// How many of those bytes count in the sum of all that is kept.
+    /// The memory charged for `kept`. The same number of bytes is counted in `Observer::kept`.
     charge: Charge,
 }
 
@@ -255,7 +266,8 @@ impl ObservedCall {
         }
     }
 
-    /// The rest is still to come. Returns whether what is here may be kept until then.
+    /// Charges the bytes that were added to `kept`, and returns whether they may be kept until the
+    /// rest of the body arrives.
     fn waits(&mut self) -> bool {
         let more = self.kept.bytes().len() - self.charge.bytes();
         if !self.charge.try_grow(more, usize::MAX) {
@@ -271,14 +283,16 @@ impl Drop for ObservedCall {
     }
 }
 
-/// The body of a single call. If its method is observed, it is tapped on its way through.
+/// The body of a call that is sent outside any batch. If its method is observed, the observer sees
+/// the data as it passes through.
 pub(super) struct ObservedBody {
     body: IncomingBody,
     observed: Option<Box<ObservedCall>>,
 }
 
 impl ObservedBody {
-    /// `observer` is given with the index of the call's method, if that is observed.
+    /// Wraps `body`. If the call is to be observed, `observer` holds the observer and the index of
+    /// the call's method. A body that is already whole is judged at once.
     #[inline]
     pub(super) fn new(
         body: IncomingBody,
@@ -326,7 +340,7 @@ impl ObservedBody {
 
 impl Drop for ObservedBody {
     fn drop(&mut self) {
-        // Whoever passes the body on need not poll it again after its last frame.
+        // The body's consumer may drop it after the last frame, without polling for the end.
         if self.observed.is_some() && self.body.is_end_stream() {
             self.on_end();
         } else if let Some(observed) = &self.observed {

@@ -1,7 +1,8 @@
-//! Reads the whole body of a unary call, up to a bound.
+//! Reads the whole body of a unary call, up to a size limit, so that the dispatcher can inspect it.
 //!
-//! A small message comes in one frame, which is used as it is. Only a message that comes in
-//! pieces is copied together.
+//! A large body that arrives in one frame is used without a copy. A body in several frames is
+//! copied into one buffer, and a small one is copied so that it does not keep the socket's read
+//! buffer alive.
 
 use std::{
     pin::Pin,
@@ -22,23 +23,23 @@ use crate::{
     clients::{ClientConnection, IncompleteMessage, ReadBudget, header_bytes},
 };
 
-/// A first piece smaller than this is copied before it is kept. It is a slice of what the
-/// socket read, and would keep all of that in memory.
+/// A first frame below this size, in bytes, is copied before it is kept. It is a slice of the
+/// socket's read buffer, and would keep that whole buffer in memory.
 const SLICE_KEPT: usize = 4 << 10;
 
-/// Why the body could not be read whole.
+/// The reason why a body could not be read to its end.
 #[derive(Debug)]
 pub(crate) enum ReadError {
-    /// It has at least this many bytes, which is more than the bound.
+    /// The body has at least this many bytes, which exceeds the limit.
     TooLarge(usize),
-    /// The caller broke off.
+    /// The caller reset the stream, or the connection failed.
     Broken,
-    /// The rest is no longer waited for.
+    /// ferry stopped waiting for the rest, because of a timeout, a guard or a lack of memory.
     Refused(Box<Status>),
 }
 
 impl ReadError {
-    /// The status that the caller gets; `bound` is the most bytes that a message may have.
+    /// Returns the status for the caller. `bound` is the maximum message size, in bytes.
     pub(super) fn status(&self, bound: usize) -> Status {
         match self {
             Self::TooLarge(bytes) => status::too_large(bytes - HEADER, bound),
@@ -48,15 +49,15 @@ impl ReadError {
     }
 }
 
-/// A body that is being read.
+/// Collects the frames of a body until it is complete.
 #[derive(Debug)]
 pub(crate) struct BodyReader {
     body: IncomingBody,
     bound: usize,
-    /// When the caller gives up.
+    /// The caller's deadline.
     pub(super) deadline: Option<Instant>,
-    /// Boxed, because nearly all calls come whole, and each of them pays for the size of this
-    /// field.
+    /// The memory accounting and the timeout of a body that has had to wait. Boxed, because nearly
+    /// all bodies arrive at once, and the field's size adds to every call.
     incomplete: Option<Box<IncompleteMessage>>,
     here: BodyBuffer,
 }
@@ -76,14 +77,17 @@ impl BodyReader {
         self.body.from()
     }
 
-    /// How much may be read and decoded for its client at a time.
+    /// Returns the budget that limits how much the call's connection may read and decompress in one
+    /// poll.
     pub(crate) fn budget(&self) -> &ReadBudget {
         self.body.from().budget()
     }
 
-    /// Ready with the whole body. `headers` are those of the call, and count as held while it
-    /// waits. A compressed message is ready only when it may be decoded too, so that others
-    /// are served in between.
+    /// Reads the body, and resolves once it is complete. The call's `headers` count towards the
+    /// client's unfinished bytes during any wait.
+    ///
+    /// A compressed message also waits until the budget allows decompressing it, so that other
+    /// clients are served in between.
     pub(crate) fn poll_whole(
         &mut self,
         cx: &mut Context<'_>,
@@ -96,7 +100,7 @@ impl BodyReader {
                 Poll::Ready(None) => break,
                 Poll::Pending => return self.poll_wait(cx, headers),
             };
-            // A frame without data holds trailers, which a gRPC request does not have.
+            // A frame without data holds trailers. gRPC requests have none, so ignore it.
             if let Ok(piece) = frame.into_data() {
                 self.here.add(piece);
             }
@@ -115,14 +119,15 @@ impl BodyReader {
         Poll::Ready(Ok(std::mem::take(&mut self.here).kept()))
     }
 
-    /// The body again, from its first byte, for a call that is sent singly. If it has all been read,
-    /// it becomes `whole`.
+    /// Returns the body from its first byte, for a call that is sent outside any batch. If
+    /// `poll_whole` has taken the bytes, pass them or their replacement as `whole`.
     pub(super) fn into_body(self, whole: Option<Bytes>) -> IncomingBody {
         self.body
             .put_back(whole.unwrap_or_else(|| self.here.whole()))
     }
 
-    /// The body cannot be handed on yet: counts what is here, and times the wait.
+    /// Charges the bytes received so far to the client, and waits for more. Resolves only with an
+    /// error, if the wait times out or the client holds too much.
     fn poll_wait(
         &mut self,
         cx: &mut Context<'_>,
@@ -147,7 +152,8 @@ impl BodyReader {
     }
 }
 
-/// What has come of a body: its first piece as it came, or a copy of several.
+/// The part of a body that has arrived: either its first frame without a copy, or a copy of all
+/// frames so far.
 #[derive(Debug, Default)]
 pub(super) struct BodyBuffer {
     first: Bytes,
@@ -171,13 +177,15 @@ impl BodyBuffer {
         }
     }
 
-    /// Copies the first piece, which frees whatever else the socket read along with it.
+    /// Moves the first frame into `joined`. The copy releases the socket's read buffer, of which
+    /// the frame was a slice.
     fn join(&mut self) {
         let first = std::mem::take(&mut self.first);
         self.joined.extend_from_slice(&first);
     }
 
-    /// The whole body, to be kept until its call is answered.
+    /// Returns the whole body in a form that can be kept until the call is answered. A small frame
+    /// is copied; see `SLICE_KEPT`.
     fn kept(self) -> Bytes {
         match self.joined.is_empty() && self.first.len() < SLICE_KEPT {
             true => Bytes::copy_from_slice(&self.first),

@@ -1,7 +1,8 @@
-//! The answer to a batched call, with the headers and trailers that the upstream sent.
+//! Builds the dispatcher's responses to batched calls, including the headers and trailers that the
+//! upstream sent with the batch's reply.
 //!
-//! An error keeps its form: Trailers-Only, or headers and then trailers. Clients retry only the
-//! first (gRFC A6).
+//! An upstream's error keeps its form: either Trailers-Only, or headers followed by trailers. That
+//! matters because clients retry only the first form (gRFC A6).
 
 use std::{convert::Infallible, sync::Arc};
 
@@ -24,7 +25,7 @@ use crate::{
     pipeline::write_status,
 };
 
-/// The answer with a caller's `message`, whose batch's reply had this `metadata`.
+/// Returns a successful response with `message`, and with the `metadata` of the batch's reply.
 pub(super) fn success(
     message: &[u8],
     metadata: Option<&ReplyMetadata>,
@@ -47,7 +48,8 @@ pub(super) fn success(
     answer(metadata, [Some(message), None], to)
 }
 
-/// Like `success`, but does not copy the `message`, which other callers get too.
+/// Returns a successful response like `success`, but does not copy `message`, which other callers
+/// get too.
 pub(super) fn shared(
     message: Bytes,
     metadata: Option<&ReplyMetadata>,
@@ -64,8 +66,10 @@ pub(super) fn shared(
     )
 }
 
-/// The answer for an entry that got no message. A shed caller is told to come again after a random
-/// time, so that callers do not all come at once.
+/// Returns the response to a call that failed with `error`. `of_reply` is the metadata of the
+/// batch's reply, which is used for an error of one entry.
+///
+/// A shed call's pushback is randomized, so that the callers do not all retry at once.
 pub(super) fn failure(
     error: BatchError<Status>,
     rules @ (shed, shed_message): &(ShedAnswer, Option<Arc<str>>),
@@ -103,7 +107,8 @@ pub(super) fn failure(
         }
         Some(Cause::Entry(code)) => {
             let mut metadata = of_reply.cloned().unwrap_or_default();
-            // A server sends no headers before an error unless it has metadata for them.
+            // A server sends headers before an error only if it has metadata for them. So use
+            // Trailers-Only unless the batch's headers include such metadata.
             let is_own = |headers: &HeaderMap| !headers.keys().all(is_automatic);
             metadata.headers = metadata.headers.filter(is_own);
             write_status(&mut metadata.trailers, *code, &status);
@@ -114,7 +119,8 @@ pub(super) fn failure(
     answer(metadata, [None, None], to)
 }
 
-/// Gives a refusal for memory the policy's status for shed calls. Any other `status` stays.
+/// Converts a refusal for lack of memory into the policy's status for shed calls. Returns any other
+/// `status` unchanged.
 pub(super) fn as_shed(status: Status, (shed, message): &(ShedAnswer, Option<Arc<str>>)) -> Status {
     if !memory::is_refusal(&status) {
         return status;
@@ -123,7 +129,8 @@ pub(super) fn as_shed(status: Status, (shed, message): &(ShedAnswer, Option<Arc<
     status::of_shed(message.into(), *shed, memory::HOLD, fastrand::f64())
 }
 
-/// Whether servers and proxies add this header to every answer.
+/// Returns whether servers or proxies add this header on their own, so that it is not the
+/// application's metadata.
 fn is_automatic(name: &HeaderName) -> bool {
     let name = name.as_str();
     matches!(name, "date" | "server") || name.starts_with("grpc-") || name.starts_with("x-envoy-")
