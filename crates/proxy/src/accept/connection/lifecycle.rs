@@ -44,8 +44,8 @@ pub(super) enum Closed<T> {
     /// The connection was asked to leave, but its client neither closed it nor read from it in
     /// time.
     Unresponsive,
-    /// The connection was asked to leave `frame_timeout` ago or earlier, and still keeps more than
-    /// its share of the unused stream slots. See `clients/stream_table.rs`.
+    /// The connection still keeps more than its share of the unused stream slots, although it was
+    /// asked to leave at least `frame_timeout` ago. See `clients/stream_table.rs`.
     TooMuchRoom,
 }
 

@@ -7,10 +7,10 @@
 //! much as any other call. A header block that never ends blocks its whole connection. The detector
 //! reads only the nine-byte header of each frame from the client, and leaves the payload to h2.
 //!
-//! A *control frame* here is any frame that carries no part of a call. Such frames spend tokens
-//! from one [`TokenBucket`], and rapid resets from another. Time refills the buckets, and so does
-//! useful traffic in either direction. A client may therefore send a PING for every reply, to
-//! measure its round trips.
+//! A *control frame* here is any frame other than HEADERS, or DATA that carries a message or ends a
+//! stream. Control frames spend tokens from one [`TokenBucket`], and rapid resets from another.
+//! Time refills the buckets, and so does useful traffic in either direction. A client may therefore
+//! send a PING for every reply, to measure its round trips.
 //!
 //! A bucket holds ten seconds' worth of tokens. A client that spends more than a tenth of them at
 //! once is *throttled*: it is read so slowly that emptying the bucket takes a second, which leaves
@@ -380,7 +380,8 @@ impl AbuseDetector {
     /// too: a call that was answered was genuine, however soon its stream is reset afterwards.
     ///
     /// Calls `on_fault` with a description for each RST_STREAM in `bytes` that the client has
-    /// provoked. Except for REFUSED_STREAM, these are charged like rapid resets.
+    /// provoked, unless `explain` has covered it. Except for REFUSED_STREAM, these resets are
+    /// charged like rapid resets.
     ///
     /// # Errors
     /// If the connection must be closed.
