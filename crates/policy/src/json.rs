@@ -1,4 +1,5 @@
-//! Protobuf's JSON form, for messages that the descriptors cover only in part.
+//! Converts protobuf messages to JSON without losing the fields that the descriptors lack. Used to
+//! compare replies, and to write the samples of `ferry verify`.
 
 use prost::Message as _;
 use prost_reflect::{
@@ -6,11 +7,13 @@ use prost_reflect::{
 };
 use serde_json::{Map, Value, json};
 
-/// The key for the encoded fields of a message that JSON cannot express.
+/// The JSON key for the encoded bytes of a message that JSON cannot express, such as unknown
+/// fields.
 pub const UNKNOWN_FIELDS: &str = "(unknown fields)";
 
-/// `message` in JSON, with nothing left out. `raw` writes its unknown fields, and the whole of a well-known type
-/// that has no JSON form, such as an `Any` of an unknown type.
+/// Converts `message` to JSON, leaving nothing out. `raw` formats the bytes under
+/// [`UNKNOWN_FIELDS`]: a message's unknown fields, or the whole of a well-known type that has no
+/// JSON form, such as an `Any` of an unknown type.
 pub fn whole(
     mut message: DynamicMessage,
     options: &SerializeOptions,
@@ -54,7 +57,7 @@ pub fn whole(
     json
 }
 
-/// The type of the values of `field`, also if it is a map.
+/// Returns the type of `field`, or the type of its values if it is a map.
 pub fn value_kind(field: &prost_reflect::FieldDescriptor) -> prost_reflect::Kind {
     match field.kind().as_message() {
         Some(entry) if field.is_map() => entry.map_entry_value_field().kind(),

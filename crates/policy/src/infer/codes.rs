@@ -1,4 +1,5 @@
-//! Finds a status that is spread over two fields of a part: a code, and a text beside it.
+//! Finds a status that a part reports in two fields, a code and a text, and drafts the
+//! `reply.status_field` and `reply.status` settings for it. Used by `replies.rs` and `legacy.rs`.
 
 use prost_reflect::{FieldDescriptor, Kind};
 
@@ -8,14 +9,15 @@ use super::{
 };
 use crate::vocabulary::loader;
 
-/// The fields by which a part reports a failure.
+/// The two fields in which a part reports a failure.
 pub(super) struct CodeAndText {
     code: FieldDescriptor,
     text: FieldDescriptor,
 }
 
 impl CodeAndText {
-    /// The only code among `fields`, and the text that goes with it.
+    /// Finds the code and its text among `fields`, preferring a text that is named like an error.
+    /// Returns `None` unless there is exactly one code and at least one text.
     pub(super) fn among(fields: &[FieldDescriptor]) -> Option<Self> {
         let mut codes = fields.iter().filter(|field| is_code(field));
         let (Some(code), None) = (codes.next(), codes.next()) else {
@@ -29,7 +31,8 @@ impl CodeAndText {
         })
     }
 
-    /// The code and text that a `part` has beside the record that its caller gets in `reply`.
+    /// Finds the code and the text in a `part`, ignoring fields that the caller receives in its own
+    /// `reply`.
     pub(super) fn beside_record(part: &Kind, reply: &Kind) -> Option<Self> {
         let own = singles(reply);
         let is_given = |kind: &Kind| kind == reply || own.iter().any(|field| field.kind() == *kind);
@@ -37,20 +40,23 @@ impl CodeAndText {
             return None;
         }
         let mut fields = singles(part);
-        // A record that is the whole reply may have a `status` of its own.
+        // If the part holds the whole reply in one field, a name that both have, such as `status`,
+        // belongs to two different fields. The part's field then remains a candidate.
         let holds_reply = fields.iter().any(|field| field.kind() == *reply);
         let has_record = fields
             .iter()
             .any(|field| field.kind().as_message().is_some() && is_given(&field.kind()));
         fields.retain(|field| holds_reply || own.iter().all(|given| given.name() != field.name()));
         let found = Self::among(&fields)?;
-        // A server may leave the code unset. Without a record that is then absent, only the text shows the failure.
+        // A server may set the error text and leave the code unset. If the part has no record whose
+        // absence would also show that failure, rely on the text alone.
         (has_record || !name(&found.text).is_failure()).then_some(found)
     }
 
+    /// Adds the settings by which ferry reads this status to `draft`.
     pub(super) fn add_to(&self, mut draft: Draft) -> Draft {
         let (code, text) = (self.code.name(), self.text.name());
-        // A server may set only its error text, so that must be read too.
+        // A server may set only the error text, so such a text becomes the status field.
         let (field, other) = if name(&self.text).is_failure() {
             (text, format!("code: [{code}]"))
         } else {
@@ -71,13 +77,15 @@ impl CodeAndText {
     }
 }
 
+/// Returns whether `field` looks like a status code, by its name and its type.
 fn is_code(field: &FieldDescriptor) -> bool {
     let words = name(field);
     let can_succeed = match field.kind() {
         Kind::Int32 | Kind::Int64 | Kind::Uint32 | Kind::Uint64 | Kind::Sint32 | Kind::Sint64 => {
             true
         }
-        // Any other enum may list the states of a record.
+        // An enum must be named as a code or have a value for success. Any other enum may list the
+        // states of a record.
         Kind::Enum(codes) => {
             let mut values = codes.values();
             loader::mentions_code(field.name())

@@ -1,4 +1,5 @@
-//! Finds rows that lie in a map of columns, and are answered by columns.
+//! Drafts the rule for a columnar method, such as Feast's `GetOnlineFeatures`. Its request holds
+//! the rows in a map of columns, and its reply consists of columns too.
 
 use prost_reflect::{FieldDescriptor, MethodDescriptor};
 
@@ -8,7 +9,8 @@ use super::{
 };
 use crate::vocabulary::Name;
 
-/// The items of `values` for a list or a map of messages that have nothing but lists.
+/// Returns the items of the `columns.values` setting for `field`, which is a list or a map. Returns
+/// `None` unless its values are messages whose fields are all lists.
 fn values(field: &FieldDescriptor) -> Option<String> {
     let (mut column, mut path) = (field.kind().as_message()?.clone(), field.name().to_owned());
     if field.is_map() {
@@ -27,7 +29,7 @@ fn values(field: &FieldDescriptor) -> Option<String> {
         .map(|all| all.join(", "))
 }
 
-/// The draft for `method`, if it has that shape.
+/// Returns the draft for `method`, or `None` if its request and reply do not both hold columns.
 pub(super) fn draft(method: &MethodDescriptor) -> Option<Draft> {
     let (request, reply) = (method.input(), method.output());
     let maps = request

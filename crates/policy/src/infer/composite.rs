@@ -1,4 +1,5 @@
-//! Finds a key by its structure: the fields that an entry and its part share, such as a topic and a partition.
+//! Finds a key for `reply.match` by structure instead of by name: the key consists of the fields
+//! that an entry and its part both have, such as a topic and a partition. Used by `replies.rs`.
 
 use std::convert::identity;
 
@@ -12,14 +13,15 @@ use super::{
 };
 use crate::vocabulary::{Name, find_row_key};
 
-/// A key that no name suggests.
+/// A key that was found by structure.
 pub(super) struct Composite {
     pub(super) matched: Match,
-    /// Whether it is tried before named keys and positions.
+    /// Whether to try this key before named keys and matching by position, rather than after them.
     pub(super) is_preferred: bool,
 }
 
-/// The key that parts of this `kind` share with their entries. `named` is the best key by its name.
+/// Returns the key that parts of this `kind` share with their entries, if there is a plausible one.
+/// `named` is the best match that `keys.rs` found by name.
 pub(super) fn find(pairing: &Pairing<'_>, kind: &Kind, named: Option<&Match>) -> Option<Composite> {
     let Pairing {
         single, entries, ..
@@ -29,15 +31,18 @@ pub(super) fn find(pairing: &Pairing<'_>, kind: &Kind, named: Option<&Match>) ->
     fields.retain(|(_, field)| !is_call_id(field));
     let of_part = keys::always_present(&singles(kind)).concat();
     let shared = shared_key(single, &fields, &of_part)?;
-    // What no caller gets can only be there to name the entry.
+    // If the single method's reply lacks a field of the part, the field's only purpose can be to
+    // identify the entry.
     let given = two_levels(&Kind::Message(single.output()));
     let only_names =
         |field: &str| pairing.is_twin() && given.iter().all(|given| given.name() != field);
-    // Any other field of a write's part may hold its result.
+    // A field in a write's part may hold the write's result. Assume that it echoes the key only if
+    // the service reads records by it, or if the single reply lacks all shared fields.
     let is_echo = *kind != entries.kind
         && (read_key(single, shared.first()?.0).is_some()
             || shared.iter().all(|(field, _)| only_names(field)));
-    // Events repeat their destination, and a computed answer may change any field.
+    // The shared fields do not identify an event, since many events have the same destination. Nor
+    // do they identify a computed answer, in which any field may differ from the entry's.
     let is_event = own.only_adds() || entries.names.iter().any(Name::is_occurrence);
     let addresses_record = match Effect::of(single) {
         Effect::Read => own.only_gets(),
@@ -63,7 +68,8 @@ pub(super) fn find(pairing: &Pairing<'_>, kind: &Kind, named: Option<&Match>) ->
     })
 }
 
-/// The `fields` of an entry that seem to be its key, each with its path in the part.
+/// Returns the `fields` of an entry that seem to form its key, as pairs of the path in the entry
+/// and the path in the part.
 fn shared_key<'a>(
     method: &MethodDescriptor,
     fields: &'a [Located],
@@ -77,13 +83,14 @@ fn shared_key<'a>(
         })?;
         Some((&**path, &**other))
     };
-    // A key leads its entry, apart from a scope that parts leave out.
+    // The key is the first run of fields that the part repeats. Fields in front of that run may be
+    // a scope that parts leave out.
     let candidates = fields
         .iter()
         .map(|field| may_identify(&field.1, &own).then(|| echoed(field))?);
     let mut leading = Vec::from_iter(candidates.skip_while(Option::is_none).map_while(identity));
     let Some(key) = read_key(method, leading.first()?.0) else {
-        // A write's values follow the record's own id.
+        // In a write, the fields after the record's own id are values, so the key ends there.
         let own_id = find_row_key(|key| leading.iter().position(|(field, _)| *field == key));
         if let (Some(last), false) = (own_id, own.only_gets()) {
             leading.truncate(last + 1);
@@ -94,7 +101,8 @@ fn shared_key<'a>(
     Some(read_by.filter_map(echoed).collect())
 }
 
-/// Whether `field` may be part of a key. A part may have the new amount or version of its record.
+/// Returns whether `field` may be part of a key. Unless `method` is a plain read, an amount, a
+/// version or a status may not, since the part may hold its new value.
 fn may_identify(field: &FieldDescriptor, method: &Name) -> bool {
     let words = name(field);
     let is_value = words.is_amount() || words.is_control() || words.is_status();
@@ -102,7 +110,8 @@ fn may_identify(field: &FieldDescriptor, method: &Name) -> bool {
         && (method.only_gets() || words.names_one() || !is_value)
 }
 
-/// The fields by which the service reads one of the records that `write` changes, if `first` is among them.
+/// Returns the request fields of the method that reads one record of the kind that `write` changes.
+/// Returns `None` if `write` is a read, or if no such method takes the field `first`.
 pub(super) fn read_key(write: &MethodDescriptor, first: &str) -> Option<Vec<String>> {
     if Effect::of(write) == Effect::Read {
         return None;

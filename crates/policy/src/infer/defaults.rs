@@ -1,11 +1,13 @@
-//! Finds the options of a single request that mean something else in a batch if a caller leaves them out.
+//! Finds the fields of a single request that have a different default in the batch request. A call
+//! that leaves such a field unset may get another answer in a batch, so `entries.rs` adds a doubt.
 
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 
 use super::fields::{is_single, two_levels};
 use crate::{method::own_default, vocabulary::Name};
 
-/// The fields of `request` whose counterparts have other defaults, in the `batch` request or in its `element`.
+/// Returns the fields of `request` whose counterpart has a different default. The counterpart may
+/// be in the `batch` request or in the `element` of its list.
 pub(super) fn differing(
     request: &MessageDescriptor,
     batch: &MessageDescriptor,
@@ -24,7 +26,7 @@ pub(super) fn differing(
     };
     let differs = |field: &&FieldDescriptor| {
         others.iter().any(|other| {
-            // `with_body` may have become `with_bodies`.
+            // The counterpart may have another name, such as `with_bodies` for `with_body`.
             let may_be_renamed = field.kind() == other.kind()
                 && !has_namesake(field, &others)
                 && !has_namesake(other, &own);
@@ -43,7 +45,7 @@ fn has_other_default(one: &FieldDescriptor, other: &FieldDescriptor) -> bool {
         Some(Name::of(value.name()))
     };
     match (default_name(one), default_name(other)) {
-        // Each form may have an enum of its own.
+        // If the two fields have different enum types, compare the names of their defaults.
         (Some(own), Some(other_name)) if one.kind() != other.kind() => !own.has_end_of(&other_name),
         _ => {
             (own_default(one).is_some() || own_default(other).is_some())

@@ -1,19 +1,21 @@
-//! One item of `methods` while it is being written.
+//! A builder for the settings of one rule. The modules of `infer` add settings, comments and doubts
+//! to a draft, and `print.rs` prints it.
 
 use std::{fmt, mem};
 
-/// The keys of a method, with comments.
+/// The settings of a rule in the order they were added, with their comments and the rule's doubts.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Draft {
     pub(super) keys: Vec<Key>,
-    /// The comments on the next key.
+    /// The comments to attach to the next setting that is added.
     pending: Vec<Comment>,
     pub(super) doubts: Vec<Doubt>,
 }
 
+/// One setting of a rule.
 #[derive(Clone, Debug)]
 pub(super) struct Key {
-    /// It begins with `reply.` if it belongs there.
+    /// The setting's name, with the prefix `reply.` if it belongs in the `reply` section.
     pub(super) path: &'static str,
     pub(super) value: String,
     pub(super) comments: Vec<Comment>,
@@ -25,30 +27,30 @@ pub(super) struct Comment {
     pub(super) in_short: InShort,
 }
 
-/// What becomes of a comment in a short policy.
+/// How a comment is printed under `Style::Short`.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum InShort {
     Dropped,
     Kept,
-    /// This text follows the value instead.
+    /// The comment is replaced by this text, on the same line as the value.
     Beside(&'static str),
 }
 
-/// Why a draft needs a look before it is enforced.
+/// A reason to review a draft before it is enforced.
 #[derive(Clone, Debug)]
 pub(super) enum Doubt {
-    /// A guess that samples can test.
+    /// A guess that `ferry verify` can test with samples.
     Testable(String),
-    /// A question that `ferry verify` puts to the owner.
+    /// A question that `ferry verify` asks the service's owner.
     ForVerify(String),
-    /// A question that only a person can answer.
+    /// A question that the service's owner must settle without `ferry verify`.
     ForOwner(String),
 }
 
 impl Doubt {
-    /// How the text of [`Self::Testable`] ends.
+    /// The suffix of a printed [`Self::Testable`].
     pub(super) const TESTED_BY_VERIFY: &str = "(`ferry verify` compares both forms)";
-    /// How the text of [`Self::ForVerify`] ends.
+    /// The suffix of a printed [`Self::ForVerify`].
     pub(super) const ASKED_BY_VERIFY: &str = "(`ferry verify` asks about that)";
 }
 
@@ -63,6 +65,7 @@ impl fmt::Display for Doubt {
 }
 
 impl Draft {
+    /// Appends a setting, and attaches the pending comments to it.
     pub(super) fn key(mut self, path: &'static str, value: impl Into<String>) -> Self {
         self.keys.push(Key {
             path,
@@ -77,7 +80,7 @@ impl Draft {
         Some(&key.value)
     }
 
-    /// Adds a comment on the next key. A short policy drops it.
+    /// Adds a comment on the next setting. `Style::Short` omits it.
     pub(super) fn comment(self, text: impl Into<String>) -> Self {
         self.comment_with(text, InShort::Dropped)
     }
@@ -88,12 +91,14 @@ impl Draft {
         self
     }
 
+    /// Adds a [`Doubt::ForOwner`].
     pub(super) fn doubt(mut self, text: impl Into<String>) -> Self {
         self.doubts.push(Doubt::ForOwner(text.into()));
         self
     }
 
-    /// How many of its doubts speak for another draft.
+    /// Returns the number of doubts that count against this draft when drafts are compared, which
+    /// is all but [`Doubt::ForVerify`]. Lower is better.
     pub(super) fn weakness(&self) -> usize {
         let doubts = self.doubts.iter();
         doubts
@@ -101,7 +106,8 @@ impl Draft {
             .count()
     }
 
-    /// Marks a read, which the descriptors declare or only its name suggests.
+    /// Marks the method as a read. `is_declared` is true if the descriptors declare that, and false
+    /// if it is a guess from the method's name.
     pub(super) fn read(self, is_declared: bool) -> Self {
         if is_declared {
             let why = "The descriptors declare that it changes nothing.";
@@ -117,7 +123,8 @@ impl Draft {
             .key("deduplicate", "false")
     }
 
-    /// Adds `unbatchable_if` for these fields and their states, unless there are none.
+    /// Adds `unbatchable_if`, unless `conditions` is empty. Each condition is a field's path and a
+    /// state, such as `present`.
     pub(super) fn unbatchable_if(self, conditions: &[(String, &str)]) -> Self {
         let conditions = conditions.iter();
         let all = conditions.map(|(field, is)| format!("{{field: {field}, is: {is}}}"));

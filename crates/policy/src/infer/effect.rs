@@ -1,29 +1,32 @@
-//! What a method does to stored records, and to which kind of record, as its name suggests.
+//! Guesses from a method's name what it does to stored records, and to which kind of record. Used
+//! to draft rules and samples, and by `ferry verify` and `ferry record`.
 
 use prost_reflect::MethodDescriptor;
 
 use super::fields::has_no_side_effects;
 use crate::vocabulary::{Name, Verb};
 
-/// What a method does. Only `Read` may be declared; the others are guesses.
+/// The effect of a method on stored records. Descriptors can declare only `Read`; everything else
+/// is guessed from the method's name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// It changes nothing.
+    /// The method changes nothing.
     Read,
-    /// It adds a record.
+    /// The method adds a record.
     Create,
-    /// It adds or replaces a record.
+    /// The method adds or replaces a record.
     Store,
-    /// It changes a record that exists.
+    /// The method changes an existing record.
     Update,
-    /// It removes records.
+    /// The method removes records.
     Delete,
-    /// Its name does not say.
+    /// The method's name suggests no effect in particular.
     Unknown,
 }
 
 impl Effect {
-    /// The effect of `method`. A name that suggests several gets the most harmful.
+    /// Returns the effect of `method`. If its name suggests several, the order of precedence is
+    /// `Delete`, `Update`, `Read`, `Create`, `Store`.
     pub fn of(method: &MethodDescriptor) -> Self {
         let name = Name::of(method.name());
         if has_no_side_effects(method) {
@@ -48,7 +51,8 @@ impl Effect {
     }
 }
 
-/// The kind of record that `method` is about: `Task` for `BatchGetTasksById`. It may have no words.
+/// Returns the kind of record that `method` acts on, such as `Tasks` for `BatchGetTasksById`. The
+/// result is empty for a name such as `Put`.
 pub(super) fn noun(method: &MethodDescriptor) -> Name {
     Name::of(method.name()).object()
 }

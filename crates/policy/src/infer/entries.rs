@@ -1,4 +1,5 @@
-//! Finds the list that takes a method's calls, and how a call becomes its entries.
+//! Drafts the request side of a rule: which list holds the batch's entries, and how a call becomes
+//! entries of that list. `replies.rs` then adds the reply side.
 
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 
@@ -15,28 +16,30 @@ use crate::vocabulary::{Likeness, Name, loader::is_key_name};
 
 const NUMBERS: &str = "its list holds numbers that are no keys";
 
-/// The request side of a batch.
+/// The request side of a rule.
 #[derive(Clone, Debug)]
 pub(super) struct Entries {
     pub(super) draft: Draft,
     pub(super) list: FieldDescriptor,
-    /// The type of what a policy calls the entry.
+    /// The type of an entry. Under `wrap`, that is the wrapped request and not the list's element.
     pub(super) kind: Kind,
-    /// What callers and the batch call an entry.
+    /// The names of the fields that hold an entry: the list, and any field that is lifted whole.
     pub(super) names: Vec<Name>,
-    /// The entry's fields that callers fill.
+    /// The entry's singular fields that callers fill.
     pub(super) fields: Vec<FieldDescriptor>,
-    /// The path from a call's request to them, with a dot at its end unless it is empty.
+    /// The path from a call's request to `fields`. It is empty, or ends in a dot.
     pub(super) path: String,
-    /// A field of the list's element that no caller fills, and that can take an id.
+    /// An id field of the list's element that no caller fills, so that ferry can generate its
+    /// value.
     pub(super) free_id: Option<FieldDescriptor>,
-    /// The items of `unbatchable_if`.
+    /// The conditions for `unbatchable_if`, each a field's path and a state.
     pub(super) conditions: Vec<(String, &'static str)>,
-    /// Whether it is evident that the list's items are independent.
+    /// Whether the names, or a legacy form, show that the list's items are independent calls.
     pub(super) is_evident: bool,
     /// The reply's field in which callers of a legacy form expect their part.
     pub(super) old_result: Option<FieldDescriptor>,
-    /// The request's field that becomes an entry, if the list's name says that it holds something else.
+    /// The request's field that becomes an entry, if the list's name does not fit that field. The
+    /// list may then be a filter.
     pub(super) unrelated: Option<FieldDescriptor>,
 }
 
@@ -57,7 +60,8 @@ impl Entries {
         }
     }
 
-    /// How calls of `single` become entries of `batch`; `Ok(None)` if the two are unrelated.
+    /// Works out how calls of `single` become entries of `batch`. Returns `Ok(None)` if the methods
+    /// seem unrelated, and an error if their names are alike but their requests cannot be mapped.
     pub(super) fn for_twin(
         single: &MethodDescriptor,
         batch: &MethodDescriptor,
@@ -119,7 +123,8 @@ impl Entries {
         Ok(Some(entries.without_orders(single)))
     }
 
-    /// Keeps those calls of `method` unbatched whose entries have an etag or an ordering key.
+    /// Adds conditions that keep a call unbatched if an entry has an etag or an ordering key, with
+    /// which it could fail or reorder the other entries. Does nothing if `method` is a read.
     fn without_orders(mut self, method: &MethodDescriptor) -> Self {
         if Name::of(method.name()).only_gets() || has_no_side_effects(method) {
             return self;
@@ -137,7 +142,8 @@ impl Entries {
         self
     }
 
-    /// For an element that is the `request`, or has it as a field.
+    /// Handles a list whose element is the `request`, or holds it in exactly one field. Otherwise
+    /// returns `self` unchanged as the error.
     fn with_request(mut self, request: &MessageDescriptor) -> Result<Self, Box<Self>> {
         let request = Kind::Message(request.clone());
         if self.kind == request {
@@ -153,7 +159,8 @@ impl Entries {
         Ok(self)
     }
 
-    /// For an element that is made of fields of the request of `single`, or is one of them.
+    /// Drafts a `lift` for a list whose element is one field of the request of `single`, or
+    /// consists of several of its fields.
     fn lifted(
         mut self,
         single: &MethodDescriptor,
@@ -206,8 +213,10 @@ impl Entries {
         Ok(self)
     }
 
-    /// The list that callers of `method` send themselves; `Ok(None)` if there is none.
-    /// A `legacy` form suggests that each of its items was once a call.
+    /// Finds the list of entries in the request of a list method. Returns `Ok(None)` if there is
+    /// none, and an error with the reason if a list cannot be batched.
+    ///
+    /// A `legacy` form is evidence that the items are independent, since each was once a call.
     pub(super) fn for_list(
         method: &MethodDescriptor,
         legacy: Option<&Legacy>,
@@ -261,7 +270,8 @@ impl Entries {
         if legacy.is_some_and(|legacy| legacy.list != *list) {
             return Ok(None);
         }
-        // Calls that leave an optional one out can still merge.
+        // A field such as `limit` or `etag` applies to the whole request. If it has presence, calls
+        // that leave it unset can still merge. Otherwise the method is not batched.
         let others = request
             .fields()
             .filter(|field| field != list && stays(field));
@@ -293,7 +303,9 @@ impl Entries {
             || legacy.is_some()
             || is_named(list)
             || own.is_one_word() && own.is_itemwise() && is_record;
-        // Numbers may run parallel to the entries, and a call must not merge with its own retry.
+        // Keep a call unbatched if it sets a list of numbers, which may run parallel to the
+        // entries, or an option of the whole request, or a call id, since a call must not merge
+        // with its retry.
         let unshared = numbers
             .into_iter()
             .chain(options)
@@ -307,7 +319,8 @@ impl Entries {
     }
 }
 
-/// The one of an element's `fields` that is an id and is not `filled`, if there is just one.
+/// Returns the id field among an element's `fields` that is not in `filled`, if there is exactly
+/// one.
 fn free_id(fields: &[FieldDescriptor], filled: &[FieldDescriptor]) -> Option<FieldDescriptor> {
     let mut free = fields.iter().filter(|field| {
         filled.iter().all(|it| it.name() != field.name())

@@ -1,4 +1,5 @@
-//! A method whose request and reply are one envelope, with the records somewhere inside, as Jina's.
+//! Drafts the rule for a method whose request and reply are the same *envelope* message, with the
+//! list of records nested inside it, as in Jina.
 
 use ferry_layers::wire::rules::Rules;
 use prost_reflect::{FieldDescriptor, Kind, MethodDescriptor};
@@ -8,10 +9,11 @@ use super::{
     fields::{inner_fields, is_call_id, singles, suggest_call_id},
 };
 
-/// The most messages between the envelope and its list.
+/// The maximum number of nested messages between the envelope and its list.
 const MAX_DEPTH: usize = 2;
 
-/// The drafts for `method`, the better first; none unless it has one inner list of records with ids.
+/// Returns the drafts for `method`, the preferred one first. Returns none unless its envelope has
+/// exactly one list of records with an `id`, and that list is nested.
 pub(super) fn drafts(method: &MethodDescriptor) -> Vec<Draft> {
     let has_ids = |list: &FieldDescriptor| {
         list.is_list() && singles(&list.kind()).iter().any(|it| it.name() == "id")
@@ -42,7 +44,8 @@ pub(super) fn drafts(method: &MethodDescriptor) -> Vec<Draft> {
     ]
 }
 
-/// `draft` with the errors that the loader has guessed for it in `rules`; `None` if there are none.
+/// Returns `draft` with a `reply.errors` setting for the error fields that the loader guessed in
+/// `rules` and passes on to callers. Returns `None` if there are no such fields.
 pub(super) fn with_errors(draft: &Draft, rules: &Rules) -> Option<Draft> {
     let copied = rules.errors.iter().filter(|error| error.is_copied);
     let names: Vec<_> = copied.map(|error| error.name.as_str()).collect();

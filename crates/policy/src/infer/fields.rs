@@ -1,10 +1,10 @@
-//! Small questions about descriptors.
+//! Helpers that query the descriptors of fields and methods, for the other modules of `infer`.
 
 use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 
 use crate::vocabulary::Name;
 
-/// Values of `MethodOptions.idempotency_level`.
+/// A value of `MethodOptions.idempotency_level`.
 const NO_SIDE_EFFECTS: i32 = 1;
 /// Values of `google.api.field_behavior`.
 const OPTIONAL: i32 = 1;
@@ -25,27 +25,28 @@ pub(super) fn is_single(field: &FieldDescriptor) -> bool {
     !field.is_list() && !field.is_map()
 }
 
-/// Whether `field` is one of several alternatives of a oneof.
+/// Returns whether `field` belongs to a oneof with several members.
 pub(super) fn is_alternative(field: &FieldDescriptor) -> bool {
     field
         .containing_oneof()
         .is_some_and(|oneof| oneof.fields().len() > 1)
 }
 
-/// The fields of a value of this `kind` that hold one value.
+/// Returns the singular fields of `kind`, which are neither lists nor maps. A scalar has none.
 pub(super) fn singles(kind: &Kind) -> Vec<FieldDescriptor> {
     let fields = kind.as_message().into_iter().flat_map(|it| it.fields());
     fields.filter(is_single).collect()
 }
 
-/// The fields of a value of this `kind`, and those of its single messages.
+/// Returns all fields of `kind`, followed by the singular fields of its singular message fields.
 pub(super) fn two_levels(kind: &Kind) -> Vec<FieldDescriptor> {
     let own = kind.as_message().into_iter().flat_map(|it| it.fields());
     own.chain(singles(kind).iter().flat_map(|it| singles(&it.kind())))
         .collect()
 }
 
-/// The fields of the messages within a value of this `kind`, by their dotted paths.
+/// Returns the fields of the singular messages nested in `kind`, up to `depth` messages deep, with
+/// their dotted paths. The fields of `kind` itself are not included.
 pub(super) fn inner_fields(kind: &Kind, depth: usize) -> Vec<(String, FieldDescriptor)> {
     let mut found = Vec::new();
     for outer in singles(kind).into_iter().filter(|_| depth > 0) {
@@ -58,7 +59,8 @@ pub(super) fn inner_fields(kind: &Kind, depth: usize) -> Vec<(String, FieldDescr
     found
 }
 
-/// The list within `message` that is the only field of its own message, if there is just one.
+/// Returns the list that is the only field of a wrapper message nested in `message`, with its path.
+/// Returns `None` unless there is exactly one such list.
 pub(super) fn wrapped_list(message: MessageDescriptor) -> Option<(String, FieldDescriptor)> {
     let mut lists = inner_fields(&Kind::Message(message), 2)
         .into_iter()
@@ -72,22 +74,23 @@ pub(super) fn wrapped_list(message: MessageDescriptor) -> Option<(String, FieldD
     lists.next().filter(|_| lists.next().is_none())
 }
 
-/// Whether it is a list of numbers that may be keys. Floats and flags are values of one whole.
+/// Returns whether the type of `field` could be that of a key. Floats and bools cannot: a list of
+/// them is one value, such as a vector.
 pub(super) fn holds_keys(field: &FieldDescriptor) -> bool {
     !matches!(field.kind(), Kind::Float | Kind::Double | Kind::Bool)
 }
 
-/// Whether it is a list of messages, strings or bytes.
+/// Returns whether `field` is a list of messages, strings or bytes.
 pub(super) fn can_hold_entries(field: &FieldDescriptor) -> bool {
     field.is_list() && matches!(field.kind(), Kind::Message(_) | Kind::String | Kind::Bytes)
 }
 
-/// Whether its values are `google.rpc.Status`, or a copy of that type.
+/// Returns whether the type of `field` is `google.rpc.Status`, or a copy of that type.
 pub(super) fn holds_rpc_status(field: &FieldDescriptor) -> bool {
     crate::method::is_rpc_status_type(field.kind())
 }
 
-/// Whether a value of `one` can be copied to `other`.
+/// Returns whether a value of `one` can be copied to `other`.
 pub(super) fn fits(one: &FieldDescriptor, other: &FieldDescriptor) -> bool {
     crate::method::unlike(one, other).is_none()
 }
@@ -97,18 +100,20 @@ pub(super) fn names<'a>(fields: impl IntoIterator<Item = &'a FieldDescriptor>) -
     names.join(", ")
 }
 
-/// `{a: a, b: b}` for the `fields` a and b.
+/// Returns the YAML that maps each field to its own name: `{a: a, b: b}` for the fields a and b.
 pub(super) fn by_name(fields: &[FieldDescriptor]) -> String {
     let pairs = fields.iter().map(|it| format!("{0}: {0}", it.name()));
     format!("{{{}}}", pairs.collect::<Vec<_>>().join(", "))
 }
 
-/// Whether it identifies one call, so that its retry has the same value.
+/// Returns whether `field` is named like a request id or an idempotency key, which identifies one
+/// call and its retries.
 pub(super) fn is_call_id(field: &FieldDescriptor) -> bool {
     name(field).is_call_id()
 }
 
-/// Advice on the field at `path`. Only its name says that it is a call id, so it is not written as one.
+/// Returns a comment that suggests `call_id` for the field at `path`. The setting is not drafted,
+/// because the field's name is the only evidence.
 pub(super) fn suggest_call_id(path: &str) -> String {
     format!(
         "Calls that set {path} do not merge. If it only names a call, and is neither a key nor an \
@@ -127,20 +132,21 @@ fn idempotency_level(method: &MethodDescriptor) -> Option<i32> {
     options?.idempotency_level
 }
 
-/// Whether the descriptors declare that `method` changes nothing: by its `idempotency_level`, or by
-/// mapping it to HTTP's GET.
+/// Returns whether the descriptors declare that `method` changes nothing, by its
+/// `idempotency_level` or by mapping it to HTTP GET.
 pub fn has_no_side_effects(method: &MethodDescriptor) -> bool {
     idempotency_level(method) == Some(NO_SIDE_EFFECTS) || maps_to(method, "get")
 }
 
-/// Whether `method` is mapped to this `verb` of HTTP.
+/// Returns whether `google.api.http` maps `method` to this HTTP `verb`, given in lower case.
 pub(super) fn maps_to(method: &MethodDescriptor, verb: &str) -> bool {
     let http = extension(&method.options(), "google.api.http");
     let http = http.as_ref().and_then(|rule| rule.as_message());
     http.is_some_and(|rule| rule.has_field_by_name(verb))
 }
 
-/// The pattern that the HTTP path of `method` has for this field: `shelves/*` in `/v1/{parent=shelves/*}`.
+/// Returns the pattern for `field` in the HTTP path of `method`, such as `shelves/*` in
+/// `/v1/{parent=shelves/*}`.
 pub(super) fn path_pattern(method: &MethodDescriptor, field: &str) -> Option<String> {
     let http = extension(&method.options(), "google.api.http")?;
     let mut values = http.as_message()?.fields();
@@ -150,20 +156,20 @@ pub(super) fn path_pattern(method: &MethodDescriptor, field: &str) -> Option<Str
     })
 }
 
-/// Whether the field `name` of `message` is declared as required.
+/// Returns whether `google.api.field_behavior` marks the field `name` of `message` as required.
 pub(super) fn is_required(message: &MessageDescriptor, name: &str) -> bool {
     let field = message.get_field_by_name(name);
     field.is_some_and(|field| has_behavior(&field, REQUIRED))
 }
 
-/// Whether `field` is declared as optional, or as one that only the server sets.
+/// Returns whether `field` is declared as optional or as output only.
 pub(super) fn is_optional(field: &FieldDescriptor) -> bool {
     field.field_descriptor_proto().proto3_optional()
         || has_behavior(field, OPTIONAL)
         || is_output_only(field)
 }
 
-/// Whether `field` is declared as one that servers ignore in a request.
+/// Returns whether `field` is declared as output only, so that servers ignore it in a request.
 pub fn is_output_only(field: &FieldDescriptor) -> bool {
     has_behavior(field, OUTPUT_ONLY)
 }
@@ -179,10 +185,11 @@ fn has_behavior(field: &FieldDescriptor, wanted: i32) -> bool {
     behaviors.any(|behavior| behavior.as_enum_number() == Some(wanted))
 }
 
-/// Whether `field` is a string that holds a UUID: by its name, by `google.api.field_info`, or by a validation rule.
+/// Returns whether `field` is a string that holds a UUID, according to its name, to
+/// `google.api.field_info` or to a validation rule.
 pub(super) fn holds_uuid(field: &FieldDescriptor) -> bool {
     let file = field.parent_file();
-    // The options of an absent import have become comments.
+    // Options whose import was missing have been turned into comments, so search those too.
     let locations = file
         .file_descriptor_proto()
         .source_code_info

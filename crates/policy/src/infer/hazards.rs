@@ -1,5 +1,6 @@
-//! Names and shapes which suggest that the items of a list are not independent calls. No field shows these,
-//! so `roles.rs` cannot find them.
+//! Finds names and message shapes which suggest that the items of a list are not independent calls.
+//! Such a hazard adds a doubt to a draft, or withholds the rule. `roles.rs` cannot find hazards,
+//! since it only looks for fields that have no role.
 
 use prost_reflect::{FieldDescriptor, Kind, MethodDescriptor};
 
@@ -10,7 +11,8 @@ use super::{
 };
 use crate::vocabulary::Name;
 
-/// Whether an `option` that is not set may stop a batch at its first bad entry. An enum's unspecified value may mean any of its others.
+/// Returns whether leaving `option` unset may make a batch stop at its first bad entry, as with
+/// `continue_on_error`. An enum's unspecified value may stand for any of its other values.
 fn relates_by_default(option: &FieldDescriptor) -> bool {
     let Kind::Enum(choices) = option.kind() else {
         return option.kind() == Kind::Bool && name(option).separates_entries();
@@ -23,7 +25,8 @@ fn relates_by_default(option: &FieldDescriptor) -> bool {
                 .any(|choice| Name::of(choice.name()).relates_entries())
 }
 
-/// Why `batch` may replace a whole list. Even a trial of such a method can remove records.
+/// Returns the reason to suspect that `batch` replaces a whole stored list, if there is one. Even a
+/// trial of such a method can remove records.
 pub(super) fn replaces_list(batch: &MethodDescriptor) -> Option<String> {
     let own = Name::of(batch.name());
     if Effect::of(batch) == Effect::Read {
@@ -42,7 +45,8 @@ pub(super) fn replaces_list(batch: &MethodDescriptor) -> Option<String> {
     ))
 }
 
-/// Why a person should look before calls of `single` are joined in these `entries` of `batch`.
+/// Returns the reasons for a person to review the rule that merges calls of `single` into these
+/// `entries` of `batch`.
 pub(super) fn hazards(
     single: &MethodDescriptor,
     batch: &MethodDescriptor,
@@ -63,7 +67,7 @@ pub(super) fn hazards(
             "{items} lists alternatives, and may be one compound request"
         ));
     }
-    // The subject of CreateTransactions is no clue.
+    // In `CreateTransactions`, "transaction" names the records and says nothing about atomicity.
     if own.is_transaction() && !is_record {
         found.push(format!(
             "by its name, {} may be a transaction",

@@ -1,7 +1,8 @@
-//! Finds the lists inside an entry for whose elements a reply may have its parts.
+//! Finds lists inside an entry for which the reply may have one part per element, instead of one
+//! part per entry. `roles.rs` reports them to `ferry init` and `ferry verify`.
 //!
-//! An entry then has any number of parts. If one has none and its neighbour two, the batch's count is
-//! right, and matching by position gives a caller another's part.
+//! Matching by position is then unsafe. If one entry has no part and the next has two, the batch
+//! still has two parts for two entries, and the first caller gets a part of the second.
 
 use ferry_layers::wire::{Plan, rules::Matching};
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
@@ -12,7 +13,7 @@ use super::{
 };
 use crate::vocabulary::{Name, Verb, loader::is_key_name};
 
-/// How many messages deep an entry is searched for lists.
+/// The maximum number of nested messages to search for lists within an entry.
 const MAX_DEPTH: usize = 2;
 
 /// The entries and the parts of one batch method.
@@ -24,8 +25,11 @@ struct Sides<'a> {
     part: Kind,
 }
 
-/// The paths within an entry of those lists, if `plan` matches the parts of `batch` by position.
-/// If `needs_sign`, only those to which a part refers, or of which it may be a yes or no.
+/// Returns the paths, within an entry, of the lists whose elements may each have a part. Returns
+/// none unless `plan` matches the parts of `batch` by position.
+///
+/// With `needs_sign`, a list is returned only on positive evidence: a part refers to one of its
+/// elements, or is a yes-or-no answer that could be about one.
 pub(super) fn followed(
     single: &MethodDescriptor,
     batch: &MethodDescriptor,
@@ -54,6 +58,7 @@ pub(super) fn followed(
 }
 
 impl<'a> Sides<'a> {
+    /// Returns the entries and parts of `batch`, or `None` unless `plan` matches by position.
     fn by_position(batch: &'a MethodDescriptor, plan: &Plan) -> Option<Self> {
         let Matching::Position(_) = plan.rules().matching else {
             return None;
@@ -71,7 +76,8 @@ impl<'a> Sides<'a> {
         })
     }
 
-    /// Whether the types show that a part stands for all of an entry: it is that entry, or the reply to a call.
+    /// Returns whether the types show that a part answers a whole entry: the part is or holds the
+    /// entry, or the reply of a method that takes one entry.
     fn has_part_for_whole_entry(&self, single: &MethodDescriptor) -> bool {
         let entry = self.entries.kind();
         let is_reply = |method: &MethodDescriptor| {
@@ -90,7 +96,8 @@ impl<'a> Sides<'a> {
         holds(&self.part, &entry) || methods.any(|method| takes_entry(&method) && is_reply(&method))
     }
 
-    /// Whether the entry is stored as one record, or its part has that record's id or room for many answers.
+    /// Returns whether an entry probably has one part: the method creates or updates the entry as
+    /// one record, or the part has the entry's id or its own list of answers.
     fn suggests_one_part(&self) -> bool {
         let verb = Name::of(self.batch.name()).verb();
         let is_own_id = |field: &FieldDescriptor| {
@@ -104,7 +111,8 @@ impl<'a> Sides<'a> {
             })
     }
 
-    /// Whether a part says yes or no. A list beside that explains one answer.
+    /// Returns whether a part has a bool, and so may be a yes-or-no answer. Any list in such a
+    /// part, except one of bools, is taken to explain that one answer.
     fn is_decision(&self) -> bool {
         singles(&self.part)
             .iter()
@@ -116,7 +124,8 @@ impl<'a> Sides<'a> {
         own.any(|field| !is_single(&field) && field.name() == list.name())
     }
 
-    /// Whether a part seems to be about one element of `list`, as one with a `door_id` is for `doors`.
+    /// Returns whether a part seems to be about one element of `list`, as a part with a `door_id`
+    /// is for the list `doors`.
     fn names_element_of(&self, list: &FieldDescriptor) -> bool {
         let (element, entry) = (list.kind(), self.entries.kind());
         let mut subjects = vec![name(list).keyed_record()];
@@ -141,7 +150,8 @@ impl<'a> Sides<'a> {
     }
 }
 
-/// Whether each element of the `list` at `path` may be something to answer, unlike a tag or a vector's value.
+/// Returns whether each element of the `list` at `path` could need an answer of its own. Tags and
+/// the values of a vector do not.
 fn holds_subjects(path: &str, list: &FieldDescriptor) -> bool {
     let is_key = holds_keys(list) && name(list).lists_numeric_keys();
     list.is_list()
@@ -150,7 +160,8 @@ fn holds_subjects(path: &str, list: &FieldDescriptor) -> bool {
         && (can_hold_entries(list) || is_key || list.kind().as_enum().is_some())
 }
 
-/// Whether `outer` is the message or enum `inner`, or has one as a field.
+/// Returns whether `inner` is a message or an enum, and `outer` is that type or has a singular
+/// field of it.
 fn holds(outer: &Kind, inner: &Kind) -> bool {
     matches!(inner, Kind::Message(_) | Kind::Enum(_))
         && (outer == inner || singles(outer).iter().any(|field| field.kind() == *inner))

@@ -1,4 +1,5 @@
-//! Finds what a part of a reply repeats of its entry: a key, an index or an id.
+//! Finds, by name, the field in which a part identifies its entry: a key, an index or a generated
+//! id. `replies.rs` tries each candidate as `reply.match`.
 
 use prost_reflect::{FieldDescriptor, Kind};
 
@@ -11,20 +12,22 @@ use crate::vocabulary::{
     loader::{is_index, is_key_name},
 };
 
-/// A value for `reply.match`.
+/// A candidate for `reply.match`.
 #[derive(Clone, Debug)]
 pub(super) struct Match {
     pub(super) yaml: String,
-    /// The entry's fields that form the key.
+    /// The paths of the entry's fields that form the key. Empty for an index, a generated id, or a
+    /// key that is the whole entry.
     pub(super) fields: Vec<String>,
-    /// The part's field, if it holds the id of another kind of record, which many parts may share.
+    /// The path of the part's key, if that is the id of another kind of record. Several parts may
+    /// then have the same key.
     pub(super) foreign_key: Option<String>,
 }
 
-/// A field, by its path from an entry or a part.
+/// A field and its dotted path from an entry or a part.
 pub(super) type Located = (String, FieldDescriptor);
 
-/// The single fields among `fields`, and then theirs.
+/// Returns two levels of fields with their paths: `fields`, and the singular fields inside them.
 fn located(fields: &[FieldDescriptor]) -> [Vec<Located>; 2] {
     let own = fields.iter().map(|it| (it.name().to_owned(), it.clone()));
     let inner = fields.iter().flat_map(|outer| {
@@ -34,8 +37,8 @@ fn located(fields: &[FieldDescriptor]) -> [Vec<Located>; 2] {
     [own.collect(), inner.collect()]
 }
 
-/// The single fields among `fields`, and then theirs, except members of a oneof. A message that sets another
-/// member would lack such a key.
+/// Returns the two levels of [`located`] without the members of oneofs. Such a member cannot be a
+/// key, since a message that sets another member lacks it.
 pub(super) fn always_present(fields: &[FieldDescriptor]) -> [Vec<Located>; 2] {
     let outer = Vec::from_iter(fields.iter().filter(|it| !is_alternative(it)).cloned());
     located(&outer).map(|mut level| {
@@ -44,6 +47,8 @@ pub(super) fn always_present(fields: &[FieldDescriptor]) -> [Vec<Located>; 2] {
     })
 }
 
+/// Builds a match of the type `how`, which is `key` or `id`. Each of the `pairs` has a path in the
+/// entry and a path in the part.
 pub(super) fn by(how: &str, pairs: &[(&str, &str)]) -> Match {
     let all: Vec<_> = pairs.iter().map(|(a, b)| format!("{a}: {b}")).collect();
     let inferred = if how == "key" { ", inferred: true" } else { "" };
@@ -66,7 +71,8 @@ fn by_index(field: &str) -> Match {
     }
 }
 
-/// Whether the two are the same key: a `user_id` is also the `id` of a `User`.
+/// Returns whether an entry's field named `own` and the field `part` are the same key. For example,
+/// `user_id` matches the `id` of a `User`.
 fn is_same_key(own: &Name, part: &FieldDescriptor) -> bool {
     let (other, owner) = (name(part), Name::of(part.parent_message().name()));
     own.is_like(&other)
@@ -74,8 +80,9 @@ fn is_same_key(own: &Name, part: &FieldDescriptor) -> bool {
         || own.of_owner(&owner).is_like(&other)
 }
 
-/// Whether `one` is the key of another record that lies within the message with the `own` fields:
-/// that message has such a key itself, or the `other` key's message holds the same kind of record.
+/// Returns whether `one` is the key of a nested record, and so does not correspond to the key
+/// `other`. That holds if a top-level field in `own` has the same name, or if the message of
+/// `other` also has a nested record of that type.
 fn is_foreign((path, one): &Located, own: &[FieldDescriptor], other: &FieldDescriptor) -> bool {
     let record = Kind::Message(one.parent_message().clone());
     let is_apart = one.parent_message() != other.parent_message()
@@ -86,8 +93,8 @@ fn is_foreign((path, one): &Located, own: &[FieldDescriptor], other: &FieldDescr
     path.contains('.') && (is_apart || own.iter().any(|it| it.name() == one.name()))
 }
 
-/// Whether the field of this `part` names only its kind, as an event's name does. Many entries then have
-/// the same value, and the service gives each an id of its own.
+/// Returns whether the field `part` names only a kind of record, as an event's name does. Many
+/// entries then have the same value, and the service assigns each its own id.
 fn names_kind(part: &FieldDescriptor, entries: &Entries) -> bool {
     let record = part.parent_message();
     let owner = Name::of(record.name());
@@ -109,7 +116,7 @@ fn names_kind(part: &FieldDescriptor, entries: &Entries) -> bool {
             .any(is_new_id)
 }
 
-/// Whether `field` holds the id of the record's owner, as the `run_id` of an event does.
+/// Returns whether `field` holds the id of the record's owner, as the `run_id` of an event does.
 fn is_owners_id(field: &FieldDescriptor) -> bool {
     let record = field.parent_message();
     let kind = Name::of(record.name());
@@ -119,7 +126,7 @@ fn is_owners_id(field: &FieldDescriptor) -> bool {
     name(field).ends_in_one_of(&["id"]) && !is_own(field) && !is_alias && is_one_of_many
 }
 
-/// How a map with keys of this `kind` is matched with `entries`.
+/// Returns how to match `entries` with a map of parts whose keys are of this `kind`.
 pub(super) fn of_map(entries: &Entries, kind: &Kind) -> Option<Match> {
     if entries.kind == *kind {
         return Some(by("key", &[(".", "key")]));
@@ -137,8 +144,9 @@ pub(super) fn of_map(entries: &Entries, kind: &Kind) -> Option<Match> {
     }
 }
 
-/// The ways to match the parts of the list `list`, which are of this `kind`, with `entries`. The
-/// most reliable comes first. If the method `creates`, the service may choose its records' keys.
+/// Returns the ways to match `entries` with the parts in `list`, which are of this `kind`. The most
+/// reliable comes first. `creates` says that the method may create records, whose keys the service
+/// may choose.
 pub(super) fn of_list(
     entries: &Entries,
     (list, kind): (&Name, &Kind),
@@ -165,12 +173,13 @@ pub(super) fn of_list(
             .any(|it| it.name() == id.name() && it.name() != "id");
         found.extend(is_repeated.then(|| by("id", &[(id.name(), id.name())])));
     }
-    // A text comes back translated or transformed.
+    // A text is no key, since the service may return it translated or transformed.
     if entries.kind == Kind::String && name(&entries.list).has(&["text"]) {
         return found;
     }
     let is_message = entries.kind.as_message().is_some();
-    // The part is the entry, or holds it. Records that have a key of their own come back changed.
+    // Try the whole entry as the key. A message qualifies only if it is a key or an echoed request,
+    // since the service may return a record changed.
     let is_whole_key =
         entries.fields.is_empty() || entries.names.iter().any(Name::lists_whole_keys);
     let is_entry = |(_, part): &&Located| {
@@ -190,7 +199,8 @@ pub(super) fn of_list(
         found.push(by("key", &[(".", ".")]));
     }
     for own in always_present(&entries.fields) {
-        // Most callers leave a call id out, and calls with equal keys share no batch.
+        // A call id beside other fields is a poor key. Most callers leave it empty, and calls with
+        // equal keys cannot share a batch.
         let is_optional_id = |field: &FieldDescriptor| {
             is_call_id(field) && singles(&Kind::Message(field.parent_message().clone())).len() > 1
         };
@@ -225,7 +235,8 @@ pub(super) fn of_list(
     found
 }
 
-/// A call id that `entries` share with parts of this `kind`, if they have no other field that looks like a key.
+/// Returns the path of the entries' call id, if parts of this `kind` have one too and no other
+/// field of the entries looks like a key.
 pub(super) fn lone_call_id(entries: &Entries, kind: &Kind) -> Option<String> {
     let own = located(&entries.fields).concat();
     let (ids, others): (Vec<_>, Vec<_>) = own.into_iter().partition(|(_, field)| is_call_id(field));

@@ -1,4 +1,6 @@
-//! Finds the legacy form of a request: the fields of one entry, beside the list that has replaced them.
+//! Finds the *legacy form* of a list method's request: top-level fields that hold one entry, beside
+//! the list that replaced them. Drafts the `lift` and `reply.legacy` settings for the clients that
+//! still send that form.
 
 use ferry_layers::wire::Plan;
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
@@ -16,18 +18,19 @@ use crate::vocabulary::{Likeness, Name};
 
 const GUESSED_LIFT: &str = "A guess. Enforce it only after `ferry verify` has compared both forms.";
 
-/// The fields of a request that seem to make one entry of its list.
+/// The top-level fields of a request that seem to form one entry of its list.
 pub(super) struct Legacy {
     pub(super) list: FieldDescriptor,
     pub(super) fields: Vec<FieldDescriptor>,
-    /// Whether its one field is the whole entry.
+    /// Whether `fields` is one field that holds the whole entry.
     is_whole: bool,
-    /// Other fields that an entry has too. They apply to the whole list.
+    /// Other top-level fields that an entry also has. They apply to the whole list, and are not
+    /// lifted.
     scopes: Vec<FieldDescriptor>,
 }
 
 impl Legacy {
-    /// The legacy form of `method`, if it has exactly one.
+    /// Returns the legacy form of `method`, if it has exactly one.
     pub(super) fn of(method: &MethodDescriptor) -> Option<Self> {
         let request = method.input();
         let lists = request.fields().filter(FieldDescriptor::is_list);
@@ -36,7 +39,8 @@ impl Legacy {
         forms.next().is_none().then_some(form)
     }
 
-    /// `client_id` beside `client_ids`, or `session` beside a list of `Session`.
+    /// Finds a form in which one field holds the whole entry, such as `client_id` beside
+    /// `client_ids`, or `session` beside a list of `Session`.
     fn whole(list: &FieldDescriptor) -> Option<Self> {
         let request = list.parent_message();
         let field = request
@@ -51,7 +55,8 @@ impl Legacy {
         })
     }
 
-    /// The fields of an element of `list`, at the top level of the request.
+    /// Finds a form in which the request repeats the fields of an element of `list` at its top
+    /// level.
     fn spread(list: &FieldDescriptor) -> Option<Self> {
         let element = list.kind().as_message()?.clone();
         let mut namesakes = Vec::new();
@@ -63,7 +68,8 @@ impl Legacy {
                 namesakes.push(field);
             }
         }
-        // A deprecated default has moved into the entries too, but it does not lead them.
+        // A deprecated field may be just a default that has moved into the entries. So deprecation
+        // is evidence only for the element's first field, not counting scopes and call ids.
         let first = element
             .fields()
             .find(|field| !name(field).is_scope_of_key() && !is_call_id(field))?;
@@ -85,7 +91,7 @@ impl Legacy {
         })
     }
 
-    /// The value of `lift`.
+    /// Returns the value of the `lift` setting.
     fn lift(&self) -> String {
         if self.is_whole {
             format!(
@@ -98,7 +104,7 @@ impl Legacy {
         }
     }
 
-    /// What is guessed.
+    /// Describes the guessed form, for a comment or a doubt.
     pub(super) fn guess(&self) -> String {
         format!(
             "old clients may send one entry of {} as {}",
@@ -107,7 +113,8 @@ impl Legacy {
         )
     }
 
-    /// Adds the `lift` to `entries`, and keeps those calls unbatched whose meaning it could change.
+    /// Adds the `lift` to `entries`, with conditions that keep a call unbatched if lifting could
+    /// change its meaning.
     pub(super) fn add_to(&self, mut entries: Entries) -> Entries {
         entries.draft = entries.draft.comment(GUESSED_LIFT).key("lift", self.lift());
         if !self.scopes.is_empty() {
@@ -120,11 +127,12 @@ impl Legacy {
                 .as_message()
                 .and_then(|element| element.get_field_by_name(field.name()));
             let condition = if !self.fields.contains(&field) {
-                // The server may ignore it beside a list.
+                // The server may ignore a deprecated field when the request has a list.
                 let is_left_over = field != self.list && is_deprecated(&field);
                 is_left_over.then(|| (field.name().to_owned(), "present"))
             } else {
-                // Only one of the two forms can tell zero from absent.
+                // If the field has presence in only one form, the other form cannot distinguish
+                // zero from absent.
                 let differs =
                     own.is_some_and(|own| own.supports_presence() != field.supports_presence());
                 (differs && !self.is_whole)
@@ -140,7 +148,8 @@ impl Legacy {
     }
 }
 
-/// The fields of `reply` that seem to answer only the legacy form. A batch would leave them empty.
+/// Returns the fields of `reply` that seem to answer only the legacy form. A batch would leave them
+/// empty.
 pub(super) fn old_answers(reply: &MessageDescriptor) -> Vec<FieldDescriptor> {
     let lists = Vec::from_iter(reply.fields().filter(|field| !is_single(field)));
     let repeats = |field: &FieldDescriptor, list: &FieldDescriptor| {
@@ -156,7 +165,8 @@ pub(super) fn old_answers(reply: &MessageDescriptor) -> Vec<FieldDescriptor> {
         .collect()
 }
 
-/// The only one of the old `answers`, if it may hold a caller's part. The loader checks its type.
+/// Returns the field in which a legacy caller expects its part. `answers` must have exactly one
+/// field, which reports neither a failure nor the batch's status. The loader checks its type.
 pub(super) fn old_result(answers: &[FieldDescriptor]) -> Option<&FieldDescriptor> {
     let [field] = answers else { return None };
     // A status beside a list of statuses may be that of the whole batch.
@@ -169,12 +179,13 @@ pub(super) fn old_result(answers: &[FieldDescriptor]) -> Option<&FieldDescriptor
     (!words.is_failure() && (is_replaced || !words.mentions_status())).then_some(field)
 }
 
-/// Gives legacy callers their parts in `field`.
+/// Adds `reply.legacy` to `draft`, so that legacy callers get their parts in `field`.
 pub(super) fn with_old_result(mut draft: Draft, field: &FieldDescriptor) -> Draft {
     draft = draft
         .comment(GUESSED_LIFT)
         .key("reply.legacy", field.name());
-    // Old clients read a status that is their whole answer.
+    // If the field is itself a status, legacy clients read it, so ferry must not turn it into an
+    // error.
     if draft.value_of("reply.status_field").is_none()
         && !name(field).is_status()
         && let Some(status) = CodeAndText::among(&singles(&field.kind()))
@@ -184,8 +195,8 @@ pub(super) fn with_old_result(mut draft: Draft, field: &FieldDescriptor) -> Draf
     draft
 }
 
-/// A field of `reply` by which a batch may report a failed entry, and from which this `plan` makes no
-/// error for an old client.
+/// Returns a field of `reply` in which a batch may report a failed entry, and which `plan` does not
+/// turn into an error for a legacy client.
 pub(super) fn unseen_failure(reply: &MessageDescriptor, plan: &Plan) -> Option<String> {
     let rules = plan.rules();
     let is_unseen = |copied: &&String| {
@@ -199,7 +210,7 @@ pub(super) fn unseen_failure(reply: &MessageDescriptor, plan: &Plan) -> Option<S
     rules.unread_errors.first().or(copied).cloned()
 }
 
-/// The type of the elements of a `list`, or of the values of a map.
+/// Returns the type of the elements of `list`, or of its values if it is a map.
 fn element_of(list: &FieldDescriptor) -> Kind {
     match list.kind() {
         Kind::Message(pair) if list.is_map() => pair.map_entry_value_field().kind(),
@@ -207,6 +218,7 @@ fn element_of(list: &FieldDescriptor) -> Kind {
     }
 }
 
+/// Returns whether `field` seems to hold one element of `list`, by its type and its name.
 fn is_singular_of(field: &FieldDescriptor, list: &FieldDescriptor) -> bool {
     let is_record = field.kind().as_message().is_some_and(|record| {
         is_deprecated(field) || Name::of(record.name()).ends_in(&name(field))
@@ -216,8 +228,9 @@ fn is_singular_of(field: &FieldDescriptor, list: &FieldDescriptor) -> bool {
         && (is_record || name(field).likeness(&name(list)) == Likeness::Same)
 }
 
-/// Whether `fields` are all that an `element` has, or had before it grew. Scopes and defaults leave out
-/// its key or its payload.
+/// Returns whether `fields` make up a whole `element`, or did before it gained fields. In the
+/// second case they must be its leading fields, and more than half of them. They must not be only
+/// scopes or lack the payload, since they would then be defaults for the list.
 fn make_entry(fields: &[FieldDescriptor], element: &MessageDescriptor) -> bool {
     let all = Vec::from_iter(element.fields());
     let (old, new) = all.split_at(fields.len());

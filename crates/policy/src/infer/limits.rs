@@ -1,4 +1,5 @@
-//! Finds the most entries that a list may have, in its validation rule or its comment.
+//! Drafts `window.max_entries` from the maximum length that a list's validation rule or comment
+//! states.
 
 use std::sync::LazyLock;
 
@@ -11,7 +12,7 @@ use super::{
 };
 use crate::vocabulary::{Name, ends_counted_phrase};
 
-/// What protovalidate, protoc-gen-validate and OpenAPI call the limit.
+/// The name of the limit in protovalidate, protoc-gen-validate and OpenAPI.
 const RULE: &str = "max_items";
 
 fn pattern(text: &str) -> Regex {
@@ -22,7 +23,7 @@ static SENTENCE_END: LazyLock<Regex> = LazyLock::new(|| pattern(r"[.;]( |$)"));
 static WRITTEN_RULE: LazyLock<Regex> =
     LazyLock::new(|| pattern(&format!(r"\b(?:{RULE} ?: ?|size: (?:[01]-|<=))([0-9]+)")));
 static NUMBER: LazyLock<Regex> = LazyLock::new(|| pattern(r"\b[0-9]+([,.][0-9]+| [0-9]{3})*\b"));
-/// What stands before an upper bound, or after it.
+/// Matches the words that introduce an upper bound, such as "at most".
 static BEFORE: LazyLock<Regex> = LazyLock::new(|| {
     pattern(concat!(
         r"\b(at most( \w+)?|up to|[01] ?(-|to)|(limited|restricted) to|capped at|between [01] and|(less|fewer) than( or equal to)?",
@@ -30,16 +31,20 @@ static BEFORE: LazyLock<Regex> = LazyLock::new(|| {
         r"|(max|maximum|limit)\b([^0-9]*(\bis|\bof|:|=))?) ?`?$"
     ))
 });
+/// Matches the words that follow an upper bound, such as "or fewer".
 static AFTER: LazyLock<Regex> =
     LazyLock::new(|| pattern(r"^( \w+){0,2} (or fewer|or less|at most|max|maximum)\b"));
-/// The wording of Google's AIP-231 to AIP-235. It counts resources, also where the list holds their names.
+/// Matches the wording of Google's AIP-231 to AIP-235. That wording counts resources even if the
+/// list holds only their names, so its noun need not match the list's name.
 static AIP: LazyLock<Regex> =
     LazyLock::new(|| pattern(r"\bmaximum of [0-9,]+( \w+){1,4} can be \w+ in a( single)? batch"));
+/// Captures the unit to which a bound applies, such as "request" in "per request".
 static OF_EACH: LazyLock<Regex> = LazyLock::new(|| {
     pattern(r"(?:\b(?:each|per|every)\b|^an?\b) ?(?:\S+ (request|call)\b|`?(\w*))")
 });
 
-/// `draft` with the limit that the descriptors state for `list`, if they state one.
+/// Returns `draft` with the lowest limit that the descriptors state for `list`, or `None` if they
+/// state none.
 pub(super) fn bounded(draft: &Draft, list: &FieldDescriptor) -> Option<Draft> {
     let file = list.parent_file();
     let locations = file
@@ -85,10 +90,12 @@ pub(super) fn bounded(draft: &Draft, list: &FieldDescriptor) -> Option<Draft> {
     Some(draft.key("window", format!("{{max_entries: {most}}}")))
 }
 
+/// Returns the limit of a validation rule that is written out in `text`, such as `max_items: 100`.
 fn written_rule(text: &str) -> Option<u64> {
     WRITTEN_RULE.captures(text)?[1].parse().ok()
 }
 
+/// Returns the limit of a validation rule in `options`, at any depth.
 fn in_options(options: &DynamicMessage) -> Option<u64> {
     let own = options
         .fields()
@@ -104,7 +111,7 @@ fn in_options(options: &DynamicMessage) -> Option<u64> {
         .fields()
         .map(|(_, value)| value)
         .chain(options.extensions().map(|(_, value)| value));
-    // Yandex's rule is a range in a string.
+    // Yandex's validation rule is a string with a range, such as `size: "1-100"`.
     let of_range = options.extensions().find_map(|(option, value)| {
         written_rule(&format!("{}: {}", option.name(), value.as_str()?))
     });
@@ -116,7 +123,8 @@ fn in_options(options: &DynamicMessage) -> Option<u64> {
     })
 }
 
-/// The most entries that a `sentence` allows a list whose entries have these `names`.
+/// Returns the maximum number of entries that `sentence` allows, if it states one. `names` are the
+/// names of the list and of its element type.
 fn in_sentence(sentence: &str, names: &[Name]) -> Option<u64> {
     let lower = sentence.trim().to_ascii_lowercase();
     let names_entries = |words: &Name| {
@@ -144,7 +152,7 @@ fn in_sentence(sentence: &str, names: &[Name]) -> Option<u64> {
                 scope.mentions_whole_list() || word.ends_with("request")
             });
         let counts_entries = if counted.contains(char::is_alphabetic) {
-            // The phrase ends with its first plural.
+            // The counted noun is the phrase's first plural, or else its last word.
             let mut words = counted.split(' ');
             let noun = words
                 .clone()
@@ -166,7 +174,8 @@ fn in_sentence(sentence: &str, names: &[Name]) -> Option<u64> {
         (is_bound && is_of_list && counts_entries && !is_lower && !is_about_reply)
             .then(|| most.saturating_sub(is_exclusive.into()))
     });
-    // A list of one would be no list, so such a number is about some of its entries.
+    // A list would not be limited to one entry, so a bound of 1 is about some subset of its
+    // entries.
     bounds.filter(|most| *most > 1).min()
 }
 

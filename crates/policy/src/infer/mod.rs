@@ -1,7 +1,18 @@
-//! Writes the `methods` of a policy from descriptors alone, for `ferry init`.
+//! Infers the `methods` of a policy from descriptors alone, for `ferry init`. `docs/dev/init.md`
+//! lists the heuristics.
 //!
-//! Names and types suggest drafts, and the loader checks each. So whatever is written loads, and
-//! what the loader refuses becomes the reason for leaving a method out.
+//! Names and types suggest candidate rules, and the policy loader checks each. Every rule that is
+//! written therefore loads. If no candidate loads, the loader's error becomes the reason for
+//! leaving the method out.
+//!
+//! The modules below this one use these terms:
+//!
+//! - A *draft* is a candidate rule.
+//! - A *doubt* is a reason to review a draft. It keeps the rule in observe mode.
+//! - A *twin* is the batch method of a single method, such as `BatchGetBooks` for `GetBook`.
+//! - A *list method* takes a list itself, so ferry merges calls by concatenating their lists. Where
+//!   a function takes both `single` and `batch`, they are equal for a list method.
+//! - A *scope* is a field that says where records are stored, such as `parent` or `tenant`.
 
 mod codes;
 mod columns;
@@ -60,29 +71,29 @@ use crate::{
     yaml::{Found, tree},
 };
 
-/// Why a method is left out if nothing suggests that it batches.
+/// The reason for leaving out a method that shows no sign of batching.
 const NO_BATCH_FORM: &str = "no list field and no batch method";
 const STREAM: &str = "streaming";
 const BY_POSITION: &str =
     "Parts go by position. Only `ferry verify` can confirm that the server keeps their order.";
 
-/// What the loader makes of a draft.
+/// The result of loading a draft.
 struct Loaded {
     plan: Arc<Plan>,
-    /// The fields of a write's reply that nobody would read.
+    /// The fields of a write's reply that neither ferry nor a caller would read.
     overlooked: Vec<String>,
 }
 
-/// A method that is left out.
+/// A method that is left out of the policy, with the reason.
 struct Skipped {
     why: String,
-    /// The rule that would pair it with a method that may replace a whole list.
+    /// A rule that loads, but is withheld because its batch method may replace a whole list.
     withheld: Option<Box<DraftedRule>>,
 }
 
 impl Drafts {
-    /// Finds the methods that can batch, in the services that are `wanted` by their full names. They are
-    /// observed, unless they are to be enforced and nothing is in doubt.
+    /// Drafts rules for the methods that can batch, in the services whose full names `wanted`
+    /// accepts. A rule is in observe mode, unless `enforce` is set and the rule has no doubts.
     pub fn of(descriptors: &Descriptors, enforce: bool, wanted: impl Fn(&str) -> bool) -> Self {
         let mut drafts = Self::default();
         let mut services = descriptors.own_services();
@@ -106,7 +117,8 @@ impl Drafts {
     }
 }
 
-/// The rule that merges equal calls of `method`, if it declares itself free of side effects.
+/// Returns a rule that merges equal calls of `method`, if the descriptors declare it free of side
+/// effects.
 fn equal_read(method: &MethodDescriptor, descriptors: &Descriptors) -> Option<DraftedRule> {
     has_no_side_effects(method).then_some(())?;
     let draft = Draft::default().key("read", "true");
@@ -119,7 +131,8 @@ fn equal_read(method: &MethodDescriptor, descriptors: &Descriptors) -> Option<Dr
     load(&rule, descriptors).is_ok().then_some(rule)
 }
 
-/// The best way to batch `method`: through a twin, or by joining its own lists.
+/// Returns the best rule for `method`. Tries a twin first, then columns, an envelope and the
+/// method's own list.
 fn best(
     method: &MethodDescriptor,
     descriptors: &Descriptors,
@@ -189,7 +202,9 @@ fn best(
     })
 }
 
-/// How the lists of `method` are joined; `Ok(None)` if it has none. A guessed `lift` is never enforced.
+/// Drafts the rule that concatenates the lists of `method`, with a `lift` if it has a legacy form.
+/// Returns `Ok(None)` if it has no list. A guessed `lift` is never enforced: the rule either stays
+/// in observe mode or omits the `lift`.
 fn own_list(
     method: &MethodDescriptor,
     descriptors: &Descriptors,
@@ -240,7 +255,8 @@ fn own_list(
     plain
 }
 
-/// Why old clients would not get their `answers` under the `lifted` rule.
+/// Returns why legacy clients would miss their `answers`, or a failure, under the `lifted` rule.
+/// Returns `None` if they would miss nothing.
 fn why_unmapped(
     method: &MethodDescriptor,
     answers: &[FieldDescriptor],
@@ -260,7 +276,8 @@ fn why_unmapped(
     ))
 }
 
-/// How `batch` takes the calls of `single`; `Ok(None)` if nothing suggests that it does.
+/// Drafts the rule that sends the calls of `single` to `batch`. Returns `Ok(None)` if nothing
+/// suggests that `batch` is its twin.
 fn twin(
     single: &MethodDescriptor,
     batch: &MethodDescriptor,
@@ -269,7 +286,8 @@ fn twin(
 ) -> Result<Option<DraftedRule>, String> {
     let (request, service) = (single.input(), single.parent_service());
     let has_own_request = service.methods().filter(|it| it.input() == request).count() == 1;
-    // By types alone, only a request that no other method takes says which method is meant.
+    // If the names are unrelated, only the request type can link the methods, so no other method
+    // may take that type.
     if likeness == Likeness::Opposed || likeness == Likeness::Unrelated && !has_own_request {
         return Ok(None);
     }
@@ -283,7 +301,8 @@ fn twin(
     first_accepted(single, batch, &entries, descriptors).map(Some)
 }
 
-/// The first draft that loads without a doubt of its own, or else the first that loads.
+/// Tries all drafts for these `entries`. Of those that load, returns the first with the lowest
+/// [`Draft::weakness`]. If none loads, returns the reason.
 fn first_accepted(
     single: &MethodDescriptor,
     batch: &MethodDescriptor,
@@ -326,7 +345,7 @@ fn first_accepted(
                     .filter(|bounded| checked(bounded).is_ok());
                 accepted.push(reviewed(bounded.unwrap_or(draft), &loaded, single, batch));
             }
-            // A key that does not fit is no reason yet: a later draft has none.
+            // Do not report a key that does not fit, since a later draft may need no key.
             Err(why) if why.starts_with("reply.match") => {}
             Err(why) => refusal = refusal.or(Some(why)),
         }
@@ -347,7 +366,7 @@ fn is_matched_by_key(rules: &Rules) -> bool {
     }
 }
 
-/// Checks that `draft` could be enforced for `method`.
+/// Loads `draft` as an enforced rule for `method`.
 fn load_enforced(
     method: &MethodDescriptor,
     draft: &Draft,
@@ -358,7 +377,8 @@ fn load_enforced(
     load(&rule, descriptors)
 }
 
-/// Checks a `rule` as it would be printed.
+/// Prints `rule` into a minimal policy, and loads that. Returns the loader's first error on
+/// failure.
 fn load(rule: &DraftedRule, descriptors: &Descriptors) -> Result<Loaded, String> {
     let item = rule.yaml(Style::Explained);
     let yaml = format!("version: 1\nupstream: {{embedded: {{}}}}\nmethods:\n{item}");
@@ -388,7 +408,8 @@ fn load(rule: &DraftedRule, descriptors: &Descriptors) -> Result<Loaded, String>
         })
 }
 
-/// Adds to a `draft` what the loader has found out about it.
+/// Turns `draft` into a rule in observe mode, adding the doubts, notes and `reply.lacks` that
+/// follow from its loaded plan.
 fn reviewed(
     mut draft: Draft,
     loaded: &Loaded,
@@ -436,7 +457,8 @@ fn reviewed(
         notes.push(BY_POSITION.into());
     }
     for warning in &plan.rules().warnings {
-        // The remedy stays a comment: it is a promise that only the service's owner can make.
+        // Quote the warning instead of applying its remedy, which is a promise that only the
+        // service's owner can make.
         notes.push(format!(
             "About the first draft (`ferry check` warns if it still holds): {warning}"
         ));

@@ -1,4 +1,4 @@
-//! Prints a drafted rule as YAML.
+//! Prints a drafted rule as YAML, both for `ferry init` to write and for the loader to check.
 
 use super::{
     draft::{InShort, Key},
@@ -8,17 +8,17 @@ use super::{
 /// The width at which comments wrap.
 const COLUMNS: usize = 100;
 
-/// How much a drafted policy explains.
+/// How many comments a drafted policy has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Style {
-    /// Each key has its reason.
+    /// Comments explain the settings.
     Explained,
-    /// Only what is worth committing.
+    /// The policy has only the comments that are worth keeping in version control.
     Short,
 }
 
 impl DraftedRule {
-    /// The item of `methods`, below its doubts and notes.
+    /// Returns the rule as an item of `methods`, with its doubts and notes as comments above it.
     pub fn yaml(&self, style: Style) -> String {
         let mut text = String::new();
         if let Some(doubts) = self.doubts() {
@@ -60,7 +60,7 @@ impl DraftedRule {
     }
 }
 
-/// The line of a `key` with this `name`, and its comments.
+/// Returns the line that sets `key` under this `name`, with its comments.
 fn commented(name: &str, key: &Key, indent: &str, style: Style) -> String {
     let mut above = String::new();
     let mut beside = String::new();
@@ -74,7 +74,7 @@ fn commented(name: &str, key: &Key, indent: &str, style: Style) -> String {
     format!("{above}{indent}{name}: {}{beside}\n", key.value)
 }
 
-/// `text` as comment lines.
+/// Wraps `text` into YAML comment lines.
 fn comment(text: &str, indent: &str) -> String {
     let mut lines = vec![format!("{indent}#")];
     for word in text.split_whitespace() {

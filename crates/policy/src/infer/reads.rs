@@ -1,4 +1,5 @@
-//! Whether a method that declares nothing is a read. ferry resends reads, so any sign of an effect says no.
+//! Guesses whether a method is a read when its descriptors do not say so. ferry may resend a read,
+//! so the guess is cautious: a sign of a side effect overrules the method's verb.
 
 use prost_reflect::{Kind, MethodDescriptor};
 
@@ -8,7 +9,8 @@ use super::{
 };
 use crate::vocabulary::Name;
 
-/// `is_keyed` says whether the results repeat their requests' keys.
+/// Returns whether the paired methods seem to be reads. `is_keyed` says whether the parts are
+/// matched with their entries by a field, and not by position.
 pub(super) fn is_read(pairing: &Pairing<'_>, is_keyed: bool) -> bool {
     let Pairing {
         single,
@@ -37,6 +39,8 @@ pub(super) fn is_read(pairing: &Pairing<'_>, is_keyed: bool) -> bool {
     only_answers(single) && only_answers(batch) && !may_count && !fields.iter().any(is_call_id)
 }
 
+/// Returns whether the name of `method` suggests a read, and its reply is neither empty nor a
+/// long-running operation.
 fn only_answers(method: &MethodDescriptor) -> bool {
     let reply = method.output();
     Name::of(method.name()).only_answers()

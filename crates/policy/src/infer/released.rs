@@ -1,25 +1,29 @@
-//! The released interface, which has rules and doubts as text. It wraps [`Drafts`], and `ferry init` does not use it.
+//! The released library interface to inference, which returns rules and doubts as text. It wraps
+//! [`Drafts`], which `ferry init` uses directly.
 
 use super::{DraftedRule, Drafts, Style, draft::Doubt, samples};
 use crate::{method::Descriptors, sections::Policy};
 
-/// What the descriptors suggest.
+/// The rules that were inferred from descriptors, as text.
 #[derive(Debug, Default)]
 pub struct Inferred {
     /// The items of `methods`, as commented YAML.
     pub methods: Vec<String>,
-    /// Further items, in observe mode, for the reads among the methods that cannot batch.
+    /// Further items, in observe mode, that merge equal calls of the reads that cannot batch.
     pub equal_reads: Vec<String>,
-    /// The methods that are left out, each with the reason.
+    /// The selectors of the methods that are left out, each with the reason.
     pub skipped: Vec<(String, String)>,
-    /// The methods that stay in observe mode until a person has looked, each with the reason.
+    /// The selectors of the methods that stay in observe mode until a person has reviewed them,
+    /// each with the reason.
     pub doubtful: Vec<(String, String)>,
-    /// The skipped methods whose batch form may replace a whole list, each with the item that would pair them.
+    /// The selectors of the skipped methods whose batch method may replace a whole list, each with
+    /// the item that would pair the two.
     pub unpaired: Vec<(String, String)>,
 }
 
 impl Inferred {
-    /// Keeps only the items that are `wanted`, and the doubts about those.
+    /// Keeps only the items of `methods` and `unpaired` whose YAML `wanted` accepts, and drops the
+    /// doubts about the removed items.
     pub fn retain(&mut self, wanted: impl Fn(&str) -> bool) {
         self.methods.retain(|item| wanted(item));
         self.unpaired.retain(|(_, item)| wanted(item));
@@ -29,13 +33,14 @@ impl Inferred {
     }
 }
 
-/// Finds the methods of `descriptors` that can batch. They are written in observe mode, unless they
-/// are to be enforced and nothing is in doubt.
+/// Finds the methods of `descriptors` that can batch. A rule is in observe mode, unless `enforce`
+/// is set and the rule has no doubts.
 pub fn infer(descriptors: &Descriptors, enforce: bool) -> Inferred {
     infer_some(descriptors, enforce, |_| true)
 }
 
-/// Finds the methods that can batch, as [`infer`] does, in the services whose full names are `wanted`.
+/// Finds the methods that can batch, as [`infer`] does, in the services whose full names `wanted`
+/// accepts.
 pub fn infer_some(
     descriptors: &Descriptors,
     enforce: bool,
@@ -53,13 +58,13 @@ pub fn infer_some(
     }
 }
 
-/// The samples for the methods of `policy`, one JSON object a line.
+/// Drafts samples for the methods of `policy`, one JSON object per line.
 pub fn draft_samples(policy: &Policy, descriptors: &Descriptors) -> String {
     draft_samples_with(policy, descriptors, &Inferred::default())
 }
 
-/// Drafts samples for the methods of `policy`, with a todo for those that `inferred` doubts or has not
-/// paired.
+/// Drafts samples for the methods of `policy`. A sample gets a `todo` note if `inferred` lists its
+/// method as unpaired, or as a write with a doubt that `ferry verify` cannot settle.
 pub fn draft_samples_with(
     policy: &Policy,
     descriptors: &Descriptors,

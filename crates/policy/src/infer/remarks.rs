@@ -1,7 +1,9 @@
-//! Removes from a user's file the comments of `ferry init` that no longer hold.
+//! Removes the comments of `ferry init` that no longer hold from a user's policy, for
+//! `ferry verify --write`.
 //!
-//! A comment counts as ferry's only in a wording that a release has written. Files keep those for good, so
-//! they are listed here apart from what `init` prints. Add a new wording, and change none.
+//! A comment is recognized as ferry's only by a wording that some release has written. Users' files
+//! keep old wordings indefinitely, so this list is separate from the strings that `init` prints.
+//! When such a string changes, add the new wording here and keep the old one.
 
 use std::sync::LazyLock;
 
@@ -12,10 +14,10 @@ use crate::{
     yaml::{Node, tree},
 };
 
-/// The most lines over which one comment is wrapped.
+/// The maximum number of lines of one wrapped comment.
 const MAX_LINES: usize = 12;
 
-/// What the head of a draft says.
+/// The comments at the top of a drafted policy. They are removed once any rule has passed `verify`.
 const HEAD: [&str; 5] = [
     "Written by `ferry init`, from names and types alone.",
     "In observe mode all calls are forwarded, and /plan forecasts the batches.",
@@ -23,7 +25,7 @@ const HEAD: [&str; 5] = [
     "`ferry verify --write` tests it at a staging server, and enforces what passes.",
     "Only you can say that a batch of writes is one transaction: `verify` asks, or takes --atomic METHOD.",
 ];
-/// What a rule says until it has passed `verify`.
+/// The comments on a rule that are removed once that rule has passed `verify`.
 const UNTIL_VERIFIED: [&str; 2] = [
     "Parts go by position. Only `ferry verify` can confirm that the server keeps their order.",
     "A guess. Enforce it only after `ferry verify` has compared both forms.",
@@ -47,7 +49,8 @@ fn pattern(text: &str) -> Regex {
     Regex::new(text).expect("the patterns of this file are valid")
 }
 
-/// The `text` of `policy` without its stale comments, after the methods with these selectors were `verified`.
+/// Returns `text`, the source of `policy`, without its stale comments. `verified` has the selectors
+/// of the methods that `ferry verify` has verified.
 pub fn without_stale_remarks(text: &str, policy: &Policy, verified: &[&str]) -> String {
     let lines = Vec::from_iter(text.split_inclusive('\n'));
     let has_passed =
@@ -62,7 +65,8 @@ pub fn without_stale_remarks(text: &str, policy: &Policy, verified: &[&str]) -> 
                 .map_while(|line| line.trim().strip_prefix('#'))
                 .map(str::trim),
         );
-        // Comments stand above their rule, or inside it.
+        // A comment belongs to the rule that starts right below it, or else to the rule that it is
+        // in.
         let next_line = (place + comments.len() + 1) as u64;
         let start = starts.iter().rfind(|(line, _)| *line <= next_line);
         let selector = start.map(|(_, selector)| &**selector);
@@ -87,7 +91,7 @@ pub fn without_stale_remarks(text: &str, policy: &Policy, verified: &[&str]) -> 
     kept
 }
 
-/// The first line of each rule in `text`, counted from 1, and its selector.
+/// Returns the first line number of each rule in `text`, counted from 1, with the rule's selector.
 fn rule_starts(text: &str) -> Option<Vec<(u64, String)>> {
     let root = tree::parse(text).ok()?;
     let start = |rule: &Node| Some((rule.at.line, rule.get("selector")?.as_text()?.to_owned()));

@@ -1,7 +1,10 @@
-//! Gives each field of a method's messages its role. A method is enforced only if all have one.
+//! Finds the fields of a method's messages that have no role in its rule. `ferry init` enforces a
+//! rule only if there are none, and `ferry verify` tests them or asks about them.
+//! `docs/dev/init.md` lists the roles.
 //!
-//! The loader accounts for a single request: each of its fields is in the entry, is shared, or keeps its
-//! call unbatched. It also leaves a batch request's options unset. The other messages are judged here.
+//! The loader already accounts for the single request: each of its fields is in the entry, is
+//! shared, or keeps the call unbatched. It also leaves a batch request's options unset. This module
+//! checks the other messages.
 
 use ferry_layers::wire::{FieldState, Made, Plan, SplitShape};
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
@@ -9,10 +12,11 @@ use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 use super::fields::{fits, is_call_id, is_deprecated, is_optional, is_required, is_single, name};
 use crate::vocabulary::Name;
 
-/// How deep a reply's header is followed.
+/// The maximum number of nested messages to search within a field of a reply, such as its header.
 const MAX_DEPTH: usize = 3;
 
-/// Why `single` is not to be enforced with this `plan`, whose entries lie at the path `list` of `batch`.
+/// Returns the reasons not to enforce `single` with this `plan`. `list` is the path of the entries
+/// in the request of `batch`.
 pub(super) fn doubts(
     single: &MethodDescriptor,
     batch: &MethodDescriptor,
@@ -108,8 +112,9 @@ pub(super) fn doubts(
     doubts
 }
 
-/// The values that the callers of a write without parts would share. They are all that a caller learns
-/// of its write, so a name such as `time` is too little to go by.
+/// Returns the fields, other than statuses, that all callers would share in the reply to a write
+/// without parts. They are the write's only result, so even a harmless name such as `time` does not
+/// excuse them.
 fn shared_result(plan: &Plan) -> Vec<String> {
     let (reply, rules) = (plan.reply(), plan.rules());
     if rules.read || reply.split.is_some() {
@@ -127,18 +132,20 @@ fn shared_result(plan: &Plan) -> Vec<String> {
         .collect()
 }
 
-/// Fields without a role. A test of a method says nothing of those that its samples leave at their defaults.
+/// The fields that have no role in a rule. A trial proves nothing about such a field if the samples
+/// leave it at its default.
 #[derive(Debug)]
 pub struct Unaccounted {
-    /// Values of a caller's reply that it would not get, or that would be the whole batch's.
+    /// The reply's fields that a caller would not get, or that would describe the whole batch.
     pub in_reply: Vec<String>,
-    /// Options of a list method that would relate the entries of different callers.
+    /// The flags in a list method's request that would make the entries of different callers depend
+    /// on each other.
     pub in_request: Vec<String>,
 }
 
 impl Unaccounted {
-    /// The fields of a single reply that no batch fills, and that only the owner may accept. That leaves
-    /// out those which by their names are empty whenever a call succeeds.
+    /// Returns the fields of the single reply that no batch fills, and whose loss only the owner
+    /// may accept. Omits fields whose names suggest that they are empty whenever a call succeeds.
     #[doc(hidden)]
     pub fn lost(plan: &Plan) -> Vec<String> {
         let mut fields = plan.reply().lacks.clone();
@@ -146,7 +153,8 @@ impl Unaccounted {
         fields
     }
 
-    /// Whether the reply of `method` is made from another message, and so could gain a field that no batch fills.
+    /// Returns whether the reply of `method` is built from another message type, and so could gain
+    /// a field that no batch fills.
     #[doc(hidden)]
     pub fn may_grow(method: &MethodDescriptor, plan: &Plan) -> bool {
         let reply = plan.reply();
@@ -157,8 +165,9 @@ impl Unaccounted {
         }
     }
 
-    /// The paths within an entry of the lists that the parts of `batch` seem to follow, although `plan` gives each
-    /// entry one part by its position. Only a call with several elements in such a list can show that.
+    /// Returns the paths, within an entry, of the lists for which `batch` seems to return one part
+    /// per element, although `plan` matches one part per entry by position. Only a call with
+    /// several elements in such a list can test that.
     #[doc(hidden)]
     pub fn inner_lists(
         single: &MethodDescriptor,
@@ -171,7 +180,8 @@ impl Unaccounted {
     /// Finds the fields of `method` to which `plan` gives no role.
     pub fn of(method: &MethodDescriptor, plan: &Plan) -> Self {
         let rules = plan.rules();
-        // Trials with invalid and absent entries test statuses, summaries and pages.
+        // Skip statuses, summaries and page tokens, which the trials with invalid and absent
+        // entries test. Skip lists too.
         let is_value = |path: &String| {
             let is_list = method
                 .output()
@@ -207,7 +217,7 @@ impl Unaccounted {
     }
 }
 
-/// The fields of `message` that do not lead to `path`, and those of the messages that do, by their paths.
+/// Returns the siblings of each step along `path` in `message`, with their dotted paths.
 fn beside(message: &MessageDescriptor, path: &str) -> Vec<(String, FieldDescriptor)> {
     let (step, rest) = path.split_once('.').unwrap_or((path, ""));
     let mut found = Vec::new();
@@ -222,13 +232,14 @@ fn beside(message: &MessageDescriptor, path: &str) -> Vec<(String, FieldDescript
     found
 }
 
-/// The fields of a list method's `request` that are neither the list nor a scope, and keep no call unbatched.
+/// Returns the fields of a list method's `request` that might select further records. That excludes
+/// the list, scopes, masks and views, lifted fields, and fields that keep a call unbatched.
 fn selectors(request: &MessageDescriptor, list: &str, plan: &Plan) -> Vec<String> {
     let keeps_apart = |path: &str| {
         let mut conditions = plan.alone_if().iter();
         conditions.any(|(field, is)| field == path && *is == FieldState::Present)
     };
-    // One more `trial_id` beside `trial_ids` is no scope.
+    // A `trial_id` beside the list `trial_ids` selects one more record, and is not a scope.
     let listed = Name::of(list.rsplit('.').next().unwrap_or(list)).named_thing();
     let is_scope =
         |field: &FieldDescriptor| is_scope(field) && !name(field).shares_word_with(&listed);
@@ -253,13 +264,15 @@ fn is_projection(field: &FieldDescriptor) -> bool {
     is_single(field) && name(field).is_projection()
 }
 
+/// Returns the required fields of the request of `batch` that `plan` leaves unset.
 fn unfilled(batch: &MethodDescriptor, plan: &Plan) -> Vec<String> {
     let empty = plan.wrap().map_or(&[][..], |wrap| &wrap.empty).iter();
     let required = empty.filter(|field| is_required(&batch.input(), field));
     required.cloned().collect()
 }
 
-/// The scopes that only the request of `batch` has, unless the descriptors say whether it needs them.
+/// Returns the scopes that only the request of `batch` has, and that `plan` leaves unset. Omits
+/// those that are declared required, optional or deprecated.
 pub(super) fn unfilled_scopes(
     single: &MethodDescriptor,
     batch: &MethodDescriptor,
@@ -281,7 +294,7 @@ pub(super) fn unfilled_scopes(
     fields
 }
 
-/// Whether one of `others` has the type of this `field` of `message`.
+/// Returns whether one of `others` has a type that fits this `field` of `message`.
 fn has_counterpart(
     message: &MessageDescriptor,
     field: &str,
@@ -291,7 +304,8 @@ fn has_counterpart(
     field.is_some_and(|field| others.into_iter().any(|other| fits(&field, &other)))
 }
 
-/// The fields that `share` or `lift` could still fill, in the request of `batch` and in an entry of its `list`.
+/// Returns the unset fields that `share` or `lift` could still fill, in the request of `batch` and
+/// in an element of its `list`.
 fn vacant(
     single: &MethodDescriptor,
     batch: &MethodDescriptor,
@@ -310,7 +324,7 @@ fn vacant(
     if let Some(Made::Message(_)) = wrap.entry
         && let Some(Kind::Message(entry)) = request.get_field_by_name(list).map(|list| list.kind())
     {
-        // A draft lifts fields to their namesakes.
+        // A draft lifts by name, so a field that the single request lacks is unset.
         let own = single.input();
         fields.extend(
             entry
@@ -321,7 +335,7 @@ fn vacant(
     fields
 }
 
-/// The fields that keep a call of `single` unbatched, although no call leaves them out.
+/// Returns the fields that every call of `single` sets, and that keep a call unbatched when set.
 fn always_apart(single: &MethodDescriptor, plan: &Plan) -> Vec<String> {
     let is_always_set = |field: &str| is_required(&single.input(), field) || field == "parent";
     let conditions = plan.alone_if().iter();
@@ -329,7 +343,8 @@ fn always_apart(single: &MethodDescriptor, plan: &Plan) -> Vec<String> {
     apart.map(|(field, _)| field.clone()).collect()
 }
 
-/// The values of the reply of `batch` that are neither parts, nor a status, nor the same for each caller.
+/// Returns the paths of the values outside the parts in the reply of `batch` that have no role:
+/// they are neither a status nor the same for every caller.
 fn beside_the_parts(batch: &MethodDescriptor, plan: &Plan) -> Vec<String> {
     let (reply, rules) = (plan.reply(), plan.rules());
     let outside = |path: &String| {
@@ -355,7 +370,8 @@ fn beside_the_parts(batch: &MethodDescriptor, plan: &Plan) -> Vec<String> {
     found
 }
 
-/// Adds to `found` the values in `field` that have no role.
+/// Adds `path` to `found` if `field` has no role. For a singular message, checks its fields
+/// instead, up to `depth` levels down.
 fn without_role(
     path: String,
     field: &FieldDescriptor,
@@ -366,14 +382,15 @@ fn without_role(
     let (rules, words) = (plan.rules(), name(field));
     let is_summary = rules.summaries.iter().any(|it| it.error.name == path);
     let is_read_status = rules.errors.iter().any(|it| is_within(&path, &it.name));
-    // Without parts, the reply is the write's own result. Its status may be about one entry, and its
-    // version that of the record which all entries have changed.
+    // If a write's reply has no parts, callers take it for their own result. But its status may be
+    // about just one entry, and its version that of a record which all entries have changed.
     let is_result = !rules.read && plan.reply().split.is_none() && reaches_callers(&path, plan);
     let is_new_version = is_result && words.may_be_new_version();
-    // Callers read a status that they get. The code and the text of one that ferry reads may lie side by side.
+    // A code or a text is part of a status if ferry reads an error from this reply, since the two
+    // may be sibling fields. The same holds if callers receive it beside their own result.
     let is_known = !rules.errors.is_empty() || reaches_callers(&path, plan) && !is_result;
     let completes_status = is_known && is_of_status(field);
-    // A read that gets no part is sent again.
+    // A list of missing keys is not needed, since a read that gets no part is resent unbatched.
     let lists_misses =
         rules.read && plan.wrap().is_some() && field.is_list() && words.lists_misses();
     if !is_summary
@@ -398,7 +415,8 @@ fn without_role(
     }
 }
 
-/// Whether `field` is a code, or the text beside one. Any other number may be a count.
+/// Returns whether `field` is a status code, or the text that goes with one. Any other number may
+/// be a count.
 fn is_of_status(field: &FieldDescriptor) -> bool {
     let is_code = |field: &FieldDescriptor| {
         let words = name(field);
@@ -413,6 +431,8 @@ fn is_of_status(field: &FieldDescriptor) -> bool {
     is_single(field) && (is_code(field) || is_text)
 }
 
+/// Returns whether `field` says when, where or at which revision the request was served, and so has
+/// the same value for every caller.
 fn is_of_the_moment(field: &FieldDescriptor) -> bool {
     let is_instant = field
         .kind()
@@ -422,7 +442,7 @@ fn is_of_the_moment(field: &FieldDescriptor) -> bool {
     is_single(field) && field.kind() != Kind::Bool && is_same
 }
 
-/// Whether `path` is `outer`, or lies within it.
+/// Returns whether the dotted `path` is `outer` or lies within it.
 fn is_within(path: &str, outer: &str) -> bool {
     path.strip_prefix(outer)
         .is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))

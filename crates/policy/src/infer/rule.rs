@@ -1,4 +1,5 @@
-//! The rules that `ferry init` has drafted, as data.
+//! The results of inference as data: the drafted rules, and the methods that were left out.
+//! `ferry init` filters and prints them.
 
 use prost_reflect::MethodDescriptor;
 
@@ -8,13 +9,13 @@ use super::{
 };
 use crate::sections::Mode;
 
-/// What the descriptors suggest.
+/// The rules that were inferred from descriptors.
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct Drafts {
     /// The rules of the methods that can batch.
     pub rules: Vec<DraftedRule>,
-    /// Further rules, in observe mode, for the reads among the other methods.
+    /// Further rules, in observe mode, that merge equal calls of the reads that cannot batch.
     pub equal_reads: Vec<DraftedRule>,
     /// The selectors of the methods that cannot batch, each with the reason.
     pub skipped: Vec<(String, String)>,
@@ -23,7 +24,7 @@ pub struct Drafts {
 }
 
 impl Drafts {
-    /// Keeps only the batching rules whose selectors are `wanted`.
+    /// Keeps only the `rules` and `unpaired` rules whose selectors `wanted` accepts.
     pub fn retain(&mut self, wanted: impl Fn(&str) -> bool) {
         self.rules.retain(|rule| wanted(&rule.selector));
         self.unpaired.retain(|rule| wanted(&rule.selector));
@@ -39,14 +40,15 @@ impl Drafts {
         self.retain(|selector| targets.iter().all(|target| target != selector));
     }
 
-    /// The selectors of the rules that stay in observe mode until someone has looked, each with the reasons.
+    /// Returns the selectors of the rules that stay in observe mode until a person has reviewed
+    /// them, each with its doubts.
     pub fn doubtful(&self) -> Vec<(String, String)> {
         let doubted = |rule: &DraftedRule| Some((rule.selector.clone(), rule.doubts()?));
         self.rules.iter().filter_map(doubted).collect()
     }
 }
 
-/// One item of `methods`.
+/// A drafted rule, which is one item of a policy's `methods`.
 #[derive(Debug)]
 pub struct DraftedRule {
     pub(super) selector: String,
@@ -68,23 +70,24 @@ impl DraftedRule {
         }
     }
 
-    /// Its method, as `package.Service/Method`.
+    /// Returns the rule's method, as `package.Service/Method`.
     pub fn selector(&self) -> &str {
         &self.selector
     }
 
-    /// Why it leaves the calls of old clients unbatched, if its request seems to have a legacy form.
+    /// Returns why the rule leaves the calls of legacy clients unbatched, if the request seems to
+    /// have a legacy form that the rule does not lift.
     pub fn only_lists(&self) -> Option<&str> {
         self.only_lists.as_deref()
     }
 
-    /// Its doubts in one sentence, if it has any.
+    /// Returns the rule's doubts, joined by semicolons, or `None` if it has none.
     pub(super) fn doubts(&self) -> Option<String> {
         let all = Vec::from_iter(self.draft.doubts.iter().map(Doubt::to_string));
         (!all.is_empty()).then(|| all.join("; "))
     }
 
-    /// Whether it has a doubt that no sample can settle.
+    /// Returns whether the rule has a doubt that `ferry verify` neither tests nor asks about.
     pub(super) fn needs_owner(&self) -> bool {
         let mut doubts = self.draft.doubts.iter();
         doubts.any(|doubt| matches!(doubt, Doubt::ForOwner(_)))

@@ -1,5 +1,6 @@
-//! The key of a write: batches are sorted by it, so that they cannot deadlock on row locks, and equal
-//! deletes are kept apart by it.
+//! Finds the key of a write's entries, and drafts the settings that depend on it. `sort` keeps
+//! batches from deadlocking on row locks, and `on_duplicate_key` puts two deletes of one record
+//! into different batches.
 
 use ferry_layers::wire::rules::{Matching, Rules};
 use prost_reflect::{FieldDescriptor, Kind, MethodDescriptor};
@@ -12,7 +13,9 @@ use super::{
 };
 use crate::vocabulary::{Name, Verb, find_row_key};
 
-/// `draft` with the keys that need an entry's key, if it is a write. `rules` are what the loader made of it.
+/// Returns `draft` with `sort`, and with `entry_key` and `on_duplicate_key` where needed. `rules`
+/// are the result of loading `draft`. Returns `None` for a read, for writes whose order may matter,
+/// and if no key is found.
 pub(super) fn keyed(
     draft: &Draft,
     rules: &Rules,
@@ -30,7 +33,8 @@ pub(super) fn keyed(
         return None;
     }
     let deletes = own.verb() == Some(Verb::Delete) || rules.takes_both_forms && own.destroys();
-    // The order in which tasks or messages are deleted does not matter.
+    // Do not sort a sequence, such as tasks or messages. Deletes are the exception, since their
+    // order does not matter.
     if !deletes && names.any(Name::is_sequence) {
         return None;
     }
@@ -39,7 +43,8 @@ pub(super) fn keyed(
     if !is_matched {
         let key = row_key(&entries.fields, &own).or_else(|| inner_key(&entries.fields, &own));
         let mut key = key.or_else(|| first_value(entries).filter(|_| deletes))?;
-        // Another record's id may follow the key, as a value that writes change.
+        // The id of another record may follow the key, and writes may change it. So keep only
+        // scopes and the fields by which the service reads the record.
         let is_scope = |field: &str| Name::of(field).is_scope_of_key();
         let first = key.iter().find(|field| !is_scope(field));
         if let Some(read_by) = first.and_then(|first| read_key(single, first)) {
@@ -47,7 +52,7 @@ pub(super) fn keyed(
         }
         draft = draft.key("entry_key", format!("[{}]", key.join(", ")));
     }
-    // Parts that are matched by key keep equal keys apart already.
+    // Matching by key already keeps entries with equal keys in different batches.
     if deletes && !is_matched {
         let why = "Of two deletes of one record, only the first may succeed.";
         draft = draft.comment(why).key("on_duplicate_key", "next_batch");
@@ -58,8 +63,9 @@ pub(super) fn keyed(
     Some(draft.comment_with(why, short).key("sort", "true"))
 }
 
-/// The entry itself, or its first string or number after the scope. A key that is too short only keeps more
-/// deletes apart.
+/// Returns a fallback key for a delete: the entry itself if it is a scalar, or else its leading
+/// scopes and the next string or number. A key that is too short is safe, since it only separates
+/// more deletes than necessary.
 fn first_value(entries: &Entries) -> Option<Vec<String>> {
     if entries.kind.as_message().is_none() {
         return Some(vec![".".to_owned()]);
@@ -80,9 +86,10 @@ fn first_value(entries: &Entries) -> Option<Vec<String>> {
     (!key.is_empty()).then_some(key)
 }
 
-/// The names of the `fields` that identify a record. Sorting by a value that a write changes would reorder
-/// the writes to one row, so a name or another record's id counts only at the beginning, after the scope.
-/// `subject` is the method's name.
+/// Returns the names of the `fields` that identify a record. `subject` is the method's name.
+///
+/// Sorting by a value that writes change would reorder the writes to one row. So a name or another
+/// record's id qualifies only at the start of the message, after any scopes.
 fn row_key(fields: &[FieldDescriptor], subject: &Name) -> Option<Vec<String>> {
     let named = |key: &str| {
         let key = Name::of(key);
@@ -105,7 +112,8 @@ fn row_key(fields: &[FieldDescriptor], subject: &Name) -> Option<Vec<String>> {
         name(field).ends_in_one_of(&["id"]) && name(field).shares_word_with(subject)
     };
     let own = find_row_key(named);
-    // A composite key leads its record, and ends with the record's own id if there is one.
+    // A composite key is at the start of its message, and extends up to the record's own id if
+    // there is one.
     let key: Vec<_> = if let Some(own) = own.or(fields.get(scopes).filter(names_subject)) {
         let parents = fields.iter().take_while(|it| *it != own && is_part(it));
         std::iter::once(own).chain(parents).collect()
@@ -119,7 +127,8 @@ fn row_key(fields: &[FieldDescriptor], subject: &Name) -> Option<Vec<String>> {
     Some(key.iter().map(|field| field.name().to_owned()).collect())
 }
 
-/// The paths of the fields that identify a nested record, which is the first message among `fields`.
+/// Returns the paths of the fields that identify a nested record, which is the first message among
+/// `fields`. The entry's type must be named after that field, as `PutBookRequest` is after `book`.
 fn inner_key(fields: &[FieldDescriptor], subject: &Name) -> Option<Vec<String>> {
     let record = fields
         .iter()

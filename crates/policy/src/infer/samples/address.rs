@@ -1,6 +1,8 @@
-//! The address of a written record: the fields of the write that make its key and its scope.
+//! Finds the *address* of a written record: the fields of the write that form the record's key and
+//! scope. `request.rs` uses it to draft samples, and `recorded.rs` to complete recorded ones.
 //!
-//! They follow from the rule, and from the fields that the service's read takes. Their names need not say so.
+//! The address follows from the rule's keys, and from the fields that the service's read takes. Its
+//! fields therefore need not be named like keys.
 
 use ferry_layers::wire::rules::Matching;
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
@@ -19,16 +21,17 @@ use crate::{
     vocabulary::{Name, Verb},
 };
 
-/// A scalar field of a request.
+/// A scalar field at some place in a request.
 #[derive(Clone, PartialEq)]
 pub(super) struct Slot {
-    /// Its JSON pointer. A list stands for its first element.
+    /// The field's JSON pointer. Within a list, it points to the first element.
     pub(super) pointer: String,
     pub(super) field: FieldDescriptor,
 }
 
 impl Slot {
-    /// The slots of `message`, ordered by field number, except the fields for which `skips` returns true.
+    /// Returns the slots of `message`, ordered by field number. Omits maps, well-known types, and
+    /// each field for whose pointer and descriptor `skips` returns true.
     pub(super) fn all(
         message: &MessageDescriptor,
         skips: &dyn Fn(&str, &FieldDescriptor) -> bool,
@@ -60,6 +63,7 @@ impl Slot {
         found
     }
 
+    /// Returns the field's dotted path, without list indices.
     pub(super) fn path(&self) -> String {
         self.pointer[1..].replace("/0", "").replace('/', ".")
     }
@@ -76,11 +80,11 @@ impl Slot {
 pub(super) struct Address<'a> {
     rule: Option<&'a Method>,
     kind: Name,
-    /// All fields of the write.
+    /// All scalar fields of the write.
     slots: Vec<Slot>,
     /// The fields that the rule uses as the key of an entry.
     pub(super) keys: Vec<Slot>,
-    /// The fields of the write by which its record is read back.
+    /// The fields of the write that the service's read takes to find the record.
     pub(super) read_by: Vec<Slot>,
     /// Whether that read also takes a key that the write lacks, as when the server assigns it.
     pub(super) is_partial: bool,
@@ -104,11 +108,12 @@ impl<'a> Address<'a> {
             read_by: Vec::new(),
             is_partial: false,
         };
-        // The fields under `reply.match` are a map, whose order means nothing.
+        // Without `entry_key`, the keys come from `reply.match`. That is a map, whose order means
+        // nothing, so put them in the request's order.
         if rule.is_some_and(|rule| rule.plan.entry_key().is_empty()) {
             address.keys = address.parts().cloned().collect();
         }
-        // A read that takes the record's own type ignores most of it.
+        // Skip a read whose request is the record's own type, since it ignores most fields.
         let get = readers(write).into_iter().next().filter(|reader| {
             Name::of(reader.name()).has_verb(Verb::Get)
                 && ![reader.output(), write.input()].contains(&reader.input())
@@ -125,7 +130,8 @@ impl<'a> Address<'a> {
         address
     }
 
-    /// The field of the write whose value belongs into this `field` of a read.
+    /// Returns the field of the write whose value belongs in this `field` of a read. A flag, a call
+    /// id or an option of the read is filled only from one of `keys`.
     pub(super) fn source(&self, field: &FieldDescriptor) -> Option<&Slot> {
         let steers = field.kind() == Kind::Bool
             || is_call_id(field)
@@ -137,7 +143,7 @@ impl<'a> Address<'a> {
             .min_by_key(|slot| slot.depth())
     }
 
-    /// Its fields, in the order of the request.
+    /// Returns the fields of the address, in the order of the request.
     pub(super) fn parts(&self) -> impl Iterator<Item = &Slot> {
         let slots = self.slots.iter();
         slots.filter(|slot| self.keys.contains(slot) || self.read_by.contains(slot))
@@ -147,7 +153,7 @@ impl<'a> Address<'a> {
         self.parts().any(|slot| slot.field == *field)
     }
 
-    /// Whether the calls of a batch must agree in `slot`.
+    /// Returns whether all calls of a batch must have the same value in `slot`.
     pub(super) fn is_shared(&self, slot: &Slot) -> bool {
         let path = slot.path();
         self.rule.is_some_and(|rule| {
@@ -158,7 +164,9 @@ impl<'a> Address<'a> {
         })
     }
 
-    /// The fields by which the records of one batch differ. An entry's key may have more than the read takes.
+    /// Returns the fields in which the records of one batch differ. If the entry's key has more
+    /// fields than the read takes, returns only those that the read takes, unless they are all
+    /// scopes.
     pub(super) fn own(&self) -> Vec<&Slot> {
         let is_own = |slot: &&Slot| !self.is_shared(slot);
         let mut own = Vec::from_iter(self.keys.iter().filter(is_own));
@@ -179,11 +187,12 @@ impl<'a> Address<'a> {
     }
 }
 
-/// The paths of an entry's key, also by the names that they have before a lift.
+/// Returns the paths of an entry's key, from `reply.match` and `entry_key`. A field that `lift`
+/// renames is listed under both names.
 fn key_paths(rule: &Method) -> Vec<String> {
     let mut keys = rule.plan.entry_key().to_vec();
     if let Matching::Key(pairs) = &rule.plan.rules().matching {
-        // The entry's key comes last, since the last field is preferred.
+        // Put `entry_key` last, since the last field is preferred as the one that gets a new value.
         let matched = pairs.iter().map(|pair| pair.entry.name.clone());
         keys.splice(
             ..0,

@@ -1,7 +1,8 @@
-//! Drafts the samples of `ferry verify`: which calls there are, and in what order.
+//! Drafts the samples that `ferry init` writes for `ferry verify`. This file decides which calls
+//! there are and in what order, and `request.rs` fills each request.
 //!
 //! A drafted write names only records that an earlier sample has created, or keys that are new in
-//! each run. Any other is left for the user to fill in.
+//! each run. Any other write gets a `todo` note, and is left for the user to complete.
 
 mod address;
 mod optional;
@@ -30,13 +31,16 @@ use crate::{
     vocabulary::{Name, Verb},
 };
 
-/// Two calls are the least that can share a batch. `verify` makes more from them.
+/// The number of samples per method. A shared batch needs at least two calls, and `verify` derives
+/// more from them.
 const SAMPLES_A_METHOD: usize = 2;
 
 impl Drafts {
-    /// The samples for the methods of `policy`, one JSON object a line. Doubted and unpaired writes get a todo.
+    /// Drafts samples for the methods of `policy`, one JSON object per line. The samples of
+    /// doubtful writes and of unpaired methods get a `todo` note.
     pub fn samples(&self, policy: &Policy, descriptors: &Descriptors) -> String {
-        // A guessed lift is no reason to hold back the samples that test it.
+        // Hold samples back only for doubts that `verify` cannot settle. A guessed `lift`, for
+        // example, needs the samples to be tested.
         let held_back = self.rules.iter().filter(|rule| rule.needs_owner());
         let doubtful = held_back.filter_map(|rule| Some((rule.selector.clone(), rule.doubts()?)));
         let unpaired = self.unpaired.iter().map(DraftedRule::selector);
@@ -44,8 +48,8 @@ impl Drafts {
     }
 }
 
-/// Drafts samples for the methods of `policy`. `doubtful` pairs selectors with their doubts, and `unpaired`
-/// has the selectors of the methods that were not paired.
+/// Drafts samples for the methods of `policy`. `doubtful` has selectors with their doubts, and
+/// `unpaired` has the selectors of the methods whose rules were withheld.
 pub(super) fn draft<'a>(
     policy: &Policy,
     descriptors: &Descriptors,
@@ -85,13 +89,14 @@ fn described(rule: &Method, descriptors: &Descriptors) -> Option<MethodDescripto
     descriptors.method(&rule.path[1..]).ok()
 }
 
-/// The single form that `rule` lifts on its own path.
+/// Returns the message type of the legacy form, if `rule` has a `lift` and sends its batches to the
+/// callers' own method.
 fn legacy_form(rule: &Method, descriptors: &Descriptors) -> Option<MessageDescriptor> {
     let lift = rule.plan.lift().filter(|_| rule.path == rule.target)?;
     descriptors.message(&lift.from, "").ok()
 }
 
-/// The order of the samples.
+/// The position of a sample in the file. Samples are sorted by stage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Stage {
     Create,
@@ -100,11 +105,13 @@ enum Stage {
     Delete,
 }
 
+/// One drafted sample, which becomes one line of the file.
 struct Line {
     stage: Stage,
     method: MethodDescriptor,
     name: Option<String>,
-    /// Whether it tests a method that the policy batches, and of which it does not just merge equal calls.
+    /// Whether the sample is needed for its own sake: it tests a method whose rule does more than
+    /// merge equal calls, or it is a delete from `draft_delete_for`.
     is_needed: bool,
     todos: Vec<Todo>,
     filled: Filled,
@@ -129,7 +136,8 @@ impl<'a> Drafter<'a> {
         legacy_form(self.rule(method)?, self.descriptors)
     }
 
-    /// The message that the samples of `method` have. `verify` derives the list form from the legacy one.
+    /// Returns the message type for the samples of `method`. That is the legacy form if there is
+    /// one, since `verify` derives the list form from it.
     fn form(&self, method: &MethodDescriptor) -> MessageDescriptor {
         self.legacy_form(method).unwrap_or_else(|| method.input())
     }
@@ -166,7 +174,7 @@ impl<'a> Drafter<'a> {
             .rule(method)
             .is_some_and(|it| it.plan.rules().merges_equal);
         for number in 0..SAMPLES_A_METHOD {
-            // Only equal calls of such a method merge.
+            // If the rule merges only equal calls, both samples must name the same record.
             let own = if merges_equal { 0 } else { number };
             let place = places.get(own).copied();
             let filled = self.fill(method, purpose, &label(place.unwrap_or(own)), place);
@@ -184,7 +192,8 @@ impl<'a> Drafter<'a> {
         }
     }
 
-    /// A batch method may still find deleted records, so a `read` that goes there needs a delete of its own.
+    /// Drafts a delete for the records of `read`, if its calls go to a twin and no sample deletes
+    /// them yet. The twin may still return deleted records, which only a delete can reveal.
     fn draft_delete_for(&mut self, read: &MethodDescriptor) {
         let is_paired = self
             .rule(read)
@@ -212,7 +221,8 @@ impl<'a> Drafter<'a> {
         }
     }
 
-    /// An unnamed line, with the todos that any write may have.
+    /// Builds an unnamed line. A write gets the `todo` notes for its method's doubts and for its
+    /// enums.
     fn line(&self, stage: Stage, method: &MethodDescriptor, filled: Filled) -> Line {
         let mut todos = Vec::new();
         if stage != Stage::Read {
@@ -273,6 +283,7 @@ impl<'a> Drafter<'a> {
         filled
     }
 
+    /// Returns the indices in `records` of the records that `method` creates.
     fn made_by(&self, method: &MethodDescriptor) -> Vec<usize> {
         let places = 0..self.records.len();
         places
@@ -280,7 +291,8 @@ impl<'a> Drafter<'a> {
             .collect()
     }
 
-    /// The records on which the samples of `method` act. No two methods delete the same.
+    /// Returns the indices of the records on which the samples of `method` act, and drafts creates
+    /// for any that are missing. No two methods delete the same record.
     fn records_for(&mut self, method: &MethodDescriptor, purpose: Purpose) -> Vec<usize> {
         let Some(creator) = creator(method, &noun(method)).or_else(|| setter(method)) else {
             return Vec::new();
@@ -291,7 +303,8 @@ impl<'a> Drafter<'a> {
             places.push(self.create(&creator));
         }
         places.truncate(SAMPLES_A_METHOD);
-        // The minimal update gets the full record, since a batch method may clear the fields that it leaves out.
+        // Give the minimal update the record with optional values. That reveals a batch method
+        // which clears the fields that an update leaves out.
         if purpose == Purpose::Update {
             places.reverse();
         }
@@ -303,7 +316,8 @@ impl<'a> Drafter<'a> {
         places
     }
 
-    /// Adds a sample that creates a record, after those for the records that it refers to.
+    /// Adds a sample that creates a record, after the samples that create the records it refers to.
+    /// Returns the record's index.
     fn create(&mut self, method: &MethodDescriptor) -> usize {
         for field in two_levels(&prost_reflect::Kind::Message(method.input())) {
             let owner = Name::of(field.name()).referent();
@@ -318,7 +332,8 @@ impl<'a> Drafter<'a> {
         self.add_record(method)
     }
 
-    /// Adds the samples that create a record and read it back.
+    /// Adds a sample that creates a record and, if possible, one that reads it back. Returns the
+    /// record's index.
     fn add_record(&mut self, method: &MethodDescriptor) -> usize {
         let place = self.records.len();
         let label = label(place);
@@ -326,7 +341,8 @@ impl<'a> Drafter<'a> {
         let only_adds = Effect::of(method) == Effect::Create || Name::of(method.name()).only_adds();
         let mut line = self.line(Stage::Create, method, filled);
         line.name = Some(label.clone());
-        // A field called `name` need not be the key: the method that reads the record may take another.
+        // A field called `name` need not be the key, so also check that the sample sets a field by
+        // which the record is read.
         let read_by = optional::read_by(method);
         let mut fields = Vec::from_iter(two_levels(&prost_reflect::Kind::Message(method.input())));
         for list in method.input().fields().filter(|field| field.is_list()) {
@@ -398,7 +414,7 @@ impl<'a> Drafter<'a> {
     }
 }
 
-/// a, b, …, z, a2, b2, …
+/// Returns the label of the record with this index: a, b, …, z, a2, b2, …
 fn label(place: usize) -> String {
     let letter = ('a'..='z').nth(place % 26).unwrap_or('a');
     match place / 26 {
@@ -407,7 +423,7 @@ fn label(place: usize) -> String {
     }
 }
 
-/// JSON on one line, as people write it.
+/// Formats `value` as JSON on one line, with a space after each colon and comma.
 fn spaced(value: &Value) -> String {
     match value {
         Value::Object(fields) => {
@@ -420,8 +436,8 @@ fn spaced(value: &Value) -> String {
     }
 }
 
-/// The other unary methods of the service of `method` that may be about records of this `kind`.
-/// Those that name it come first, and single forms before batch forms.
+/// Returns the other unary methods in the service of `method` that may act on records of this
+/// `kind`. Methods that name the kind come first, and single methods precede batch methods.
 fn relatives(method: &MethodDescriptor, kind: &Name) -> Vec<MethodDescriptor> {
     let service = method.parent_service();
     let mut all: Vec<_> = service.methods().collect();
@@ -437,9 +453,11 @@ fn relatives(method: &MethodDescriptor, kind: &Name) -> Vec<MethodDescriptor> {
     all
 }
 
+/// Returns another method in the service of `method` that creates or stores records of this `kind`.
 fn creator(method: &MethodDescriptor, kind: &Name) -> Option<MethodDescriptor> {
     let mut all = relatives(method, kind);
-    // A plain `Set` and its `Get` are about other records than the methods that name theirs.
+    // A plain `Set` and its `Get` act on other records than methods with a noun, such as
+    // `CreateUser`.
     let is_plain = |other: &MethodDescriptor| noun(other).is_empty();
     let is_plain_set =
         |other: &MethodDescriptor| is_plain(other) && Name::of(other.name()).sets_one();
@@ -450,7 +468,8 @@ fn creator(method: &MethodDescriptor, kind: &Name) -> Option<MethodDescriptor> {
         .find(|other| matches!(Effect::of(other), Effect::Create | Effect::Store))
 }
 
-/// The method that sets one record of the kind that `method` is about, and so may create it.
+/// Returns a method such as `SetFlag` that sets one record of the kind that `method` acts on, and
+/// so may create it.
 fn setter(method: &MethodDescriptor) -> Option<MethodDescriptor> {
     let kind = noun(method);
     relatives(method, &kind).into_iter().find(|other| {
@@ -460,7 +479,7 @@ fn setter(method: &MethodDescriptor) -> Option<MethodDescriptor> {
     })
 }
 
-/// The methods that may read what `creator` stores, the most likely first.
+/// Returns the methods that may read the records which `creator` stores, the most likely first.
 fn readers(creator: &MethodDescriptor) -> Vec<MethodDescriptor> {
     let mut all = relatives(creator, &noun(creator));
     all.retain(|other| Effect::of(other) == Effect::Read);

@@ -1,7 +1,8 @@
-//! The `optional` values of a full sample: the further texts and numbers that a write can safely carry.
+//! Drafts the `optional` values of a sample: further texts and numbers that a write can safely
+//! carry. The second sample of each create and update gets them.
 //!
-//! Calls that set a field which no sample set stay unbatched. So a field that is left out here costs
-//! speed, while one too many may change somebody else's record.
+//! A call stays unbatched if it sets a field that no sample has tested. So omitting a field here
+//! costs speed, while including a wrong one may change somebody else's record.
 
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 use serde_json::{Map, Value, json};
@@ -18,13 +19,13 @@ use crate::{
     vocabulary::{Name, Verb},
 };
 
-/// The numbers of creates and updates differ, so that a read shows an update that was lost.
+/// Creates and updates write different numbers, so that a read reveals a lost update.
 const CREATED_NUMBER: u32 = 2;
 const UPDATED_NUMBER: u32 = 3;
-/// The row that a table of categories or the like most likely has.
+/// The id that is most likely to exist in a lookup table, such as one of categories.
 const FIRST_ROW: u32 = 1;
 
-/// Adds the optional values to a write that was `filled` from this `request`.
+/// Adds the optional values to `filled`, which is the write that was built from `request`.
 pub(super) fn add(request: &Request<'_>, filled: &mut Filled) {
     let plan = request.rule.map(|rule| &rule.plan);
     let mut apart = Vec::new();
@@ -34,7 +35,8 @@ pub(super) fn add(request: &Request<'_>, filled: &mut Filled) {
     }
     apart.extend(request.list_form.iter().map(|list| list.name().to_owned()));
     let input = &request.form;
-    // `verify` extends the mask, and calls whose shared masks or columns differ do not merge.
+    // Add nothing if the batch shares the update mask or has columns. `verify` extends the mask by
+    // the optional fields, and calls whose masks or columns differ do not merge.
     let shares_mask = input.fields().any(|field| {
         is_mask(&field)
             && filled.request.get(field.name()).is_some()
@@ -55,7 +57,7 @@ pub(super) fn add(request: &Request<'_>, filled: &mut Filled) {
     filled.uses.extend(extras.uses);
 }
 
-/// The fields by which the record of a `write` is read back.
+/// Returns the names of the fields by which the service's read finds the record of `write`.
 pub(super) fn read_by(write: &MethodDescriptor) -> Vec<String> {
     let readers = readers(write);
     let get = readers
@@ -64,7 +66,7 @@ pub(super) fn read_by(write: &MethodDescriptor) -> Vec<String> {
     let Some(input) = get.map(|reader| reader.input()) else {
         return Vec::new();
     };
-    // A read that takes the record's own type ignores most of it.
+    // Skip a read whose request is the record's own type, since it ignores most fields.
     if get.is_some_and(|reader| reader.output() == input) {
         return Vec::new();
     }
@@ -74,23 +76,28 @@ pub(super) fn read_by(write: &MethodDescriptor) -> Vec<String> {
         .collect()
 }
 
+/// Generates the optional values for one sample.
 struct Extras<'a> {
     request: &'a Request<'a>,
 
-    /// The paths that would keep the sample unbatched, or put it into another partition.
+    /// The paths of the fields that would keep the sample unbatched, or put it into another
+    /// partition.
     apart: Vec<String>,
-    /// A value in one of these would move the record away from the samples that read it.
+    /// The fields by which the record is read. If one were set here, the samples that read the
+    /// record would not find it.
     read_by: Vec<String>,
-    /// Whether the bare request has a key of the run's own.
+    /// Whether the request, without optional values, has a key that is unique to the run.
     names_record: bool,
-    /// The messages around the field that is being filled.
+    /// The messages that enclose the field being filled. Used to limit depth and to stop at
+    /// recursion.
     around: Vec<MessageDescriptor>,
     /// The labels of the records that the values refer to.
     uses: Vec<String>,
 }
 
 impl Extras<'_> {
-    /// The values that the `bare` form of a `message` lacks. The paths of its fields have this `prefix`.
+    /// Returns values for the fields of `message` that are unset in `bare`, the sample's minimal
+    /// value for it. `prefix` is the message's path, ending in a dot unless it is empty.
     fn message(
         &mut self,
         message: &MessageDescriptor,
@@ -129,6 +136,8 @@ impl Extras<'_> {
         (!set.is_empty()).then_some(Value::Object(set))
     }
 
+    /// Returns whether `field` is safe to set: it neither selects records nor controls the call,
+    /// and is not output only.
     fn may_add(&self, field: &FieldDescriptor) -> bool {
         let words = name(field);
         let stores = matches!(
@@ -147,7 +156,7 @@ impl Extras<'_> {
         !selects && !is_output_only(field) && !self.request.is_control(field) && !words.may_steer()
     }
 
-    /// The value of a scalar, a wrapper or a map, or an element for a list.
+    /// Returns a value for a scalar, a wrapper or a map, or one element for a list.
     fn value(&mut self, field: &FieldDescriptor) -> Option<Value> {
         let scalar = scalar_in(field)?;
         if name(field).is_key_of_sample()
@@ -173,7 +182,7 @@ impl Extras<'_> {
         let words = name(field);
         let is_key = words.is_key_of_sample();
         let is_update = self.request.purpose == Purpose::Update;
-        // Another key would lead an update away from its record.
+        // With another key, an update would miss its record.
         if is_update && self.is_entry_key(field) {
             return None;
         }
@@ -181,7 +190,8 @@ impl Extras<'_> {
             return Some(self.request.email());
         }
         let word = ["{{run}}-", self.request.label].concat();
-        // Keys, tags and labels seldom allow spaces. Other texts name their field, so that a swap shows.
+        // Keys, tags and labels seldom allow spaces. Other texts include their field's name, which
+        // reveals swapped fields.
         Some(if is_update && !is_key {
             format!("changed {} {word}", field.name())
         } else if is_key || !is_single(field) {
@@ -208,7 +218,9 @@ impl Extras<'_> {
         })
     }
 
-    /// Whether `field` only classifies the sample's own record, by a kind that the service cannot create.
+    /// Returns whether `field` may be set to [`FIRST_ROW`]. It must be a reference that only
+    /// classifies the sample's own record, such as `category_id`, to a kind of record that the
+    /// service cannot create.
     fn may_name_first_row(&self, field: &FieldDescriptor) -> bool {
         let method = self.request.method;
         let words = name(field);
@@ -242,13 +254,14 @@ impl Extras<'_> {
     }
 }
 
-/// The type of `field`, if it is a message whose JSON form lists its fields.
+/// Returns the type of `field`, if that is a message other than a map or a well-known type.
 fn own_message(field: &FieldDescriptor) -> Option<MessageDescriptor> {
     let message = field.kind().as_message()?.clone();
     (!field.is_map() && message.package_name() != "google.protobuf").then_some(message)
 }
 
-/// `field` itself, or the value in its wrapper type or in its map from strings.
+/// Returns the field that holds the value of `field`: itself for a scalar, or the `value` of a
+/// wrapper type or of a map with string keys.
 fn scalar_in(field: &FieldDescriptor) -> Option<FieldDescriptor> {
     let Kind::Message(inner) = field.kind() else {
         return Some(field.clone());
@@ -261,7 +274,7 @@ fn scalar_in(field: &FieldDescriptor) -> Option<FieldDescriptor> {
     holds_value.then(|| inner.get_field_by_name("value"))?
 }
 
-/// Whether the `bare` message sets a member of the oneof of `field`.
+/// Returns whether `bare` already sets a member of the oneof that `field` belongs to.
 fn has_rival(field: &FieldDescriptor, bare: &Value) -> bool {
     field
         .containing_oneof()

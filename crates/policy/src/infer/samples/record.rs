@@ -1,4 +1,5 @@
-//! A record that a drafted sample creates, and how later samples name it.
+//! Tracks a record that a drafted sample creates, so that later samples can refer to it by its key
+//! and scope.
 
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 use serde_json::Value;
@@ -11,32 +12,33 @@ use crate::{
     vocabulary::Name,
 };
 
-/// How deep a reply is searched for a key.
+/// The number of message levels of a reply to search for a key.
 const REPLY_DEPTH: usize = 3;
 
 pub(super) struct Record {
-    /// The name of the sample that creates it.
+    /// The name of the sample that creates the record.
     pub(super) label: String,
     pub(super) creator: MethodDescriptor,
-    /// The keys and scopes in that sample.
+    /// The keys and scopes that the creating sample sets.
     pub(super) values: Vec<Written>,
-    /// Whether a sample deletes it.
+    /// Whether a sample deletes the record.
     pub(super) is_deleted: bool,
 }
 
-/// A key or a scope in a sample.
+/// The value of a key or a scope in a sample.
 #[derive(Clone)]
 pub(super) struct Written {
     pub(super) field: FieldDescriptor,
     pub(super) value: Value,
-    /// Whether no other record has this value.
+    /// Whether the value is unique to this record, as a key is and a scope is not.
     pub(super) is_own: bool,
 }
 
 impl Record {
-    /// The value by which `field` names this record, or its scope.
+    /// Returns the value that `field` needs in order to name this record or its scope.
     ///
-    /// A key comes from the reply where that has it, since the server may choose another than it was given.
+    /// If the create's reply has the key, the value is a placeholder such as `{{a.id}}`, since the
+    /// server may choose another key than it was given.
     pub(super) fn value_for(&self, field: &FieldDescriptor) -> Option<Written> {
         let written = self.written(field);
         if let Some(scope) = written.filter(|it| !it.is_own) {
@@ -55,13 +57,13 @@ impl Record {
         reference.or_else(|| written.cloned())
     }
 
-    /// What its sample has in the counterpart of `field`.
+    /// Returns the value that the creating sample has in the counterpart of `field`.
     pub(super) fn written(&self, field: &FieldDescriptor) -> Option<&Written> {
         let mut values = self.values.iter();
         values.find(|written| self.is_same(field, &written.field))
     }
 
-    /// Whether its sample could have set the counterpart of `field`.
+    /// Returns whether the create's request has a counterpart of `field`.
     pub(super) fn takes(&self, field: &FieldDescriptor) -> bool {
         let fields = two_levels(&Kind::Message(self.creator.input()));
         fields.iter().any(|own| self.is_same(field, own))
@@ -72,7 +74,8 @@ impl Record {
     }
 }
 
-/// Whether both hold the same value of a `kind` of record: the `task_ids` of a request hold the `id` of a task.
+/// Returns whether two fields hold the same attribute of a `kind` of record. For example, the
+/// `task_ids` of a request correspond to the `id` of a task.
 pub(super) fn is_same_field(kind: &Name, one: &FieldDescriptor, other: &FieldDescriptor) -> bool {
     let spellings = |field: &FieldDescriptor| {
         let own = name(field);
@@ -84,7 +87,8 @@ pub(super) fn is_same_field(kind: &Name, one: &FieldDescriptor, other: &FieldDes
     one.kind() == other.kind() && (is_spelling_of(one, other) || is_spelling_of(other, one))
 }
 
-/// The scalar fields within `message` by their paths, the nearest first. A list stands for its first element.
+/// Returns the scalar fields within `message` with their paths, the shallowest first. A path
+/// through a list uses its first element. Skips maps and fields such as `header` or `previous`.
 fn scalars(message: &MessageDescriptor, depth: usize) -> Vec<(String, FieldDescriptor)> {
     let mut found = Vec::new();
     for field in message.fields() {

@@ -1,4 +1,5 @@
-//! What `ferry record` derives from a recorded write: where a new key goes, and the read of its record.
+//! Completes a recorded write for `ferry record`. It finds the field that needs a new value on each
+//! replay, and builds the reads that fetch the written record.
 
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 use serde_json::{Map, Value};
@@ -16,13 +17,14 @@ use crate::{
 };
 
 impl Descriptors {
-    /// The message that legacy clients send to the method of `rule`, if that lifts one on its own path.
+    /// Returns the message type that legacy clients send, if `rule` has a `lift` and sends its
+    /// batches to the callers' own method.
     pub fn legacy_request(&self, rule: &Method) -> Option<MessageDescriptor> {
         legacy_form(rule, self)
     }
 
-    /// The field in which a new value makes this `request` write a new record: its dotted path, and whether
-    /// the calls of a batch must share it.
+    /// Finds the field in which a new value makes `request` write a new record. Returns the field's
+    /// dotted path, and whether all calls of a batch must have the same value in it.
     pub fn field_to_renew(
         &self,
         write: &MethodDescriptor,
@@ -31,7 +33,7 @@ impl Descriptors {
     ) -> Option<(String, bool)> {
         let address = self.address(write, rule, request);
         let may_create = match Effect::of(write) {
-            // With a new key, these would find no record.
+            // With a new key, an update or a delete would find no record.
             Effect::Update | Effect::Delete => false,
             Effect::Create | Effect::Store => true,
             _ => !address.keys.is_empty() || !address.read_by.is_empty(),
@@ -42,7 +44,8 @@ impl Descriptors {
         let is_set = |slot: &Slot| request.pointer(&slot.pointer).is_some();
         let mut own = address.own();
         own.retain(|slot| !matches!(slot.field.kind(), Kind::Enum(_) | Kind::Bool));
-        // The last field of a composite key is enough, and the others may be scopes.
+        // One field of a composite key is enough. Take the last that is not named like a scope,
+        // since earlier ones may be scopes too.
         let last = own.into_iter().max_by_key(|slot| !is_scope(slot))?;
         if is_scope(last) && !address.keys.contains(last) {
             return None;
@@ -51,8 +54,9 @@ impl Descriptors {
         Some((slot.path(), address.is_shared(slot)))
     }
 
-    /// The reads that may show what this `request` stores, the most likely first. Each has all of the record's
-    /// key and scope that it takes. A `drafted` one comes first, and keeps its placeholders.
+    /// Returns the reads that may return the record which `request` stores, the most likely first.
+    /// Each is a method and a request, filled with the record's key and scope as far as the method
+    /// takes them. A `drafted` read comes first, and keeps its placeholders.
     pub fn read_backs(
         &self,
         write: &MethodDescriptor,
@@ -61,7 +65,8 @@ impl Descriptors {
         drafted: Option<(MethodDescriptor, Value)>,
     ) -> Vec<(MethodDescriptor, Value)> {
         let address = self.address(write, rule, request);
-        // A read under another noun is the last resort. `verify` notices if it does not show the write.
+        // A read of another kind of record is the last resort. `verify` notices if it does not
+        // return the written data.
         let mut others = relatives(write, &Name::of(""));
         others.retain(|other| Effect::of(other) == Effect::Read);
         let derived = readers(write).into_iter().chain(others);
@@ -71,7 +76,8 @@ impl Descriptors {
             let mut completion = Completion {
                 address: &address,
                 written: request,
-                // A read that echoes such values would seem to show a write that was lost.
+                // If the read takes the record's own type, copy only the address. The read might
+                // echo other values, and so hide a lost write.
                 keys_only: [reader.output(), write.input()].contains(&reader.input()),
                 used: Vec::new(),
             };
@@ -80,7 +86,8 @@ impl Descriptors {
         reads
     }
 
-    /// The address in the form that `request` has.
+    /// Returns the address of the record that `request` writes, in the request's own form: list or
+    /// legacy.
     fn address<'a>(
         &self,
         write: &MethodDescriptor,
@@ -92,7 +99,8 @@ impl Descriptors {
         let form = legacy
             .filter(|_| !has_list)
             .unwrap_or_else(|| write.input());
-        // An unset scalar counts, as partition 0 does, unless it lies beside the entries.
+        // Keep an unset scalar, whose default may be part of the key, as partition 0 is. Skip it
+        // only if it lies beside the list of entries.
         let skips = |pointer: &str, field: &FieldDescriptor| {
             let is_beside = has_list && *field.parent_message() == form;
             request.pointer(pointer).is_none()
@@ -106,8 +114,9 @@ fn is_scope(slot: &Slot) -> bool {
     name(&slot.field).is_scope_of_sample()
 }
 
-/// A small number at the end of an address counts within the field before it, as a partition does within its
-/// topic. A server may refuse a new value for either, so another text of the address is better.
+/// Returns a text field of the address to renew in place of `last`, if `last` is a 32-bit integer.
+/// Such a number is often an ordinal within the preceding field, as a partition is within its
+/// topic, and a server may reject a new value for either of the two.
 fn instead_of_ordinal<'a>(
     address: &'a Address<'_>,
     last: &Slot,
@@ -131,12 +140,13 @@ fn instead_of_ordinal<'a>(
         .max_by_key(|slot| (*slot != parent, !address.is_shared(slot)))
 }
 
-/// Copies the address of a write into a read.
+/// Copies the address of a write into the request of a read.
 struct Completion<'a> {
     address: &'a Address<'a>,
     written: &'a Value,
     keys_only: bool,
-    /// Each is copied once, so a read with both `id` and `ids` gets one form.
+    /// The slots that have been copied. Each is copied only once, so a read with both `id` and
+    /// `ids` gets just one of them.
     used: Vec<&'a Slot>,
 }
 

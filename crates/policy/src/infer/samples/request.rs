@@ -1,5 +1,5 @@
-//! Fills the request of one drafted sample: its keys, its scope, what is declared as required, and
-//! one value by which records differ. All other fields stay unset.
+//! Fills the request of one drafted sample. It sets the keys, the scope, the required fields, and
+//! one *content* value by which records differ. All other fields stay unset.
 
 use std::collections::BTreeSet;
 
@@ -23,10 +23,10 @@ use crate::{
     vocabulary::Name,
 };
 
-/// How many messages deep a request is filled.
+/// The number of message levels of a request that are filled.
 pub(super) const DEPTH: usize = 4;
 
-/// What a sample is for.
+/// The operation that a sample performs on its record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Purpose {
     Create,
@@ -35,38 +35,40 @@ pub(super) enum Purpose {
     Delete,
 }
 
-/// What a request is filled from.
+/// The inputs from which a sample's request is filled.
 pub(super) struct Request<'a> {
     pub(super) method: &'a MethodDescriptor,
     pub(super) rule: Option<&'a Method>,
-    /// The method's request, or its legacy form.
+    /// The message type to fill: the method's request, or its legacy form.
     pub(super) form: MessageDescriptor,
-    /// The field of `form` that only the list form has.
+    /// The list of entries in `form`, if that is a legacy form. The sample leaves it empty.
     pub(super) list_form: Option<FieldDescriptor>,
     /// The address of the record that the request creates. It is empty for other purposes.
     pub(super) address: Address<'a>,
     pub(super) purpose: Purpose,
-    /// It makes this sample's values differ from those of others.
+    /// A label, such as `a`, that makes this sample's values differ from those of other records.
     pub(super) label: &'a str,
-    /// The record that it is about, unless it creates one.
+    /// The existing record that the sample acts on. `None` for a create, or if no method creates
+    /// one.
     pub(super) record: Option<&'a Record>,
     pub(super) records: &'a [Record],
 }
 
+/// A filled request, and the facts about it that decide its `todo` notes.
 #[derive(Default)]
 pub(super) struct Filled {
     pub(super) request: Value,
-    /// Further values in the shape of the request, if it is a full sample.
+    /// Further values in the shape of the request, from `optional.rs`.
     pub(super) optional: Option<Value>,
-    /// Its keys and scopes.
+    /// The keys and scopes that the request sets.
     pub(super) values: Vec<Written>,
-    /// The labels of the records that it refers to.
+    /// The labels of the records that the request refers to.
     pub(super) uses: BTreeSet<String>,
-    /// Whether it has a key of the record that it is about.
+    /// Whether the request has a key of the record that it acts on.
     pub(super) names_record: bool,
-    /// Whether it has a field for a key, and no value for any such field.
+    /// Whether the request has a key field, but no key of a known record.
     pub(super) lacks_key: bool,
-    /// The name of the field by which records differ.
+    /// The JSON name of the field that has the content value.
     content: Option<String>,
 }
 
@@ -104,7 +106,8 @@ fn must_be_set(field: &FieldDescriptor) -> bool {
         || is_required(field.parent_message(), field.name())
 }
 
-/// `text` as a value of `field`, which holds strings or bytes.
+/// Returns `text` as a value for the string or bytes `field`. For bytes or a UUID, that is a
+/// placeholder which `verify` expands.
 pub(super) fn text_for(field: &FieldDescriptor, text: &str) -> Value {
     match field.kind() {
         Kind::Bytes => json!(["{{base64:", text, "}}"].concat()),
@@ -123,7 +126,8 @@ impl Request<'_> {
         let request = self.message(&self.form, "", DEPTH, &mut filled);
         filled.lacks_key &= !filled.names_record;
         filled.request = Value::Object(request);
-        // A request without a placeholder has nothing of its record.
+        // Every value that refers to a record has a placeholder, so a request without one does not
+        // use the record.
         if let Some(record) = self.record
             && filled.request.to_string().contains("{{")
         {
@@ -146,7 +150,7 @@ impl Request<'_> {
     ) -> Map<String, Value> {
         let mut fields: Vec<_> = message.fields().collect();
         fields.retain(|field| self.may_set(field, path));
-        // A request id is the key only where nothing else is.
+        // Use a request id as the key only if the message has no other key and no list.
         if fields
             .iter()
             .any(|it| !is_call_id(it) && (is_key(it) || it.is_list()))
@@ -188,7 +192,7 @@ impl Request<'_> {
             Purpose::Delete => false,
         };
         others.retain(|field| !matches!(field.kind(), Kind::Bool | Kind::Enum(_)));
-        // A role of 1 is as much a guess as the first value of an enum.
+        // Skip numbers such as a role: 1 may mean ADMIN, as an enum's first value may.
         others.retain(|field| !is_integer(field) || !name(field).mentions_permission());
         others.sort_by_key(|field| {
             let is_text = matches!(field.kind(), Kind::String | Kind::Bytes);
@@ -226,7 +230,7 @@ impl Request<'_> {
         !keeps_apart && !self.is_control(field) && !is_optional && !field.is_map()
     }
 
-    /// The number in an entry of this `field` of a legacy form.
+    /// Returns the field number in an entry to which this `field` of a legacy form is lifted.
     fn lifted_to(&self, field: &FieldDescriptor) -> Option<u32> {
         let rule = self.rule?;
         if rule.path != rule.target || *field.parent_message() != self.form {
@@ -236,7 +240,7 @@ impl Request<'_> {
         Some(fields.find(|lifted| lifted.from == field.number())?.to)
     }
 
-    /// Whether this `field` of a legacy form is under `require`.
+    /// Returns whether the rule's `require` demands a value in this `field` of a legacy form.
     fn rule_requires(&self, field: &FieldDescriptor) -> bool {
         if self
             .rule
@@ -254,19 +258,21 @@ impl Request<'_> {
         shared.any(|path| path == field.name())
     }
 
-    /// Whether `field` gets a part of the record's key or scope, whatever its name.
+    /// Returns whether `field` holds a part of the record's key or scope, whatever its name.
     fn locates(&self, field: &FieldDescriptor) -> bool {
         if let Some(record) = self.record {
             return record.written(field).is_some();
         }
-        // A shared text after the key is more likely an option, such as a locale.
+        // Only shared fields in front of the key are scopes. A shared text after the key is more
+        // likely an option, such as a locale.
         let parts = self.address.parts();
         let mut scopes = parts.take_while(|slot| self.address.is_shared(slot));
         !self.address.is_partial && scopes.any(|slot| slot.field == *field && slot.is_text())
             || self.is_implied_key(field)
     }
 
-    /// Whether `field` serves as the record's key although it is not named so: the `client_id` of a session.
+    /// Returns whether `field` serves as the record's key although it is not named like one, as the
+    /// `client_id` of a session does.
     fn is_implied_key(&self, field: &FieldDescriptor) -> bool {
         if let Some(record) = self.record {
             return record.written(field).is_some_and(|written| written.is_own)
@@ -283,7 +289,8 @@ impl Request<'_> {
         best.is_some_and(|slot| slot.field == *field)
     }
 
-    /// Whether `field` steers the call, or points outside its record.
+    /// Returns whether `field` controls the call or points outside its record, as an etag or a
+    /// callback URL does.
     pub(super) fn is_control(&self, field: &FieldDescriptor) -> bool {
         let words = name(field);
         !is_key(field)
@@ -296,7 +303,8 @@ impl Request<'_> {
             || words.holds_options()
     }
 
-    /// The one list among `fields` that gets an element. It is never empty, since that may mean "all".
+    /// Returns the one list among `fields` that gets an element. That list must not be sent empty,
+    /// since an empty list may mean "all".
     fn list_among(&self, fields: &[FieldDescriptor]) -> Option<FieldDescriptor> {
         let lists = || fields.iter().filter(|field| field.is_list());
         let batched = self.rule.filter(|rule| rule.target == rule.path);
@@ -311,7 +319,8 @@ impl Request<'_> {
         found.or_else(|| lists().find(holds_records)).cloned()
     }
 
-    /// Whether `field` is the key of this method's kind of record, and not of an owner.
+    /// Returns whether `field` is the key of this method's kind of record, and not the key of an
+    /// owner.
     pub(super) fn is_own_key(&self, field: &FieldDescriptor) -> bool {
         self.is_named_key(field) || self.is_implied_key(field)
     }
@@ -327,6 +336,7 @@ impl Request<'_> {
         is_key(field) && is_own && !self.is_shared(field)
     }
 
+    /// Returns the value for `field`, which is a key or a scope, and records it in `filled`.
     fn key(
         &self,
         field: &FieldDescriptor,
@@ -345,10 +355,11 @@ impl Request<'_> {
             None if self.purpose == Purpose::Create => return None,
             None if is_own || field.is_list() => {
                 filled.lacks_key = true;
-                // The user has to fill it in. No record has this key.
+                // If no sample creates the record, use a key that no record has. The user must
+                // replace it.
                 return self.record.is_none().then(|| self.own_value(field));
             }
-            // The record lies in the default scope.
+            // The create left this scope unset, so the record is in the default scope.
             None if self.purpose == Purpose::Read
                 && !must_be_set(field)
                 && self.record.is_some_and(|record| record.takes(field)) =>
@@ -357,14 +368,17 @@ impl Request<'_> {
             }
             None => self.scope(field)?,
         };
-        // A reply also names the record's owner, whose other records a write must not touch.
+        // The create's reply may also name the record's owner. That key does not count for a write,
+        // which must not touch the owner's other records.
         filled.names_record |= written.is_own && (is_own || self.purpose == Purpose::Read);
         filled.values.push(written.clone());
         Some(written.value)
     }
 
+    /// Returns a new key for a create, or `None` if the server should assign the key.
     fn new_key(&self, field: &FieldDescriptor, siblings: &[FieldDescriptor]) -> Option<Written> {
-        // Beside a `task_id`, the server makes the task's name: https://google.aip.dev/133
+        // If the request has a `task_id`, the server derives the task's `name`:
+        // https://google.aip.dev/133
         let own_id = Name::of("id").of_owner(&Name::of(field.parent_message().name()));
         let request = self.method.input();
         let wrappers = request
@@ -377,7 +391,7 @@ impl Request<'_> {
         let is_made = field.name() == "name"
             && !siblings.iter().any(|it| name(it).is_like(&own_id))
             && around.any(|it| name(&it).is_like(&own_id));
-        // In proto2, an id that is set often turns a put into an update.
+        // In proto2 services, setting an id often turns a put into an update.
         let is_assigned = is_integer(field)
             && field.parent_file().syntax() == Syntax::Proto2
             && !is_of_edition(&field.parent_file());
@@ -389,7 +403,8 @@ impl Request<'_> {
         })
     }
 
-    /// A key that no other sample and no other run has.
+    /// Returns a key that is unique to this record and this run. A 32-bit key has room for only one
+    /// digit of the record's index, and so repeats every ten records.
     fn own_value(&self, field: &FieldDescriptor) -> Value {
         let place = self.records.len();
         match field.kind() {
@@ -402,7 +417,8 @@ impl Request<'_> {
         }
     }
 
-    /// The record of another kind that `field` refers to, and its key.
+    /// Returns the record whose kind `field` names, such as a project for `project_id`, with its
+    /// key.
     pub(super) fn referred(&self, field: &FieldDescriptor) -> Option<(&Record, Value)> {
         let owner = name(field).keyed_record();
         let mut records = self.records.iter();
@@ -410,7 +426,7 @@ impl Request<'_> {
         Some((record, record.value_for(field)?.value))
     }
 
-    /// A value that all samples share, so that they can merge.
+    /// Returns the value for a scope. All samples get the same value, so that they can merge.
     fn scope(&self, field: &FieldDescriptor) -> Option<Written> {
         let value = match self.referred(field) {
             Some((_, key)) => key,
@@ -428,7 +444,8 @@ impl Request<'_> {
         })
     }
 
-    /// An address that reaches nobody: <https://www.rfc-editor.org/rfc/rfc2606#section-2>
+    /// Returns an email address that reaches nobody:
+    /// <https://www.rfc-editor.org/rfc/rfc2606#section-2>
     pub(super) fn email(&self) -> String {
         let host = match self.purpose {
             Purpose::Update => "@changed.example.invalid",
@@ -437,7 +454,7 @@ impl Request<'_> {
         ["{{run}}-", self.label, host].concat()
     }
 
-    /// A value that is no key.
+    /// Returns a value for a `field` that is not a key, and records it in `filled`.
     fn content(&self, field: &FieldDescriptor, filled: &mut Filled) -> Option<Value> {
         let is_update = self.purpose == Purpose::Update;
         let letter = self.label.bytes().next().unwrap_or(b'a');
@@ -445,7 +462,7 @@ impl Request<'_> {
         let value = match field.kind() {
             Kind::Message(_) => return None,
             Kind::Bool => return Some(json!(false)),
-            // The line gets a todo, since any other value may mean ADMIN.
+            // Use the default, since any other value may mean ADMIN. The line gets a `todo` note.
             Kind::Enum(values) if self.purpose != Purpose::Read => {
                 return Some(json!(values.default_value().name()));
             }
@@ -453,7 +470,7 @@ impl Request<'_> {
             Kind::String | Kind::Bytes => {
                 let text = match (self.purpose, self.record) {
                     _ if name(field).is_email() => self.email(),
-                    // A search for a record's key should find that record.
+                    // Search for the record's key, which should find that record.
                     (Purpose::Read, Some(_)) => ["{{run}}-", self.label].concat(),
                     (Purpose::Read, None) => format!("sample {}", self.label),
                     (Purpose::Update, _) => ["changed {{run}}-", self.label].concat(),
@@ -476,7 +493,8 @@ impl Request<'_> {
     }
 }
 
-/// Sets `field`, unless another member of its oneof is set.
+/// Sets `field` in `set`, unless another member of its oneof is set. For a list, `value` becomes
+/// the only element.
 pub(super) fn insert(set: &mut Map<String, Value>, field: &FieldDescriptor, value: Value) {
     let oneof = field.containing_oneof();
     let mut rivals = oneof.iter().flat_map(|oneof| oneof.fields());

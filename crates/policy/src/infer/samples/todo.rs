@@ -1,4 +1,5 @@
-//! Which drafts `verify` skips until the user has looked at them, and what the user is to do.
+//! Decides which drafted samples get a `todo` note, and words the notes. `ferry verify` skips such
+//! a sample until the user has completed it and removed the note.
 
 use std::{collections::BTreeSet, fmt};
 
@@ -7,16 +8,16 @@ use serde_json::Value;
 
 use super::{Line, Stage};
 
-/// The most values of an enum that a note lists.
+/// The maximum number of an enum's values that a note lists.
 const MAX_CHOICES: usize = 8;
 
-/// Why a draft is not sent as it is.
+/// A reason why a drafted sample must not be sent as it is.
 pub(super) enum Todo {
     NoCreate,
     NoKey,
-    /// `init` has these doubts about the write.
+    /// `init` has these doubts about the write's rule.
     Doubted(String),
-    /// The field of this name needs a value of this enum.
+    /// The user must choose a value of this enum for the named field.
     Choice(String, EnumDescriptor),
     UsesUnfinished,
     Unneeded,
@@ -61,13 +62,13 @@ impl fmt::Display for Todo {
     }
 }
 
-/// The text of a line's `todo`.
+/// Returns the text of a line's `todo` note.
 pub(super) fn note(todos: &[Todo]) -> String {
     let all = Vec::from_iter(todos.iter().map(Todo::to_string));
     all.join(". Also, ") + ", and remove this note"
 }
 
-/// A todo for each enum that is set in `value`, which is such a `message`.
+/// Returns a [`Todo::Choice`] for each enum field that is set in `value`, whose type is `message`.
 pub(super) fn choices(message: &MessageDescriptor, value: &Value) -> Vec<Todo> {
     let mut found = Vec::new();
     for field in message.fields() {
@@ -82,14 +83,15 @@ pub(super) fn choices(message: &MessageDescriptor, value: &Value) -> Vec<Todo> {
     found
 }
 
-/// Adds the todos that follow from other lines. Each line comes after those whose records it uses.
+/// Adds the notes that follow from other lines. Each of `lines` must come after the lines whose
+/// records it uses.
 pub(super) fn settle(lines: &mut [Line]) {
     spread(lines);
     mark_unneeded(lines);
     spread(lines);
 }
 
-/// A sample cannot use the record of one that is skipped.
+/// Marks each line that needs the record of a skipped line.
 fn spread(lines: &mut [Line]) {
     let mut skipped = BTreeSet::<String>::new();
     for line in lines {
@@ -102,6 +104,7 @@ fn spread(lines: &mut [Line]) {
     }
 }
 
+/// Marks each write that is not needed itself, and whose record no needed line uses.
 fn mark_unneeded(lines: &mut [Line]) {
     let mut used = BTreeSet::new();
     for line in lines.iter_mut().rev().filter(|line| line.todos.is_empty()) {
@@ -114,7 +117,8 @@ fn mark_unneeded(lines: &mut [Line]) {
 }
 
 impl Line {
-    /// Whether it needs the record with this `label`. A search works although it finds nothing.
+    /// Returns whether the line needs the record with this `label`. A search does not, since it
+    /// succeeds even if it finds nothing.
     fn fails_without(&self, label: &str) -> bool {
         let is_search = self.stage == Stage::Read && !self.filled.names_record;
         let reference = ["{{", label, "."].concat();
