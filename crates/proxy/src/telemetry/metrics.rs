@@ -134,7 +134,7 @@ impl Metrics {
         let entries = vec(names::ENTRIES, "outcome")?;
         let cancelled = vec(names::ENTRIES_CANCELLED, "stage")?;
         let shed = vec(names::ENTRIES_SHED, "reason")?;
-        // Every series exists from the start, so that its first increase is visible.
+        // Create these series in advance, so that their first increase is visible.
         for outcome in ["refused", "unknown"] {
             entries.with_label_values(&[outcome]);
         }
@@ -170,6 +170,9 @@ impl Metrics {
 
     /// Registers the metrics of the process: its version and memory budget and, on Linux, its
     /// memory, CPU time and file descriptors.
+    ///
+    /// # Errors
+    /// If this registry already has them.
     pub fn register_process(&self) -> prometheus::Result<()> {
         let build = opts(names::BUILD_INFO).const_label("version", env!("CARGO_PKG_VERSION"));
         self.keep(IntGauge::with_opts(build)?)?.set(1);
@@ -182,6 +185,9 @@ impl Metrics {
     }
 
     /// Registers the gauge that mirrors `/ready`.
+    ///
+    /// # Errors
+    /// If this registry already has it.
     pub fn ready(&self) -> prometheus::Result<IntGauge> {
         self.keep(IntGauge::with_opts(opts(names::READY))?)
     }
@@ -209,6 +215,9 @@ impl Metrics {
     }
 
     /// Registers the counter of batches that were resent, or that had to wait for the retry budget.
+    ///
+    /// # Errors
+    /// If this registry already has it.
     pub fn retries(&self) -> prometheus::Result<IntCounterVec> {
         let again = IntCounterVec::new(opts(names::BATCHES_AGAIN), &["reason"])?;
         for reason in ["retry", "bisect", "no_budget"] {
@@ -228,6 +237,9 @@ impl Metrics {
 
     /// Registers the counter of calls of `limited` methods, which wait for the limit but are not
     /// batched.
+    ///
+    /// # Errors
+    /// If this registry already has it.
     #[doc(hidden)]
     pub fn limited_calls(&self) -> prometheus::Result<IntCounterVec> {
         let labels = ["method", "outcome"];
@@ -247,8 +259,8 @@ impl Metrics {
         })
     }
 
-    /// Registers the counter of policy reloads, by result, and the gauge that shows whether the
-    /// last one was refused.
+    /// Registers the counter of policy reloads, by result, and a gauge. The gauge shows whether the
+    /// last reload was rejected, or a rule has errors under the upstream's descriptors.
     ///
     /// # Errors
     /// If this registry already has them.
@@ -260,6 +272,9 @@ impl Metrics {
 
     /// Registers the gauge that shows whether reflection is pending. Each scrape calls
     /// `is_pending`.
+    ///
+    /// # Errors
+    /// If this registry already has it.
     #[doc(hidden)]
     pub fn reflection(
         &self,
@@ -271,6 +286,9 @@ impl Metrics {
     }
 
     /// Registers the gauge that shows whether ferry is bypassed. Each scrape calls `is_bypassed`.
+    ///
+    /// # Errors
+    /// If this registry already has it.
     #[doc(hidden)]
     pub fn bypass(
         &self,

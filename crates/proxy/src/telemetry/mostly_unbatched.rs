@@ -1,9 +1,9 @@
 //! Warns if nearly all calls of a method are unbatched for a reason that the operator can fix.
 //! `MethodMetrics` reports the calls. Each warning is logged once per method and reason.
 //!
-//! An unbatched call adds 1 to a score, and a mergeable call subtracts 9. The score therefore rises
-//! only while more than nine calls in ten are unbatched, and 50 unbatched calls in a row cause a
-//! warning.
+//! A call that is unbatched for such a reason adds 1 to a score, and a mergeable call subtracts 9.
+//! The score therefore rises only while more than nine calls in ten are unbatched, and 50 such
+//! calls in a row cause a warning.
 
 use std::sync::{
     Once,

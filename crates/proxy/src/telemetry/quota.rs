@@ -9,7 +9,7 @@ use std::{
 
 use ferry_layers::lock::lock;
 
-/// The number of errors from which they count as repeated.
+/// The fewest recent errors that suggest a quota.
 const REPEATED: u32 = 5;
 /// The count restarts after this long without an error.
 const REMEMBERED: Duration = Duration::from_secs(60);

@@ -121,7 +121,7 @@ impl<B> RequestBody<B> {
     }
 
     /// Returns whether the body can be sent from its start: either it was complete from the outset,
-    /// or no pump has the rest.
+    /// or its rest is held here. That rest has then not been sent yet, or has been rewound.
     pub(super) fn is_here(&self) -> bool {
         self.whole || self.rest.is_some()
     }
@@ -296,6 +296,8 @@ fn reason_of(error: &(dyn Error + 'static)) -> Reason {
 
 /// The body of an upstream's response. It yields data as it arrives, with small frames joined, and
 /// then the trailers.
+///
+/// Dropping it before its end resets the upstream's stream.
 #[derive(Debug)]
 pub struct ReplyBody {
     inbox: Inbox,

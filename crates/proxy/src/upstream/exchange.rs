@@ -34,6 +34,9 @@ pub struct Replies {
 
 impl RemoteClient {
     /// Sends one `request` message to the method at `path`, and collects all reply messages.
+    ///
+    /// # Errors
+    /// The call's status, if it is not OK.
     #[doc(hidden)]
     pub async fn exchange(
         &self,

@@ -165,8 +165,9 @@ impl AddressSet {
         pools.iter().map(|it| Arc::clone(&it.pool)).collect()
     }
 
-    /// Returns whether some address is connected, or making its first attempt, and has not reported
-    /// `service` as NOT_SERVING. `service` may also be a method's path.
+    /// Returns whether some address is not down, and has not reported `service` as NOT_SERVING. An
+    /// address is down once an attempt to connect has failed. `service` may also be a method's
+    /// path.
     pub(super) fn serves(&self, service: &str) -> bool {
         let pools = self.pools.load();
         let mut pools = pools.iter().map(|maintained| &maintained.pool);
@@ -265,7 +266,8 @@ impl AddressSet {
             .any(|maintained| maintained.pool.is_open())
     }
 
-    /// Returns a pool that has a connection, or is making its first attempt to connect.
+    /// Returns a pool that has a connection, or is making its first attempt to connect or
+    /// reconnect.
     fn hope(&self) -> Option<Arc<ConnectionPool>> {
         let pools = self.pools.load();
         let maintained = pools

@@ -1,5 +1,5 @@
 //! Chooses the pool for a call by least-request balancing: of two random pools, the one with fewer
-//! unanswered calls wins. `address_set.rs` uses it. PURE.
+//! unanswered calls wins. `address_set.rs` uses it. PURE (no clock, IO or async).
 //!
 //! Choosing the least loaded of all pools would send every sidecar of a fleet to the same server at
 //! once. Round robin would send as much to a slow server as to the others. Two random choices avoid
@@ -22,8 +22,8 @@
 //! only 40 % of their draws, unless the rival has begun to return the same errors about as often
 //! (`shared_errors.rs`).
 //!
-//! A frozen server fails no call, so it is never ejected. If it was a cluster's leader, its
-//! followers are ejected instead, because they fail calls during the election. So while most
+//! A frozen server fails no call, so it is never ejected. If that server was a cluster's leader,
+//! its followers are ejected instead, because they fail calls during the election. So while most
 //! connected pools are unhealthy, a stalled pool ranks below them. Envoy's panic mode has the same
 //! threshold, but also diverts calls from a host that still answers.
 
