@@ -1,8 +1,8 @@
 //! ferry's own `grpc.health.v1` service, which reports whether a call made now would be served.
 //!
 //! In front of one endpoint, health calls are forwarded by default, since a client that asks
-//! through a proxy means the service behind it. Several endpoints may disagree, so ferry then
-//! reports whether any of them is serving. `health: own` is for callers that ask about ferry
+//! through a proxy means the service behind it. Several endpoints may disagree, so by default ferry
+//! then reports whether any of them is serving. `health: own` is for callers that ask about ferry
 //! itself, above all a kubelet. ferry also answers for an embedded store, which has no other health
 //! service.
 

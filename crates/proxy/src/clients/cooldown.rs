@@ -12,9 +12,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// How long new connections wait after a cut. This limits a client that uses one connection at a
-/// time to ten a second. It is far below the one second that gRPC clients back off after a failed
-/// connection.
+/// How long new connections wait after a cut. A client that uses one connection at a time can then
+/// open at most ten connections a second. The pause is far below the one second that gRPC clients
+/// back off after a failed connection.
 pub(super) const PAUSE: Duration = Duration::from_millis(100);
 /// The most cuts that are remembered. Each new connection is compared with all of them.
 const CUTS: usize = 256;

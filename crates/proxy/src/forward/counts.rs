@@ -49,8 +49,9 @@ pub(super) struct Count {
     /// The call's entry in the counters of all calls, if those also wait for the final status.
     pub(super) call: CallCount,
     has_data: bool,
-    /// Whether to record a latency even if the call ends without response headers. A call without a
-    /// deadline may be a quiet watch, whose lifetime is not a latency.
+    /// Whether the call has a deadline. Only then is a latency recorded if the call ends without
+    /// response headers. A call without a deadline may be a quiet watch, whose lifetime is not a
+    /// latency.
     pub(super) has_deadline: bool,
 }
 

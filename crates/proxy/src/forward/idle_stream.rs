@@ -10,8 +10,8 @@
 //! A stream is not ended while the upstream may still be working on an answer: while the reply has
 //! fewer messages than the client has sent, or no data since the client's last message.
 //!
-//! On an inherited socket, any other stream ends soon after the drain begins, even if it is not
-//! silent.
+//! On an inherited socket, a stream that awaits no such answer ends soon after the drain begins,
+//! even if it is not silent.
 
 use std::{
     fmt,

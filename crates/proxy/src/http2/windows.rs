@@ -1,11 +1,11 @@
 //! Sizes a connection's receive windows to the bandwidth-delay product of its network path, as
 //! grpc-go does. Connections to both clients and upstreams use it.
 //!
-//! Once a quarter of a stream's window has arrived, ferry sends a PING. The *sample* is the data
-//! that has arrived by its acknowledgement, since the previous one. If the sample is at least 2/3
-//! of the stream window, that window limits the sender, so it grows to twice the sample. With a
-//! window of 1 MiB, a sample of 0.75 MiB gives 1.5 MiB. The connection's window grows by twice the
-//! increase, here 1 MiB, out of one budget for the process.
+//! Once the connection has received a quarter of a stream window of data, ferry sends a PING. The
+//! *sample* is the data that arrives between the previous PING's acknowledgement and this one's. If
+//! the sample is at least 2/3 of the stream window, that window limits the sender, so it grows to
+//! twice the sample. With a window of 1 MiB, a sample of 0.75 MiB gives 1.5 MiB. The connection's
+//! window grows by twice the increase, here 1 MiB, out of one budget for the process.
 //!
 //! With large stream windows, a few slow readers could fill the connection's whole window. So while
 //! more than one stream window of data is unread, streams go back to their initial window. Hundreds
@@ -30,9 +30,9 @@ use crate::memory;
 
 /// The window of a stream while memory is short.
 const SHORT_STREAM_WINDOW: u32 = 16 << 10;
-/// While the connection is crowded, the stream windows add up to one part in this number of its
-/// window. Data that has already arrived stays buffered, so each doubling of the number of streams
-/// can fill up to half of another such part.
+/// While the connection is crowded (see `Windows::is_crowded`), the stream windows share 1/16 of
+/// its window. Data that has already arrived stays buffered, so each doubling of the number of
+/// streams can fill up to another 1/32.
 const CROWDED_SHARE: u32 = 16;
 /// The smallest and the largest window of a stream.
 const MIN_STREAM_WINDOW: u32 = 1 << 10;
