@@ -1,10 +1,11 @@
-//! What a policy for etcd should be warned of.
+//! Finds the warning that a policy for etcd may need. `services::warnings` reports it.
 
 use ferry_base::transport::common_name;
 
 use crate::sections::{Policy, Upstream};
 
-/// With `--client-cert-auth`, etcd takes the user of a call without a token from the certificate.
+/// Returns a warning if `policy` names an etcd method, and ferry's client certificate has a Common
+/// Name. With `--client-cert-auth`, etcd runs every call without a token as the user of that name.
 pub(super) fn user(policy: &Policy) -> Option<String> {
     let Upstream::Remote { tls, .. } = &policy.upstream else {
         return None;

@@ -1,17 +1,21 @@
-//! KServe's v2 protocol, and what Triton adds to it: sequences and model configurations.
+//! Reads the messages of KServe's v2 inference protocol, and of two extensions by Triton: sequences
+//! and model configurations. The proxy uses this to decide which inference calls may merge, and
+//! `compare` uses it to decode raw tensors.
 
 use ferry_layers::wire::{WireType, records};
 use prost::Message;
 use prost_reflect::{DynamicMessage, Value};
 
-/// Fields of `ModelInferRequest`.
+/// The field numbers of `ModelInferRequest`, beginning with `model_name`.
 const NAME: u32 = 1;
 const VERSION: u32 = 2;
 const PARAMETERS: u32 = 4;
 const OUTPUTS: u32 = 6;
-/// The method beside `ModelInfer` by which Triton describes a model.
+/// The name of Triton's method that returns a model's configuration. It is in the same service as
+/// `ModelInfer`.
 pub const CONFIG_METHOD: &str = "ModelConfig";
 
+/// Returns the payload of each occurrence of the length-delimited field `number` in `message`.
 fn values(message: &[u8], number: u32) -> impl Iterator<Item = &[u8]> {
     let own = records(message)
         .flatten()
@@ -19,6 +23,7 @@ fn values(message: &[u8], number: u32) -> impl Iterator<Item = &[u8]> {
     own.map(|record| record.payload(message))
 }
 
+/// Returns the records of `request` that have one of these field `numbers`, including their tags.
 fn only<'a>(request: &'a [u8], numbers: &'a [u32]) -> impl Iterator<Item = &'a [u8]> {
     let own = records(request)
         .flatten()
@@ -26,27 +31,30 @@ fn only<'a>(request: &'a [u8], numbers: &'a [u32]) -> impl Iterator<Item = &'a [
     own.map(|it| &request[it.start..it.end])
 }
 
-/// The records of a `request` that select a model and its outputs.
+/// Returns the protobuf records of `request` that hold the model's name, its version and the
+/// requested outputs.
 pub fn model(request: &[u8]) -> impl Iterator<Item = &[u8]> {
     only(request, &[NAME, VERSION, OUTPUTS])
 }
 
-/// The version of the model that gave this `reply`; empty if it names none.
+/// Returns the version of the model that produced `reply`, or an empty slice if the reply has none.
 pub fn version(reply: &[u8]) -> &[u8] {
     values(reply, VERSION).last().unwrap_or_default()
 }
 
-/// The name of the model of a `request`.
+/// Returns the name of the model that `request` calls.
 pub fn model_name(request: &[u8]) -> String {
     String::from_utf8_lossy(values(request, NAME).last().unwrap_or_default()).into_owned()
 }
 
+/// Returns whether `request` is part of a sequence, which means that it has the parameter
+/// `sequence_id`.
 pub(super) fn is_of_sequence(request: &[u8]) -> bool {
     let mut keys = values(request, PARAMETERS).flat_map(|entry| values(entry, 1));
     keys.any(|key| key == b"sequence_id")
 }
 
-/// The request for the configuration of the model of an inference `request`.
+/// Builds the [`CONFIG_METHOD`] request for the model that the inference `request` calls.
 pub fn config_request(request: &[u8]) -> Vec<u8> {
     only(request, &[NAME, VERSION]).flatten().copied().collect()
 }
@@ -75,10 +83,11 @@ struct Output {
     dims: Vec<i64>,
 }
 
-/// The most rows of a batch of calls like `request`, by the `reply` to [`config_request`].
+/// Returns the most rows that a batch of calls like `request` may have. `reply` is the server's
+/// reply to [`config_request`]. Returns `u32::MAX` if it holds no readable configuration.
 ///
 /// # Errors
-/// Why such calls cannot merge.
+/// Returns the reason if the configuration shows that such calls cannot merge.
 pub fn max_rows(reply: &[u8], request: &[u8]) -> Result<u32, &'static str> {
     let Some(config) = ConfigReply::decode(reply).ok().and_then(|it| it.config) else {
         return Ok(u32::MAX);
@@ -101,7 +110,8 @@ pub fn max_rows(reply: &[u8], request: &[u8]) -> Result<u32, &'static str> {
     }
 }
 
-/// Replaces the raw tensors of floats in `json` by their numbers, if that is an inference `reply`.
+/// Replaces each raw floating-point tensor in `json`, the JSON form of `reply`, with the list of
+/// its numbers. Returns `None` if `reply` does not have the fields of an inference reply.
 pub(crate) fn decode_raw_floats(
     reply: &DynamicMessage,
     json: &mut serde_json::Value,
@@ -139,7 +149,8 @@ pub(crate) fn decode_raw_floats(
     Some(())
 }
 
-/// A finite binary16, whose exponent has a bias of 15 where that of binary32 has 127.
+/// Converts a finite IEEE 754 binary16 to `f32`. The multiplication corrects the exponent, whose
+/// bias is 15 in binary16 and 127 in binary32.
 fn half(bits: u16) -> f32 {
     let bits = u32::from(bits);
     f32::from_bits((bits & 0x8000) << 16 | (bits & 0x7fff) << 13) * 2_f32.powi(127 - 15)

@@ -1,5 +1,6 @@
-//! All that ferry knows of particular services. The proxy sees it as a part of a route, such as its
-//! [`Check`].
+//! Special cases for particular services: etcd, KServe, Milvus, RobustMQ and ferry's own store.
+//! They become warnings about the policy, or properties of a route, such as the [`Check`] that the
+//! proxy runs on each request.
 
 mod etcd;
 pub mod kserve;
@@ -17,40 +18,46 @@ use crate::sections::{Layout, Method, Mode, Policy, Upstream, UpstreamSpec};
 
 const MILVUS_UPSERT: &str = "/milvus.proto.milvus.MilvusService/Upsert";
 
-/// What the messages of a method are checked for, beyond what its descriptors say.
+/// A service-specific check of a method's requests, for conditions that its descriptors cannot
+/// express.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Check {
     subject: Subject,
-    /// What becomes of a call that fails it.
+    /// The action to take when a call fails the check.
     pub on_failure: OnFailure,
 }
 
+/// The condition that a [`Check`] tests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Subject {
-    /// RobustMQ must be able to decode them.
+    /// RobustMQ must be able to decode the request's sessions or subscription.
     Values(Values, Layout),
-    /// The store must not refuse them, since that would fail a whole batch.
+    /// The request's offsets must not expand beyond the store's limit. The store would reject the
+    /// whole batch.
     Offsets,
-    /// The store must not refuse them for a long name, which the policy leaves unbounded, or for
-    /// offsets that expand too much.
+    /// The request must have no name that is too long for the store. Used if the policy does not
+    /// bound the names itself. For `SaveOffsetData`, this includes the check of `Offsets`.
     Names(Names),
-    /// A model keeps state between the calls of a sequence.
+    /// The call must not be part of a sequence, because a model keeps state between a sequence's
+    /// calls.
     Sequence,
 }
 
-/// What becomes of a call that fails its check.
+/// The action to take when a call fails its [`Check`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnFailure {
-    /// It is refused, and so is a call that cannot be read.
+    /// Reject the call. A call that cannot be read is rejected too.
     Refuse,
-    /// It is only counted.
+    /// Count the failure, and handle the call as usual.
     Count,
-    /// It joins no batch.
+    /// Send the call unbatched.
     KeepApart,
 }
 
 impl Check {
-    /// The checks of `upstream.validate`, each with the path of its method.
+    /// Returns the checks that `upstream.validate` enables, each with the path of its method. A
+    /// failure is only counted if that method is observed, or if the policy observes some methods
+    /// and enforces none.
     pub(crate) fn of_policy(
         policy: &Policy,
         upstream: &UpstreamSpec,
@@ -74,7 +81,7 @@ impl Check {
         })
     }
 
-    /// The check that the batches of a method with this `plan` need.
+    /// Returns the check that a call must pass to join a batch under `plan`, if any.
     pub(crate) fn of_plan(plan: &Plan) -> Option<Self> {
         let subject = match plan.rules() {
             rules if rules.saves_offsets => Subject::Offsets,
@@ -87,7 +94,9 @@ impl Check {
         })
     }
 
-    /// The check that replaces that of its plan, if `method` lets through names that the store refuses.
+    /// Returns the check of name lengths, if `method` is a write of the store whose rule allows
+    /// longer names than the store accepts. The route then uses it instead of the check from
+    /// `of_plan`.
     pub(crate) fn of_method(method: &Method) -> Option<Self> {
         Some(Self {
             subject: Subject::Names(Names::unbounded(method)?),
@@ -95,7 +104,7 @@ impl Check {
         })
     }
 
-    /// The reason in metrics for a call that it keeps apart.
+    /// Returns the reason that metrics report for a call that this check leaves unbatched.
     pub const fn label(self) -> &'static str {
         match self.subject {
             Subject::Sequence => "sequence",
@@ -103,10 +112,10 @@ impl Check {
         }
     }
 
-    /// Checks one `message`.
+    /// Checks the request `message`.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// Returns the reason why the message fails the check.
     pub fn examine(self, message: &[u8]) -> Result<(), String> {
         match self.subject {
             Subject::Values(values, layout) => values.check(message, layout),
@@ -127,6 +136,8 @@ impl Check {
         }
     }
 
+    /// Returns a sentence for the user that says which calls fail the check, and what happens to
+    /// them.
     pub(crate) fn describe(self) -> String {
         let what = match self.subject {
             Subject::Values(_, layout) => format!("what {} cannot decode", layout.versions()),
@@ -143,7 +154,7 @@ impl Check {
     }
 }
 
-/// What the service that `policy` is for makes of it, if that may surprise.
+/// Returns warnings about surprising ways in which a known service behaves under `policy`.
 pub(crate) fn warnings(policy: &Policy) -> Vec<String> {
     let upserts = |it: &Method| it.mode != Mode::Off && it.path == MILVUS_UPSERT;
     let why = "Milvus stores both rows if one batch has a primary key twice; remove this method \
@@ -154,7 +165,8 @@ pub(crate) fn warnings(policy: &Policy) -> Vec<String> {
         .any(upserts)
         .then(|| format!("{}: {why}", &MILVUS_UPSERT[1..]));
     let mut warnings = Vec::from_iter(etcd::user(policy).or(milvus));
-    // The embedded store checks each call before it joins a batch.
+    // Only a remote store needs this warning. The embedded store checks each call before it joins a
+    // batch.
     if matches!(policy.upstream, Upstream::Remote { .. }) {
         let methods = policy
             .methods
@@ -165,7 +177,9 @@ pub(crate) fn warnings(policy: &Policy) -> Vec<String> {
     warnings
 }
 
-/// The method that writes to two Raft groups in turn, if `policy` is for RobustMQ.
+/// Returns the path of the RobustMQ method that writes to two Raft groups in turn, if `policy` is
+/// for RobustMQ. A policy with both `upstream.validate` and a leader hint is taken to be for
+/// RobustMQ.
 pub(crate) fn stepwise_method(policy: &Policy, upstream: &UpstreamSpec) -> Option<&'static str> {
     let is_robustmq = upstream.validate.is_some() && policy.leader_hint.is_some();
     is_robustmq.then_some("/meta.service.mqtt.MqttService/DeleteSession")

@@ -1,21 +1,22 @@
-//! Checks that RobustMQ can decode the sessions and subscriptions of a request. It decodes them
-//! only after they are committed, and one that fails stops its Raft group for good.
+//! Checks that RobustMQ can decode the sessions or the subscription in a request, for
+//! `upstream.validate`. RobustMQ decodes these values only after it has committed them, and one
+//! undecodable value stops its Raft group permanently.
 //!
-//! Both are encoded with bincode 1: numbers are little-endian and of fixed width, and bytes after
-//! the last field are ignored.
+//! Both kinds of value are encoded with bincode 1: numbers are little-endian and of fixed width,
+//! and bytes after the last field are ignored.
 
 use ferry_layers::wire::{WireType, records};
 
 use crate::sections::Layout;
 
-/// What a request holds.
+/// The kind of bincode value that a method's requests hold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Values {
     Sessions,
     Subscription,
 }
 
-/// The methods whose requests hold such values.
+/// The paths of the methods whose requests hold bincode values, each with the kind of value.
 pub(super) const METHODS: [(&str, Values); 2] = [
     (
         "/meta.service.mqtt.MqttService/CreateSession",
@@ -28,7 +29,8 @@ pub(super) const METHODS: [(&str, Values); 2] = [
 ];
 
 impl Values {
-    /// Returns why RobustMQ cannot decode those of `request`.
+    /// Checks that RobustMQ can decode the values in `request` under `layout`, and returns the
+    /// reason if it cannot.
     pub(super) fn check(self, request: &[u8], layout: Layout) -> Result<(), String> {
         match self {
             Self::Sessions => sessions(request, layout),
@@ -37,15 +39,16 @@ impl Values {
     }
 }
 
+/// The bincode type of a field.
 enum Type {
     /// A number of this many bytes. Every value is valid.
     Number(usize),
     Bool,
-    /// One of three variants without data.
+    /// An enum with three variants, none of which has data.
     Enum,
     Text,
-    /// A text that must equal the request's own client id. Otherwise a session of the other layout
-    /// may decode, into garbage.
+    /// A string that must equal the client id given beside the session in the request. Without that
+    /// test, a session in the other [`Layout`] might decode without an error, into garbage.
     ClientId,
     Optional(&'static [Self]),
     List(&'static [Self]),
@@ -55,7 +58,7 @@ use Type::{Bool, ClientId, Enum, List, Number, Optional, Text};
 
 const U64: Type = Number(8);
 
-/// The fields of a session, after its tenant.
+/// The fields of a session, in order. In `Layout::WithTenant`, a tenant precedes them.
 const SESSION: &[(&str, Type)] = &[
     ("client_id", ClientId),
     ("session_expiry_interval", U64),
@@ -69,7 +72,7 @@ const SESSION: &[(&str, Type)] = &[
     ("distinct_time", Optional(&[U64])),
 ];
 
-/// The fields of a subscription, after its tenant.
+/// The fields of a subscription, in order. In `Layout::WithTenant`, a tenant precedes them.
 const SUBSCRIPTION: &[(&str, Type)] = &[
     ("client_id", Text),
     ("path", Text),
@@ -88,8 +91,8 @@ const SUBSCRIPTION: &[(&str, Type)] = &[
     ("create_time", U64),
 ];
 
-/// Checks CreateSession: `sessions = 1` in the batch form, and `client_id = 2`, `session = 3` in
-/// the single form.
+/// Checks a `CreateSession` request. Its fields are `sessions = 1` in the batch form, and
+/// `client_id = 2` and `session = 3` in the single form.
 fn sessions(request: &[u8], layout: Layout) -> Result<(), String> {
     let mut number = 0;
     each_field(request, 1, |entry| {
@@ -105,10 +108,10 @@ fn sessions(request: &[u8], layout: Layout) -> Result<(), String> {
     }
 }
 
-/// Checks SetSubscribe, which has `subscribe = 3`.
+/// Checks a `SetSubscribe` request, whose subscription is in the field `subscribe = 3`.
 fn subscription(request: &[u8], layout: Layout) -> Result<(), String> {
     match last(request, 3)? {
-        // RobustMQ refuses it before it proposes anything.
+        // An empty value is harmless: RobustMQ rejects it without making a Raft proposal.
         [] => Ok(()),
         value => {
             decode(value, SUBSCRIPTION, &[], layout).map_err(|why| format!("subscribe: {why}"))
@@ -116,7 +119,7 @@ fn subscription(request: &[u8], layout: Layout) -> Result<(), String> {
     }
 }
 
-/// Visits the values of the length-delimited field `number`.
+/// Calls `visit` with each value of the length-delimited field `number`.
 fn each_field<'a>(
     message: &'a [u8],
     number: u32,
@@ -130,7 +133,8 @@ fn each_field<'a>(
     })
 }
 
-/// The value of a field that is not repeated: the last one counts.
+/// Returns the value of the singular field `number`, or an empty slice if it is absent. If the
+/// field occurs more than once, the last value wins, as in any protobuf parser.
 fn last(message: &[u8], number: u32) -> Result<&[u8], String> {
     let mut last = &[][..];
     each_field(message, number, |value| {
@@ -186,7 +190,8 @@ impl<'a> Reader<'a> {
         is_valid.then_some(()).ok_or(otherwise)
     }
 
-    /// Every type takes at least a byte, so the value's length bounds this, whatever `count` is.
+    /// Skips `count` repetitions of `kinds`. Every type consumes at least one byte, so the length
+    /// of the input bounds the work, however large `count` is.
     fn repeat(&mut self, count: u64, kinds: &[Type]) -> Result<(), &'static str> {
         (0..count).try_for_each(|_| kinds.iter().try_for_each(|kind| self.skip(kind)))
     }

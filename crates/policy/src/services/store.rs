@@ -1,18 +1,21 @@
-//! What ferry's own store rejects in an entry. A node fails the whole request for one such entry.
+//! Detects entries that ferry's own store would reject: those with an empty required field, or with
+//! a name that is too long. A node fails the whole request for one such entry, so `services` warns
+//! about the first kind and sends the second unbatched.
 
 use ferry_base::command::{Kind, NAME_MAX};
 use ferry_layers::wire::{Plan, Require, WireType, records};
 
 use crate::sections::Method;
 
-/// The write of the store that `method` batches, if it is one.
+/// Returns the kind of store write that `method` batches. Returns `None` for any other method, and
+/// for a rule that calls another method or batches another field.
 fn write_of(method: &Method) -> Option<Kind> {
     let write = Kind::of_selector(method.target.strip_prefix('/')?)?;
     let is_its_list = method.plan.batched_field() == write.batched_field();
     (method.path == method.target && is_its_list).then_some(write)
 }
 
-/// The numbers of an entry's fields that must not be empty.
+/// Returns the numbers of the entry fields that the store requires to be non-empty.
 const fn required(write: Kind) -> &'static [u32] {
     match write {
         Kind::CreateSession => &[1, 2],
@@ -21,7 +24,9 @@ const fn required(write: Kind) -> &'static [u32] {
     }
 }
 
-/// A warning, if `method` lets an entry with an empty field fail its whole batch at a remote node.
+/// Returns a warning if, under `method`, one entry with an empty field would fail its whole batch
+/// at a remote node. That happens if the rule neither requires those fields nor bisects on
+/// INVALID_ARGUMENT.
 pub(super) fn shared_error(method: &Method) -> Option<String> {
     let required = required(write_of(method)?);
     let fields = method.plan.entry_fields();
@@ -43,16 +48,18 @@ pub(super) fn shared_error(method: &Method) -> Option<String> {
     ))
 }
 
-/// Where a request has the names of its records, whose length the store bounds.
+/// The location of the record names in the requests of one store write. The store accepts names of
+/// at most `NAME_MAX` bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Names {
     write: Kind,
-    /// Their field numbers in the single form. No write has more than two names.
+    /// The field numbers of the names in the single form. No write has more than two names.
     lifted: [Option<u32>; 2],
 }
 
 impl Names {
-    /// `None` unless `method` is a write of the store whose policy leaves a name unbounded.
+    /// Returns the location of the names, if `method` is a write of the store and its rule does not
+    /// limit every name to `NAME_MAX` bytes or fewer.
     pub(super) fn unbounded(method: &Method) -> Option<Self> {
         let write = write_of(method)?;
         let plan: &Plan = &method.plan;
@@ -90,7 +97,7 @@ fn is_name(write: Kind, number: u32) -> bool {
     write.names().contains(&number) || write.group_key().contains(&number)
 }
 
-/// The number and value of each field of `message` that is longer than a name may be.
+/// Returns the number and value of each field of `message` that is longer than `NAME_MAX`.
 fn long_fields(message: &[u8]) -> impl Iterator<Item = (u32, &[u8])> {
     records(message)
         .map_while(Result::ok)

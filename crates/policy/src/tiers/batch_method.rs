@@ -1,7 +1,9 @@
-//! Derives the rule for a batch method from that of the single method which has it as `call`.
+//! Derives the gateway's rule for a batch method from the rule of the single method that names it
+//! under `call`. `Tiers` uses this so that the gateway can merge the sidecars' batches.
 //!
-//! Clients may call the batch method too, with requests of which the policy says nothing, such as a
-//! conditional transaction. So the rule merges only requests that a sidecar could have made.
+//! Clients may also call the batch method directly, with requests that the policy does not
+//! describe, such as a conditional transaction. The derived rule therefore merges only requests
+//! that a sidecar could have built.
 
 use ferry_layers::wire::{Made, Wrap, rules::Missing};
 use prost_reflect::{Cardinality, MessageDescriptor, MethodDescriptor};
@@ -11,8 +13,9 @@ use crate::{
     yaml::{Node, Value},
 };
 
-/// Whether a method's `key` means the same for its batch method. The others describe the single form, and
-/// are translated or left to the sidecar. `None` for a key that has not been classified.
+/// Returns whether the setting `key` is copied to the batch method's rule, because it means the
+/// same there. The other settings describe the single form, and are either translated or left to
+/// the sidecar. Returns `None` for a key that is in neither list.
 fn is_kept(key: &str) -> Option<bool> {
     match key {
         "selector" | "mode" | "batched_field" | "read" | "deduplicate" | "call_id"
@@ -36,7 +39,8 @@ fn is_kept(key: &str) -> Option<bool> {
     }
 }
 
-/// Builds the gateway's rule for `target` from `item`, the sidecar's rule for `method`.
+/// Builds the gateway's rule for the batch method `target` from `item`, the YAML of the rule for
+/// `method`. Returns the reason as an error if the sidecars' batches cannot be merged.
 pub(super) fn rule(
     method: &Method,
     item: &Node,
@@ -119,13 +123,15 @@ pub(super) fn rule(
     Ok(rule)
 }
 
-/// Removes the keys that turn a part into a single call's answer. That is the sidecar's work.
+/// Removes from `reply` the settings that convert a part into a single call's reply, since the
+/// sidecar does that conversion. `message` is the batch method's reply type.
 fn keep_parts_whole(reply: &mut Node, method: &Method, message: &MessageDescriptor) {
     reply.remove(&["unwrap", "wrap", "fill", "lacks", "drop"]);
     if method.plan.rules().missing != Some(Missing::Alone) {
         reply.remove(&["missing"]);
     }
-    // A list of statuses beside the parts has to be split with them.
+    // Keep the status settings only if the statuses are a list beside the parts. The gateway must
+    // split that list together with the parts.
     let beside = reply
         .texts("status_field")
         .find_map(|name| message.get_field_by_name(name));
@@ -134,15 +140,16 @@ fn keep_parts_whole(reply: &mut Node, method: &Method, message: &MessageDescript
     }
 }
 
-/// Where the fields of a single call are in a batch.
+/// Maps the fields of a single request to their paths in the batch request.
 struct Layout<'a> {
     wrap: &'a Wrap,
-    /// `lift.fields`.
+    /// The rule's `lift.fields`, if it has any.
     lifted: Option<&'a Node>,
 }
 
 impl Layout<'_> {
-    /// The path from an element of the batch's list to what has this `path` from the entry.
+    /// Converts `path`, which is relative to the entry, into a path relative to an element of the
+    /// batch's list. The two differ if the element wraps the entry in a field.
     fn in_element(&self, path: &str) -> String {
         match &self.wrap.field {
             None => path.to_owned(),
@@ -151,7 +158,8 @@ impl Layout<'_> {
         }
     }
 
-    /// The path from the batch request to what has this `path` from the single one, if a batch has it.
+    /// Converts `path`, which is relative to the single request, into a path relative to the batch
+    /// request. Returns `None` if the batch does not carry that field.
     fn in_batch(&self, path: &str) -> Option<String> {
         let list = &self.wrap.batched;
         let Some(lifted) = self.lifted else {
@@ -172,7 +180,7 @@ impl Layout<'_> {
         matches!(self.wrap.entry, Some(Made::Value(_)))
     }
 
-    /// Whether a sidecar may set the element's field of this `name`.
+    /// Returns whether a sidecar may set the field `name` in an element of the batch's list.
     fn fills(&self, name: &str) -> bool {
         match (&self.wrap.field, self.lifted) {
             (Some((_, field)), _) => field == name,
@@ -184,7 +192,8 @@ impl Layout<'_> {
         }
     }
 
-    /// The paths of the fields of a batch `request` that no sidecar sets.
+    /// Returns the paths of the fields that no sidecar sets, in the batch `request` and in the
+    /// elements of its list.
     fn unfilled(&self, request: &MessageDescriptor) -> Vec<String> {
         let mut paths = Vec::new();
         for field in request.fields() {

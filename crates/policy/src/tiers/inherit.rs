@@ -1,14 +1,17 @@
-//! Completes a rule that the policy already has for a batch method.
+//! Completes a rule that the policy already has for a batch method. `Tiers` uses this for the
+//! gateway's policy.
 //!
-//! At a gateway that rule merges the sidecars' batches, so it has to handle errors and bound its batches as
-//! the single method's rule does.
+//! At the gateway, that rule merges the sidecars' batches. It must therefore handle errors and
+//! limit the batch size as the single method's rule does.
 
 use crate::{
     Method,
     yaml::{Node, Value},
 };
 
-/// Adds to the `rule` of the `batch` method what the `item` of the `single` one says.
+/// Copies the error handling of the `single` method to the `batch` method, and lowers the latter's
+/// window bounds if they are higher. `item` is the YAML of `single`, and `rule` is the YAML of
+/// `batch`.
 pub(super) fn inherit(rule: &mut Node, batch: &Method, item: &Node, single: &Method) {
     if let Some(on_error) = item.get("on_error") {
         // Only the sidecar retries.
@@ -41,7 +44,7 @@ pub(super) fn inherit(rule: &mut Node, batch: &Method, item: &Node, single: &Met
     {
         if lower < own {
             let bound = &mut rule.entry("window").entry(key).value;
-            // Another single method may have lowered it further.
+            // Keep a lower bound that the rule has already inherited from another single method.
             if !matches!(bound, Value::Whole(set) if *set < lower as i128) {
                 *bound = Value::Whole(lower as i128);
             }
@@ -49,7 +52,8 @@ pub(super) fn inherit(rule: &mut Node, batch: &Method, item: &Node, single: &Met
     }
 }
 
-/// Gives `own` the value of `key` in `other`, or the items of that list which it lacks.
+/// Copies the setting `key` from `other` to `own`. If `own` already has the setting, a list gains
+/// the items that it lacks, and any other value stays unchanged.
 fn unite(own: &mut Node, other: &Node, key: &str) {
     let Some(value) = other.get(key) else {
         return;

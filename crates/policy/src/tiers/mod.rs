@@ -1,8 +1,10 @@
-//! Splits the policy of a single ferry into one for a gateway and one for the sidecars before it.
+//! Splits one policy into two: a policy for a gateway, and a policy for the sidecars in front of
+//! it. `ferry init` uses this.
 //!
-//! Only one tier retries a method, or the attempts would multiply. That is the sidecar, which also
-//! covers the way to the gateway. But a batch that carries a write id cannot be merged again, so
-//! the gateway retries such methods.
+//! Only one tier retries a method, because the attempts would otherwise multiply. Normally the
+//! sidecar retries, which also covers failures between it and the gateway. Methods with write ids
+//! are the exception: the gateway could not merge batches that carry an id, so it retries those
+//! methods instead.
 
 mod batch_method;
 mod inherit;
@@ -17,25 +19,26 @@ use crate::{
 
 const AUTHORITY: &str = ":authority";
 
-/// The two policies that do the work of one.
+/// The gateway's policy and the sidecars' policy, which together replace one policy.
 #[derive(Debug)]
 pub struct Tiers {
     source: Source,
     gateway: Node,
     sidecar: Node,
-    /// What has to change in the sidecars' methods, and why.
+    /// Messages for the user, one for each rule that had to change for the sidecars, with the
+    /// reason.
     pub changes: Vec<String>,
 }
 
 impl Tiers {
-    /// Splits `policy`, which was read from `source` and has these `descriptors`.
+    /// Splits `policy`, which was read from `source`. `descriptors` describe its upstream.
     ///
     /// # Errors
-    /// If the policy was not made of YAML.
+    /// Fails if the policy's text cannot be parsed as YAML.
     pub fn of(policy: &Policy, source: &Source, descriptors: &Descriptors) -> Result<Self, Faults> {
         let mut root =
             tree::parse(&policy.text).map_err(|fault| Faults::one(source.path(), fault))?;
-        // Their anchors have been expanded.
+        // The `x-` keys only hold YAML anchors, which the parser has already expanded.
         root.retain(|key| !key.starts_with("x-"));
         let items = root.items("methods").to_vec();
         root.entry("methods").value = Value::List(Vec::new());
@@ -49,7 +52,8 @@ impl Tiers {
             && policy.limit.algorithm == Algorithm::Little
             && policy.methods.iter().any(Method::has_write_ids)
         {
-            // That permit protects a serial node. Methods that took turns in both tiers would wait twice.
+            // The limit of one protects a serial node, so only the gateway needs it. If the
+            // sidecars had it too, methods would wait for each other's permit in both tiers.
             tiers.sidecar.entry("upstream").remove(&["limit"]);
         }
         let mut at_gateway = items.clone();
@@ -70,7 +74,9 @@ impl Tiers {
         Ok(tiers)
     }
 
-    /// Completes the one of the gateway's `rules` that takes the batches of `method`, if there is one.
+    /// If the policy has a rule of its own for the batch method that `method` calls, makes that
+    /// rule in `rules` inherit from `method`. `item` is the YAML of `method`. Returns an error, and
+    /// changes nothing, if the completed rule is invalid.
     fn complete_listed(
         &self,
         root: &Node,
@@ -93,7 +99,9 @@ impl Tiers {
         Ok(())
     }
 
-    /// The item that the gateway needs to merge the batches of `method`, if it needs one.
+    /// Derives the rule by which the gateway merges the sidecars' batches of `method`. Returns
+    /// `None` if the policy already lists the batch method or `method` is off, and an error if no
+    /// rule can be derived.
     fn rule_for_batches(
         &self,
         policy: &Policy,
@@ -116,7 +124,8 @@ impl Tiers {
         batch_method::rule(method, item, &descriptors.method(target)?).map(Some)
     }
 
-    /// `rule`, if it is valid as the only method of the policy `root`.
+    /// Returns `rule` if it loads as the only method of the policy `root`, and otherwise the
+    /// loader's first error.
     fn checked(&self, root: &Node, rule: Option<Node>) -> Result<Option<Node>, String> {
         if let Some(rule) = &rule {
             let mut trial = root.clone();
@@ -128,7 +137,9 @@ impl Tiers {
         Ok(rule)
     }
 
-    /// Adds the items of `method` to both tiers, and the rule for its `batches` to the gateway.
+    /// Adds the rule for `method` to both tiers, and the rule for its `batches` to the gateway.
+    /// Removes `on_error.retry` from one of the tiers. If `batches` is an error, turns the method
+    /// off at the sidecars instead.
     fn add(
         &mut self,
         method: &Method,
@@ -137,11 +148,12 @@ impl Tiers {
         batches: Result<Option<Node>, String>,
     ) {
         let selector = &method.path[1..];
-        // It describes the service, and a sidecar's upstream is the gateway.
+        // The profile was measured against the service, but a sidecar's upstream is the gateway.
         at_sidecar.remove(&["profile"]);
         let mut at_gateway = vec![at_gateway];
         if method.path == method.target && method.window.max_bytes > method.max_message_bytes {
-            // A sidecar's batch is one message here.
+            // A sidecar's whole batch reaches the gateway as one message, which must be allowed to
+            // merge.
             let bytes = Value::Whole(method.window.max_bytes as i128);
             at_gateway[0].entry("max_message_bytes").value = bytes;
         }
@@ -170,16 +182,18 @@ impl Tiers {
         }
     }
 
-    /// The gateway's policy. `endpoint` replaces the upstream.
+    /// Returns the gateway's policy as YAML. If `endpoint` is given, it replaces the upstream's
+    /// endpoints.
     ///
     /// # Errors
-    /// If that policy is invalid.
+    /// Fails if the resulting policy is invalid.
     pub fn gateway(&self, endpoint: Option<&str>) -> Result<String, Faults> {
         let mut root = self.gateway.clone();
         if let Some(endpoint) = endpoint {
             replace_endpoints(&mut root, &[endpoint.to_owned()]);
         }
-        // Clients name their own sidecar there, which would keep the sidecars' batches apart.
+        // Each client puts its own sidecar's address in `:authority`. Ignore the header, or batches
+        // from different sidecars would not merge.
         let metadata = root.entry("metadata");
         let is_named = |list| metadata.texts(list).any(|key| key == AUTHORITY);
         if !is_named("identity") && !is_named("ignore") {
@@ -188,17 +202,18 @@ impl Tiers {
         self.written(&root)
     }
 
-    /// The policy of sidecars that call the gateway at `endpoint`.
+    /// Returns the sidecars' policy as YAML, with the gateway at `endpoint` as their upstream.
     ///
     /// # Errors
-    /// If that policy is invalid.
+    /// Fails if the resulting policy is invalid.
     pub fn sidecar(&self, endpoint: &str) -> Result<String, Faults> {
         let mut root = self.sidecar.clone();
         replace_endpoints(&mut root, &[endpoint.to_owned()]);
-        // These are about the service's own endpoints.
+        // These settings apply to the service's endpoints, not to the gateway.
         root.entry("upstream")
             .remove(&["tls", "proxy", "leader_hint", "broadcast"]);
-        // Many sidecars share the gateway, even if that has the service to itself.
+        // Remove `limit.proxies`: many sidecars share the gateway, even if the gateway is the
+        // service's only proxy.
         let upstream = root.entry("upstream");
         if let Some(limit) = upstream.get_mut("limit") {
             limit.remove(&["proxies"]);
@@ -209,6 +224,7 @@ impl Tiers {
         self.written(&root)
     }
 
+    /// Returns `root` as YAML, after checking that it loads.
     fn written(&self, root: &Node) -> Result<String, Faults> {
         let yaml = root.to_yaml();
         self.source.load(&yaml)?;

@@ -1,4 +1,6 @@
-//! The words of a comment that states how many entries a list may have.
+//! The words by which `ferry init` recognizes a .proto comment that limits the length of a list,
+//! such as "At most 100 items per request". `infer/limits.rs` parses the sentences, and passes
+//! their phrases here as a [`Name`].
 
 use super::Name;
 
@@ -14,11 +16,11 @@ const ENTRIES: &[&str] = &[
     "row",
     "input",
 ];
-/// Words for the list as a whole.
+/// Words for the whole list, as in "per request".
 const WHOLE: &[&str] = &[
     "request", "call", "batch", "rpc", "list", "array", "api", "single",
 ];
-/// Words by which a number measures something else.
+/// Words which show that a number is not a limit on the entries, as in "at most 64 characters".
 const UNITS: &[&str] = &[
     "byte",
     "kb",
@@ -46,7 +48,7 @@ const UNITS: &[&str] = &[
     "returned",
     "default",
 ];
-/// Words that end the phrase which says what a number counts.
+/// Words that end the noun phrase after a number, as "per" does in "100 items per request".
 const STOPS: &[&str] = &[
     "per",
     "in",
@@ -82,7 +84,7 @@ impl Name {
         self.has(&["rejected", "fail", "error"])
     }
 
-    /// Whether a bound "per" this word applies to the list.
+    /// Returns whether a limit "per" this word applies to the whole list, and not to each entry.
     pub(crate) fn mentions_whole_list(&self) -> bool {
         self.has(WHOLE) || self.has(&["maximum", "max", "limit"])
     }
@@ -91,6 +93,8 @@ impl Name {
         self.has(&["number", "count"])
     }
 
+    /// Returns whether the phrase introduces a limit without naming what is limited, as "the
+    /// maximum is" does.
     pub(crate) fn only_announces_bound(&self) -> bool {
         self.has_only(&[
             "the", "a", "max", "maximum", "limit", "limited", "is", "of", "at", "most", "up", "to",
@@ -103,7 +107,8 @@ impl Name {
             || self.has(&ENTRIES[..3]) && !self.has(&["size", "length"])
     }
 
-    /// Whether a following "less than" gives a lower bound.
+    /// Returns whether this phrase turns a following "less than" into a lower bound, as in "no less
+    /// than 2".
     pub(crate) fn reverses_bound(&self) -> bool {
         self.has(&["no", "not", "if"])
     }

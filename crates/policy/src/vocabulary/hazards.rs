@@ -1,4 +1,5 @@
-//! Which names suggest that calls depend on each other, on their order or on their number.
+//! Recognizes names which suggest that merging is unsafe, because calls depend on each other, on
+//! their order or on their number. `ferry init` uses this when it drafts a rule.
 
 use super::Name;
 
@@ -13,7 +14,8 @@ const TRANSACTION: [&str; 8] = [
     "nothing",
 ];
 const REPLACES: [&str; 3] = ["replace", "sync", "prune"];
-/// Words of options by which one entry's result depends on the others.
+/// Words of options that make one entry's result depend on the other entries, as in
+/// `stop_on_error`.
 const RELATES: [&str; 10] = [
     "stop",
     "abort",
@@ -26,11 +28,11 @@ const RELATES: [&str; 10] = [
     "distinct",
     "dedupe",
 ];
-/// Words of flags without which it does.
+/// Words of flags that make the entries independent only when set, as in `continue_on_error`.
 const SEPARATES: [&str; 2] = ["continue", "unordered"];
-/// Brokers often allow only one of these in a request.
+/// Words for a message's destination. Brokers often allow only one destination per request.
 const DESTINATIONS: [&str; 2] = ["topic", "queue"];
-/// Words of methods and services that count their calls, and of the fields by which they do.
+/// Words of methods and services that count their calls, such as a rate limiter.
 const COUNTERS: &[&str] = &[
     "limit",
     "limiter",
@@ -45,6 +47,8 @@ const COUNTERS: &[&str] = &[
     "password",
     "captcha",
 ];
+/// Words of fields that say how much a call adds to a counter. A method with such a field is not a
+/// read.
 const STEPS: &[&str] = &[
     "hit",
     "increment",
@@ -53,11 +57,12 @@ const STEPS: &[&str] = &[
     "consume",
     "delta",
 ];
-/// Fields that may be such a step if nothing else identifies the method as a read.
+/// Words of fields that may hold an amount to consume. They cast doubt on a read only if it is not
+/// a plain lookup by key.
 const AMOUNTS: &[&str] = &[
     "cost", "amount", "count", "quantity", "permit", "quota", "ack", "lease", "lock",
 ];
-/// Words for entries whose order may matter, and for the methods that take them.
+/// Words for entries whose order may matter, and for the methods that take such entries.
 const SEQUENCES: &[&str] = &[
     "message",
     "msg",
@@ -93,7 +98,8 @@ const SEQUENCES: &[&str] = &[
     "audit",
     "history",
 ];
-/// Words for records of which many have the same name, beside those that form a sequence.
+/// Words for records that often share one name, such as the runs of a job. The words in `SEQUENCES`
+/// denote such records too.
 const OCCURRENCES: [&str; 7] = [
     "run",
     "execution",
@@ -117,7 +123,8 @@ impl Name {
         self.has(&TRANSACTION)
     }
 
-    /// Whether it has a word for a transaction that is also a kind of record.
+    /// Returns whether the name has a word for a transaction that may also be a kind of record, as
+    /// in `GetCommit`.
     pub(crate) fn has_transaction_noun(&self) -> bool {
         self.has(&["transaction", "commit"])
     }

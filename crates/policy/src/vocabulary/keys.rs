@@ -1,20 +1,23 @@
-//! Which names identify a record or a call.
+//! Recognizes the names of fields that identify a record or a call. `ferry init` and `ferry verify`
+//! use this to choose keys and call ids, and `ferry check` uses it for warnings.
 
 use ferry_base::command::WRITE_ID;
 
 use super::Name;
 
-/// Keys that no write changes, the most reliable first.
+/// Names of the keys by which writes may be sorted, the most reliable first. No write changes such
+/// a key.
 const OF_ROWS: [&str; 4] = ["id", "key", "digest", "uuid"];
-/// Keys that need no other beside them, the most reliable first.
+/// Names of keys that identify a record without any other field, the most reliable first.
 const SUFFICIENT: [&str; 5] = ["id", "key", "digest", "uuid", "name"];
-/// Last words of a field that names one thing.
+/// Last words of fields that identify one thing.
 const NAMES: &[&str] = &["id", "name", "key"];
-/// The last words of fields that identify a record.
+/// Last words of the fields that a drafted sample fills as keys.
 const OF_SAMPLES: [&str; 7] = ["id", "key", "name", "uuid", "uid", "digest", "hash"];
-/// The names of keys, the most reliable first. An event's `key` or `name` may be only its kind.
+/// The order of [`key_rank`], the most reliable key first. `name` and `key` come last, because in
+/// an event they may give only its kind.
 const BEST_NAMES: [&str; 4] = ["id", "uuid", "name", "key"];
-/// Parts of the names of idempotency keys.
+/// Substrings that mark the name of an idempotency key.
 const OF_RETRIES: [&str; 7] = [
     "idempot",
     "dedup",
@@ -25,23 +28,27 @@ const OF_RETRIES: [&str; 7] = [
     WRITE_ID,
 ];
 
-/// The best key to sort writes by, among those that `named` finds.
+/// Finds the best key by which to sort writes. Calls `named` with each candidate name, the most
+/// reliable first, and returns the first hit.
 pub(crate) fn find_row_key<T>(named: impl FnMut(&str) -> Option<T>) -> Option<T> {
     OF_ROWS.into_iter().find_map(named)
 }
 
-/// The best key to match parts by, among those that `named` finds.
+/// Finds the best key by which to match parts to entries. Calls `named` with each candidate name,
+/// the most reliable first, and returns the first hit.
 pub(crate) fn find_sufficient_key<T>(named: impl FnMut(&str) -> Option<T>) -> Option<T> {
     SUFFICIENT.into_iter().find_map(named)
 }
 
-/// Whether a shared field deserves a warning that it may identify one call.
+/// Returns whether the field at `path` may identify one call. Such a field deserves a warning if a
+/// batch's calls share it.
 pub(crate) fn may_name_call(path: &str) -> bool {
     let mut parts = ["idempoten", "request_id", "dedup"].iter();
     parts.any(|part| path.contains(part))
 }
 
-/// Whether the field at this dotted `path` is named like the id of a call, and not like an idempotency key.
+/// Returns whether the field at the dotted `path` is named like a call id, such as `request_id` or
+/// `trace_id`. A name such as `idempotency_key` does not match.
 pub fn is_request_id(path: &str) -> bool {
     let name = Name::of(path);
     name.ends_in_one_of(&["id"])
@@ -50,25 +57,27 @@ pub fn is_request_id(path: &str) -> bool {
             .ends_in_one_of(&["request", "req", "call", "correlation", "trace"])
 }
 
-/// Whether a field or header is named like an idempotency key. Without its key, a retried write is applied twice.
+/// Returns whether a field or header is named like an idempotency key. If a batch drops such a key,
+/// a retried write may be applied twice.
 pub fn is_idempotency_key(name: &str) -> bool {
     let name = name.to_lowercase().replace('_', "-");
     OF_RETRIES.iter().any(|part| name.contains(part))
 }
 
-/// How reliably a field of this `name` identifies a record. 0 is best, and all unknown names rank last.
+/// Ranks how reliably a field called `name` identifies a record. 0 is best, and all unknown names
+/// share the last rank.
 pub fn key_rank(name: &str) -> usize {
     let rank = BEST_NAMES.iter().position(|best| *best == name);
     rank.unwrap_or(BEST_NAMES.len())
 }
 
 impl Name {
-    /// Whether a list of numbers holds keys.
+    /// Returns whether a list of numbers with this name holds keys.
     pub(crate) fn lists_numeric_keys(&self) -> bool {
         self.has(&["id", "key"])
     }
 
-    /// Whether each value of a list stands for a record.
+    /// Returns whether each value in a list with this name identifies a record.
     pub(crate) fn lists_records(&self) -> bool {
         self.has(&["id", "key", "name"])
     }
@@ -77,12 +86,13 @@ impl Name {
         self.has(&["idempotency"]) || self.is_like(&Self::of("request_id"))
     }
 
-    /// Whether a record's first field after its scope may be its key.
+    /// Returns whether a field with this name may be a record's key, if it is the first field after
+    /// the scope fields, such as `tenant`.
     pub(crate) fn may_begin_row_key(&self) -> bool {
         self.has(&["id", "key", "sku"])
     }
 
-    /// Whether a field may be one part of a composite key.
+    /// Returns whether a field with this name may be a further component of a composite key.
     pub(crate) fn may_extend_row_key(&self) -> bool {
         self.ends_in_one_of(&["id", "sku"])
     }
@@ -91,51 +101,55 @@ impl Name {
         self.has(&["id", "uuid"])
     }
 
-    /// Whether a field names one event, and not its kind.
+    /// Returns whether a field with this name identifies one event, rather than a kind of event.
     pub(crate) fn identifies_occurrence(&self) -> bool {
         self.has(&["id", "uuid", "digest", "idempotency"])
     }
 
-    /// Whether an id is a second key of its own record.
+    /// Returns whether an id with this name is a second key of its own record, such as
+    /// `external_id`, rather than a reference to another record.
     pub(crate) fn is_alias(&self) -> bool {
         self.has(&["external", "unique"])
     }
 
-    /// Whether each message of a list is a key as a whole.
+    /// Returns whether each message in a list with this name is itself a key, made up of all its
+    /// fields.
     pub(crate) fn lists_whole_keys(&self) -> bool {
         self.has(&["id", "key", "digest", "name", "ref", "hash"])
     }
 
+    /// Returns whether the name ends in `id`, `name` or `key`.
     pub(crate) fn names_one(&self) -> bool {
         self.ends_in_one_of(NAMES)
     }
 
-    /// `trial` for `trial_ids`.
+    /// Returns the name without the words `id`, `name` and `key`: `trial` for `trial_ids`.
     pub(crate) fn named_thing(&self) -> Self {
         self.without(NAMES)
     }
 
-    /// What a field refers to: `project` for `project_id`.
+    /// Returns the kind of record that the field refers to: `project` for `project_id`.
     pub(crate) fn referent(&self) -> Self {
         self.without(&["id", "name"])
     }
 
-    /// Whether a drafted sample fills the field as a key.
+    /// Returns whether a drafted sample fills a field with this name as a key.
     pub(crate) fn is_key_of_sample(&self) -> bool {
         OF_SAMPLES.iter().any(|key| self.ends_in(&Self::of(key)))
     }
 
-    /// Whose key such a field is: `blob` for `blob_digest`.
+    /// Returns the kind of record that this key identifies: `blob` for `blob_digest`.
     pub(crate) fn keyed_record(&self) -> Self {
         self.without(&OF_SAMPLES)
     }
 
-    /// `door` for `door_id` or `door_index`.
+    /// Returns the kind of element that a key or an index refers to: `door` for `door_id` or
+    /// `door_index`.
     pub(crate) fn element_referent(&self) -> Self {
         self.keyed_record().without(&["index", "idx", "position"])
     }
 
-    /// `door` for `door_results` or `DoorResponse`.
+    /// Returns the subject of a result's name: `door` for `door_results` or `DoorResponse`.
     pub(crate) fn subject_of_result(&self) -> Self {
         self.without(&["result", "response", "reply", "status", "outcome", "answer"])
     }

@@ -1,4 +1,5 @@
-//! What the name of a method says that it does, and which other method is its batch form.
+//! Guesses from a method's name what the method does, and whether another method is its batch form.
+//! `ferry init` uses this to find the methods that it can batch.
 
 use super::name::{Name, is_among, is_plural, stem};
 
@@ -6,18 +7,19 @@ use super::name::{Name, is_among, is_plural, stem};
 const BATCH: [&str; 10] = [
     "batch", "batched", "batches", "bulk", "multi", "multiple", "many", "all", "mass", "m",
 ];
-/// Words by which a batch form may differ without doing anything else.
+/// Words that may differ between a method and its batch form without changing the meaning, as in
+/// `GetUser` and `GetUsersByIDs`.
 const FILLERS: [&str; 12] = [
     "by", "id", "key", "name", "strict", "alpha", "beta", "v", "request", "item", "entry", "record",
 ];
-/// Rows of synonymous verbs, which add, read, remove and change records.
+/// The synonyms for each [`Verb`], in the order of its variants.
 const VERBS: [&[&str]; 4] = [
     &["create", "add", "insert", "new"],
     &["get", "lookup", "look", "fetch", "read", "find", "retrieve"],
     &["delete", "remove", "del"],
     &["update", "patch", "modify"],
 ];
-/// Further verbs that act on each item of a list by itself.
+/// Verbs that act on each item of a list independently, in addition to `VERBS`.
 const ITEMWISE: [&str; 23] = [
     "put",
     "upsert",
@@ -43,7 +45,7 @@ const ITEMWISE: [&str; 23] = [
     "embed",
     "check",
 ];
-/// Words of methods for which a list is one whole.
+/// Words of methods that treat a list as one unit, rather than as independent items.
 const WHOLE: [&str; 9] = [
     "set",
     "replace",
@@ -55,9 +57,10 @@ const WHOLE: [&str; 9] = [
     "list",
     "search",
 ];
-/// Verbs whose list may take the place of all that was stored.
+/// Verbs of methods whose list may replace all stored records.
 const OVERWRITES: [&str; 5] = ["set", "replace", "sync", "prune", "overwrite"];
-/// Words of methods that are named like a read and may change something.
+/// Words which suggest a side effect in a method that is named like a read, as in `GetOrCreate` or
+/// `GetNextId`.
 const EFFECTS: [&str; 8] = [
     "or", "and", "next", "new", "random", "token", "lock", "lease",
 ];
@@ -71,7 +74,7 @@ const COMPUTES: [&str; 7] = [
     "classify",
     "tokenize",
 ];
-/// Further verbs of methods that only read.
+/// Verbs of read-only methods, in addition to `COMPUTES` and the synonyms of "get".
 const READS: [&str; 8] = [
     "list", "range", "query", "scan", "describe", "exists", "count", "stat",
 ];
@@ -79,11 +82,11 @@ const READS: [&str; 8] = [
 const STORES: [&str; 9] = [
     "put", "upsert", "save", "store", "write", "append", "place", "register", "publish",
 ];
-/// Further verbs that destroy records.
+/// Verbs that destroy records, in addition to the synonyms of "delete".
 const DESTROYS: [&str; 9] = [
     "drop", "purge", "clear", "destroy", "erase", "truncate", "cancel", "revoke", "reset",
 ];
-/// Services that every server may have.
+/// Name prefixes of the standard services that any server may offer.
 const INFRASTRUCTURE: [&str; 4] = [
     "google.longrunning.",
     "grpc.reflection.",
@@ -93,7 +96,7 @@ const INFRASTRUCTURE: [&str; 4] = [
 /// Verbs that store a record without replacing any.
 const ADDS: [&str; 2] = ["append", "publish"];
 
-/// What a method does.
+/// The operation that a method's verb denotes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verb {
     Create,
@@ -105,12 +108,13 @@ pub(crate) enum Verb {
 /// How alike the names of a method and of its possible batch form are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Likeness {
-    /// Their verbs differ.
+    /// The names have different kinds of [`Verb`], as `GetBook` and `BatchDeleteBooks` do.
     Opposed,
     Unrelated,
-    /// They differ by synonyms and fillers.
+    /// The names match if synonyms and filler words are ignored too, as `GetBook` and `LookUpBooks`
+    /// do.
     Near,
-    /// They differ by a plural or a word such as "batch".
+    /// The names differ only by a plural or by a word such as "batch".
     Same,
 }
 
@@ -124,14 +128,16 @@ pub(crate) fn is_infrastructure(service: &str) -> bool {
 }
 
 impl Name {
-    /// The words that do not mark a batch form, as the "List" of "GetUserList" does.
+    /// Returns the name's words, except those that mark a batch form, such as the "Batch" of
+    /// `BatchGet` or the "List" of `GetUserList`.
     fn subject(&self) -> impl Iterator<Item = &str> {
         let is_mark = |i, word| BATCH.contains(&word) || i > 0 && word == "list";
         let words = self.words().enumerate();
         words.filter_map(move |(i, word)| (!is_mark(i, word)).then_some(word))
     }
 
-    /// Whether a list of this name holds values of `field`, as `book_ids` does for the `id` of `GetUserBook`.
+    /// Returns whether a list with this name holds values of `field`, a request field of `method`.
+    /// For example, `book_ids` lists the `id` of `GetUserBook`.
     pub(crate) fn lists(&self, field: &Self, method: &Self) -> bool {
         let noun = method.subject().take_while(|word| *word != "by").last();
         self.subject()
@@ -155,7 +161,8 @@ impl Name {
         first.is_some_and(|first| words.contains(&first))
     }
 
-    /// The words between the verb and any "by". The verb is a known one, or the first word.
+    /// Returns the verb's object, which is the words between the verb and any "by": `user` for
+    /// `GetUserByName`. If the name has no known verb, its first word is taken as the verb.
     pub(crate) fn object(&self) -> Self {
         let is_verb = |word: &str| verb(word).is_some() || STORES.contains(&word);
         let place = self.subject().position(is_verb).unwrap_or(0);
@@ -164,27 +171,29 @@ impl Name {
         Self(words.map(Into::into).collect())
     }
 
-    /// Whether the method is known to act on each item of a list by itself.
+    /// Returns whether the name shows that the method acts on each item of a list independently.
     pub(crate) fn is_itemwise(&self) -> bool {
         let first = self.words().next().unwrap_or_default();
         self.has_batch_word() || self.verb().is_some() || ITEMWISE.contains(&first)
     }
 
-    /// Whether a word marks it as a batch beyond doubt. The "All" of `SetAllLabels` does not.
+    /// Returns whether the name has a word that clearly marks a batch method. "All" does not, as
+    /// `SetAllLabels` shows.
     pub(crate) fn is_explicit_batch(&self) -> bool {
         self.words()
             .any(|word| word != "all" && BATCH.contains(&word))
     }
 
-    /// Whether a method that takes a list may remove the records which that list leaves out.
+    /// Returns whether a method with this name may delete the records that its list omits.
     pub(crate) fn may_replace_list(&self) -> bool {
-        // The "Set" of `CreateRuleSetItems` is no verb.
+        // The "Set" of `CreateRuleSetItems` is a noun. A word after the first counts only if the
+        // name has no other known verb.
         let overwrites = self.begins_with(&OVERWRITES)
             || self.has_word(&OVERWRITES) && self.verb().is_none() && !self.stores();
         overwrites && !self.is_explicit_batch()
     }
 
-    /// Whether it sets a single record, as `SetFlag` does.
+    /// Returns whether the method sets a single record, as `SetFlag` does.
     pub(crate) fn sets_one(&self) -> bool {
         self.begins_with(&["set"]) && !self.has_batch_word() && !self.words().any(is_plural)
     }
@@ -193,13 +202,15 @@ impl Name {
         !self.has_batch_word() && self.words().any(|word| WHOLE.contains(&word))
     }
 
-    /// Whether it is a read, and nothing in it hints at a side effect.
+    /// Returns whether the method gets or checks something, and no word of its name suggests a side
+    /// effect.
     pub(crate) fn only_gets(&self) -> bool {
         let checks = self.subject().next() == Some("check") && !self.has(&["in", "out"]);
         (checks || self.verb() == Some(Verb::Get)) && !self.has(&EFFECTS)
     }
 
-    /// Whether it fetches or computes an answer, and names nothing else that it does.
+    /// Returns whether the method fetches or computes an answer, and its name mentions no other
+    /// action.
     pub(crate) fn only_answers(&self) -> bool {
         let first = self.subject().next().unwrap_or_default();
         let answers = is_among(first, &COMPUTES) || verb(first) == Some(Verb::Get);
@@ -210,7 +221,7 @@ impl Name {
             && !self.has(&["in", "into", "out", "off", "then", "set", "replace"])
     }
 
-    /// How much `batch` looks like the batch form of this method.
+    /// Returns how closely the name `batch` resembles a batch form of this method.
     pub(crate) fn likeness(&self, batch: &Self) -> Likeness {
         if self.verb().zip(batch.verb()).is_some_and(|(a, b)| a != b) {
             return Likeness::Opposed;

@@ -1,10 +1,15 @@
-//! What the names of methods, messages and fields mean: private word lists, and one predicate for each question.
+//! Interprets the names of methods, messages and fields. The word lists are private, and callers
+//! use one predicate for each question.
 //!
-//! The lists of `loader` decide what released policies do, and are frozen. The others only shape what `init`
-//! drafts, `verify` tries and `check` warns of. Lists that look alike answer different questions, for which a
-//! wrong guess has different costs. Prefer a trial or a question to another word.
+//! The lists in `loader` determine how released policies behave, and are frozen. The other lists
+//! mainly affect what `ferry init` drafts, what `ferry verify` tries and what `ferry check` warns
+//! about. Beware that `method/reply/` also calls `Name::is_refusal`, `Name::likeness` and
+//! `is_outcome` when it loads a policy.
 //!
-//! This module imports nothing else of the crate.
+//! Similar lists are kept separate, because they answer different questions, and a wrong guess has
+//! a different cost for each. Rather than add a word, prefer to add a trial or to ask the user.
+//!
+//! This module imports nothing from the rest of the crate.
 
 mod comments;
 mod hazards;

@@ -1,10 +1,11 @@
-//! Splits a name into words, and compares those apart from plurals.
+//! [`Name`] splits an identifier into words, and compares words regardless of singular or plural.
+//! The sibling modules add their predicates to it.
 
 /// The name of a method, a message or a field, as lower-case words without digits.
 #[derive(Clone, Debug)]
 pub(crate) struct Name(pub(super) Vec<String>);
 
-/// What a singular and its plural have in common: "entr" for entry and entries.
+/// Returns a stem that a word's singular and plural share: "entr" for both "entry" and "entries".
 pub(super) fn stem(word: &str) -> &str {
     word.trim_end_matches(['s', 'e', 'y', 'i'])
 }
@@ -39,11 +40,13 @@ impl Name {
         self.0.iter().map(String::as_str)
     }
 
+    /// Returns whether the name has one of `words`, in the singular or the plural.
     pub(crate) fn has(&self, words: &[&str]) -> bool {
         self.words().any(|word| is_among(word, words))
     }
 
-    /// Whether it has one of `words` in just that form.
+    /// Returns whether the name has one of `words` in exactly that form, so a plural does not match
+    /// its singular.
     pub(crate) fn has_word(&self, words: &[&str]) -> bool {
         self.words().any(|word| words.contains(&word))
     }
@@ -60,7 +63,7 @@ impl Name {
         self.words().any(|word| other.has(&[word]))
     }
 
-    /// Whether it has the last word of `other`.
+    /// Returns whether the name has the last word of `other`.
     pub(crate) fn has_end_of(&self, other: &Self) -> bool {
         self.has(other.words().next_back().as_slice())
     }
@@ -80,24 +83,24 @@ impl Name {
         self.0.len() == 1
     }
 
-    /// Whether a plural in it is a word of `other`.
+    /// Returns whether this name has a plural word that also occurs in `other`, in either number.
     pub(crate) fn has_plural_of(&self, other: &Self) -> bool {
         let mut plurals = self.words().filter(|word| is_plural(word));
         plurals.any(|plural| other.has(&[plural]))
     }
 
-    /// Whether both are equal, apart from plurals.
+    /// Returns whether the two names are equal, ignoring plurals.
     pub(crate) fn is_like(&self, other: &Self) -> bool {
         self.words().map(stem).eq(other.words().map(stem))
     }
 
-    /// Whether it ends in `other`, apart from plurals: `user_ids` ends in `id`.
+    /// Returns whether the name ends in `other`, ignoring plurals: `user_ids` ends in `id`.
     pub(crate) fn ends_in(&self, other: &Self) -> bool {
         let mut pairs = self.words().rev().zip(other.words().rev());
         (1..=self.0.len()).contains(&other.0.len()) && pairs.all(|(a, b)| stem(a) == stem(b))
     }
 
-    /// The name with the last word of `owner` in front: `user_id` for the `id` of a `User`.
+    /// Returns the name prefixed with the last word of `owner`: `user_id` for the `id` of a `User`.
     pub(crate) fn of_owner(&self, owner: &Self) -> Self {
         Self(owner.0.last().into_iter().chain(&self.0).cloned().collect())
     }

@@ -1,11 +1,13 @@
-//! What the fields of a reply report.
+//! Guesses from its name what a field of a reply reports, such as a status, a time or a count.
+//! `ferry init` and `ferry verify` are the main users, but the policy loader also finds refusals
+//! with these lists.
 
 use prost_reflect::Kind;
 
 use super::{Name, loader};
 
 const FAILURES: [&str; 5] = ["error", "failed", "failure", "unprocessed", "rejected"];
-/// Further words for an entry that was turned down.
+/// Words for a rejected entry, in addition to `FAILURES`.
 const REFUSALS: [&str; 8] = [
     "decline",
     "declined",
@@ -17,7 +19,8 @@ const REFUSALS: [&str; 8] = [
     "bounced",
 ];
 const ABSENCES: [&str; 3] = ["missing", "absent", "unknown"];
-/// Last words of values that say when, where or at which revision a request was served.
+/// Last words of fields that say when, where or at which revision a request was served. Such a
+/// value is the same for all entries of a batch.
 const OF_THE_MOMENT: &[&str] = &[
     "revision",
     "version",
@@ -30,13 +33,14 @@ const OF_THE_MOMENT: &[&str] = &[
     "region",
     "zone",
 ];
-/// Words by which such a value may be that of one record.
+/// Words which suggest that such a field describes one record instead, as `new_revision` may.
 const OF_A_RECORD: &[&str] = &["version", "new", "next"];
-/// Words of a time that is such a value.
+/// The words of a field such as `read_time`, which says when the request was served.
 const MOMENTS: &[&str] = &[
     "time", "server", "read", "write", "commit", "snapshot", "current",
 ];
-/// Words for what such an id is of.
+/// Words which show that an id or a name identifies the server or the call, as in `node_id` or
+/// `trace_id`.
 const SERVED_BY: &[&str] = &[
     "cluster", "member", "node", "server", "model", "request", "call", "trace",
 ];
@@ -44,13 +48,15 @@ const SERVED_BY: &[&str] = &[
 const OF_A_STATUS: &[&str] = &[
     "status", "error", "err", "code", "message", "msg", "reason", "detail", "success", "ok",
 ];
-/// Words of a list that names the keys which a read has not found.
+/// Words in the name of a list of the keys that a read did not find.
 const NOT_FOUND: &[&str] = &["missing", "absent", "unknown", "not"];
-/// Parts of a reply that are not about the record itself.
+/// Words of reply fields that do not hold the current record, but for example its previous value or
+/// a header.
 const ASIDES: [&str; 7] = [
     "prev", "previous", "old", "header", "status", "error", "metadata",
 ];
-/// Words of fields that hold a time. Equal reads at one moment may share it.
+/// Words of fields that hold a time or a duration. Identical reads that run at the same moment may
+/// share one such value.
 const CLOCKS: [&str; 8] = [
     "time",
     "timestamp",
@@ -62,18 +68,20 @@ const CLOCKS: [&str; 8] = [
     "took",
 ];
 
-/// Whether the field at this dotted `path` holds a time.
+/// Returns whether the field at the dotted `path` is named like a time or a duration.
 pub fn is_clock(path: &str) -> bool {
     path.split(['.', '_']).any(|word| CLOCKS.contains(&word))
 }
 
-/// Whether a number of this `name` may be a position in a log, rather than the number of a receipt.
+/// Returns whether a number called `name` may be a position in a log, rather than a number issued
+/// to one call, such as a receipt number.
 pub fn is_log_position(name: &str) -> bool {
     let name = Name::of(name);
     name.ends_in_one_of(OF_THE_MOMENT) || name.words().next_back().is_some_and(loader::is_index)
 }
 
-/// Whether two fields may hold the same value: their names share a word, which one may abbreviate.
+/// Returns whether two fields may hold the same value, because their names share a word. One name
+/// may abbreviate the word, as with `to_rev` and `revision`.
 pub fn may_be_same_value(one: &str, other: &str) -> bool {
     let (one, other) = (Name::of(one), Name::of(other));
     one.words().any(|one| {
@@ -104,7 +112,8 @@ impl Name {
         self.has_only(OF_A_STATUS) && self.ends_in_one_of(&["code", "status"])
     }
 
-    /// Whether a code has one of gRPC's own names. An `error_code` is often the service's.
+    /// Returns whether the name suggests a gRPC status code. `error_code` does not, since it often
+    /// holds the service's own codes.
     pub(crate) fn is_grpc_code(&self) -> bool {
         self.has_only(&["grpc", "rpc", "status", "code"]) && self.has(&["grpc", "code"])
     }
@@ -129,9 +138,11 @@ impl Name {
         self.has(OF_A_RECORD) && !self.has(SERVED_BY)
     }
 
+    /// Returns whether the field says when, where or at which revision the request was served, and
+    /// so is equally valid for every entry.
     pub(crate) fn is_of_the_moment(&self) -> bool {
         let is_servers = self.names_one() && self.has(SERVED_BY);
-        // Any other time may be what the call has cost.
+        // Any other time, such as `processing_time`, may be the cost of this particular call.
         let is_moment = self.ends_in_one_of(&["time"]) && self.has_only(MOMENTS);
         is_servers || is_moment || self.ends_in_one_of(OF_THE_MOMENT)
     }
@@ -141,12 +152,12 @@ impl Name {
     }
 }
 
-/// Whether a field with this `name` says how an entry fared.
+/// Returns whether a field called `name` reports an entry's outcome.
 pub fn is_outcome(name: &str) -> bool {
     Name::of(name).has(&["status", "state", "result", "outcome", "reason", "code"])
 }
 
-/// Words of a flag that one entry's trouble sets.
+/// Words of a flag or an enum that a batch's reply sets if any one entry has a problem.
 const OF_TROUBLE: &[&str] = &[
     "status",
     "error",
@@ -155,7 +166,7 @@ const OF_TROUBLE: &[&str] = &[
     "partial",
     "truncated",
 ];
-/// Words of a field that speaks of all entries at once.
+/// Words of a field that may be set only if something holds for all entries.
 const OF_ALL: &[&str] = &[
     "all",
     "every",
@@ -171,8 +182,12 @@ const OF_ALL: &[&str] = &[
     "unchanged",
 ];
 
-/// Whether a single call's reply may set the field at this dotted `path` although its batch's does not, as with `all_sold_out`.
-/// That is assumed of each number, such as a fee for small totals, and of each flag or enum that reports no trouble.
+/// Returns whether a reply may set the field at the dotted `path` only if a condition holds for all
+/// entries, as with `all_sold_out`. A single call's reply could then set the field although the
+/// reply to its batch does not.
+///
+/// Whatever its name, every number is assumed to be such a field: a fee for small totals is an
+/// example. So is every flag or enum whose name does not report a problem.
 pub fn may_need_all_entries(path: &str, kind: &Kind) -> bool {
     let name = Name::of(path);
     name.has(OF_ALL)
@@ -218,18 +233,19 @@ mod tests {
     }
 }
 
-/// What the name of a number beside the parts suggests that it counts.
+/// The entries that a number beside the reply's parts seems to count, judging by its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Counts {
-    /// The entries that succeeded, or all.
+    /// All entries, or the entries that succeeded.
     Entries,
-    /// The entries that were refused, for whatever reason.
+    /// The entries that were rejected, for any reason.
     Refusals,
-    /// Entries of one kind, such as duplicates, which may or may not be refused.
+    /// The entries of one kind, such as duplicates, which the service may or may not reject.
     OneKind,
 }
 
-/// `None` if the `name` suggests nothing.
+/// Returns which entries a number called `name` seems to count, or `None` if it is not named like a
+/// count of entries.
 #[must_use]
 pub fn counts(name: &str) -> Option<Counts> {
     let refused = [
@@ -242,7 +258,7 @@ pub fn counts(name: &str) -> Option<Counts> {
     })
 }
 
-/// Whether a field, or a value of an enum, with this `name` suggests that an entry was turned down.
+/// Returns whether a field or an enum value called `name` suggests that an entry was rejected.
 #[must_use]
 pub fn suggests_refusal(name: &str) -> bool {
     Name::of(name).is_refusal()

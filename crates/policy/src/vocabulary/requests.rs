@@ -1,8 +1,9 @@
-//! What the other fields of a request are for.
+//! Guesses from its name the purpose of a request field that is neither an entry nor a key, such as
+//! a filter or a page size. `ferry init` and `ferry verify` use this.
 
 use super::Name;
 
-/// Lists that qualify a request or a reply.
+/// Words of lists that qualify a request or a reply, rather than hold its entries or parts.
 const QUALIFIERS: [&str; 20] = [
     "extra",
     "precondition",
@@ -25,15 +26,19 @@ const QUALIFIERS: [&str; 20] = [
     "include",
     "exclude",
 ];
-/// Fields of a request that is answered as a whole.
+/// Words of fields that apply to the request as a whole, such as paging. They suggest that its
+/// entries are not answered independently.
 const OF_THE_WHOLE: [&str; 6] = ["page", "limit", "offset", "cursor", "etag", "transaction"];
-/// Words of a write's fields by which one entry may fail or order the others.
+/// Words of a write's fields through which one entry may fail the others, or impose an order on
+/// them.
 const ORDERS: [&str; 2] = ["etag", "ordering"];
-/// Words of options that only say how much of each record is returned.
+/// Last words of options that only select how much of each record is returned.
 const PROJECTIONS: &[&str] = &["mask", "view"];
-/// A server ignores a caller's value in such a number, or reports a conflict.
+/// Words for a record's version. A server either ignores the version that a caller sends, or
+/// reports a conflict.
 const VERSIONS: &[&str] = &["version", "revision", "generation"];
-/// Words of fields that steer a call, or that point outside its record.
+/// Words of fields that control how a call is executed, or that refer to something outside its
+/// record.
 const CONTROLS: [&str; 28] = [
     "etag",
     "version",
@@ -64,13 +69,14 @@ const CONTROLS: [&str; 28] = [
     "expected",
     "if",
 ];
-/// Words of fields that bound a range of records. A changed bound could take in those of others.
+/// Words of fields that bound a range of records. Changing such a bound could extend the range to
+/// other people's records.
 const RANGES: [&str; 14] = [
     "start", "end", "from", "to", "min", "max", "prefix", "filter", "query", "before", "after",
     "than", "range", "until",
 ];
 
-/// Whether a field with this lower-case `word` may bound a range of records.
+/// Returns whether a field whose name has this lower-case `word` may bound a range of records.
 pub fn is_range_word(word: &str) -> bool {
     RANGES.contains(&word)
 }
@@ -80,7 +86,8 @@ impl Name {
         self.has(&QUALIFIERS)
     }
 
-    /// Whether a map of lists qualifies a request, and so holds no columns.
+    /// Returns whether a map of lists with this name qualifies a request, rather than holds columns
+    /// of entries.
     pub(crate) fn is_qualifying_map(&self) -> bool {
         self.has(&["filter", "header", "metadata", "label", "tag"])
     }
@@ -93,7 +100,8 @@ impl Name {
         self.has(&ORDERS)
     }
 
-    /// Whether a flag decides if the reply has this `list`.
+    /// Returns whether a request flag with this name controls whether the reply includes `list`, as
+    /// `return_ids` does for `ids`.
     pub(crate) fn switches(&self, list: &Self) -> bool {
         let asks = self.has(&[
             "return", "include", "with", "want", "need", "skip", "omit", "prev",

@@ -1,8 +1,9 @@
-//! Which names say where records lie.
+//! Recognizes the names of scopes, for `ferry init`. A *scope* is a field that names the container
+//! of many records, such as a tenant, a table or a topic.
 
 use super::Name;
 
-/// Words for what many records lie in.
+/// Words for the scopes that may precede a record's id in its composite key.
 const OF_KEYS: [&str; 6] = [
     "tenant",
     "parent",
@@ -11,7 +12,7 @@ const OF_KEYS: [&str; 6] = [
     "org",
     "organization",
 ];
-/// Words for what records lie in.
+/// Last words of the scopes that a request may have beside its list of entries.
 const OF_LISTS: &[&str] = &[
     "parent",
     "tenant",
@@ -37,13 +38,13 @@ const OF_LISTS: &[&str] = &[
     "subscription",
     "model",
 ];
-/// Words by which such a field selects records instead.
+/// Words which show that a field filters records and so is not a scope, as in `from_table`.
 const SELECTORS: &[&str] = &[
     "filter", "query", "prefix", "pattern", "match", "like", "from", "to", "since", "until",
     "after", "before", "start", "end", "first", "last", "min", "max", "than", "include", "exclude",
     "also",
 ];
-/// Words by which an id or a name labels the request itself.
+/// Words which show that an id or a name labels the request itself, as in `batch_id`.
 const OF_THE_CALL: &[&str] = &[
     "batch",
     "bulk",
@@ -56,7 +57,7 @@ const OF_THE_CALL: &[&str] = &[
     "operation",
     "dedup",
 ];
-/// Fields that say where records lie.
+/// Words for the scopes in which all drafted samples use the same value.
 const OF_SAMPLES: [&str; 9] = [
     "parent",
     "namespace",
@@ -70,27 +71,30 @@ const OF_SAMPLES: [&str; 9] = [
 ];
 
 impl Name {
-    /// Whether a field that leads a record belongs in front of its key.
+    /// Returns whether a field with this name, at the start of a record, is a scope that belongs in
+    /// the record's key.
     pub(crate) fn is_scope_of_key(&self) -> bool {
         self.has(&OF_KEYS)
     }
 
-    /// Whether a field beside a list only says where its entries lie.
+    /// Returns whether a field with this name, beside a list, only gives the scope of the list's
+    /// entries. Any id, name or key qualifies, unless it is named like a filter.
     pub(crate) fn is_scope_of_list(&self) -> bool {
         (self.ends_in_one_of(OF_LISTS) || self.names_one()) && !self.has(SELECTORS)
     }
 
-    /// Whether a field of any type names what records lie in.
+    /// Returns whether a field with this name identifies a container of records, whatever the
+    /// field's type.
     pub(crate) fn names_container(&self) -> bool {
         (self.ends_in_one_of(OF_LISTS) || self.ends_in_one_of(&["scope"])) && !self.has(SELECTORS)
     }
 
-    /// Whether a field such as `batch_id` only labels its request.
+    /// Returns whether the field only labels its request, as `batch_id` does.
     pub(crate) fn labels_call(&self) -> bool {
         self.names_one() && self.named_thing().ends_in_one_of(OF_THE_CALL)
     }
 
-    /// Whether all drafted samples share one value of the field.
+    /// Returns whether the field is a scope in which all drafted samples use the same value.
     pub(crate) fn is_scope_of_sample(&self) -> bool {
         let words = self.referent();
         words.is_one_word() && words.has(&OF_SAMPLES)

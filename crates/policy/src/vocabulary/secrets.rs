@@ -1,8 +1,9 @@
-//! Which headers may be stored, and which fields may hold a credential.
+//! Recognizes the headers and fields that may hold a credential. `ferry record` uses this to decide
+//! which values are safe to store, and `ferry verify` to decide which ones a batch must not drop.
 
 use super::Name;
 
-/// Last words of headers that say where a call goes.
+/// Last words of headers that only route a call, such as `x-tenant`.
 const PLACES: &[&str] = &[
     "tenant",
     "org",
@@ -30,12 +31,12 @@ const PLACES: &[&str] = &[
     "params",
     "prefix",
 ];
-/// Parts of the names of credentials.
+/// Substrings that mark the name of a credential.
 const SECRETS: &[&str] = &[
     "auth", "token", "key", "secret", "pass", "cookie", "session", "jwt", "sig", "cred", "cert",
     "bearer",
 ];
-/// Last words of fields that hold one.
+/// Last words of fields that hold a credential.
 const SECRET_FIELDS: &[&str] = &[
     "token",
     "secret",
@@ -47,7 +48,7 @@ const SECRET_FIELDS: &[&str] = &[
     "authorization",
     "cookie",
 ];
-/// Endings of several words.
+/// Endings of more than one word that mark a field as a credential.
 const SECRET_ENDINGS: &[&str] = &[
     "api_key",
     "secret_key",
@@ -56,7 +57,8 @@ const SECRET_ENDINGS: &[&str] = &[
     "session_id",
 ];
 
-/// Whether a header only routes its call. Any other may be a credential, whatever its name.
+/// Returns whether `header` is named like a header that only routes its call. Treat any other
+/// header as a possible credential, whatever its name.
 pub fn only_routes(header: &str) -> bool {
     Name::of(header)
         .without(&["id", "name"])
@@ -64,7 +66,8 @@ pub fn only_routes(header: &str) -> bool {
         && !SECRETS.iter().any(|part| header.contains(part))
 }
 
-/// Whether the field at this dotted `path` is named like a credential.
+/// Returns whether the field at the dotted `path` is named like a credential. A page token is not
+/// one.
 pub fn may_be_secret(path: &str) -> bool {
     let name = Name::of(path);
     name.ends_in_one_of(SECRET_FIELDS) && !name.has(&["page"])
@@ -73,7 +76,8 @@ pub fn may_be_secret(path: &str) -> bool {
             .any(|ending| name.ends_in(&Name::of(ending)))
 }
 
-/// Whether the `value` of a routing header has a URL's password, or a parameter that is named like a credential.
+/// Returns whether the `value` of a routing header may contain a credential: it has an `@`, as a
+/// URL with a password does, or a parameter that is named like a credential.
 pub fn may_hold_secret(value: &str) -> bool {
     let value = value.to_lowercase();
     let mut parameters = value

@@ -1,8 +1,11 @@
-//! Which fields of a write can take an invented value.
+//! Helps `ferry init` decide which fields of a drafted write sample can safely take an invented
+//! value. An invented value must not refer to a real owner, grant a permission or make the server
+//! act.
 
 use super::{Name, is_range_word};
 
-/// Words for who acts, owns, contains or pays. The first such record is often the most powerful.
+/// Words for a principal, an owner, a parent or a payment. An invented id is dangerous here,
+/// because the first such record, like user 1, is often the most privileged.
 const OWNERS: &[&str] = &[
     "user",
     "account",
@@ -45,7 +48,7 @@ const OWNERS: &[&str] = &[
     "gid",
     "by",
 ];
-/// Words for what someone may do.
+/// Words for permissions.
 const PERMISSIONS: &[&str] = &[
     "role",
     "access",
@@ -62,26 +65,30 @@ const PERMISSIONS: &[&str] = &[
     "security",
     "visibility",
 ];
-/// Last words of numbers that may select a record, although they are not called its id.
+/// Last words of numeric fields that may select an existing record, although they are not called
+/// `id`.
 const NUMBERINGS: &[&str] = &[
     "sku", "number", "no", "index", "row", "slot", "pk", "ref", "from", "to", "source", "target",
 ];
-/// Kinds of record that only classify others, so that naming one does not change it.
+/// Kinds of record that only classify other records. A write that refers to such a record does not
+/// change it.
 const CLASSIFICATIONS: &[&str] = &["category", "genre", "tag"];
-/// Words of values that a server may connect to, or pass on when it does.
+/// Words of values that a server may connect to, or send along on such a connection.
 const OUTSIDE: &[&str] = &[
     "url", "uri", "callback", "webhook", "endpoint", "host", "hostname", "header",
 ];
-/// Words of values that may end a record's life.
+/// Words of values that may make a record expire or be deleted.
 const LIFETIMES: &[&str] = &["expire", "expiration", "deadline", "retention", "deleted"];
 
 impl Name {
-    /// Whether it has a word for a principal, an owner, a parent or money.
+    /// Returns whether the name has a word for a principal, an owner, a parent or a payment, or
+    /// refers to a scope.
     pub(crate) fn mentions_owner(&self) -> bool {
         self.has(OWNERS) || self.referent().is_scope_of_list()
     }
 
-    /// Whether it holds an owner itself, as `users` does and `user_count` does not.
+    /// Returns whether the field itself holds an owner, judging by its last word: `users` does, but
+    /// `user_count` does not.
     pub(crate) fn is_owner(&self) -> bool {
         self.words()
             .next_back()
@@ -104,7 +111,7 @@ impl Name {
         self.words().any(is_range_word)
     }
 
-    /// Whether a server may act on the value, and not just store it.
+    /// Returns whether a server may act on the field's value, rather than just store it.
     pub(crate) fn may_steer(&self) -> bool {
         self.has(OUTSIDE)
             || self.has(LIFETIMES)
@@ -122,7 +129,8 @@ impl Name {
         self.without(&["address"]).ends_in(&Self::of("email"))
     }
 
-    /// Whether a method surely makes a new record. `AddStock` may change an old one.
+    /// Returns whether a method with this name certainly creates a new record. `AddStock` does not
+    /// qualify, since it may change an existing one.
     pub(crate) fn makes_new_record(&self) -> bool {
         self.begins_with(&["create", "insert"]) && !self.has_word(&["or"])
     }

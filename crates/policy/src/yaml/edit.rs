@@ -1,6 +1,8 @@
-//! Changes a file's tree, and writes it as YAML again.
+//! Reads and edits a parsed YAML tree, and serializes it again. `tiers` uses this to derive new
+//! policies.
 //!
-//! The tree is as it was parsed, so variables stay variables, and a list of one may be its item.
+//! The tree has not been normalized by `spelling`. Variables are therefore still unexpanded, and a
+//! single value may stand for a list of one item.
 
 use std::{mem, slice};
 
@@ -9,7 +11,7 @@ use serde::{Serialize, Serializer};
 use super::{At, Node, Position, Value};
 
 impl<T> At<T> {
-    /// A value that stands in no file.
+    /// Wraps a value that does not come from a file, with a placeholder position.
     pub(crate) const fn unplaced(value: T) -> Self {
         Self {
             value,
@@ -30,7 +32,7 @@ impl Node {
         }
     }
 
-    /// The keys and values of a map.
+    /// Returns the keys and values of this map, or an empty slice if the node is not a map.
     pub(crate) fn pairs(&self) -> &[(At<String>, Self)] {
         match &self.value {
             Value::Map(pairs) => pairs,
@@ -58,7 +60,8 @@ impl Node {
         found.map(|(_, node)| node)
     }
 
-    /// The items of the list under `key`.
+    /// Returns the items of the list under `key`. A single value is a list of one item, and an
+    /// absent or null value is an empty list.
     pub(crate) fn items(&self, key: &str) -> &[Self] {
         let Some(node) = self.get(key) else {
             return &[];
@@ -70,12 +73,13 @@ impl Node {
         }
     }
 
-    /// The texts in the list under `key`.
+    /// Returns the string items of the list under `key`.
     pub(crate) fn texts(&self, key: &str) -> impl Iterator<Item = &str> {
         self.items(key).iter().filter_map(Self::as_text)
     }
 
-    /// The value under `key`, which is added if it is absent. This node becomes a map.
+    /// Returns the value under `key`, and first inserts a null if the key is absent. A node that is
+    /// not a map is replaced with one.
     pub(crate) fn entry(&mut self, key: &str) -> &mut Self {
         if self.get(key).is_none() {
             let mut pairs = match mem::replace(&mut self.value, Value::Null) {
@@ -88,14 +92,14 @@ impl Node {
         self.get_mut(key).expect("it was just added")
     }
 
-    /// Appends to the list under `key`.
+    /// Appends `item` to the list under `key`, which is created if necessary.
     pub(crate) fn push(&mut self, key: &str, item: Self) {
         let mut items = self.items(key).to_vec();
         items.push(item);
         self.entry(key).value = Value::List(items);
     }
 
-    /// Keeps the keys of a map for which `keeps` holds.
+    /// Removes from this map every key for which `keeps` returns false.
     pub(crate) fn retain(&mut self, keeps: impl Fn(&str) -> bool) {
         if let Value::Map(pairs) = &mut self.value {
             pairs.retain(|(key, _)| keeps(&key.value));

@@ -1,15 +1,17 @@
-//! The faults of a policy file, reported all at once, each with its place.
+//! The errors of a policy file or node file, each with its position. The loader collects them in
+//! `Found`, so that all are reported at once. This file also suggests corrections for misspelt
+//! names.
 
 use std::{fmt, path::Path};
 
 use super::redact::Redactions;
 
-/// The most faults to report at once. Nobody reads more, and the file may be hostile.
+/// The most errors to report at once. Nobody reads more, and the file may be hostile.
 const MAX_FAULTS: usize = 200;
 
-/// A place in a policy file.
+/// A position in a policy file.
 ///
-/// Both numbers count from 1.
+/// Lines and columns are numbered from 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Position {
     /// The line.
@@ -24,21 +26,21 @@ impl fmt::Display for Position {
     }
 }
 
-/// One fault: its place, and a sentence with the value, the bound and the remedy.
+/// One error in a policy file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fault {
-    /// Its place; `None` if it concerns the file as a whole.
+    /// The error's position, or `None` if it concerns the file as a whole.
     pub at: Option<Position>,
-    /// What is wrong.
+    /// The message, which names the value, the bound that it violates and the remedy.
     pub what: String,
 }
 
-/// Every fault of one policy file, in the file's order; at least one.
+/// The errors of one policy file, in the order of their positions. There is at least one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Faults {
     /// The file's name, as the operator gave it.
     pub origin: String,
-    /// The faults.
+    /// The errors.
     pub faults: Vec<Fault>,
 }
 
@@ -58,7 +60,7 @@ impl fmt::Display for Faults {
 impl std::error::Error for Faults {}
 
 impl Faults {
-    /// The only fault of the file at `path`.
+    /// Returns `fault` as the only error of the file at `path`.
     pub(crate) fn one(path: &Path, fault: Fault) -> Self {
         Self {
             origin: path.display().to_string(),
@@ -67,19 +69,20 @@ impl Faults {
     }
 }
 
-/// Collects the faults while a file is read and checked.
+/// Collects the errors while a file is read and checked.
 #[derive(Debug, Default)]
 pub(crate) struct Found {
     faults: Vec<Fault>,
-    /// The places that get no further faults.
+    /// The positions at which further errors are ignored. See `add_final`.
     closed: Vec<Position>,
     pub(crate) redactions: Redactions,
-    /// The keys of the file, to say where a misplaced one belongs.
+    /// The keys that the file may have at its top level. They are used to say where a misplaced key
+    /// belongs.
     pub(crate) top: Option<&'static super::Keys>,
 }
 
 impl Found {
-    /// Adds a fault. Returns `None`, so that a check can end with this call.
+    /// Records an error. Always returns `None`, so that a check can return the result of this call.
     pub(crate) fn add<T>(&mut self, at: Position, what: impl Into<String>) -> Option<T> {
         if self.closed.contains(&at) {
             return None;
@@ -96,7 +99,7 @@ impl Found {
         None
     }
 
-    /// Adds a fault of a value, after which nothing else about that value is worth reporting.
+    /// Records an error in the value at `at`, and suppresses all later errors at that position.
     pub(crate) fn add_final(&mut self, at: Position, what: String) {
         self.add::<()>(at, what);
         if !self.is_full() {
@@ -104,12 +107,14 @@ impl Found {
         }
     }
 
-    /// Whether further faults would not be reported.
+    /// Returns whether `MAX_FAULTS` has been exceeded, so that further errors would not be
+    /// reported.
     pub(crate) fn is_full(&self) -> bool {
         self.faults.len() > MAX_FAULTS
     }
 
-    /// Returns `checked` if there are no faults, else all faults, in the file's order.
+    /// Returns the value in `checked` if no error was recorded. Otherwise returns all errors,
+    /// redacted and sorted by position. `origin` is the file's name.
     pub(crate) fn finish<T>(mut self, origin: &str, checked: Option<T>) -> Result<T, Faults> {
         match checked {
             Some(checked) if self.faults.is_empty() => Ok(checked),
@@ -117,7 +122,7 @@ impl Found {
                 for fault in &mut self.faults {
                     fault.what = self.redactions.apply(fault.at, &fault.what);
                 }
-                // Faults without a place concern the whole file, so they come last.
+                // Errors without a position concern the whole file, so they come last.
                 self.faults
                     .sort_by_key(|fault| (fault.at.is_none(), fault.at));
                 Err(Faults {
@@ -129,15 +134,16 @@ impl Found {
     }
 }
 
-/// The candidate that `name` was probably meant to be, as `; did you mean …?`.
+/// Returns `; did you mean X?` for the candidate that `name` probably misspells, or an empty string
+/// if no candidate is close.
 pub(crate) fn nearest<'a>(name: &str, candidates: impl IntoIterator<Item = &'a str>) -> String {
     meant(name, candidates)
         .map(|candidate| format!("; did you mean {candidate}?"))
         .unwrap_or_default()
 }
 
-/// The candidate that `name` was probably meant to be. What depends on a misspelt name is checked
-/// by this one, so that its faults are found at once too.
+/// Returns the candidate that `name` probably misspells. Callers continue their checks with that
+/// candidate, so that errors hidden behind the typo are reported in the same run.
 pub(crate) fn meant<'a>(
     name: &str,
     candidates: impl IntoIterator<Item = &'a str>,
@@ -146,14 +152,16 @@ pub(crate) fn meant<'a>(
         .into_iter()
         .map(|candidate| (distance(name, candidate), candidate))
         .filter(|&(distance, candidate)| {
-            // With two other letters, a short name is another word, as `retry` is not `reply`.
+            // Allow only one edit for a name of up to five letters. Two edits would give another
+            // word, such as `retry` for `reply`.
             distance <= (candidate.len() / 3).clamp(1, 1 + candidate.len() / 4)
         })
         .min()
         .map(|(_, candidate)| candidate)
 }
 
-/// How many letters must be inserted, removed, changed, or swapped with their neighbour.
+/// Returns the edit distance: the number of letters that must be inserted, removed, replaced, or
+/// swapped with a neighbour. Ignores case, and compares only the first 64 characters.
 fn distance(from: &str, to: &str) -> usize {
     let (from, to): (Vec<char>, Vec<char>) = (
         from.chars().take(64).flat_map(char::to_lowercase).collect(),

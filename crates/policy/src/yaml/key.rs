@@ -1,20 +1,22 @@
-//! The declaration of a key, from which the reader, the schema and the reference are made.
+//! The types that declare a file's settings. Each map in the file has a table of [`Keys`], which
+//! drives the parsing in `Section`, the JSON schema and the generated reference.
 //!
-//! Defaults, bounds and examples are written as in a file. The reader panics if it is asked for a
-//! key that is not in the table and, in a debug build, for another kind of value.
+//! Defaults, bounds and examples are strings, written as they would be in a file. `Section` panics
+//! if it is asked for a key that is not in the table. In a debug build, it also asserts that each
+//! key is read as its declared kind of value.
 
 use serde::de::DeserializeOwned;
 
 /// The keys that a map may have.
 #[derive(Debug)]
 pub(crate) struct Keys {
-    /// The keys that are read.
+    /// The declarations of all valid keys.
     pub(crate) known: &'static [Key],
-    /// If this is not empty, exactly one of these keys must be there.
+    /// If this is not empty, the map must have exactly one of these keys.
     pub(crate) one_of: &'static [&'static str],
 }
 
-/// One key of a map. The methods that set its fields describe them.
+/// The declaration of one key. The builder methods, such as [`Key::required`], document the fields.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Key {
     pub(crate) name: &'static str,
@@ -29,20 +31,20 @@ pub(crate) struct Key {
 /// The kind of a key's value.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Takes {
-    /// The number of the file format.
+    /// The version of the file format.
     Version(u64),
     Text,
-    /// A whole number, from 1 to this.
+    /// An integer from 1 to this maximum.
     Count(u64),
     /// A number from 0 to 1.
     Fraction,
     Flag,
-    /// A number of bytes, within these bounds.
+    /// A number of bytes, with its minimum and maximum.
     Size(&'static str, &'static str),
-    /// A duration, with its unit, within these bounds.
+    /// A duration with a unit, with its minimum and maximum.
     Time(&'static str, &'static str),
     Texts,
-    /// A list of a service's codes: numbers, or names of an enum.
+    /// A list of a service's status codes, each a number or the name of an enum value.
     Codes,
     /// A map from names to names.
     Pairs,
@@ -50,7 +52,7 @@ pub(crate) enum Takes {
     Sizes,
     /// One of these names.
     OneOf(&'static [&'static str]),
-    /// A list of some of these names.
+    /// A list whose items are among these names.
     SomeOf(&'static [&'static str]),
     Map(&'static Keys),
     Maps(&'static Keys),
@@ -59,7 +61,7 @@ pub(crate) enum Takes {
 }
 
 impl Takes {
-    /// Whether `wanted` holds for this kind, or for one of the kinds that it allows.
+    /// Returns whether `wanted` accepts this kind or, for `Either`, any of its alternatives.
     pub(super) fn may_be(&self, wanted: &impl Fn(&Self) -> bool) -> bool {
         match self {
             Self::Either(all) => all.iter().any(|one| one.may_be(wanted)),
@@ -67,7 +69,7 @@ impl Takes {
         }
     }
 
-    /// The keys of the map, or of each of the maps, that it allows.
+    /// Returns the keys of the nested map, if the value may be a map or a list of maps.
     pub(crate) fn keys(&self) -> Option<&'static Keys> {
         match self {
             Self::Map(keys) | Self::Maps(keys) => Some(keys),
@@ -86,19 +88,19 @@ impl Keys {
         Self { one_of, ..self }
     }
 
-    /// The names of the keys.
+    /// Returns the names of the keys.
     pub(crate) fn names(&self) -> impl Iterator<Item = &'static str> {
         self.known.iter().map(|key| key.name)
     }
 
-    /// The key with this `name`, which must be declared.
+    /// Returns the declaration of the key `name`. Panics if there is none.
     pub(crate) fn key(&self, name: &str) -> &'static Key {
         let key = self.known.iter().find(|key| key.name == name);
         key.unwrap_or_else(|| panic!("{name}: is read, but not declared"))
     }
 }
 
-/// An optional key without a default.
+/// Declares an optional key without a default.
 pub(crate) const fn key(name: &'static str, takes: Takes) -> Key {
     Key {
         name,
@@ -112,43 +114,45 @@ pub(crate) const fn key(name: &'static str, takes: Takes) -> Key {
 }
 
 impl Key {
-    /// A map without this key is an error, with this `remedy`.
+    /// Makes the key required. The error for a map without it suggests `remedy`.
     pub(crate) const fn required(mut self, remedy: &'static str) -> Self {
         self.required = Some(remedy);
         self
     }
 
-    /// The value that the reader takes if the key is absent.
+    /// Sets the value to use if the key is absent.
     pub(crate) const fn default(mut self, value: &'static str) -> Self {
         self.default = Some(value);
         self
     }
 
-    /// What its absence means, if no written value means the same. `{}` stands for the default,
-    /// which editors then show but do not insert.
+    /// Describes what omitting the key means, for a key where no explicit value has the same
+    /// effect. `{}` in `meaning` is replaced with the default. The schema then mentions the default
+    /// only in the description, so that editors show it but do not insert it.
     pub(crate) const fn unset(mut self, meaning: &'static str) -> Self {
         self.unset = Some(meaning);
         self
     }
 
-    /// A valid value, in YAML.
+    /// Sets an example of a valid value, in YAML.
     pub(crate) const fn example(self, example: &'static str) -> Self {
         Self { example, ..self }
     }
 
-    /// The description that editors show, without the default and the range.
+    /// Sets the description that editors show. Leave out the default and the range, which are added
+    /// automatically.
     pub(crate) const fn help(self, help: &'static str) -> Self {
         Self { help, ..self }
     }
 
-    /// The default, as `parse` reads it.
+    /// Returns the default, converted by `parse`. Panics if the default is missing or invalid.
     pub(crate) fn default_by<T>(&self, parse: impl FnOnce(&'static str) -> Option<T>) -> T {
         let default = self.default.and_then(parse);
         default.unwrap_or_else(|| panic!("{}: needs a valid default", self.name))
     }
 }
 
-/// The names in a table of choices.
+/// Returns the names in a table of named choices.
 pub(crate) const fn names<T, const N: usize>(table: &[(&'static str, T); N]) -> [&'static str; N] {
     let (mut names, mut i) = ([""; N], 0);
     while i < N {

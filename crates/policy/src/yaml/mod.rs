@@ -1,4 +1,6 @@
-//! From text to a tree that knows the place of each value, and the errors of a file.
+//! The YAML layer for policy files and node files. `tree` parses the text and keeps each value's
+//! position, `spelling` normalizes the tree, and `Section` reads typed values from it. `fault`
+//! collects the errors of all three steps.
 
 mod edit;
 pub(crate) mod fault;

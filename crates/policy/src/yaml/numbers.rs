@@ -1,4 +1,5 @@
-//! Reads counts, sizes and durations, with the bounds and defaults that their keys declare.
+//! The methods of [`Section`] that read fractions, counts, sizes and durations. They apply the
+//! bounds and defaults that each key declares.
 
 use std::time::Duration;
 
@@ -8,13 +9,13 @@ const LEAVE_OUT: &str = "leave the key out for the default";
 const BOUND: &str = "a declared bound is valid";
 
 impl Section<'_> {
-    /// A number from 0 to 1, or the key's default.
+    /// Reads a number from 0 to 1. Returns the default if it is absent or invalid.
     pub(crate) fn fraction(&self, key: &str, found: &mut Found) -> f64 {
         let default = self.keys.key(key).default_by(|it| it.parse().ok());
         self.written_fraction(key, found).unwrap_or(default)
     }
 
-    /// A number from 0 to 1; `None` if it is absent or invalid.
+    /// Reads a number from 0 to 1. Returns `None` if it is absent or invalid.
     pub(crate) fn written_fraction(&self, key: &str, found: &mut Found) -> Option<f64> {
         self.asks(key, |takes| matches!(takes, Takes::Fraction));
         let written = self.read(key, "a number from 0 to 1", found, |value| {
@@ -29,13 +30,13 @@ impl Section<'_> {
         written.map(|number| number.value)
     }
 
-    /// Reads a whole number; the default if it is absent or invalid.
+    /// Reads a positive integer. Returns the default if it is absent or invalid.
     pub(crate) fn count<T: TryFrom<u64>>(&self, key: &str, found: &mut Found) -> T {
         let default = self.keys.key(key).default_by(|it| it.parse().ok());
         self.written_count(key, found).unwrap_or(narrow(default))
     }
 
-    /// Reads a whole number; `None` if it is absent or invalid.
+    /// Reads a positive integer. Returns `None` if it is absent or invalid.
     pub(crate) fn written_count<T: TryFrom<u64>>(&self, key: &str, found: &mut Found) -> Option<T> {
         let Takes::Count(most) = self.keys.key(key).takes else {
             panic!("{key}: is not declared as a count");
@@ -48,7 +49,7 @@ impl Section<'_> {
         self.fault(key, what, found)
     }
 
-    /// Reads a whole number without bounds.
+    /// Reads a non-negative integer, without applying the key's bounds.
     pub(crate) fn whole(&self, key: &str, found: &mut Found) -> Option<u64> {
         self.asks(key, |it| matches!(it, Takes::Count(_) | Takes::Version(_)));
         let whole = |value: &Value| match value {
@@ -59,12 +60,13 @@ impl Section<'_> {
         Some(number?.value)
     }
 
-    /// Reads a number of bytes; the default if it is absent or invalid.
+    /// Reads a number of bytes. Returns the default if it is absent or invalid.
     pub(crate) fn size(&self, key: &str, found: &mut Found) -> usize {
         self.size_capped(key, u64::MAX, found)
     }
 
-    /// Reads a number of bytes; the default, capped at `cap`, if it is absent or invalid.
+    /// Reads a number of bytes. Returns the smaller of the default and `cap` if it is absent or
+    /// invalid. `cap` does not limit an explicit value.
     pub(crate) fn size_capped(&self, key: &str, cap: u64, found: &mut Found) -> usize {
         let Takes::Size(least, most) = self.asks(key, |_| true).takes else {
             panic!("{key}: is not declared as a size");
@@ -85,19 +87,19 @@ impl Section<'_> {
         narrow(default)
     }
 
-    /// Reads a duration; the default if it is absent or invalid.
+    /// Reads a duration. Returns the default if it is absent or invalid.
     pub(crate) fn duration(&self, key: &str, found: &mut Found) -> Duration {
         self.duration_with(key, LEAVE_OUT, found)
     }
 
-    /// Reads a duration; the default if it is absent or invalid. The error for a value that is too
-    /// short advises `remedy`.
+    /// Reads a duration. Returns the default if it is absent or invalid. The error for a duration
+    /// that is too short suggests `remedy`.
     pub(crate) fn duration_with(&self, key: &str, remedy: &str, found: &mut Found) -> Duration {
         let default = self.keys.key(key).default_by(units::duration);
         self.bounded_duration(key, remedy, found).unwrap_or(default)
     }
 
-    /// Reads a duration; `None` if it is absent or invalid.
+    /// Reads a duration. Returns `None` if it is absent or invalid.
     pub(crate) fn written_duration(&self, key: &str, found: &mut Found) -> Option<Duration> {
         self.bounded_duration(key, LEAVE_OUT, found)
     }

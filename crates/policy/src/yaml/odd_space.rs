@@ -1,9 +1,12 @@
-//! Explains the errors of a file that has a no-break space or a similar character, as text copied from a web page may.
+//! Adds an explanation to a file's errors if the file contains a no-break space or a similar
+//! character. Text copied from a web page often does, and YAML does not treat these characters as
+//! white space.
 
 use super::fault::{Fault, Faults, Position};
 
 impl Faults {
-    /// Puts first an error for the first such character in `yaml` that may have caused the others.
+    /// Looks in `yaml` for the first unusual space that may have caused these errors, and prepends
+    /// an error that points to it.
     pub(crate) fn with_odd_space(mut self, yaml: &str) -> Self {
         let cause = (1..)
             .zip(yaml.lines())
@@ -14,13 +17,17 @@ impl Faults {
         self
     }
 
+    /// Returns an error for the first unusual space in `text`, the content of `line`, if that space
+    /// may have caused an error.
     fn odd_space(&self, line: u64, text: &str) -> Option<Fault> {
         let uncommented = text.split('#').next()?;
         let (offset, character, name) = uncommented
             .char_indices()
             .find_map(|(offset, character)| Some((offset, character, name_of(character)?)))?;
         let before = &uncommented[..offset];
-        // Within a string it is valid. As indentation or after a key, its error may be on another line.
+        // The character is valid inside a string, so report it only if its line has an error. The
+        // exception is in indentation or after `:` or `-`, where it may cause an error on another
+        // line.
         let is_syntax = before.trim().is_empty() || before.trim().ends_with([':', '-']);
         let has_error = self
             .faults

@@ -1,17 +1,21 @@
-//! Keeps the values of variables, and credentials in URLs, out of errors.
+//! Keeps the values of environment variables, and the credentials in URLs, out of error messages.
+//! `spelling` registers the strings to hide, and `Found::finish` applies the replacements.
 //!
-//! Errors also come from libraries and quote values in many ways, so their finished text is rewritten.
+//! Some errors come from libraries, and errors quote values in many ways. The redaction therefore
+//! works on the finished text of each message.
 
 use std::cmp::Reverse;
 
 use super::Position;
 
-/// A shorter text may occur in an error by chance.
+/// The minimum length of a *distinct* string, which is one that is unlikely to occur in an error by
+/// chance.
 const MIN_DISTINCT_BYTES: usize = 6;
-/// A lower-case word that is shorter than this may occur in an error by chance.
+/// The minimum length of a distinct string that has only lower-case letters, and so may be an
+/// ordinary word.
 const MIN_DISTINCT_WORD_BYTES: usize = 12;
 
-/// The texts that errors must not show.
+/// The strings that errors must not show, each with its replacement.
 #[derive(Debug, Default)]
 pub(crate) struct Redactions(Vec<Redaction>);
 
@@ -20,17 +24,20 @@ struct Redaction {
     at: Position,
     hidden: String,
     shown: String,
-    /// Whether `hidden` is all of the value at `at`. Errors at other places may quote that too.
+    /// Whether `hidden` is the entire value at `at`, rather than a piece of it. If it is also
+    /// distinct, it is hidden in errors at other positions too, since they may quote the value.
     is_whole: bool,
 }
 
 impl Redactions {
-    /// Errors say `shown` for `hidden`, which is one spelling of the value at `at`.
+    /// Makes errors show `shown` in place of `hidden`, which is one spelling of the entire value at
+    /// `at`.
     pub(super) fn value(&mut self, at: Position, hidden: &str, shown: &str) {
         self.add(at, hidden, shown, true);
     }
 
-    /// Errors at `at` name this variable for its `value`, and for its parts, such as a method's name.
+    /// Makes errors at `at` show `${name}` in place of the variable's `value`, and of each piece of
+    /// it, such as the method in a selector. Only distinct strings are replaced.
     pub(super) fn variable(&mut self, at: Position, name: &str, value: &str) {
         let parts = value.split(|c| !is_word(c)).chain(value.split('/'));
         for part in parts.chain([value]).filter(|part| is_distinct(part)) {
@@ -49,7 +56,7 @@ impl Redactions {
         }
     }
 
-    /// Rewrites an `error` about the value at `at`.
+    /// Returns `error`, a message about the value at `at`, with the hidden strings replaced.
     pub(crate) fn apply(&self, at: Option<Position>, error: &str) -> String {
         let applies = |it: &&Redaction| Some(it.at) == at || it.is_whole && is_distinct(&it.hidden);
         let mut matches = Vec::new();
@@ -60,7 +67,9 @@ impl Redactions {
                 matches.extend(spans.map(|span| (span, it)));
                 continue;
             }
-            // An error has the key, then the value, then a remedy that may have the same word.
+            // The string may occur by chance. An error has the form "key: value: remedy", so
+            // replace only the first whole-word match after the key. The remedy may contain the
+            // same word.
             let key_end = error.find(": ").unwrap_or(0);
             let mut spans = spans.filter(|span| span.start >= key_end);
             let quoted = spans.find(|span| {
@@ -91,7 +100,8 @@ fn is_distinct(text: &str) -> bool {
     }
 }
 
-/// `url` without its user information and query. A password that is only `${NAME}` stays.
+/// Returns `url` with its user information and its query replaced by `***`. The user information is
+/// kept if the password is just a variable reference, `${NAME}`.
 pub(super) fn without_credentials(url: &str) -> String {
     let (scheme, rest) = url.split_at(url.find("://").map_or(0, |at| at + "://".len()));
     let (user, rest) = rest.split_at(rest.rfind('@').unwrap_or(0));

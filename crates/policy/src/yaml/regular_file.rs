@@ -1,5 +1,5 @@
-//! Accepts only regular files where a policy refers to one. A pipe may never end, and would
-//! hold up whoever reads it for as long.
+//! Checks that a policy file, or a file that it refers to, is a regular file. A pipe may never end,
+//! and would block the loader indefinitely.
 
 use std::{fs, io, path::Path};
 
@@ -8,7 +8,7 @@ use super::{
     tree,
 };
 
-/// The size of the file at `path`, or of the one that a link there leads to.
+/// Returns the size of the file at `path`, following symlinks. Fails if it is not a regular file.
 pub(crate) fn size(path: &Path) -> io::Result<u64> {
     let file = fs::metadata(path)?;
     match file.is_file() {
@@ -19,11 +19,12 @@ pub(crate) fn size(path: &Path) -> io::Result<u64> {
     }
 }
 
-/// The text of the policy or node file at `path`, or why it cannot be read.
+/// Reads the policy file or node file at `path`. Fails if it is unreadable, not a regular file, or
+/// too large.
 pub(crate) fn text(path: &Path) -> Result<String, Faults> {
     let one = |what| Faults::one(path, Fault { at: None, what });
     let unread = |error| one(format!("cannot be read: {error}"));
-    // Checked before the file is read, so that a wrong path costs no memory.
+    // Check the size first, so that a wrong path to a huge file costs no memory.
     let size = size(path).map_err(unread)?;
     if size > tree::MAX_BYTES as u64 {
         return Err(one(tree::too_large(size)));

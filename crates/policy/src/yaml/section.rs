@@ -1,25 +1,27 @@
-//! Reads typed values out of one YAML map, and notes every fault on the way.
+//! Reads typed values from one YAML map, and records every error in [`Found`]. The modules under
+//! `sections` parse their settings with this.
 //!
-//! A key that is not in the table ([`Keys`]) is refused, with the valid names: a
-//! rule that is silently ignored is worse than a file that does not load.
+//! A key that the map's [`Keys`] do not declare is an error, whose message lists the valid keys. A
+//! setting that is silently ignored would be worse than a file that does not load.
 
 use std::fmt;
 
 use super::{At, Found, Key, Keys, Node, Position, Takes, Value, nearest, unknown_key::UnknownKey};
 
-/// One map of the file.
+/// One map of the file, together with the declarations of its keys.
 pub(crate) struct Section<'a> {
     pub(crate) path: String,
     pub(crate) at: Position,
     entries: &'a [(At<String>, Node)],
-    /// What stands under misspelt keys, by the key that each was probably meant to be.
+    /// The values of misspelt keys, each with the key that was probably meant.
     misspelt: Vec<(&'static str, &'a Node)>,
     pub(crate) keys: &'static Keys,
 }
 
 impl<'a> Section<'a> {
-    /// Opens `node` as a map that may have only the keys in `keys`, and must have the required
-    /// ones. `path` is its name in faults.
+    /// Opens `node` as a map, and records an error for each key that `keys` lacks and for each
+    /// required key that is missing. `path` is the map's name in errors. Returns `None` if `node`
+    /// is not a map.
     pub(crate) fn open(
         node: &'a Node,
         path: &str,
@@ -43,7 +45,8 @@ impl<'a> Section<'a> {
         };
         for (key, value) in entries {
             if found.is_full() {
-                break; // finding the nearest name takes time, which a hostile file must not get
+                // Each suggestion is costly, so do not let a hostile file ask for more of them.
+                break;
             }
             let name = key.value.as_str();
             if !keys.names().any(|known| known == name) {
@@ -60,7 +63,7 @@ impl<'a> Section<'a> {
         Some(section)
     }
 
-    /// A map without entries, from which every key reads as its default.
+    /// Returns an empty map, in which every key has its default.
     pub(crate) const fn empty(keys: &'static Keys) -> Self {
         Self {
             path: String::new(),
@@ -71,7 +74,7 @@ impl<'a> Section<'a> {
         }
     }
 
-    /// The name of `key` in faults.
+    /// Returns the full path of `key`, as errors show it.
     pub(crate) fn path_of(&self, key: &str) -> String {
         match self.path.is_empty() {
             true => key.to_owned(),
@@ -79,8 +82,8 @@ impl<'a> Section<'a> {
         }
     }
 
-    /// Asserts that reader and table agree: `key` is in the table, and takes the kind of value
-    /// that is asked for.
+    /// Returns the declaration of `key`, and panics if there is none. In tests and debug builds,
+    /// also asserts that `wanted` accepts the declared kind of value.
     pub(super) fn asks(&self, key: &str, wanted: impl Fn(&Takes) -> bool) -> &'static Key {
         #[cfg(test)]
         ASKED.with_borrow_mut(|asked| {
@@ -94,8 +97,8 @@ impl<'a> Section<'a> {
         known
     }
 
-    /// The value of `key`, if the map has it. A misspelt key has been reported, and its value may
-    /// have faults of its own, so it is read too.
+    /// Returns the value of `key`, if the map has it. Falls back to the value of a misspelling of
+    /// `key`: the typo has already been reported, but the value may have errors of its own.
     pub(crate) fn node(&self, key: &str) -> Option<&'a Node> {
         let own = self.entries.iter().find(|(held, _)| held.value == key);
         let misspelt = self.misspelt.iter().find(|(meant, _)| *meant == key);
@@ -103,7 +106,7 @@ impl<'a> Section<'a> {
             .or(misspelt.map(|(_, node)| *node))
     }
 
-    /// The place of the value of `key`, or of the map if it has none.
+    /// Returns the position of the value of `key`, or the map's position if the key is absent.
     pub(crate) fn place_of(&self, key: &str) -> Position {
         self.node(key).map_or(self.at, |node| node.at)
     }
@@ -119,7 +122,8 @@ impl<'a> Section<'a> {
         Self::open(self.node(key)?, &self.path_of(key), keys, found)
     }
 
-    /// Opens the map under `key`, or an empty one if there is none.
+    /// Opens the map under `key`. Returns an empty map if the key is absent or its value is not a
+    /// map.
     pub(crate) fn part(&self, key: &str, found: &mut Found) -> Self {
         self.section(key, found).unwrap_or_else(|| Self {
             path: self.path_of(key),
@@ -128,7 +132,8 @@ impl<'a> Section<'a> {
         })
     }
 
-    /// Reads each map of the list under `key`.
+    /// Calls `read` on each map in the list under `key`, and collects the results that are not
+    /// `None`.
     pub(crate) fn maps<T>(
         &self,
         key: &str,
@@ -143,12 +148,12 @@ impl<'a> Section<'a> {
         list.iter().enumerate().filter_map(one).collect()
     }
 
-    /// Whether the value of `key` is a list without items.
+    /// Returns whether the value of `key` is an empty list.
     pub(crate) fn is_empty(&self, key: &str) -> bool {
         matches!(self.node(key), Some(At { value: Value::List(list), .. }) if list.is_empty())
     }
 
-    /// Notes what is wrong with the value of `key`.
+    /// Records the error `what` for the value of `key`, and returns `None`.
     pub(crate) fn fault<T>(
         &self,
         key: &str,
@@ -158,13 +163,15 @@ impl<'a> Section<'a> {
         found.add(self.place_of(key), format!("{}: {what}", self.path_of(key)))
     }
 
-    /// Notes a fault if `key` is missing.
+    /// Records an error that suggests `remedy` if `key` is missing.
     pub(crate) fn require(&self, key: &str, remedy: &str, found: &mut Found) {
         if self.node(key).is_none() {
             self.fault::<()>(key, format_args!("is missing; {remedy}"), found);
         }
     }
 
+    /// Reads the value of `key` with `convert`. If the conversion fails, records an error that says
+    /// what the value `must_be`.
     pub(super) fn read<T>(
         &self,
         key: &str,
@@ -182,13 +189,14 @@ impl<'a> Section<'a> {
         }
     }
 
-    /// Reads text.
+    /// Reads a string.
     pub(crate) fn text(&self, key: &str, found: &mut Found) -> Option<At<String>> {
         self.asks(key, |takes| matches!(takes, Takes::Text | Takes::OneOf(_)));
         self.read(key, "text; put it in quotes", found, text)
     }
 
-    /// Reads `true` or `false`; the default, or else false, if it is absent or invalid.
+    /// Reads `true` or `false`. If the value is absent or invalid, returns the key's default, or
+    /// false if it has none.
     pub(crate) fn flag(&self, key: &str, found: &mut Found) -> bool {
         let known = self.asks(key, |takes| matches!(takes, Takes::Flag));
         let flag = self.read(key, "true or false", found, |value| match value {
@@ -198,7 +206,8 @@ impl<'a> Section<'a> {
         flag.map_or(known.default == Some("true"), |flag| flag.value)
     }
 
-    /// Reads one of the names in `table`; the default if it is absent or invalid.
+    /// Reads one of the names in `table`, and returns the value for that name. Uses the key's
+    /// default if the name is absent or invalid.
     pub(crate) fn chosen<T: Copy>(&self, key: &str, table: &[(&str, T)], found: &mut Found) -> T {
         let named = |name| table.iter().find(|(known, _)| *known == name);
         let (_, default) = *self.keys.key(key).default_by(named);
@@ -206,7 +215,8 @@ impl<'a> Section<'a> {
             .map_or(default, |it| it.value)
     }
 
-    /// Reads one of the names in `table`.
+    /// Reads one of the names in `table`, and returns the value for that name. Returns `None` if
+    /// the name is absent or invalid.
     pub(crate) fn choice<T: Copy>(
         &self,
         key: &str,
@@ -228,7 +238,7 @@ impl<'a> Section<'a> {
         found.add(at, format!("{path}: {value}: must be {must_be}{meant}"))
     }
 
-    /// Reads a list of texts.
+    /// Reads a list of strings.
     pub(crate) fn texts(&self, key: &str, found: &mut Found) -> Option<Vec<At<String>>> {
         self.asks(key, |takes| {
             matches!(takes, Takes::Texts | Takes::SomeOf(_))
@@ -247,7 +257,7 @@ impl<'a> Section<'a> {
         Some(texts)
     }
 
-    /// Reads a list of numbers or names, each as text.
+    /// Reads a list of numbers or names, and returns each as a string.
     pub(crate) fn codes(&self, key: &str, found: &mut Found) -> Option<Vec<At<String>>> {
         let list = self.list(key, found)?.iter().enumerate();
         let codes = list.filter_map(|(i, node)| {
@@ -340,7 +350,8 @@ impl<'a> Section<'a> {
 }
 
 impl At<String> {
-    /// Notes what is wrong with this text, whose name in faults is `path`.
+    /// Records the error `what` for this string, which is the value of the setting at `path`.
+    /// Returns `None`.
     pub(crate) fn fault<T>(
         &self,
         path: impl fmt::Display,
@@ -351,7 +362,8 @@ impl At<String> {
     }
 }
 
-/// Whether a table that is used for reading has exactly these names.
+/// Returns whether `table`, with which a key is read, has exactly the `names` that the key
+/// declares.
 fn same<T>(names: &[&str], table: &[(&str, T)]) -> bool {
     names.len() == table.len() && table.iter().all(|(name, _)| names.contains(name))
 }
@@ -372,12 +384,12 @@ fn prefixed(path: &str, what: &str) -> String {
 
 #[cfg(test)]
 thread_local! {
-    /// The keys that the current thread's test has asked for, with their tables.
+    /// The keys that the current thread's test has read, each with the address of its `Keys`.
     static ASKED: std::cell::RefCell<std::collections::BTreeSet<(usize, String)>> =
         std::cell::RefCell::default();
 }
 
-/// Whether the current thread's test has asked for `key` of `keys`.
+/// Returns whether the current thread's test has read `key` from a map with these `keys`.
 #[cfg(test)]
 pub(crate) fn was_asked(keys: &'static Keys, key: &str) -> bool {
     let keys = std::ptr::from_ref(keys).addr();

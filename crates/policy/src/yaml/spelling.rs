@@ -1,6 +1,9 @@
-//! Rewrites a file's tree from the spellings that people use into the one that the readers know.
+//! Normalizes a parsed file before `Section` reads it: expands environment variables, and rewrites
+//! each accepted spelling of a value into the canonical one. For example, `yes` becomes `true`, and
+//! a single value becomes a list of one.
 //!
-//! It goes by the tables of keys. Whatever it does not recognize stays, and is reported by a reader.
+//! The declared [`Keys`] determine how each value is rewritten. An unrecognized key or value is
+//! left unchanged, and `Section` reports it later.
 
 use std::{cell::RefCell, env, mem, path::Path};
 
@@ -8,15 +11,16 @@ use super::{At, Found, Keys, Node, Position, Takes, Value, redact, units, variab
 
 /// Keys whose values name methods.
 const SELECTORS: [&str; 5] = ["selector", "call", "barrier", "idempotent", "broadcast"];
-/// A value in the place of a map belongs under the first of these keys that the map may have.
+/// When a scalar is written in place of a map, it becomes the value of the first of these keys that
+/// the map may have.
 const MAIN_KEYS: [&str; 4] = ["address", "selector", "endpoints", "endpoint"];
-/// Keys that take a URL, which may lack its scheme.
+/// Keys that take a URL. Their credentials are hidden from errors even if the URL has no scheme.
 const URLS: [&str; 5] = ["upstream", "endpoints", "proxy", "traces", "endpoint"];
 
-/// Normalizes the file at `root`, which may have `keys`.
+/// Normalizes the tree `root`, whose top-level keys are declared by `keys`.
 pub(crate) fn normalize(root: &mut Node, keys: &Keys, found: &mut Found) {
     if let Value::Map(entries) = &mut root.value {
-        // A place for anchors, as in Compose.
+        // Drop the `x-` keys. As in Docker Compose, they only hold YAML anchors.
         entries.retain(|(key, _)| !key.value.starts_with("x-"));
     }
     map(root, keys, "", found);
@@ -40,7 +44,8 @@ fn map(node: &mut Node, keys: &Keys, path: &str, found: &mut Found) {
     });
 }
 
-/// Fills in a key without a value. Returns false if that is the same as leaving it out.
+/// Handles a key whose value is null, by substituting an empty map or list where one is needed.
+/// Returns false if the key should be removed, because a null means the same as omitting it.
 fn empty(node: &mut Node, name: &str, takes: &Takes) -> bool {
     match takes {
         Takes::Map(_) => node.value = Value::Map(Vec::new()),
@@ -51,9 +56,10 @@ fn empty(node: &mut Node, name: &str, takes: &Takes) -> bool {
     true
 }
 
-/// Replaces the variables in a value, in the items of a list, or in the values of a map of names.
+/// Expands the variables in a string, or in the items of a list, and registers the results for
+/// redaction. `name` is the key, and `path` is its full path for errors.
 fn expand(node: &mut Node, (name, path): (&str, &str), found: &mut Found) {
-    // `${` has a meaning of its own in a regular expression.
+    // Skip `leader_hint`: it is a regular expression, in which `${` has a meaning of its own.
     let (Value::Text(text), false) = (&mut node.value, name == "leader_hint") else {
         if let Value::List(items) = &mut node.value {
             for (i, item) in items.iter_mut().enumerate() {
@@ -75,7 +81,7 @@ fn expand(node: &mut Node, (name, path): (&str, &str), found: &mut Found) {
         _ if is_url => redact::without_credentials(text),
         _ => text.clone(),
     };
-    // The reader of the headers quotes no value.
+    // `reflection_headers` needs no redaction, because the code that reads it never quotes a value.
     if let Ok(new) = &expanded
         && name != "reflection_headers"
         && (!used.is_empty() || shown != *text)
@@ -105,7 +111,7 @@ fn variable(name: &str) -> Option<String> {
     env::var(name).ok()
 }
 
-/// Makes errors say `shown` for every spelling in which a reader may quote `text`.
+/// Makes errors show `shown` in place of `text`, in every spelling in which they may quote it.
 fn hide(at: Position, text: &str, shown: &str, found: &mut Found) {
     let number = text.trim().replace('_', "").parse::<i128>().ok();
     let parsed = [
@@ -124,7 +130,7 @@ fn hide(at: Position, text: &str, shown: &str, found: &mut Found) {
     ];
     for spelling in texts.into_iter().chain(parsed.into_iter().flatten()) {
         found.redactions.value(at, &spelling, shown);
-        // In quotes, a long text is cut short.
+        // Also hide the quoted form, which differs because `Value::kind` truncates a long string.
         let quoted = Value::Text(spelling).kind();
         found.redactions.value(at, &quoted, &format!("\"{shown}\""));
     }
@@ -133,7 +139,7 @@ fn hide(at: Position, text: &str, shown: &str, found: &mut Found) {
 fn value(node: &mut Node, takes: &Takes, (name, path): (&str, &str), found: &mut Found) {
     match takes {
         Takes::Either(all) => {
-            // Words come first, so that `admin: off` is no address.
+            // Try the keywords and booleans first, so that `admin: off` is not read as an address.
             let is_word = |takes: &&Takes| match takes {
                 Takes::OneOf(names) => word(&node.value, names).is_some(),
                 Takes::Flag => flag(&node.value).is_some(),
@@ -202,7 +208,7 @@ fn scalar(node: &mut Node, takes: &Takes, name: &str) {
     }
 }
 
-/// The items of a list. A single value is a list of one.
+/// Returns the items of the list `node`. Any other value is first turned into a list of one item.
 fn list(node: &mut Node) -> &mut [Node] {
     if !matches!(node.value, Value::List(_)) {
         let (value, at) = (mem::replace(&mut node.value, Value::Null), node.at);
@@ -214,14 +220,16 @@ fn list(node: &mut Node) -> &mut [Node] {
     }
 }
 
-/// Turns `listen: 127.0.0.1:1229` into `listen: {address: 127.0.0.1:1229}`, and the like.
+/// Wraps a scalar that stands in place of a map, using `MAIN_KEYS`. For example,
+/// `listen: 127.0.0.1:1229` becomes `listen: {address: 127.0.0.1:1229}`.
 fn under_main_key(node: &mut Node, keys: &Keys) {
     let has = |name: &str| keys.names().any(|known| known == name);
     let Some(main) = MAIN_KEYS.into_iter().find(|name| has(name)) else {
         return;
     };
     let (key, value) = match &node.value {
-        // The text has been expanded, and will be again.
+        // Escape `${`. The variables have been expanded already, and `map` expands the new value
+        // again.
         Value::Text(text) => match text.strip_prefix("unix:").filter(|_| has("unix")) {
             Some(path) => ("unix", Value::Text(socket(path).replace("${", "$${"))),
             None => (main, Value::Text(text.replace("${", "$${"))),
@@ -237,7 +245,8 @@ fn under_main_key(node: &mut Node, keys: &Keys) {
     node.value = Value::Map(vec![(key, At { value, at })]);
 }
 
-/// The booleans of YAML 1.1, also in quotes.
+/// Parses a boolean. Also accepts YAML 1.1's `yes`, `no`, `on` and `off`, in any case and in
+/// quotes.
 fn flag(value: &Value) -> Option<bool> {
     match value {
         Value::Flag(flag) => Some(*flag),
@@ -250,7 +259,8 @@ fn flag(value: &Value) -> Option<bool> {
     }
 }
 
-/// The one of `names` that `value` spells. Tools that follow YAML 1.1 write `off` as `false`.
+/// Returns the item of `names` that `value` matches, ignoring case. Any spelling of false matches
+/// `off`, because tools that follow YAML 1.1 rewrite `off` as `false`.
 fn word<'a>(value: &Value, names: &[&'a str]) -> Option<&'a str> {
     let text = match value {
         _ if flag(value) == Some(false) => "off",
@@ -266,7 +276,8 @@ fn socket(path: &str) -> &str {
     absolute.unwrap_or(path)
 }
 
-/// An address to listen on as `IP:port`. `:port` is every interface, and a bare port the loopback.
+/// Normalizes a listen address to `IP:port`. `:port` means every interface, and a bare port means
+/// the loopback interface.
 pub fn address(text: &str) -> String {
     let bare = ["http://", "tcp://", "grpc://"].map(|scheme| text.strip_prefix(scheme));
     let bare = bare.into_iter().flatten().next().unwrap_or(text);
@@ -279,7 +290,8 @@ pub fn address(text: &str) -> String {
     }
 }
 
-/// An upstream as `http://host:port`, `https://host:port` or `unix:/path`.
+/// Normalizes an upstream endpoint to `http://host:port`, `https://host:port` or `unix:/path`. An
+/// unknown scheme is left unchanged.
 pub fn endpoint(text: &str) -> String {
     if let Some(path) = text.strip_prefix("unix:") {
         return format!("unix:{}", socket(path));
@@ -301,7 +313,7 @@ pub fn endpoint(text: &str) -> String {
     }
 }
 
-/// A method as `package.Service/Method`, from its path or its full name.
+/// Normalizes a method's path or full name to `package.Service/Method`.
 pub fn selector(text: &str) -> String {
     let name = text.strip_prefix(['/', '.']).unwrap_or(text);
     match name.rsplit_once('.').filter(|_| !name.contains('/')) {

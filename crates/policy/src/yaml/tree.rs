@@ -1,9 +1,9 @@
-//! YAML as a tree in which every key and value knows its place in the file.
+//! Parses YAML into a tree in which every key and value has its position in the file.
 //!
-//! The file is not deserialized straight into its shape, because serde stops at the first fault
-//! and an operator should see all of them at once. The bounds apply before anything is built:
-//! policies are small, so a file that is large, deeply nested or full of aliases is a mistake
-//! or an attack, and is refused early.
+//! The loader reads this tree instead of deserializing into its own types, because serde stops at
+//! the first error, and an operator should see all errors at once. The parser enforces limits on
+//! size, depth and aliases. Policies are small, so a file that exceeds them is a mistake or an
+//! attack, and is rejected early.
 
 use std::{collections::HashSet, fmt};
 
@@ -14,23 +14,23 @@ use super::fault::{Fault, Found, Position};
 
 /// The most bytes that a policy file may have.
 pub(crate) const MAX_BYTES: usize = 1 << 20;
-/// How deep it may nest. A valid policy nests six levels deep.
+/// The maximum nesting depth. A valid policy needs only about seven levels.
 const MAX_DEPTH: usize = 24;
-/// The most values that it may have, with aliases expanded.
+/// The most values that a file may have, after its aliases are expanded.
 const MAX_NODES: usize = 20_000;
 
-/// A value and its place in the file.
+/// A value and its position in the file.
 #[derive(Clone, Debug)]
 pub(crate) struct At<T> {
     pub(crate) value: T,
     pub(crate) at: Position,
 }
 
-/// A value of any kind.
+/// A YAML value of any kind, with its position.
 pub(crate) type Node = At<Value>;
 
 impl Node {
-    /// The place of the value that `path` leads to, such as `listen[0].tls.cert`.
+    /// Returns the position of the value at `path`, such as `listen[0].tls.cert`.
     pub(crate) fn place_of(&self, path: &str) -> Option<Position> {
         let mut node = self;
         for name in path.split(['.', '[']) {
@@ -57,13 +57,14 @@ pub(crate) enum Value {
 }
 
 impl Value {
-    /// The value, or its kind, in the words of an error message.
+    /// Formats the value for an error message. A list or a map is shown only as its kind, and a
+    /// string is truncated to 60 characters.
     pub(crate) fn kind(&self) -> String {
         match self {
             Self::Null => "nothing".into(),
             Self::Flag(flag) => flag.to_string(),
             Self::Whole(number) => number.to_string(),
-            // Shown as a fraction: 1.0, not 1.
+            // `Debug` keeps the decimal point: 1.0, not 1.
             Self::Fraction(number) => format!("{number:?}"),
             Self::Text(text) => {
                 let mut short: String = text.chars().take(60).collect();
@@ -78,7 +79,7 @@ impl Value {
     }
 }
 
-/// Parses `yaml`, within bounds.
+/// Parses `yaml`. Fails on a syntax error, or if the text exceeds one of the limits above.
 pub(crate) fn parse(yaml: &str) -> Result<Node, Fault> {
     if yaml.len() > MAX_BYTES {
         return Err(Fault {
@@ -92,7 +93,8 @@ pub(crate) fn parse(yaml: &str) -> Result<Node, Fault> {
     budget.max_nodes = MAX_NODES;
     budget.max_events = 4 * MAX_NODES;
     budget.max_documents = 1;
-    // Many methods may share a few anchors; the bound on replayed events stops a bomb.
+    // Many methods may share a few anchors, so do not limit that ratio. The limit on replayed
+    // events still stops an alias bomb.
     budget.enforce_alias_anchor_ratio = false;
     let mut aliases = serde_yaml::options::AliasLimits::default();
     aliases.max_total_replayed_events = MAX_NODES;
@@ -100,7 +102,7 @@ pub(crate) fn parse(yaml: &str) -> Result<Node, Fault> {
     let options = serde_yaml::options! {
         budget: Some(budget),
         alias_limits: aliases,
-        // `find_twice` reports them, together with all other faults.
+        // `find_twice` reports duplicate keys later, together with all other errors.
         duplicate_keys: DuplicateKeyPolicy::PassThrough,
         // Otherwise `mode: off` would be a boolean.
         strict_booleans: true,
@@ -115,7 +117,7 @@ pub(crate) fn parse(yaml: &str) -> Result<Node, Fault> {
     })
 }
 
-/// `yaml` without the empty documents at its end, which templates leave there.
+/// Returns `yaml` without any trailing empty documents, which templates tend to leave.
 fn without_empty_end(yaml: &str) -> &str {
     let (mut end, mut at) = (yaml.len(), yaml.len());
     for line in yaml.split_inclusive('\n').rev() {
@@ -129,14 +131,15 @@ fn without_empty_end(yaml: &str) -> &str {
     &yaml[..end]
 }
 
-/// Reports every key that stands twice in one map.
+/// Records an error for every duplicate key in `node` and its descendants.
 pub(crate) fn find_twice(node: &Node, found: &mut Found) {
     match &node.value {
         Value::List(list) => list.iter().for_each(|node| find_twice(node, found)),
         Value::Map(entries) => {
             let mut seen = HashSet::with_capacity(entries.len());
             for (key, node) in entries {
-                // The number of a cluster's member may be written as 1 and as 01.
+                // Ignore leading zeros and plus signs: `1` and `01` name the same member of a
+                // cluster.
                 if !seen.insert(key.value.trim_start_matches(['+', '0'])) {
                     let what = format!("{}: appears twice; keep one of them", key.value);
                     found.add::<()>(key.at, what);
@@ -148,12 +151,13 @@ pub(crate) fn find_twice(node: &Node, found: &mut Found) {
     }
 }
 
-/// The fault of a file that has `size` bytes.
+/// Returns the error message for a file of `size` bytes, which exceeds `MAX_BYTES`.
 pub(crate) fn too_large(size: u64) -> String {
     format!("{size} bytes: must be at most {MAX_BYTES}; is it the policy?")
 }
 
-/// The error's first line, without the place at its end, since that is shown in front.
+/// Returns the first line of `error` without the position at its end, since `Faults` prints the
+/// position first.
 fn first_line(error: &serde_yaml::Error) -> String {
     let text = error.without_snippet().to_string();
     let line = text.lines().next().unwrap_or_default();
@@ -163,7 +167,8 @@ fn first_line(error: &serde_yaml::Error) -> String {
     }
 }
 
-/// The library's message, in terms that an operator can act upon.
+/// Replaces the parser's message about too many documents with one that gives the remedy. Returns
+/// any other message unchanged.
 fn plain(line: String) -> String {
     match line.contains("Documents {") {
         true => "more than one document: must be one; remove the line ---, or split it into two \

@@ -1,7 +1,7 @@
-//! Sizes and durations as people write them.
+//! Parses and formats the sizes and durations of a policy, such as `64MiB` and `2ms`.
 //!
-//! A duration needs its unit: `max_wait: 1000` is a second to one reader and a quarter of an hour
-//! to another.
+//! A duration must have a unit: one person would read `max_wait: 1000` as a second, and another as
+//! a quarter of an hour.
 
 use std::time::Duration;
 
@@ -23,22 +23,24 @@ const DURATIONS: [(&str, u64); 6] = [
     ("h", 3_600 * 1_000_000_000),
 ];
 
-/// Bytes from text such as `64MiB`, `1.5 MB`, `5Mi` or `4096`; `None` if it is not a size.
+/// Parses a size such as `64MiB`, `1.5 MB`, `5Mi` or `4096` into bytes. Returns `None` if `text` is
+/// not a size.
 pub(crate) fn size(text: &str) -> Option<u64> {
     parse_size::parse_size(text).ok()
 }
 
-/// A duration from text such as `2ms`, `1.5s` or `1m30s`; `None` if it is not one.
+/// Parses a duration such as `2ms`, `1.5s` or `1m30s`. Returns `None` if `text` is not a duration.
 pub fn duration(text: &str) -> Option<Duration> {
     humantime::parse_duration(text).ok()
 }
 
-/// Writes `bytes` in the largest binary unit that leaves a whole number.
+/// Formats `bytes` in the largest binary unit that gives a whole number.
 pub(crate) fn show_size(bytes: u64) -> String {
     show(bytes, SIZES.iter().rev())
 }
 
-/// Writes `duration` in the largest unit that leaves a whole number, but `4.44ms` for `4440us`.
+/// Formats `duration` in the largest unit that gives a whole number. Above 1 ms, a duration that is
+/// not a whole number of milliseconds gets decimals instead: `4.44ms`, not `4440us`.
 pub(crate) fn show_duration(duration: Duration) -> String {
     if duration.is_zero() {
         return "0s".into();

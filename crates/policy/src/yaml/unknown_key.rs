@@ -1,24 +1,28 @@
-//! The error for a key that its section does not have: a guess, and the section's keys.
+//! Builds the error that `Section` reports for an unknown key. The message suggests the intended
+//! key or the right section, and lists the valid keys.
 
 use super::{Keys, Takes, fault};
 
-/// Other batchers' names for the linger. In a policy, the keys of these names fail calls.
+/// Names that other batchers use for the linger. ferry has settings with these names too, but they
+/// are timeouts that fail calls.
 const LINGER_SYNONYMS: [&str; 2] = ["max_wait", "batch_timeout"];
 
 pub(super) struct UnknownKey {
     pub(super) what: String,
-    /// The key that it probably misspells.
+    /// The valid key that the unknown key probably misspells.
     pub(super) meant: Option<&'static str>,
 }
 
 impl UnknownKey {
-    /// For `name` in a section with these `keys`. `top` has the keys of the whole file.
+    /// Builds the error for the key `name` in a section whose valid keys are `keys`. `top` holds
+    /// the file's top-level keys, under which other sections are searched for `name`.
     pub(super) fn of(name: &str, keys: &Keys, top: Option<&Keys>) -> Self {
-        // A key of a section within this one is more likely misplaced than misspelt.
+        // If a nested section has a key of this name, the key is more likely misplaced than
+        // misspelt.
         let is_inner = !homes(name, keys, "").is_empty();
         let meant = match name {
             _ if is_inner => None,
-            // Some tools take the key `on` for a boolean, and write it as `true`.
+            // Some tools parse the key `on` as a boolean, and write it back as `true`.
             "true" => keys.names().find(|known| *known == "on"),
             _ => fault::meant(name, keys.names()),
         };
@@ -42,7 +46,8 @@ impl UnknownKey {
     }
 }
 
-/// The paths of the keys with this `name` among `keys`, which begin with `path`, and within them.
+/// Returns the full path of every key called `name` in `keys` and in their nested sections. `path`
+/// is the prefix that leads to `keys`.
 fn homes(name: &str, keys: &Keys, path: &str) -> Vec<String> {
     let mut found = Vec::new();
     for key in keys.known {

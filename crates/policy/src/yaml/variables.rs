@@ -1,11 +1,13 @@
-//! Replaces `${NAME}` and `${NAME:-default}` in one value of a file. The file has been parsed by
-//! then, so a variable cannot add keys or items.
+//! Expands `${NAME}` and `${NAME:-default}` in one value of a file, for `spelling`. The file has
+//! already been parsed, so a variable cannot inject keys or list items.
 
 /// How deep defaults may nest, as in `${A:-${B}}`.
 const MAX_DEPTH: usize = 8;
 const FORMS: &str = "write ${NAME} or ${NAME:-default}, or $${ for these two characters";
 
-/// `text` with the values that `lookup` finds. Their own text is not looked at again.
+/// Returns `text` with each variable replaced by its value from `lookup`. The substituted values
+/// are not expanded again, and `$${` gives a literal `${`. Fails if a reference is malformed, or if
+/// a variable is unset and has no default.
 pub(super) fn expand(
     text: &str,
     lookup: &dyn Fn(&str) -> Option<String>,

@@ -1,9 +1,9 @@
-//! Detects changes to the files that a policy was made of.
+//! Detects changes to the files from which a policy was loaded, for `reload`.
 //!
-//! The files are checked now and then, instead of having the kernel announce changes. A check
-//! costs microseconds, and works on every file system, over networks and through all symlinks.
-//! Kubernetes changes a mounted file by swapping the symlink of a folder above it, which
-//! touches no file that one could watch.
+//! The files are polled, instead of watched through kernel notifications. A poll costs
+//! microseconds, and works on every file system, including network mounts, and through any
+//! symlinks. Kubernetes updates a mounted file by swapping the symlink of a parent directory, which
+//! triggers no notification for the file itself.
 
 use std::{
     fs,
@@ -11,17 +11,17 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// What a file looked like.
+/// A file's metadata at one moment. Two stamps of a path differ if the file has changed in between.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FileStamp {
     path: PathBuf,
-    /// The file's real path, its length, and its ctime, which changes when the file is written
-    /// or made readable; `None` if there is no such file.
+    /// The file's canonical path, its length and its ctime, or `None` if the file cannot be found
+    /// or accessed. The ctime changes when the file is written, and also when it is made readable.
     seen: Option<(PathBuf, u64, [i64; 2])>,
 }
 
 impl FileStamp {
-    /// What the file at `path` looks like now.
+    /// Returns the current stamp of the file at `path`.
     #[must_use]
     pub fn of(path: &Path) -> Self {
         let seen = fs::canonicalize(path).and_then(|place| {
@@ -34,16 +34,18 @@ impl FileStamp {
         }
     }
 
-    /// What the same file looks like now.
+    /// Returns the current stamp of the same path.
     #[must_use]
     pub fn refreshed(&self) -> Self {
         Self::of(&self.path)
     }
 }
 
-/// Whether what is seen `now` differs from what was last acted upon, and is the same as at the
-/// `last` check, whose place it takes. A file that is still being written is left alone, because
-/// half of a policy may well be a valid policy too. PURE.
+/// Returns whether there is a change to act on: `now` differs from `acted_upon`, and equals `last`,
+/// the result of the previous poll. Then stores `now` in `last`.
+///
+/// Waiting for two equal polls skips a file that is still being written. Half of a policy may well
+/// be a valid policy too.
 pub(crate) fn is_settled<T: PartialEq>(last: &mut Option<T>, acted_upon: &T, now: T) -> bool {
     let is_new = now != *acted_upon;
     let rests = last.as_ref() == Some(&now);
@@ -82,7 +84,7 @@ mod tests {
         std::os::unix::fs::symlink("..data/policy.yaml", at("policy.yaml")).expect("nor this");
         let before = FileStamp::of(&at("policy.yaml"));
         assert_eq!(before.refreshed(), before);
-        // As the kubelet does it: a new link, renamed over the old one.
+        // Swap the link as the kubelet does: create a new one, and rename it over the old one.
         std::os::unix::fs::symlink("..2", at("..next")).expect("it is not there");
         fs::rename(at("..next"), at("..data")).expect("both are links");
         assert_ne!(before.refreshed(), before);

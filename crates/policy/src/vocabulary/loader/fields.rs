@@ -1,4 +1,5 @@
-//! Which fields are keys, positions, headers and counts. The lists are frozen.
+//! Recognizes the names of keys, positions, headers and counts for the policy loader. The word
+//! lists are frozen: see the parent module.
 
 use super::has_word;
 
@@ -6,17 +7,18 @@ use super::has_word;
 const KEY_WORDS: [&str; 10] = [
     "id", "key", "name", "digest", "uuid", "uid", "hash", "path", "uri", "url",
 ];
+/// The names of fields in which a part gives the position of its entry.
 const INDEX_NAMES: [&str; 5] = ["index", "idx", "position", "entry_index", "request_index"];
-/// Fields that count the rows of a request.
+/// The names of fields that hold the number of rows in a request.
 const COUNT_NAMES: [&str; 5] = ["num_rows", "row_count", "rows", "n_rows", "num_entries"];
 /// Words in the names of messages that describe the call, rather than some resource.
 const HEADER_WORDS: [&str; 13] = [
     "header", "head", "meta", "metadata", "base", "common", "context", "response", "resp",
     "result", "outcome", "summary", "status",
 ];
-/// Names that mean a failure of the call in any message.
+/// Field names that mean a failure of the whole call, whichever message has the field.
 const ERROR_NAMES: [&str; 5] = ["error", "errors", "err", "failure", "failures"];
-/// Words that make a number with an error's name a count, and not a code or a time.
+/// Words which show that a number named like an error is a count, rather than a code or a time.
 const COUNT_WORDS: [&str; 12] = [
     "count",
     "cnt",
@@ -31,18 +33,19 @@ const COUNT_WORDS: [&str; 12] = [
     "entries",
     "items",
 ];
-/// Words by which a flag is about some of the entries. A plain `success` or `failed` may mean a rollback.
+/// Words which show that a flag summarizes the outcomes of individual entries, as in `has_errors`.
+/// A plain `success` or `failed` may instead mean that the whole batch was rolled back.
 const SOME_WORDS: [&str; 10] = [
     "has", "have", "had", "any", "some", "all", "partial", "contains", "errors", "failures",
 ];
 
-/// Whether a field of this name may identify a record.
+/// Returns whether a field called `name` may identify a record.
 pub fn is_key_name(name: &str) -> bool {
     let last = name.rsplit('_').next().unwrap_or(name);
     KEY_WORDS.contains(&&*last.to_lowercase())
 }
 
-/// Whether a part's field holds the position of its entry.
+/// Returns whether a part's field called `name` holds the position of the part's entry.
 pub(crate) fn is_index(name: &str) -> bool {
     INDEX_NAMES.contains(&name)
 }
@@ -68,6 +71,7 @@ pub(crate) fn is_count(name: &str) -> bool {
         && !has_word(name, &["code", "status", "errno", "at", "time", "index"])
 }
 
+/// Returns whether a flag called `name` may report that only some entries failed.
 pub(crate) fn is_flag_about_some(name: &str) -> bool {
     has_word(name, &SOME_WORDS)
 }

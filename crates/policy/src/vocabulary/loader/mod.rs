@@ -1,7 +1,9 @@
-//! What names mean to the policy loader.
+//! The word lists by which the policy loader interprets the names of fields, messages and enum
+//! values.
 //!
-//! **These lists are frozen,** and so is the way in which names are split into words. They decide what
-//! released policies do: one more word can turn a field into a status, and fail calls after an upgrade.
+//! **These lists are frozen,** and so is the way in which names are split into words. They
+//! determine how released policies behave: one more word can make the loader read a field as a
+//! status, and so fail calls after an upgrade.
 
 mod fields;
 mod numbers;
@@ -15,7 +17,7 @@ pub(crate) fn snake_case(name: &str) -> String {
     words(name).join("_")
 }
 
-/// The lower-case words of a name in snake case or camel case.
+/// Splits a name in snake case or camel case into lower-case words.
 fn words(name: &str) -> Vec<String> {
     let mut spaced = String::with_capacity(name.len() + 4);
     let mut after_lower = false;

@@ -1,6 +1,8 @@
-//! Which fields say that a reply lacks some parts only for now. The lists are frozen.
+//! Recognizes the fields by which a reply reports that it is incomplete, such as `next_page_token`.
+//! A missing part then does not prove that its entry has no result. The policy loader uses this.
+//! The word lists are frozen: see the parent module.
 
-/// Words that say that there is more.
+/// Words which suggest that the reply is incomplete.
 const MORE: [&str; 11] = [
     "next",
     "more",
@@ -14,7 +16,8 @@ const MORE: [&str; 11] = [
     "incomplete",
     "unreachable",
 ];
-/// Words of fields that confirm an absence, or that every reply has.
+/// Words of fields that are no sign of an incomplete reply: they confirm that a record is absent,
+/// or every reply has them.
 const HARMLESS: [&str; 9] = [
     "missing",
     "found",
@@ -26,10 +29,11 @@ const HARMLESS: [&str; 9] = [
     "request",
     "total",
 ];
-/// Words that make an index a position in a replicated log.
+/// Words which show that an index is a position in a replicated log.
 const LOG: [&str; 5] = ["applied", "commit", "committed", "log", "raft"];
 
-/// Every capital letter begins a word here, also one that follows another.
+/// Returns whether `name` contains one of `words`. Unlike in the parent module's `has_word`, every
+/// capital letter begins a word, even directly after another capital.
 fn has_word(name: &str, words: &[&str]) -> bool {
     let mut spaced = String::new();
     for letter in name.chars() {
@@ -56,7 +60,9 @@ pub(crate) fn is_harmless(name: &str) -> bool {
     has_word(name, &HARMLESS)
 }
 
-/// Each word has to be known: `resume_log_index` says where to go on.
+/// Returns whether `name` is an index in a replicated log, such as `last_applied_index`. Every word
+/// must be recognized: `resume_log_index` does not match, because it says where to continue
+/// reading.
 pub(crate) fn is_log_index(name: &str) -> bool {
     let mut words = super::words(name);
     words.retain(|word| !matches!(&**word, "last" | "current"));

@@ -1,4 +1,5 @@
-//! Which names mean a status, a success or a failure. The lists are frozen.
+//! Recognizes the names of status fields, and of codes that mean success or failure, for the policy
+//! loader. The word lists are frozen: see the parent module.
 
 use super::{has_word, words};
 
@@ -43,7 +44,7 @@ const FAILURE_WORDS: [&str; 11] = [
     "rejections",
     "unprocessed",
 ];
-/// Further words in the names of codes that mean failure.
+/// Words that mean failure in the name of an enum value, in addition to `FAILURE_WORDS`.
 const CODE_WORDS: [&str; 12] = [
     "invalid",
     "denied",
@@ -58,13 +59,14 @@ const CODE_WORDS: [&str; 12] = [
     "forbidden",
     "fail",
 ];
-/// Words that say so too, where a code is not presumed to be a failure.
+/// Further words that mean failure. Only [`is_clear_failure`] uses them.
 const UNDONE_WORDS: [&str; 4] = ["rollback", "rolled", "canceled", "refused"];
-/// Codes that mean success although another is called OK.
+/// Names of enum values that mean success, even if the enum also has a value such as `OK`.
 const DONE_NAMES: [&str; 5] = ["created", "updated", "stored", "done", "completed"];
-/// Words of a flag that repeats an option of the request, such as `continue_on_error`.
+/// Words of a reply's flag that only echoes an option of the request, such as `continue_on_error`.
 const OPTION_WORDS: [&str; 4] = ["on", "ignore", "allow", "skip"];
-/// Words, without a final s, of a list that has an element for every entry.
+/// Words in the name of a list that has one element for every entry. Each is given without a final
+/// "s", so `statu` matches `status`.
 const RESULT_WORDS: [&str; 24] = [
     "result",
     "response",
@@ -92,8 +94,9 @@ const RESULT_WORDS: [&str; 24] = [
     "list",
 ];
 
-/// Whether a `list` has a usual name for results, such as `lease_results`. It may repeat words of the `subjects`,
-/// which name the method and its entries. Any other word may restrict it to failures, as in `skipped_items`.
+/// Returns whether `list` is a usual name for a list with one result per entry, such as
+/// `lease_results`. The name may also use words of `subjects`, the names of the method and of its
+/// entries. Any other word may mean that the list holds only failures, as in `skipped_items`.
 pub(crate) fn lists_results(list: &str, subjects: &[&str]) -> bool {
     let singular = |word: &String| word.strip_suffix('s').unwrap_or(word).to_owned();
     let known = Vec::from_iter(subjects.iter().flat_map(|subject| words(subject)));
@@ -103,13 +106,14 @@ pub(crate) fn lists_results(list: &str, subjects: &[&str]) -> bool {
         .all(|word| RESULT_WORDS.contains(&&*word) || known.iter().any(|own| singular(own) == word))
 }
 
-/// Whether the value of an enum, in snake case, means success.
+/// Returns whether the enum value `name`, in snake case, means success.
 pub(crate) fn is_success(name: &str) -> bool {
     name == "no_error"
         || has_word(name, &SUCCESS_WORDS) && !has_word(name, &["not", "partial", "partially"])
 }
 
-/// Whether a code means failure, where it is not presumed to.
+/// Returns whether `name` clearly means failure. Use this where an unrecognized name is not
+/// presumed to be a failure.
 pub(crate) fn is_clear_failure(name: &str) -> bool {
     is_failure_name(name)
         || has_word(name, &CODE_WORDS) && !has_word(name, &["modified", "changed"])
@@ -122,7 +126,7 @@ pub(crate) fn is_true_on_success(name: &str) -> bool {
     is_failure == is_negated
 }
 
-/// Whether a value means failure, in an enum that has none for success.
+/// Returns whether the value `name` means failure, in an enum that has no value for success.
 pub(crate) fn is_failed_state(name: &str) -> bool {
     has_word(name, &CODE_WORDS) || is_failure_name(name)
 }
@@ -131,7 +135,8 @@ pub(crate) fn is_failure_name(name: &str) -> bool {
     has_word(name, &FAILURE_WORDS)
 }
 
-/// Whether a bool of this name is false for a write that was refused.
+/// Returns whether a bool called `name` reports that a write was applied, so that `false` means
+/// rejected.
 pub(crate) fn is_applied_flag(name: &str) -> bool {
     let name = name.strip_prefix("is_").unwrap_or(name);
     ["applied", "accepted", "stored", "committed"].contains(&name)
@@ -189,12 +194,12 @@ pub(crate) fn is_done(name: &str) -> bool {
     DONE_NAMES.contains(&name)
 }
 
-/// The fields that may hold a status's code, the most likely first.
+/// Returns the names of the fields that may hold a status's code, the most likely first.
 pub(crate) fn code_fields() -> Vec<&'static str> {
     [&CODE_NAMES[..], &SUCCESS_WORDS[..3]].concat()
 }
 
-/// The fields that may hold a status's text.
+/// Returns the names of the fields that may hold a status's text.
 pub(crate) fn text_fields() -> &'static [&'static str] {
     &TEXT_NAMES
 }
