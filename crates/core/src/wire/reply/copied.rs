@@ -1,5 +1,6 @@
 //! Checks and cleans the fields of a batch's reply that are copied to every caller. `split.rs` uses
-//! this to remove dropped fields and unsafe unknown fields, and to check the dropped counts.
+//! this to remove unsafe unknown fields and the fields that the rule drops, and to check those
+//! dropped fields that count entries.
 //!
 //! If the reply has the callers' own type, the only unsafe unknown field is a list in a shared
 //! reply, because it may have an element for each entry. Other unknown fields are normal there,

@@ -16,8 +16,8 @@ pub enum Doubt {
     /// under one of them.
     #[error("a reply has more parts for a key than were asked for")]
     Repeated,
-    /// One part matches no entry, and one entry has no part. The upstream may have answered that
-    /// entry under another key.
+    /// Some part matches no entry, while some entry has no part. The upstream may have answered
+    /// that entry under another key.
     #[error("a reply has a part that nobody asked for, beside an entry without one")]
     Unasked,
     /// The parts seem reordered, judging by these guessed fields. But the fields may hold results

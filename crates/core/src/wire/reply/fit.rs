@@ -51,8 +51,8 @@ pub struct Trust {
 }
 
 impl Trust {
-    /// Returns a trust that takes every id for a key. It is for callers that do not test the
-    /// fields.
+    /// Returns a `Trust` that takes every id for a key. It is for code that does not test the
+    /// fields against the replies to single calls.
     pub fn by_names(rules: &Rules) -> Self {
         let keys = match &rules.matching {
             Matching::Position(clues) => {

@@ -83,8 +83,8 @@ pub struct Findings {
     /// The reads for which the reply reports an error: each one's index among the pieces, and the
     /// error's code.
     pub errors: Vec<(usize, i32)>,
-    /// The number of calls that failed for lack of a part, or with a placeholder, because
-    /// `reply.missing` gives no answer for that case.
+    /// The number of calls that fail or must be resent because they have no part, or only a
+    /// placeholder. Such calls are counted only if the rules' `missing` is `None` or `Alone`.
     pub unanswered: usize,
 }
 

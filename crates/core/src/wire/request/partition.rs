@@ -1,5 +1,5 @@
-//! Encodes the message's share of a call's partition, for the scan. Calls may share a batch only if
-//! these bytes are equal.
+//! Encodes the fields of a message that belong to its call's partition, for the scan. Calls may
+//! share a batch only if these bytes are equal.
 //!
 //! A *discriminator* is a field inside the entries that must be equal in all entries of a batch.
 

@@ -76,7 +76,8 @@ pub enum Form {
     Single,
     /// One entry, which is the whole message.
     Whole,
-    /// One entry, made of some of the message's fields. Unlike `Single`, it is lifted only in a batch.
+    /// One entry, made of some of the message's fields. Unlike `Single`, it is not lifted if the
+    /// call is sent unbatched.
     Fields,
     /// One entry of another method, which is the value of one field of the message.
     Value,

@@ -15,8 +15,8 @@ impl Plan {
         mut tally: Tally,
         learned: &Arc<Learned>,
     ) -> Result<Scan, ScanError> {
-        // Parse the request only if the rule needs one of its fields. Invalid bytes harm no other
-        // caller, since all calls of the batch have the same bytes.
+        // Validate the request only if the rule needs one of its fields. Invalid bytes harm no
+        // other caller, since all calls of the batch have the same bytes.
         if self.rules.has_call_id() || !self.alone_if().is_empty() {
             self.whole(message, &mut tally)
                 .map_err(|refusal| *refusal)?;
