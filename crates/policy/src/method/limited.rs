@@ -1,5 +1,5 @@
-//! Checks the `limited` list for the loader. It names the methods whose unbatched calls wait for
-//! the concurrency limit.
+//! Checks the `limited` list for the loader. That list names the methods whose forwarded or
+//! unbatched calls wait for the concurrency limit.
 
 use super::descriptors::Descriptors;
 use crate::{

@@ -184,8 +184,8 @@ fn plan(
     let (request, entry) = (method.input(), whole.as_ref().unwrap_or(&form.entry));
     embedded::check_list(write, file, form, found)?;
     form.check_entry_settings(file, found)?;
-    // Neither of these applies to the embedded store. It takes only the batch form, and shards a
-    // single form by its top-level fields.
+    // The next two flags are never set for the embedded store. It takes only the batch form, and
+    // shards a single form by its top-level fields.
     let lifts_element = write.is_none() && form.lifts_element(file);
     let takes_both_forms = write.is_none()
         && form.wrap.is_none()

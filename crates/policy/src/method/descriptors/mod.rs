@@ -109,7 +109,8 @@ impl Descriptors {
         reflected(set).map_err(|why| format!("the upstream's descriptors: {why}"))
     }
 
-    /// Returns a copy that also has the `reflected` descriptors. The policy's files take precedence.
+    /// Returns a copy that also has the `reflected` descriptors. The policy's files take precedence
+    /// over them.
     pub(crate) fn with(&self, reflected: DescriptorPool) -> Self {
         let mut all = self.clone();
         all.pools.insert(all.own, reflected);

@@ -149,8 +149,8 @@ impl Splitting<'_> {
                     statuses::suspect_within(&place, rows);
                 }
             }
-            // An unwrapped reply needs no exemptions: the part's other fields lie beside it, not in
-            // it.
+            // Under `unwrap`, no field is listed in `spared`: only the unwrapped message must fit
+            // the callers' reply, and the part's other fields lie outside that message.
             if unwrapped.is_none()
                 && (is_extra || rows.reads_in_part(&place) || rows.reports_no_failure(&place))
             {

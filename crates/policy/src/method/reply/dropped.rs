@@ -18,8 +18,8 @@ use crate::{
 };
 
 /// Adds rows for the removed fields, and returns their numbers. These are the fields under
-/// `reply.drop` or declared to report no failure, and any times, log positions and counts. A field
-/// that fits the reply of `method` is kept.
+/// `reply.drop`, `reply.no_failure` or `reply.counts`, and any timestamps, durations, log positions
+/// and counts. A field that fits the reply of `method` is kept.
 pub(super) fn classify(
     file: &ReplyFile,
     method: &MethodDescriptor,

@@ -164,8 +164,8 @@ impl Envelope<'_> {
         let Some(mut list) = statuses::guess_list(place, self.holder) else {
             return false;
         };
-        // A list that is not beside the parts also needs a telling name. A status in each element
-        // is not enough: Jina's `routes` have one.
+        // A list that is not beside the parts must also be named like a list of statuses or
+        // failures. A status in each element is not enough: Jina's `routes` have one.
         let is_named = is_failure_name(place.name()) || loader::lists_statuses(place.name());
         if list.holder.is_none() || is_of_call && is_named {
             if list.holder.is_some() && !self.gives(place) {
@@ -212,7 +212,8 @@ impl Envelope<'_> {
             return true;
         }
         // Callers that get the field can read it themselves. ferry then needs it only if it may
-        // explain an absent holder, or if a header would spread one read's error to the others.
+        // explain an absent holder, or if it is nested in a message, such as a `header` field,
+        // whose copy would give one read's error to all callers.
         let is_needed = !self.holder.steps.is_empty() || self.is_read && place.steps.len() > 1;
         if !is_given || is_needed {
             let is_copied = self.copies(place);
