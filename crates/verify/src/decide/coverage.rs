@@ -22,7 +22,8 @@ use crate::{
 
 impl Case<'_> {
     /// Returns the paths of a write's request fields that no trial has sent in a batch and read
-    /// back. If no sample has a read, sending a field in a batch is usually enough.
+    /// back. If no sample has a read, sending a field in a batch is enough, unless the samples are
+    /// scoped (`Baseline::is_scoped`).
     pub(crate) fn uncovered(&self) -> Vec<String> {
         if self.baseline.is_scoped {
             return self.unset_by(|place| self.baseline.shows_write(place));
@@ -84,8 +85,9 @@ impl Case<'_> {
                 .iter()
                 .map(|id| id.request.name.clone()),
         );
-        // Calls that differ in a shared field go into different batches, so only the passes compare
-        // such a field. Any sample that sets it is enough.
+        // Calls that differ in a shared field go into different batches, so no trial compares such
+        // a field. The passes through the proxy do (see `steps::passes`), so any sample that sets
+        // the field is enough.
         let shared = rule.plan.shared_names();
         exempt.extend(
             shared.filter(|path| self.baseline.samples.iter().any(|sample| sample.sets(path))),

@@ -133,7 +133,8 @@ pub(crate) enum Reason {
         wide_key: Option<String>,
         severity: Severity,
     },
-    /// The guessed key has these several fields, so only the owner can choose it.
+    /// The guessed key has several fields, which the text lists. Only the owner can choose such a
+    /// key.
     WideKey(String),
     /// The promise of atomicity is missing. `has_statuses` selects its wording. If the rule
     /// `bisects`, it already relies on the promise.

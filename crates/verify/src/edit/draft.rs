@@ -103,7 +103,8 @@ impl<'a> Draft<'a> {
         rule_of(&self.policy, selector).expect("no edit removes a method")
     }
 
-    /// Returns a copy of the draft in which the rule of `selector` sends equal reads as separate entries.
+    /// Returns a copy of the draft in which the rule of `selector` sends equal reads as separate
+    /// entries.
     pub(crate) fn without_deduplication(&self, selector: &str) -> Self {
         if !self.rule(selector).plan.rules().deduplicates() {
             return self.clone();
