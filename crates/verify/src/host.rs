@@ -15,8 +15,8 @@ pub trait Host {
 
     /// Shows `what` the verification is doing, with `done` of its `steps` completed.
     fn progress(&self, what: &str, done: usize, steps: usize);
-    /// Asks the user a yes-or-no question. Returns `None` for any other answer, and at once if
-    /// there is no terminal.
+    /// Asks the user a yes-or-no question. Returns `None` if the answer is neither yes nor no, and
+    /// at once if there is no terminal.
     fn confirm(&self, question: &str) -> Option<bool>;
 
     /// Asks the user a question, and returns the line that they type. Returns `None` at once if

@@ -77,7 +77,7 @@ fn batch_method<'a>(
 }
 
 impl Promises {
-    /// Reads the owner's promises from `--atomic`, `--independent`, `--sequential` and `--refusals`.
+    /// Reads the owner's answers from `--atomic`, `--independent`, `--sequential` and `--refusals`.
     pub(crate) fn of(flags: &Options, policy: &Policy, descriptors: &Descriptors) -> Result<Self> {
         let mut promises = Self::default();
         for name in &flags.atomic {

@@ -48,7 +48,7 @@ impl Checklist<'_> {
             line: format!("{word}: {reason}"),
             reason: Some(reason),
         };
-        // Such a verdict omits its reason, since the lines below it give the details.
+        // A brief verdict omits its reason, since the report's next lines give the details.
         let brief = |word: &str, reason| Verdict {
             line: word.to_owned(),
             reason,

@@ -119,8 +119,8 @@ fn always(found: &Findings, options: &Options) -> Option<Reason> {
     if !options.write {
         return found.failure();
     }
-    // `--write` leaves a failing method observed, which is a valid result. So it fails only for a
-    // method without a valid sample.
+    // `--write` leaves a failing method observed, which is a valid result. So a run with `--write`
+    // fails here only for a method without a valid sample.
     found.has_no_valid_sample.then(|| {
         found
             .diagnosis

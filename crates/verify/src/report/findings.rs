@@ -99,8 +99,8 @@ pub(crate) struct Findings {
     /// What an entry costs, if that could be measured.
     pub(crate) cost: Option<Cost>,
     pub(crate) capacity: Option<Capacity>,
-    /// Whether the report should say so if `cost` and `capacity` are both missing. It is false
-    /// under `--skip-timing`, and for a method that merges only equal calls.
+    /// Whether to print "not timed" if `cost` and `capacity` are both missing. It is false under
+    /// `--skip-timing`, and for a method that merges only equal calls.
     #[serde(skip)]
     pub(crate) is_timed: bool,
     /// Whether calls have shared a batch. `largest_batch` cannot show that, since one call may have
@@ -455,8 +455,8 @@ impl Findings {
             .or(urgent.map(|advice| self.reason_for(advice)))
     }
 
-    /// Returns the reason for the first required advice: one without which some calls get another
-    /// answer than a direct call.
+    /// Returns the reason that corresponds to the first required advice. Advice is required if some
+    /// calls get another answer than a direct call until it is followed.
     pub(crate) fn missing_settings(&self) -> Option<Reason> {
         let required = self.advice.iter().find(|advice| advice.is_required);
         required.map(|advice| self.reason_for(advice))
