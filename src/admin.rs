@@ -1,6 +1,8 @@
-//! The admin address: the live page at `/`, `/metrics`, `/live`, `/ready`, `/snapshot` if this
-//! process keeps data, and for a sidecar the pages of [`Controls`]. It is on the loopback by
+//! The admin HTTP server, which `stack` starts for a proxy or a node. It listens on the loopback by
 //! default.
+//!
+//! It serves the live page at `/`, and `/metrics`, `/live`, `/ready` and `/debug/recent`. A process
+//! with a store adds `/snapshot`, and a proxy adds the pages of [`Controls`].
 
 mod about;
 mod bypass;
@@ -27,27 +29,28 @@ use tokio::{net::TcpListener, sync::watch};
 use self::controls::IsToken;
 pub(crate) use self::{about::About, bypass::Bypassed, controls::Controls, plan::MethodCounts};
 
-/// What the admin pages have access to.
+/// The process's state and callbacks that the admin pages use.
 pub(crate) struct AdminView {
-    /// All metrics.
+    /// The registry that `/metrics` exports.
     pub(crate) registry: Registry,
-    /// The batches that failed or were slow.
+    /// The recent batches that failed or were slow, for `/debug/recent`.
     pub(crate) recent: Arc<Recent>,
     /// Updates the gauges before a scrape.
     pub(crate) refresh: Box<dyn Fn() + Send + Sync>,
-    /// Why no call should be sent here now; `None` if calls may be sent.
+    /// Returns why the process is not ready for calls, or `None` if it is ready.
     pub(crate) not_ready: Box<dyn Fn() -> Option<String> + Send + Sync>,
-    /// Whether some bytes are the token, which callers from other machines need.
+    /// Checks the admin token, which clients on other machines need for the restricted pages.
     pub(crate) is_token: IsToken,
-    /// What else can be seen and changed; `None` for a node.
+    /// Access to the proxy's policy and switches; `None` for a node.
     pub(crate) controls: Option<Arc<Controls>>,
-    /// Counts the clients that could not be let in.
+    /// Counts the admin connections that could not be accepted.
     pub(crate) refusals: Arc<Refusals>,
-    /// The pages of the store, if this process has one. They need the token.
+    /// The store's pages, if this process has a store. They are restricted to clients on this
+    /// machine or with the token.
     pub(crate) store: Option<Router>,
 }
 
-/// The admin server, until it is dropped.
+/// A handle to the running admin server. Dropping it stops the server.
 #[derive(Debug)]
 pub(crate) struct Admin {
     address: SocketAddr,
@@ -55,7 +58,7 @@ pub(crate) struct Admin {
 }
 
 impl Admin {
-    /// Serves on `listener`, which is bound to `address`.
+    /// Spawns the server on `listener`, which is bound to `address`.
     #[must_use]
     pub(crate) fn on((listener, address): (TcpListener, SocketAddr), view: AdminView) -> Self {
         let (controls, store) = (view.controls.clone(), view.store.clone());
@@ -79,14 +82,14 @@ impl Admin {
         }
     }
 
-    /// The address it listens on.
+    /// Returns the address on which the server listens.
     #[must_use]
     pub(crate) fn local_addr(&self) -> SocketAddr {
         self.address
     }
 }
 
-/// The answer of `/debug/recent`.
+/// The response body of `/debug/recent`.
 #[derive(Serialize)]
 struct RecentAnswer {
     batches: Vec<ListedBatch>,

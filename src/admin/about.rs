@@ -1,11 +1,12 @@
-//! What a sidecar is: for the first line of its log, and for the live page.
+//! A summary of the running proxy. `ferry proxy` logs it at startup, and `/policy` returns it for
+//! the live page.
 
 use std::{fmt, path::Path};
 
 use ferry_policy::{Policy, Upstream};
 use serde::Serialize;
 
-/// Version, policy, listeners and upstream.
+/// The proxy's version, policy file, listeners and upstream.
 #[derive(Debug, Serialize)]
 pub(crate) struct About {
     version: &'static str,
@@ -16,7 +17,8 @@ pub(crate) struct About {
 }
 
 impl About {
-    /// For a `policy` from this `file`, which listens at `listeners`.
+    /// Summarizes a proxy that runs `policy` and listens at `listeners`. `file` is `None` for the
+    /// built-in policy.
     pub(crate) fn of(policy: &Policy, file: Option<&Path>, listeners: Vec<String>) -> Self {
         let upstream = match &policy.upstream {
             Upstream::Embedded { data_dir, .. } => format!("the store in {}", data_dir.display()),

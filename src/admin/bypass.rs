@@ -1,4 +1,5 @@
-//! `POST /bypass`, and what the admin pages say while the bypass is on.
+//! Handles `POST /bypass`, and describes an active bypass for the other admin pages. While the
+//! bypass is on, ferry forwards calls without batching or the limit.
 
 use axum::{
     extract::State,
@@ -9,10 +10,10 @@ use ferry_policy::{Policy, StaysEnforced, Upstream};
 
 use super::controls::Shared;
 
-/// The state of a sidecar whose bypass is on.
+/// The effect of an active bypass on the current policy.
 #[derive(Debug)]
 pub(crate) struct Bypassed {
-    /// By the path of each rule that the bypass does not affect.
+    /// The method path of each rule that stays enforced during the bypass, with the reason.
     staying: Vec<(String, StaysEnforced)>,
     is_embedded: bool,
 }
@@ -26,12 +27,12 @@ impl Bypassed {
         }
     }
 
-    /// Whether the calls of the method with this `path` are forwarded.
+    /// Returns whether the bypass forwards the calls of the method at `path`.
     pub(super) fn affects(&self, path: &str) -> bool {
         !self.is_embedded && self.staying.iter().all(|(own, _)| own != path)
     }
 
-    /// A line about the bypass, and one for each rule that stays enforced.
+    /// Returns a line that describes the bypass, followed by one for each rule that stays enforced.
     pub(super) fn lines(&self) -> Vec<String> {
         let mut lines = vec![
             "The bypass is on: calls are forwarded without batching or the limit, until POST /bypass \
@@ -48,7 +49,7 @@ impl Bypassed {
     }
 }
 
-/// Takes the body `on` or `off`.
+/// Handles `POST /bypass`, whose body is `on` or `off`.
 pub(super) async fn switch(State(controls): State<Shared>, body: String) -> Response {
     let is_on = match body.trim() {
         "on" => true,

@@ -1,6 +1,8 @@
-//! The connections to the admin address. Their number is bounded, and none stays open for long
-//! without a complete request: each takes a file descriptor, and the process may open only so
-//! many, which the connections of callers need.
+//! Accepts and serves the admin server's HTTP/1 connections.
+//!
+//! Each connection takes a file descriptor, which the process needs for its gRPC clients. The
+//! number of connections is therefore bounded, and a connection that sends no complete request
+//! times out.
 
 use std::{
     convert::Infallible,
@@ -36,18 +38,18 @@ use tokio::{
 };
 use tower::ServiceExt;
 
-/// The most connections at once. Beyond that, the oldest one that is not being answered is
-/// closed to make room.
+/// The most connections open at once. At this bound, a new connection evicts the oldest one that
+/// has no response in progress.
 const CONNECTIONS: usize = 64;
 
-/// How long a connection may be open before a request's head is complete, and how long the body
-/// may take after that. Scrapes come more often.
+/// The timeout for a request's headers, and then again for its body. It is longer than the usual
+/// scrape interval, so a scraper can keep its connection.
 const REQUEST_WITHIN: Duration = Duration::from_secs(30);
 
-/// The most bytes of a request's body, which is a line of text.
+/// The maximum size of a request body, in bytes. The admin pages take only a line of text.
 const BODY: usize = 64 << 10;
 
-/// Answers with `pages` until `stopped` signals or its sender is gone.
+/// Serves `pages` on `listener` until `stopped` changes or its sender is dropped.
 pub(super) async fn serve(
     listener: TcpListener,
     address: SocketAddr,
@@ -59,7 +61,7 @@ pub(super) async fn serve(
     let leave = stopped.clone();
     loop {
         let accepted = tokio::select! {
-            // An error means that the sender is gone, which is the signal.
+            // An error means that the sender was dropped, which is the signal to stop.
             _ = stopped.changed() => return,
             accepted = listener.accept() => accepted,
         };
@@ -89,15 +91,14 @@ pub(super) async fn serve(
     }
 }
 
-/// One connection, as long as its task runs.
+/// An open connection, and whether it has a response in progress.
 struct Client {
     task: JoinHandle<()>,
     answering: Arc<AtomicBool>,
 }
 
-/// Makes room for one more connection, if need be by closing the oldest one whose request is
-/// not complete yet. Returns whether there is room. `clients` are in the order in which they
-/// came.
+/// Returns whether another connection may be opened. At the bound, first closes the oldest
+/// connection that has no response in progress. `clients` is ordered oldest first.
 async fn make_room(clients: &mut Vec<Client>) -> bool {
     clients.retain(|client| !client.task.is_finished());
     if clients.len() < CONNECTIONS {
@@ -109,11 +110,14 @@ async fn make_room(clients: &mut Vec<Client>) -> bool {
     };
     let oldest = clients.remove(oldest).task;
     oldest.abort();
-    // Then its socket is closed, however many connections arrive at once.
+    // Wait until the task has dropped its socket, so that a burst of connections cannot exceed the
+    // bound.
     let _ = oldest.await;
     true
 }
 
+/// Serves one connection. When `leave` changes or its sender is dropped, finishes the current
+/// response and closes.
 async fn connection(
     socket: impl AsyncRead + AsyncWrite + Unpin,
     peer: SocketAddr,
@@ -130,7 +134,7 @@ async fn connection(
         .header_read_timeout(REQUEST_WITHIN)
         .serve_connection(TokioIo::new(socket), answer);
     let mut connection = pin!(connection);
-    // How it ends does not matter here: the client has left, or took too long.
+    // An error is only logged: it means that the client disconnected or timed out.
     let ended = tokio::select! {
         ended = connection.as_mut() => ended,
         _ = leave.changed() => {
@@ -143,7 +147,8 @@ async fn connection(
     }
 }
 
-/// Waits for the whole request, then answers it.
+/// Reads the whole request, and then passes it to `pages`. Sets `answering` from then until the
+/// response body is dropped.
 async fn answered(
     request: Request<Incoming>,
     peer: SocketAddr,
@@ -174,7 +179,7 @@ async fn answered(
         Err(never) => match never {},
     };
     response.map(|body| {
-        // Held as long as the body, which is until all of it has been sent.
+        // Move the guard into the body, so that it lives until the whole body has been sent.
         Body::new(body.map_err(move |error| {
             let _held = &answering;
             error
@@ -182,8 +187,8 @@ async fn answered(
     })
 }
 
-/// Marks a connection as being answered, from the complete request to the last byte of the
-/// answer.
+/// A guard that marks a connection as having a response in progress, which protects it from
+/// eviction.
 struct Answering(Arc<AtomicBool>);
 
 impl Answering {
@@ -212,7 +217,7 @@ mod tests {
 
     use super::*;
 
-    /// `/`, `/echo`, and `/long`, whose answer never ends.
+    /// Returns a router with `/`, `/echo` and `/long`, whose response never ends.
     fn pages() -> Router {
         let long = || async { Body::from_stream(futures_util::stream::pending::<Chunk>()) };
         Router::new()
@@ -240,10 +245,10 @@ mod tests {
         socket
     }
 
-    /// Everything that arrives until the other side closes.
+    /// Returns everything that arrives on `socket` until the peer closes it.
     async fn told(mut socket: impl AsyncRead + Unpin) -> String {
         let mut told = Vec::new();
-        // A reset ends it as well.
+        // A connection reset also counts as closing.
         let _ = socket.read_to_end(&mut told).await;
         String::from_utf8(told).expect("text")
     }
@@ -252,7 +257,8 @@ mod tests {
     const WHOLE: &str = "GET / HTTP/1.1\r\nhost: here\r\nconnection: close\r\n\r\n";
     const LONG: &str = "GET /long HTTP/1.1\r\nhost: here\r\n\r\n";
 
-    /// What a client is answered that sends only `text`, within the time of a test.
+    /// Sends `text` and nothing more, and returns the response. Panics unless the server closes the
+    /// connection within twice `REQUEST_WITHIN`.
     async fn told_in_time(text: &str) -> String {
         let (mut here, there) = duplex(1 << 10);
         let (_stop, stopped) = watch::channel(());
@@ -280,7 +286,7 @@ mod tests {
     async fn past_the_bound_the_oldest_half_request_makes_room_and_an_answer_does_not() {
         let (address, refusals, _stop) = listening().await;
         let mut long = saying(address, LONG).await;
-        // The answer has begun, so the connection counts as being answered.
+        // Once the response has begun, the connection cannot be evicted.
         long.read_u8().await.expect("an answer begins");
         let mut halves = Vec::new();
         for _ in 1..CONNECTIONS {

@@ -1,9 +1,10 @@
-//! The admin pages that show the policy and change what ferry does: `/policy`, `/plan`,
-//! `POST /reload`, `/drain`, `/log-level`, `/mode` and `/bypass`.
+//! The admin pages that only a proxy has, and the access check for restricted pages. `/policy` and
+//! `/plan` show the policy. POST requests to `/reload`, `/drain`, `/log-level`, `/mode` and
+//! `/bypass` change what ferry does.
 //!
-//! Only callers on this machine, or with the token, may change anything. A browser does not
-//! count as being on this machine when another site's page makes it send the request: such a
-//! request names the page in `origin`, and is refused unless it brings the token.
+//! Only clients on this machine, or with the admin token, may change anything. A web page could
+//! make a local browser send such a request, so a request with an `origin` header always needs the
+//! token. So does one that came through an HTTP proxy.
 
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
@@ -30,35 +31,35 @@ use super::{
     plan::{self, MethodCounts},
 };
 
-/// What these pages can see of a sidecar, and do to it.
+/// The state and callbacks through which these pages inspect and control a proxy.
 pub(crate) struct Controls {
     pub(crate) live: Arc<ReloadablePolicy>,
-    /// Notified to stop intake and then end the process.
+    /// Notified to make the process stop accepting calls, drain and exit.
     pub(crate) drain_asked: Arc<Notify>,
-    /// Where calls arrive.
+    /// The addresses on which the proxy accepts calls.
     pub(crate) listeners: Vec<String>,
-    /// The metadata keys that have kept calls apart.
+    /// Returns the metadata keys that have kept calls from merging.
     pub(crate) separating: Box<dyn Fn() -> Vec<SeparatingKey> + Send + Sync>,
-    /// The calls that have ended unsent behind the limit.
+    /// Returns reports of the calls that ended unsent while waiting for the limit.
     pub(crate) unsent: Box<dyn Fn() -> Vec<UnsentReport> + Send + Sync>,
-    /// The methods whose calls fail at present, and why.
+    /// Returns the methods whose calls are currently failing, with the causes.
     pub(crate) incidents: Box<dyn Fn() -> Vec<Incident> + Send + Sync>,
-    /// What was counted of the calls of a path.
+    /// Returns the statistics of the method with the given path.
     pub(crate) counts: Box<dyn Fn(&str) -> MethodCounts + Send + Sync>,
-    /// Switches the bypass on or off.
+    /// Switches the bypass on or off, in a task whose handle it returns.
     pub(crate) set_bypass: Box<dyn Fn(bool) -> JoinHandle<()> + Send + Sync>,
     pub(crate) bypass: BypassUnder,
 }
 
-/// What the bypass means under a policy; `None` while it is off.
+/// Returns the effect of the bypass on the given policy, or `None` if the bypass is off.
 type BypassUnder = Box<dyn Fn(&Policy) -> Option<Bypassed> + Send + Sync>;
 
 pub(super) type Shared = Arc<Controls>;
 
-/// Whether some bytes from a caller are the token.
+/// Returns whether the bytes that a client presented are the admin token.
 pub(super) type IsToken = Arc<dyn Fn(&[u8]) -> bool + Send + Sync>;
 
-/// The pages, to be merged with the others.
+/// Returns the router for this module's pages. The pages that change something are [`guarded`].
 pub(super) fn pages(controls: Shared, is_token: IsToken) -> Router {
     let changing = Router::new()
         .route("/reload", post(reload))
@@ -74,12 +75,13 @@ pub(super) fn pages(controls: Shared, is_token: IsToken) -> Router {
         .merge(guarded(changing, is_token))
 }
 
-/// Restricts pages to callers on this machine or with the token.
+/// Restricts `pages` to clients on this machine or with the token.
 pub(super) fn guarded(pages: Router, is_token: IsToken) -> Router {
     pages.layer(middleware::from_fn_with_state(is_token, guard))
 }
 
-/// The current policy, and the results of the last reloads.
+/// Handles `/policy`: returns a summary of the proxy, the current policy and the results of recent
+/// reloads.
 async fn in_force(State(controls): State<Shared>) -> Json<serde_json::Value> {
     let (live, in_force) = (&controls.live, controls.live.policy());
     Json(serde_json::json!({
@@ -91,7 +93,7 @@ async fn in_force(State(controls): State<Shared>) -> Json<serde_json::Value> {
 
 async fn reload(State(controls): State<Shared>) -> Response {
     let live = Arc::clone(&controls.live);
-    // In a task of its own, because the caller may hang up and a reload must not stop halfway.
+    // Spawn a task, so that the reload does not stop halfway if the client disconnects.
     let reload = tokio::spawn(async move { live.reload(ReloadCause::Request).await });
     let faults = match reload.await {
         Ok(reload) if reload.accepted => return "reloaded\n".into_response(),
@@ -110,8 +112,8 @@ async fn drain(State(controls): State<Shared>) -> &'static str {
     "draining\n"
 }
 
-/// Takes a body such as `package.Service/Method off`. The mode holds until the policy is read
-/// again.
+/// Handles `POST /mode`, whose body is a method and a mode, such as `package.Service/Method off`.
+/// The mode holds until the text of the policy file changes.
 async fn mode(State(controls): State<Shared>, told: String) -> Response {
     let mut words = told.split_whitespace();
     let (Some(selector), Some(name), None) = (words.next(), words.next(), words.next()) else {
@@ -124,7 +126,7 @@ async fn mode(State(controls): State<Shared>, told: String) -> Response {
         return (StatusCode::UNPROCESSABLE_ENTITY, why).into_response();
     };
     let (live, method) = (Arc::clone(&controls.live), selector.to_owned());
-    // In a task of its own, like a reload.
+    // Spawn a task, so that the switch does not stop halfway if the client disconnects.
     let switch = tokio::spawn(async move { live.switch(&method, mode).await });
     let switched = switch.await;
     match switched.unwrap_or_else(|error| Err(format!("the switch failed: {error}"))) {
@@ -175,7 +177,7 @@ async fn guard(
     }
 }
 
-/// Why a caller may not change anything; `None` if it may.
+/// Returns why the client may not use a restricted page, or `None` if it may.
 fn refusal(caller: IpAddr, headers: &HeaderMap, knows_token: bool) -> Option<&'static str> {
     if knows_token {
         return None;
@@ -191,8 +193,9 @@ fn refusal(caller: IpAddr, headers: &HeaderMap, knows_token: bool) -> Option<&'s
              and the token in admin.token_file",
         );
     }
-    // An IPv6 socket shows an IPv4 caller with a mapped address. The rest of 127.0.0.0/8 is not
-    // trusted: Istio's sidecar passes on what comes from other machines as 127.0.0.6.
+    // An IPv6 socket reports an IPv4 client by a mapped address, hence `to_canonical`. The rest of
+    // 127.0.0.0/8 is not trusted: Istio's sidecar forwards traffic from other machines with the
+    // source address 127.0.0.6.
     let own = [Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()];
     (!own.contains(&caller.to_canonical())).then_some(
         "this request did not come from this machine's own 127.0.0.1 or ::1: send it from there, \
@@ -200,12 +203,13 @@ fn refusal(caller: IpAddr, headers: &HeaderMap, knows_token: bool) -> Option<&'s
     )
 }
 
-/// What a proxy adds to the requests that it passes on.
+/// Headers that an HTTP proxy adds to the requests that it forwards.
 const FORWARDED: [&str; 3] = ["forwarded", "x-forwarded-for", "via"];
 
-/// Precedes the token in the header, in upper or lower case.
+/// The prefix of the token in the `authorization` header. It is matched case-insensitively.
 const BEARER: &[u8] = b"Bearer ";
 
+/// Returns the bearer token from the `authorization` header, if there is one.
 pub(super) fn bearer(headers: &HeaderMap) -> Option<&[u8]> {
     let told = headers.get(header::AUTHORIZATION)?.as_bytes();
     let (scheme, token) = told.split_at_checked(BEARER.len())?;

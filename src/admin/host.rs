@@ -1,8 +1,8 @@
-//! Refuses requests for a host name that is not ours.
+//! Protects the admin server against DNS rebinding, by checking the `Host` header.
 //!
-//! A web page can rebind its own name to ferry's address and then read every page. Its requests
-//! still carry that name in `Host`. So only names that no stranger can register are accepted, and
-//! those that the operator lists.
+//! A web page can rebind its own domain to ferry's address, and then read every admin page. Its
+//! requests still carry that domain in `Host`. The check therefore accepts only IP addresses, names
+//! that nobody can register publicly, and names that the operator lists.
 
 use std::{env, net::IpAddr, sync::Arc};
 
@@ -16,10 +16,11 @@ use axum::{
 
 use super::controls::{IsToken, bearer};
 
-/// Lists further names, separated by commas; `*.example.com` stands for all below that one.
+/// The environment variable that lists further accepted names, separated by commas. `*.example.com`
+/// matches all subdomains of `example.com`.
 const VARIABLE: &str = "FERRY_ADMIN_HOSTS";
 
-/// Names that the public DNS does not resolve.
+/// Patterns of names that the public DNS does not resolve. These are always accepted.
 const PRIVATE: [&str; 6] = [
     "*.localhost",
     "*.local",
@@ -29,7 +30,7 @@ const PRIVATE: [&str; 6] = [
     "*.home.arpa",
 ];
 
-/// Puts the check in front of all `pages`. A request with the token passes it.
+/// Adds the `Host` check to all `pages`. A request with the admin token always passes.
 pub(super) fn checked(pages: Router, is_token: IsToken) -> Router {
     let listed = env::var(VARIABLE).unwrap_or_default().to_ascii_lowercase();
     let state = (Arc::<str>::from(listed), is_token);
@@ -42,7 +43,8 @@ async fn check(
     next: Next,
 ) -> Response {
     let headers = request.headers();
-    // Browsers always send one, but some health checks do not.
+    // A request without `Host` passes: browsers always send the header, but some health checks do
+    // not.
     let hosts = headers.get_all(header::HOST);
     if hosts.iter().all(|host| is_ours(host.as_bytes(), &listed))
         || bearer(headers).is_some_and(|token| is_token(token))
@@ -53,6 +55,8 @@ async fn check(
     (StatusCode::FORBIDDEN, why).into_response()
 }
 
+/// Returns whether `host` is acceptable: empty, an IP address, a name without a dot, or a match for
+/// `PRIVATE` or the comma-separated `listed`.
 fn is_ours(host: &[u8], listed: &str) -> bool {
     let Ok(authority) = Authority::try_from(host) else {
         return host.is_empty();

@@ -1,11 +1,16 @@
-//! Names the fields of a hot key and its remedy, for `/plan` and the log. A key's value is never known here.
+//! Describes a hot key and its remedy, for `/plan` and the log.
+//!
+//! A key is *hot* when many calls have the same value in it. Those calls cannot merge if a batch
+//! may hold each value only once. The description names the key's fields; their values are not
+//! available here.
 
 use std::collections::BTreeSet;
 
 use ferry_layers::wire::{KeyUse, Plan, rules::Matching};
 use ferry_policy::Method;
 
-/// Describes a hot key of `method`; `None` if its rule keeps no keys apart.
+/// Describes a hot key of `method`. Returns `None` if the method's rule allows every key to repeat
+/// in a batch.
 pub(crate) fn describe(method: &Method) -> Option<String> {
     let keys = unique_keys(&method.plan);
     if keys.is_empty() {
@@ -31,14 +36,15 @@ pub(crate) fn describe(method: &Method) -> Option<String> {
     ))
 }
 
-/// The keys that may occur only once in a batch, each by the names of its fields.
+/// Returns the keys whose values must be unique in a batch. Each is given as its field names,
+/// joined by "and".
 fn unique_keys(plan: &Plan) -> BTreeSet<String> {
     let rules = plan.rules();
     let matched: Vec<&String> = match &rules.matching {
         _ if rules.deduplicates() || rules.generated_id.is_some() => Vec::new(),
         Matching::Key(_) if rules.is_sequential => Vec::new(),
         Matching::Key(pairs) => pairs.iter().map(|pair| &pair.entry.name).collect(),
-        // These keep calls apart once the upstream has reordered a reply.
+        // These fields must be unique in a batch once the upstream has reordered a reply.
         Matching::Position(clues) if plan.keys() != KeyUse::Distinct => clues
             .iter()
             .filter(|clue| clue.identifies && !clue.is_whole_entry)

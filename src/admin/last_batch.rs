@@ -1,4 +1,5 @@
-//! Why a method's last batch left when it did, and what limited its size, in words.
+//! Describes a method's last batch for `/plan`: why it was sent when it was, and what limited its
+//! size.
 
 use ferry_layers::{
     batch::{ClosedBy, Reasons},

@@ -1,4 +1,5 @@
-//! Why a method's calls do not merge, and what would help. The live page has it in its headline.
+//! Explains why a method's calls do not merge, and what would help. `/plan` returns the text, and
+//! the live page shows it in its headline.
 
 use ferry_layers::batch::{Close, NotMerging};
 use ferry_policy::{Method, Mode};
@@ -7,7 +8,8 @@ use super::plan::MethodCounts;
 
 const LINGER: &str = "set window: {close: fixed, linger: 20ms}";
 
-/// Describes the method's hot key, if it has had one in the last half minute.
+/// Describes the method's hot key, if the method is enforced and has had one in the last 30
+/// seconds.
 pub(super) fn hot_key(method: &Method, counts: &MethodCounts) -> Option<String> {
     if method.mode == Mode::Enforce && counts.obstacles.has_hot_key {
         super::hot_key::describe(method)
@@ -16,6 +18,8 @@ pub(super) fn hot_key(method: &Method, counts: &MethodCounts) -> Option<String> 
     }
 }
 
+/// Returns why the method's calls do not merge, with any advice. Returns `None` if they merge and
+/// there is nothing to advise.
 pub(super) fn why(method: &Method, counts: &MethodCounts) -> Option<String> {
     if method.mode != Mode::Enforce {
         return Some(
@@ -27,7 +31,7 @@ pub(super) fn why(method: &Method, counts: &MethodCounts) -> Option<String> {
         Close::Adaptive => LINGER,
         Close::Fixed => "raise window.linger",
     };
-    // A linger is no cure for a quota if the calls already merge behind one.
+    // If the calls already merge under a fixed linger, do not advise a linger against the quota.
     let merges_by_linger = method.window.close == Close::Fixed && counts.not_merging.is_none();
     Some(match (counts.not_merging, &counts.per_call_key) {
         (Some(NotMerging::NoCalls), _) if counts.last_batch.is_some() => "it has sent no batch in the last 30 seconds".into(),

@@ -1,16 +1,18 @@
-//! The live page at the admin address. Its three files are compiled in and it loads nothing
-//! from outside, so it works on a machine without internet access. It reads `/metrics` like any
-//! other scraper, so it shows nothing that an operator could not query.
+//! Serves the live page, the dashboard at the admin server's `/`.
+//!
+//! Its three files are compiled in and it loads nothing from other hosts, so it works without
+//! internet access. It takes its data from `/metrics` and the other admin pages, so it shows
+//! nothing that an operator could not query.
 
 use axum::{Router, http::header, response::IntoResponse, routing::get};
 
-/// The page may load and contact nothing but these files and this address, so a method's name
-/// from a policy can never become a script.
+/// The page's Content-Security-Policy. It allows no inline script and no other origin, so a method
+/// name from a policy file cannot inject a script.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; \
                       connect-src 'self'; img-src 'self' data:; base-uri 'none'; \
                       form-action 'none'; frame-ancestors 'none'";
 
-/// `/`, `/page.css` and `/page.js`.
+/// Returns the routes for `/`, `/page.css` and `/page.js`.
 pub(super) fn routes<S: Clone + Send + Sync + 'static>() -> Router<S> {
     Router::new()
         .route(

@@ -1,6 +1,6 @@
-//! `/plan`: what the current policy does with each method, which entries went alone and why,
-//! and what batching would have done for observed methods. It answers with JSON, or in words
-//! with `?format=text`.
+//! Serves `/plan`, which shows what the current policy does with each method, why entries were
+//! unbatched, and what batching would have done for observed methods. The response is JSON, or
+//! plain text with `?format=text`.
 
 use std::{collections::BTreeMap, fmt::Write as _, sync::Arc};
 
@@ -20,9 +20,11 @@ use serde::{Serialize, Serializer};
 
 use super::controls::{Controls, Shared, bearer};
 
-/// What was counted of a method's calls.
+/// The run-time statistics of one method. Fields that are not serialized feed the descriptions in
+/// `MethodPlan`.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct MethodCounts {
+    /// Why the recent batches held one call each; `None` if calls merged.
     #[serde(skip)]
     pub(crate) not_merging: Option<NotMerging>,
     #[serde(skip)]
@@ -31,42 +33,44 @@ pub(crate) struct MethodCounts {
     pub(crate) knowledge: Option<Arc<MethodKnowledge>>,
     #[serde(skip)]
     pub(crate) last_batch: Option<Reasons>,
+    /// Whether the upstream has recently rejected several batches of one with RESOURCE_EXHAUSTED.
     #[serde(skip)]
     pub(crate) is_over_quota: bool,
+    /// A metadata key whose value differs from call to call, and so keeps calls from merging.
     #[serde(skip)]
     pub(crate) per_call_key: Option<SeparatingKey>,
-    /// Entries that went alone, by reason.
+    /// The number of unbatched entries, by reason.
     pub(crate) alone: BTreeMap<String, u64>,
-    /// The metadata key because of which the last one went alone.
+    /// The metadata key that most recently caused a call to be unbatched.
     pub(crate) last_key: Option<String>,
-    /// What batching would have done with its calls, if the method was ever observed.
+    /// What batching would have done with the method's calls, if the method was ever observed.
     pub(crate) observed: Option<ObservedCounts>,
-    /// The observed calls whose error would have failed their whole batch.
+    /// The number of observed calls whose error would have failed their whole batch.
     pub(crate) failed_calls: Option<u64>,
-    /// The range of that, of which `observed` is the low end.
+    /// The range of savings that batching would bring. `observed` corresponds to its low end.
     pub(crate) forecast: Option<Forecast>,
-    /// What a fixed linger would save, wherever there is a forecast.
+    /// The savings that a fixed linger would bring. Present whenever `forecast` is.
     pub(crate) linger_forecast: Option<LingerForecast>,
 }
 
-/// One method of the current policy.
+/// The report on one method of the current policy.
 #[derive(Clone, Debug, Serialize)]
 struct MethodPlan {
     /// `package.Service/Method`.
     method: String,
-    /// Its current mode.
+    /// The method's current mode.
     mode: &'static str,
-    /// Whether its batches of the last half minute merged calls.
+    /// Whether the method has merged calls in the last 30 seconds, and may still do so.
     merging: bool,
-    /// A method that merges has this too, if some of its calls do not.
+    /// Why calls do not merge. Also set while `merging` is true, if only some calls merge.
     why_not_merging: Option<String>,
     /// Whether `why_not_merging` names a hot key.
     hot_key: bool,
-    /// Why its last batch left when it did, and what limited it.
+    /// Why the last batch was sent when it was, and what limited its size.
     last_batch: Option<String>,
-    /// Audits by their result.
+    /// The number of audits, by result.
     audits: Option<BTreeMap<&'static str, u64>>,
-    /// What is done with it, in the words of `ferry check`.
+    /// What the policy does with the method, by topic, as `ferry check` describes it.
     #[serde(serialize_with = "as_map")]
     plan: Vec<(&'static str, String)>,
     #[serde(flatten)]
@@ -78,7 +82,7 @@ fn as_map<S: Serializer>(plan: &[(&'static str, String)], to: S) -> Result<S::Ok
 }
 
 impl MethodPlan {
-    /// The method's plan as text, one item a line.
+    /// Formats the report as text, with one item on each line.
     fn text(&self) -> String {
         let mut text = format!("{}\n", self.method);
         let mut line = |name: &str, what: &str| {
@@ -146,23 +150,24 @@ struct Route {
     route: String,
 }
 
+/// The response of `/plan`.
 #[derive(Serialize)]
 struct Plans {
-    /// Why calls fail at present: a line for each method, in the words of the log.
+    /// Why calls are currently failing: one line for each affected method, as in the log.
     causes: Vec<String>,
-    /// Whether an operator has taken ferry out of the way. `states` then says what stays enforced.
+    /// Whether the bypass is on. If so, `states` lists the rules that stay enforced.
     bypassed: bool,
-    /// What is done with each method, in a line.
+    /// A one-line summary of what ferry does with each method.
     states: Vec<String>,
-    /// Why the policy's file is not in force, if it is not.
+    /// The errors for which the policy file was rejected; empty if the file is in force.
     refused: Vec<String>,
     methods: Vec<MethodPlan>,
-    /// The routes of all other methods.
+    /// The routes of the methods that `methods` does not list.
     routes: Vec<Route>,
     /// Methods that are forwarded until the upstream's descriptors have been read.
     pending: Vec<String>,
     separating_keys: Vec<SeparatingKey>,
-    /// The methods whose calls have ended unsent behind the limit.
+    /// Reports of the calls that ended unsent while waiting for the limit, by method.
     unsent: Vec<UnsentReport>,
 }
 
@@ -199,7 +204,8 @@ impl Plans {
 
 fn plans(controls: &Controls, token: Option<&[u8]>) -> Plans {
     let policy = controls.live.policy();
-    // An upstream's error text may hold a caller's data.
+    // An upstream's error text may contain a caller's data. If an admin token is configured, show
+    // that text only to clients that present the token.
     let secret = policy.admin_token.as_ref();
     let may_see_data = secret.is_none_or(|secret| token.is_some_and(|token| secret.is(token)));
     let separating_keys = (controls.separating)();
@@ -224,12 +230,13 @@ fn plans(controls: &Controls, token: Option<&[u8]>) -> Plans {
         let is_beyond_tuning = incidents
             .iter()
             .any(|incident| incident.path == method.path && incident.is_beyond_tuning);
-        // A suspension for one identity must not hide the hot key of the others.
+        // Report both reasons: a suspension for one identity must not hide the hot key of other
+        // identities.
         let why_not_merging = match (held, &hot_key) {
             (Some(held), Some(hot_key)) => Some(format!("{held}; {hot_key}")),
             (Some(held), None) => Some(held),
             (None, Some(hot_key)) => Some(hot_key.clone()),
-            // The usual reasons advise a linger.
+            // `not_merging::why` would advise a linger, which cannot help during this incident.
             (None, None) if is_beyond_tuning && method.mode == Mode::Enforce => counts
                 .not_merging
                 .map(|_| "see the cause at the top".to_owned()),

@@ -1,4 +1,4 @@
-//! `/metrics`, compressed for scrapers that accept gzip.
+//! Serves `/metrics` in the Prometheus text format, compressed if the scraper accepts gzip.
 
 use std::{io::Write, sync::Arc};
 

@@ -1,4 +1,5 @@
-//! `ferry check`: validates policies and node files with the loader that the sidecar uses.
+//! `ferry check`: validates policies and node files with the same loaders as `ferry proxy` and
+//! `ferry node`.
 
 use std::{
     fs::{self, File},
@@ -19,14 +20,15 @@ use super::{
 };
 use crate::stack::StackError;
 
-/// The most bytes read from a file. It is more than a policy may have, so that a larger
-/// one is refused with the usual message.
+/// The most bytes that are read from a file or pipe. This exceeds the maximum size of a policy, so
+/// that the loader rejects an oversized one with its usual message.
 const PIPED_MAX: u64 = 2 << 20;
 
 /// The flags of `ferry check`.
 #[derive(Debug, clap::Args)]
 pub(super) struct Check {
-    /// The policies and node files to check (default: policy.yaml). For `descriptors: reflection`, the upstream is asked
+    /// The policies and node files to check (default: policy.yaml). With `descriptors: reflection`,
+    /// ferry queries the upstream
     #[arg(value_name = "FILE")]
     files: Vec<PathBuf>,
     /// A file to check, as an alternative to FILE
@@ -38,7 +40,7 @@ pub(super) struct Check {
     /// Fail if a policy has warnings
     #[arg(long)]
     strict: bool,
-    /// Print all that the policy does with each method, and its other settings
+    /// Print in full what the policy does with each method, and its other settings
     #[arg(long, short)]
     verbose: bool,
     /// How to print the result
@@ -48,24 +50,24 @@ pub(super) struct Check {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum Format {
-    /// For people.
+    /// Human-readable text.
     Text,
     /// One JSON value on stdout, for editors and CI.
     Json,
 }
 
-/// The result for one file.
+/// The result for one file, as `--format json` prints it.
 #[derive(Debug, serde::Serialize)]
 struct Checked {
     file: String,
     ok: bool,
-    /// The policy in words; `None` if it was refused.
+    /// The full description of the file; `None` if the file was rejected.
     plan: Option<String>,
     faults: Vec<FoundFault>,
     warnings: Vec<String>,
 }
 
-/// A fault and its place; a fault of the file as a whole has none.
+/// An error and its position. An error about the whole file has no position.
 #[derive(Debug, serde::Serialize)]
 struct FoundFault {
     line: Option<u64>,
@@ -98,15 +100,17 @@ impl Checked {
     }
 }
 
-/// A valid file in words.
+/// The descriptions and warnings of a valid file.
 struct Read {
-    /// The lines with the command that uses it.
+    /// The closing lines, which suggest the command to run next.
     next: Option<String>,
     summary: String,
     plan: String,
     warnings: Vec<String>,
 }
 
+/// Loads and describes the policy or node file at `path`. If the policy uses reflection, this
+/// queries the upstream.
 fn read(path: &Path) -> Result<Read, Faults> {
     let refused = |faults| Faults {
         origin: path.display().to_string(),
@@ -115,7 +119,7 @@ fn read(path: &Path) -> Result<Read, Faults> {
     let one = |what| refused(vec![Fault { at: None, what }]);
     let piped = piped(path).transpose();
     let piped = piped.map_err(|error| one(format!("cannot be read: {error}")))?;
-    // The loader says why a file cannot be read.
+    // Ignore a read error here, since the policy loader reports it below.
     let regular = || path.is_file().then(|| text(path).ok()).flatten();
     if let Some(yaml) = piped
         .clone()
@@ -177,7 +181,8 @@ fn read(path: &Path) -> Result<Read, Faults> {
     })
 }
 
-/// A `warning` with its remedy on a line of its own, and below that the line to add.
+/// Breaks `warning` into lines: the risk, the remedy, and the policy line to add, if the remedy has
+/// one.
 fn laid_out(warning: &str) -> String {
     let Some((risk, remedy)) = warning.split_once("; ") else {
         return warning.to_owned();
@@ -191,7 +196,7 @@ fn laid_out(warning: &str) -> String {
     }
 }
 
-/// `plan` with its long lines broken, and continued below their descriptions.
+/// Wraps the long lines of `plan`. Continuation lines are indented past the column of topics.
 fn wrapped(plan: &str) -> String {
     const COLUMNS: usize = 100;
     const TOPIC_COLUMNS: usize = 13;
@@ -216,19 +221,21 @@ fn text(path: &Path) -> io::Result<String> {
     io::read_to_string(File::open(path)?.take(PIPED_MAX))
 }
 
-/// What stands in a pipe, `ferry check /dev/stdin` for one; `None` of any other
-/// file. It is read once, which is enough here and not where a policy is watched.
+/// Reads `path` if it is a pipe, as with `ferry check /dev/stdin`. Returns `None` for any other
+/// file. A pipe can be read only once, which is enough for a check, but not for a proxy that
+/// watches its policy.
 fn piped(path: &Path) -> Option<io::Result<String>> {
-    // What cannot even be looked at, the policy's own reader tells of.
+    // If stat fails, the policy loader reports it.
     let is_pipe = fs::metadata(path).is_ok_and(|file| file.file_type().is_fifo());
     is_pipe.then(|| text(path))
 }
 
 impl Check {
-    /// Prints the verdict, the warnings and the methods, or every fault with its line and column.
+    /// Checks each file. Prints the verdict, warnings and methods of a valid file, and every error
+    /// of an invalid one with its line and column.
     ///
     /// # Errors
-    /// If stdout cannot be written to.
+    /// Fails if no file is named and the default policy is missing, or if writing to stdout fails.
     pub(super) fn run(mut self) -> Result<ExitCode> {
         if self.schema {
             super::print_json(&policy::schema())?;

@@ -1,6 +1,6 @@
 //! `ferry cluster`: shows a cluster's state and changes its members.
 //!
-//! Any node may be asked: it passes on to the leader what only the leader can do.
+//! The command may call any node, since nodes forward to the leader the requests that need it.
 
 pub(super) mod address;
 mod check;
@@ -28,12 +28,12 @@ use tonic::{
 use self::address::{default_node, host_and_port};
 use super::{Output, print_json, print_line, print_result};
 
-/// How long a connection may take.
+/// The timeout for connecting to a node.
 const CONNECT: Duration = Duration::from_secs(3);
-/// How long a node may take to report its status.
+/// The timeout for a member's status in `show`, and for opening its hash stream in `check`.
 const LOOK: Duration = Duration::from_secs(3);
-/// How long a change may take: enough for a few elections, and for a learner to catch
-/// up.
+/// The timeout of every request. It must allow for a membership change: a few elections, and a
+/// learner catching up.
 const CHANGE: Duration = Duration::from_secs(30);
 
 /// The flags of `ferry cluster`.
@@ -49,7 +49,7 @@ pub(super) struct Cluster {
         env = "FERRY_NODE"
     )]
     given_node: Option<String>,
-    /// The address to call: the given one, or the default.
+    /// The address to call: `given_node`, or else the default. `run` sets it.
     #[arg(skip)]
     node: String,
     /// Connect with TLS, and trust nodes whose certificates this CA issued (PEM file)
@@ -76,7 +76,7 @@ enum Command {
         #[arg(long)]
         ready: bool,
     },
-    /// Compare the members' data by a hash at one log index, while writes go on
+    /// Compare hashes of the members' data at one log index, without pausing writes
     Check {
         /// How to print the result
         #[arg(long, visible_alias = "format", value_enum, default_value = "table")]
@@ -90,29 +90,30 @@ enum Command {
     },
     /// Make a learner a voter, once it has caught up
     Promote {
-        /// Its number
+        /// The learner's node number
         #[arg(value_name = "NODE")]
         number: u64,
     },
     /// Remove a node from the cluster
     Remove {
-        /// Its number
+        /// The number of the node to remove
         #[arg(value_name = "NODE")]
         number: u64,
     },
     /// Make a voter the leader
     Transfer {
-        /// Its number
+        /// The voter's node number
         #[arg(value_name = "NODE")]
         number: u64,
     },
 }
 
-/// The kind of request that a node was sent.
+/// The kind of request that failed, which determines the advice in the error message.
 #[derive(Clone, Copy)]
 enum Asked {
-    /// A change, which the node continues even if its caller stops waiting.
+    /// A change of members or leader. The node continues it even if the caller stops waiting.
     Change,
+    /// A status query, which changes nothing.
     Look,
 }
 
@@ -171,7 +172,7 @@ impl Cluster {
         Ok(ExitCode::SUCCESS)
     }
 
-    /// Words an error for the operator.
+    /// Converts the `status` of a failed request into an error with advice for the operator.
     fn refused(&self, status: &Status, asked: Asked) -> anyhow::Error {
         if status.code() == Code::Unimplemented {
             return anyhow!(
@@ -181,7 +182,7 @@ impl Cluster {
         }
         let unconnected = never_sent(status);
         let why = match transport_error(status, "") {
-            // That is how an alert of TLS reads as HTTP/2.
+            // An HTTP/2 client misreads a TLS alert as a frame with an invalid size.
             Some(why) if self.ca.is_none() && why.contains("frame with invalid size") => {
                 format!("seems to speak TLS; give --ca, --cert and --key, or {WHICH_PEER_ADDRESS}")
             }
@@ -207,9 +208,9 @@ impl Cluster {
                 format!("{why}; {WHICH_PEER_ADDRESS}")
             }
             Some(why) => why,
-            // tonic's own status when `Endpoint::timeout` has passed.
+            // tonic returns CANCELLED when `Endpoint::timeout` expires.
             None if status.code() == Code::Cancelled => format!("gave no answer within {CHANGE:?}"),
-            // The node's own message, which is complete as it is.
+            // The node itself returned this error, and its message needs no addition.
             None => return anyhow!("{}", status.message()),
         };
         let node = &self.node;
@@ -231,7 +232,7 @@ impl Cluster {
         let endpoint = Endpoint::from_shared(format!("{scheme}://{address}"))
             .with_context(|| format!("address {address}: must be HOST:PORT"))?
             .connect_timeout(CONNECT)
-            // A hash has no deadline, so this is what notices a node that has vanished.
+            // Hashing has no deadline, so only keepalive pings detect a node that has vanished.
             .http2_keep_alive_interval(CHANGE)
             .timeout(CHANGE);
         let endpoint = match self.tls()? {
@@ -263,7 +264,8 @@ impl Cluster {
         }))
     }
 
-    /// Prints one node's status together with how each of `members` sees the groups.
+    /// Queries the status of each of `members`, and prints the results. `told` is the reply of the
+    /// node at `--node`, and supplies the member list.
     async fn show(&self, told: &StatusReply, members: &[Member], output: Output) -> Result<()> {
         let mut asked = Vec::new();
         for member in members {
@@ -277,7 +279,8 @@ impl Cluster {
         for (node, reply) in join_all(asked).await {
             views.insert(node, reply.map(tonic::Response::into_inner));
         }
-        // The node that was asked may be no member yet, or have moved from its member's address.
+        // Always include the node at `--node`. It may not be a member yet, or may have moved from
+        // the address in the member list.
         views
             .entry(told.node)
             .or_default()
@@ -290,7 +293,7 @@ impl Cluster {
     }
 }
 
-/// Fails unless every group can take writes at the node that reported `told`.
+/// Fails unless the node's status `told` shows that all its groups can accept writes.
 fn takes_writes(told: &StatusReply) -> Result<()> {
     let mut groups = told.groups.iter();
     let Some(group) = groups.find(|group| !group.obstacle.is_empty()) else {
@@ -302,7 +305,7 @@ fn takes_writes(told: &StatusReply) -> Result<()> {
     ))
 }
 
-/// A cluster as its nodes see it.
+/// The output of `ferry cluster status`: each node's view of the cluster.
 #[derive(Debug, Serialize)]
 struct Report {
     cluster: String,

@@ -1,4 +1,5 @@
-//! The files that the commands of a set-up share, and the command lines that name them.
+//! The policy and samples files that the setup commands share, such as `record` and `verify`. Also
+//! builds the command lines that ferry suggests as next steps.
 
 use std::{
     fmt::Write as _,
@@ -11,7 +12,8 @@ use ferry_policy::{AddressOverrides, Source};
 pub(super) const POLICY: &str = "policy.yaml";
 pub(super) const SAMPLES: &str = "samples.jsonl";
 
-/// A file was not named, and the default one is missing. That is an error in the flags.
+/// The error for a missing default file, when no flag names another. It is treated as a usage
+/// error.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum NoFile {
     #[error(
@@ -30,7 +32,7 @@ pub(super) struct Files {
     /// The policy file (default: policy.yaml)
     #[arg(long, visible_alias = "config", value_name = "FILE")]
     pub(super) policy: Option<PathBuf>,
-    /// The samples, one request in JSON a line (default: samples.jsonl)
+    /// The samples file, with one JSON request on each line (default: samples.jsonl)
     #[arg(long, value_name = "FILE")]
     pub(super) samples: Option<PathBuf>,
     /// The samples, as an alternative to --samples
@@ -42,7 +44,7 @@ pub(super) struct Files {
 }
 
 impl Files {
-    /// The flags for this `policy`, with the default samples.
+    /// Returns the flags that name `policy` and leave everything else at its default.
     pub(super) fn of(policy: &Path) -> Self {
         Self {
             policy: Some(policy.to_owned()),
@@ -52,7 +54,8 @@ impl Files {
         }
     }
 
-    /// A bare `ferry proxy` is the embedded store, so this always names the policy.
+    /// Returns the `ferry proxy` command line for this policy. It names even the default file,
+    /// because a bare `ferry proxy` runs the embedded store.
     pub(super) fn proxy_command(&self) -> String {
         let mut line = "ferry proxy".to_owned();
         add_flag(&mut line, "--policy", self.policy().display());
@@ -63,7 +66,8 @@ impl Files {
         self.policy.as_deref().unwrap_or(Path::new(POLICY))
     }
 
-    /// Says how to get the default samples, if they are meant and missing.
+    /// Fails if no samples file is named and the default one is missing. The error says how to
+    /// record samples.
     pub(super) fn ensure_samples(&self, source: &Source) -> Result<()> {
         ensure!(
             self.samples.is_some() || self.file.is_some() || self.samples().exists(),
@@ -90,7 +94,7 @@ impl Files {
             .with_endpoints(Vec::from_iter(self.upstream.clone())))
     }
 
-    /// The command of this `name` for the same files and server.
+    /// Returns the command line that runs the subcommand `name` with the same files and upstream.
     pub(super) fn command(&self, name: &str) -> String {
         let mut line = format!("ferry {name}");
         if self.policy() != Path::new(POLICY) {
@@ -106,13 +110,13 @@ impl Files {
     }
 }
 
-/// Says how to get the default policy file, if it is missing.
+/// Fails if the default policy file is missing. The error says how to create it.
 pub(super) fn ensure_default_policy() -> Result<()> {
     ensure!(Path::new(POLICY).exists(), NoFile::Policy);
     Ok(())
 }
 
-/// Adds a `flag` and its `value` to a command `line`, quoted for a shell.
+/// Appends `flag` and `value` to the command `line`, and quotes the value for a shell if necessary.
 pub(super) fn add_flag(line: &mut String, flag: &str, value: impl ToString) {
     let value = value.to_string();
     if value
@@ -125,7 +129,8 @@ pub(super) fn add_flag(line: &mut String, flag: &str, value: impl ToString) {
     }
 }
 
-/// Adds `-H` for each of these headers. Their values may be secret, so the user fills them in.
+/// Appends `-H 'name: VALUE'` to `line` for each header name. The real values may be secret, so the
+/// user has to fill them in.
 pub(super) fn add_headers(
     line: &mut String,
     names: impl IntoIterator<Item = impl std::fmt::Display>,

@@ -1,4 +1,5 @@
-//! `ferry bench call`: loads any unary method from a JSON template, at one address or at two.
+//! `ferry bench call`: generates load on any unary method from a JSON template. With `--compare`,
+//! it runs the same load against a second server and compares the results.
 
 use std::{num::NonZeroU32, path::PathBuf, process::ExitCode, sync::Arc, time::Duration};
 
@@ -19,9 +20,9 @@ use crate::cli::{
     stderr::say,
 };
 
-/// How long a load runs that has no other end.
+/// The duration of a load when neither `--duration` nor `--count` is given.
 const DURATION: Duration = Duration::from_secs(10);
-/// The settings of a load that mean nothing for other calls than sessions.
+/// The load settings that apply only to `create-session`. The JSON report omits them.
 const OF_SESSIONS: [&str; 4] = ["form", "batch_size", "value_bytes", "client_id_prefix"];
 
 /// The flags of `ferry bench call`.
@@ -30,18 +31,19 @@ pub(in crate::cli) struct Call {
     /// The method: package.Service/Method
     #[arg(value_name = "METHOD")]
     method: String,
-    /// The request in JSON, or @FILE. {{n}} stands for the call's number, {{uuid}} for a new UUID, and
-    /// {{run}} for a word that is new in each run. The other placeholders of samples work too
+    /// The request in JSON, or @FILE. {{n}} stands for the call's number, {{uuid}} for a new UUID,
+    /// and {{run}} for a string that is unique to the run. The other placeholders of samples work
+    /// too
     #[arg(long, short, value_name = "JSON", default_value = "{}")]
     data: String,
     /// The server, without TLS
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:1229")]
     address: String,
-    /// Then run the same load at this server, and print the ratios
+    /// Afterwards, run the same load against this server, and print the ratios
     #[arg(long, value_name = "HOST:PORT")]
     compare: Option<String>,
-    /// A .proto file, a descriptor set, or a folder of imports; repeat it for several. By default
-    /// the server's reflection is asked
+    /// A .proto file, a descriptor set, or a folder of imports; repeat it for several. By default,
+    /// ferry uses server reflection
     #[arg(long, value_name = "PATH")]
     descriptors: Vec<PathBuf>,
     /// Send this header with every call; repeat it for several
@@ -53,10 +55,12 @@ pub(in crate::cli) struct Call {
     /// Stop sending after this long (default: 10s, unless --count is given)
     #[arg(long, value_parser = parse_duration)]
     duration: Option<Duration>,
-    /// Callers, each with at most one call in flight (default: 100, or 10000 with --rate)
+    /// The number of callers, each with at most one call in flight (default: 100, or 10000 with
+    /// --rate)
     #[arg(long, value_parser = at_least_one::<NonZeroU32>)]
     concurrency: Option<NonZeroU32>,
-    /// Send this many calls a second, at Poisson times, whether or not earlier ones were answered
+    /// Send this many calls a second, as a Poisson process, whether or not earlier ones were
+    /// answered
     #[arg(long, value_parser = at_least_one::<NonZeroU32>)]
     rate: Option<NonZeroU32>,
     /// TCP connections (default: one for every 500 callers, but at least 4)
@@ -131,7 +135,8 @@ impl Call {
         Ok(plan.checked().map_err(Usage::from)?)
     }
 
-    /// The method, by the files, or by reflection, or by what is built in.
+    /// Looks up the method's descriptor in the `--descriptors` files, or by reflection if none is
+    /// given. The built-in descriptors are the fallback. Fails for a streaming method.
     async fn described(&self, selector: &str) -> Result<MethodDescriptor> {
         let reflected = match self.descriptors.is_empty() {
             true => {
@@ -156,7 +161,8 @@ impl Call {
     fn calls(&self, selector: &str, method: &MethodDescriptor, template: &str) -> Result<Calls> {
         let template = super::template::Template::new(template, method.input());
         let message = move |number: u64| template.message(number);
-        // Every number that the load may reach must give a valid request.
+        // Try call numbers of several lengths, up to the highest, so that a template that fails for
+        // some of them is rejected before the load starts.
         let last = self.count.map_or(i32::MAX as u64, |count| count - 1);
         for number in [0, 1, 10, 100, 1_000, last] {
             message(number.min(last)).context("--data")?;

@@ -1,9 +1,10 @@
-//! `ferry bench`: loads a server as old or new clients would, and measures it.
+//! `ferry bench`: the command line of the load generator, which is in `ferry_load`.
+//! `create-session` imitates legacy or batching clients, and `call` loads any unary method.
 //!
-//! The generator should not be the limit, even on a machine that it shares with the
-//! server. So it has one thread, one task per connection that polls its callers inline,
-//! request heads that are encoded once, and one write for everything that a wake-up
-//! causes. If it is the limit all the same, the report says so.
+//! The generator should not be the bottleneck, even when it shares a machine with the server. It
+//! therefore uses one thread, and one task per connection that polls its callers inline. It encodes
+//! request headers once, and makes one socket write per wake-up. The report warns if the generator
+//! was the bottleneck anyway.
 
 use std::{
     collections::hash_map::RandomState,
@@ -37,18 +38,18 @@ use super::{
     INTERRUPTED, Output, Usage, print_json, print_line, service, signals::interrupted, stderr::say,
 };
 
-/// Callers that share one connection unless `--connections` says otherwise.
+/// The number of callers for each connection, unless `--connections` is given.
 const CALLERS_A_CONNECTION: u32 = 500;
-/// Connections unless the callers are fewer.
+/// The minimum for the default number of connections, unless there are even fewer callers.
 const FEWEST_CONNECTIONS: u32 = 4;
-/// Callers in a closed loop unless given.
+/// The default number of callers in a closed loop.
 const CALLERS: NonZeroU32 = NonZeroU32::new(100).expect("100 is not zero");
-/// Callers in an open loop unless given: as many as a stall of one second holds up at
-/// 10,000 calls a second.
+/// The default number of callers with `--rate`. At 10,000 calls a second, this keeps up the rate
+/// through a stall of one second.
 const OPEN_CALLERS: NonZeroU32 = NonZeroU32::new(10_000).expect("10,000 is not zero");
-/// The longest duration that a flag takes.
+/// The longest duration that `parse_duration` accepts.
 const WEEK: Duration = Duration::from_secs(7 * 86_400);
-/// Sessions in each call of the batch form.
+/// The default number of sessions in each call, for the forms that carry several.
 const DEFAULT_BATCH: NonZeroU32 = NonZeroU32::new(100).expect("100 is not zero");
 
 /// The commands of `ferry bench`. [`BenchCommand`] is public, so it cannot gain a variant.
@@ -61,8 +62,9 @@ pub(super) enum Bench {
     Sessions(BenchCommand),
 }
 
-/// clap turns `{n}` in help into a line break, and has no escape for it. A style reset between
-/// the braces prevents that, and clap strips it from plain text.
+/// Keeps `{n}` literal in the help of `arg`. clap turns it into a line break, and has no escape for
+/// it. An ANSI style reset between the braces prevents that, and clap strips the reset from plain
+/// text.
 fn keep_counter_in_help(arg: clap::Arg) -> clap::Arg {
     match arg.get_help().map(ToString::to_string) {
         Some(help) => arg.help(help.replace("{n}", "{\x1b[0mn}")),
@@ -79,7 +81,7 @@ impl Bench {
     }
 }
 
-/// What to load.
+/// The load to generate.
 #[derive(Debug, clap::Subcommand)]
 pub enum BenchCommand {
     /// Create sessions, and report throughput and latency. Against RobustMQ, always add
@@ -108,13 +110,13 @@ pub struct CreateSession {
     /// Stop sending after this long, such as 30s
     #[arg(long, value_parser = parse_duration)]
     duration: Option<Duration>,
-    /// Callers, each with at most one call in flight (default: 100, or 10000 with
+    /// The number of callers, each with at most one call in flight (default: 100, or 10000 with
     /// --rate)
     #[arg(long, value_parser = at_least_one::<NonZeroU32>)]
     concurrency: Option<NonZeroU32>,
-    /// Send this many sessions a second, whether or not earlier ones were answered;
-    /// latency counts from the time at which a call was due. Without it, each caller
-    /// sends its next call when its last one is answered
+    /// Send this many sessions a second, whether or not earlier ones were answered; latency is
+    /// measured from the time at which a call was due. Without this flag, each caller sends its
+    /// next call when its last one is answered
     #[arg(long, value_parser = at_least_one::<NonZeroU32>)]
     rate: Option<NonZeroU32>,
     /// How the calls of --rate are spread over time
@@ -128,8 +130,8 @@ pub struct CreateSession {
     form: Form,
     #[command(flatten)]
     timeout: Timeout,
-    /// After a timeout, send the same session again (needs --duration); latency then counts from
-    /// the last attempt
+    /// After a timeout, send the same session again (needs --duration); latency is then measured
+    /// from the last attempt
     #[arg(long)]
     retry: bool,
     /// Send the timeout to the server as grpc-timeout, which old clients do not do
@@ -141,7 +143,7 @@ pub struct CreateSession {
     /// Bytes of each session's value
     #[arg(long, default_value = "256", value_parser = at_least_one::<usize>)]
     value_bytes: usize,
-    /// What each session's value is
+    /// The content of each session's value
     #[arg(long, value_enum, default_value_t, conflicts_with = "value_bytes")]
     values: Values,
     /// The prefix of every client id (default: a new one in each run)
@@ -152,7 +154,7 @@ pub struct CreateSession {
     output: Output,
 }
 
-/// The timeout of a load's calls, in both spellings.
+/// The flags for the timeout of a load's calls: `--timeout`, or `--timeout-ms`.
 #[derive(Debug, clap::Args)]
 struct Timeout {
     /// How long a caller waits for an answer before it cancels the call
@@ -170,10 +172,11 @@ impl Timeout {
 }
 
 impl CreateSession {
-    /// The load that the flags ask for.
+    /// Returns the load plan that the flags describe.
     ///
     /// # Errors
-    /// A [`Usage`] error if they make no sense.
+    /// Returns a [`Usage`] error if the flags are invalid. Also fails if `--address` is malformed
+    /// or does not resolve.
     pub fn plan(&self) -> Result<LoadPlan> {
         let batch_size = self.batch_size.unwrap_or(match self.form {
             Form::Legacy | Form::Put => NonZeroU32::MIN,
@@ -214,10 +217,10 @@ impl CreateSession {
     }
 }
 
-/// Runs `ferry bench`.
+/// Runs `ferry bench create-session`.
 ///
 /// # Errors
-/// If the flags are invalid or the load cannot begin.
+/// Fails if the flags are invalid or the load cannot start.
 pub fn run(command: BenchCommand) -> Result<ExitCode> {
     let BenchCommand::CreateSession(flags) = command;
     let plan = flags.plan()?;
@@ -241,7 +244,8 @@ fn exit_code(reports: &[Report], interrupted: bool) -> ExitCode {
     }
 }
 
-/// The report, and whether an interruption cut it short.
+/// Runs the load until it ends or a signal interrupts it. Returns the report, and whether the load
+/// was interrupted.
 async fn until_interrupted(plan: LoadPlan, content: Content, name: &str) -> Result<(Report, bool)> {
     let mut running = Running::start_with(plan, content, name)?;
     let cut_short = tokio::select! {
@@ -261,7 +265,7 @@ fn connections_for(concurrency: NonZeroU32) -> NonZeroU32 {
     NonZeroU32::new(wanted).map_or(concurrency, |wanted| wanted.min(concurrency))
 }
 
-/// Resolves a server's `address`, which is spelled as an endpoint in a policy.
+/// Resolves `address`, which has the syntax of an endpoint in a policy.
 fn target(address: &str) -> Result<SocketAddr> {
     let url = ferry_policy::endpoint(address);
     let (host, port) = url
@@ -282,8 +286,9 @@ fn resolve(host: &str, port: u16) -> Result<SocketAddr, PlanError> {
     listening(&addresses).ok_or_else(|| refused("has no address".into()))
 }
 
-/// The first address at which a server listens, or else the last one, whose error the load
-/// will report. `localhost` often has two, and a server may listen at only one of them.
+/// Returns the first address that accepts a connection. The last address is the fallback and is not
+/// tested, since the load reports any connection error. `localhost` often resolves to two
+/// addresses, and a server may listen on only one.
 fn listening(addresses: &[SocketAddr]) -> Option<SocketAddr> {
     let (last, others) = addresses.split_last()?;
     let mut others = others.iter();
@@ -291,15 +296,16 @@ fn listening(addresses: &[SocketAddr]) -> Option<SocketAddr> {
     found.or(Some(last)).copied()
 }
 
-/// A prefix that no earlier run used, so that every session is a new one.
+/// Returns a random prefix for client ids, so that a run does not overwrite the sessions of an
+/// earlier one.
 fn fresh_prefix() -> String {
     format!("bench-{:x}-", RandomState::new().hash_one(0) >> 16)
 }
 
-/// A whole number above 0 that fits its flag.
+/// Parses a flag's value as a whole number above 0 that fits `T`.
 ///
 /// # Errors
-/// Names what is allowed.
+/// Returns a message that says which values are allowed.
 pub fn at_least_one<T: FromStr>(text: &str) -> Result<T, String> {
     let told = || "must be a whole number from 1 up, without a sign, unit or separator".to_owned();
     if text.trim_start_matches(['+', '0']).is_empty() {
@@ -309,10 +315,10 @@ pub fn at_least_one<T: FromStr>(text: &str) -> Result<T, String> {
     }
 }
 
-/// A duration with its unit, as in the policy file.
+/// Parses a duration with a unit, as in a policy file. The maximum is one week.
 ///
 /// # Errors
-/// Names what is allowed.
+/// Returns a message that says which values are allowed.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
     let duration = decimal_duration(text).or_else(|| ferry_policy::duration(text));
     match duration {
@@ -322,7 +328,8 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// Any decimal number with one unit. Flags accept `.5s` and `1.s`, which a policy does not.
+/// Parses a decimal number followed by one unit. This also accepts `.5s` and `1.s`, which a policy
+/// does not.
 fn decimal_duration(text: &str) -> Option<Duration> {
     let unit_at = text
         .find(|c: char| !c.is_ascii_digit() && c != '.')
@@ -338,7 +345,7 @@ fn decimal_duration(text: &str) -> Option<Duration> {
     Duration::try_from_secs_f64(number.parse::<f64>().ok()? * seconds).ok()
 }
 
-/// Parses `--timeout`. Reports give it in whole milliseconds.
+/// Parses `--timeout`. The minimum is 1 ms, because reports show the timeout in whole milliseconds.
 fn parse_timeout(text: &str) -> Result<Duration, String> {
     let timeout = parse_duration(text)?;
     if timeout < Duration::from_millis(1) {

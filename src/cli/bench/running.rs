@@ -1,4 +1,4 @@
-//! Runs a load on a thread of its own and shows its progress bar.
+//! Runs a load on its own thread and shows a progress bar. `ferry bench` and `ferry demo` use this.
 
 use std::{net::SocketAddr, sync::Arc, thread, time::Duration};
 
@@ -10,13 +10,13 @@ use tokio::{
     time::{Instant, MissedTickBehavior, interval},
 };
 
-/// How often the bar is drawn.
+/// The interval between redraws of the progress bar.
 const REDRAW: Duration = Duration::from_millis(200);
-/// The bar's length. Its position follows the count or the duration, whichever is
-/// further along.
+/// The number of steps in the progress bar. Its position follows the count or the duration,
+/// whichever is closer to its end.
 const PER_MILLE: u64 = 1_000;
 
-/// A running load, which stops when this is dropped.
+/// A handle to a running load. Dropping it stops the load.
 #[derive(Debug)]
 pub struct Running {
     progress: Arc<Progress>,
@@ -29,11 +29,11 @@ pub struct Running {
 }
 
 impl Running {
-    /// Starts `plan`; the bar on stderr (hidden where that is no terminal)
-    /// begins with `name`.
+    /// Starts the load that `plan` describes, with a progress bar on stderr that is labelled
+    /// `name`. The bar is hidden if stderr is not a terminal.
     ///
     /// # Errors
-    /// If the system gives no thread.
+    /// Fails if the load's thread cannot be spawned.
     pub fn start(plan: LoadPlan, name: &str) -> Result<Self> {
         Self::start_with(plan, Content::default(), name)
     }
@@ -42,7 +42,8 @@ impl Running {
         Self::start_across(plan, Vec::new(), content, name)
     }
 
-    /// Starts a load whose connections go to these `targets` in turn, unless there are none.
+    /// Starts a load whose connections are spread round-robin over `targets`. If `targets` is
+    /// empty, they go to the plan's target.
     pub(in crate::cli) fn start_across(
         plan: LoadPlan,
         targets: Vec<SocketAddr>,
@@ -60,7 +61,7 @@ impl Running {
         thread::Builder::new()
             .name("ferry-load".into())
             .spawn(move || {
-                // Nobody waits for the report of a load that was dropped.
+                // The send fails only if the handle was dropped, and then nobody needs the report.
                 let _ = sender.send(Load::run_across(&plan, &targets, &content, &shown));
             })
             .context("cannot start the load generator's thread")?;
@@ -80,16 +81,16 @@ impl Running {
         })
     }
 
-    /// Ends the load at once.
+    /// Stops the load immediately.
     pub fn stop(&self) {
         self.progress.stop();
     }
 
-    /// Draws the bar until the load has ended, and returns its report. May be called
-    /// again if the future was dropped before that.
+    /// Draws the progress bar until the load ends, and returns the load's report. This is cancel
+    /// safe: if the future is dropped early, the method may be called again.
     ///
     /// # Errors
-    /// If the load could not begin.
+    /// Fails if the load could not start, or if its thread panicked.
     pub async fn report(&mut self) -> Result<Report> {
         let mut redraw = interval(REDRAW);
         redraw.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -1,4 +1,5 @@
-//! The request of `ferry bench call`, with the number of each call in it.
+//! Builds the requests of `ferry bench call` from a JSON template, by filling in each call's number
+//! and the other placeholders.
 
 use anyhow::Result;
 use base64::{Engine as _, prelude::BASE64_STANDARD};
@@ -6,12 +7,15 @@ use ferry_verify::{COUNTER, Placeholders};
 use prost_reflect::{Kind, MessageDescriptor};
 use serde_json::Value;
 
-/// Stands for the counter while the template is read as JSON, where it may be a number.
+/// Replaces the counter `{{n}}` while the template is parsed. The counter may stand unquoted in
+/// place of a number, which is not valid JSON.
 const SOME_NUMBER: &str = "918273645";
-/// Encloses the text of a bytes field. It is one of Unicode's noncharacters.
+/// Delimits the text of a bytes field that must be base64-encoded after the counter is filled in.
+/// It is a Unicode noncharacter, so a template should not contain it.
 const MARK: char = '\u{fdd0}';
 
-/// A request in JSON. A bytes field that has the counter is text, and not base64.
+/// A request template in JSON. If the value of a bytes field contains the counter, that value is
+/// taken as plain text rather than base64.
 pub(super) struct Template {
     json: String,
     placeholders: Placeholders,
@@ -37,7 +41,7 @@ impl Template {
         }
     }
 
-    /// The message of the call with this `number`.
+    /// Returns the encoded request for the call with this `number`.
     pub(super) fn message(&self, number: u64) -> Result<Vec<u8>> {
         let mut json = String::new();
         for (place, text) in self
@@ -58,6 +62,8 @@ impl Template {
     }
 }
 
+/// Wraps each bytes value that contains the counter in `MARK`, unless it begins with a `{{base64:`
+/// placeholder. `kind` is the protobuf type of `value`.
 fn mark_bytes(value: &mut Value, kind: &Kind) {
     match (value, kind) {
         (Value::String(text), Kind::Bytes)

@@ -1,4 +1,4 @@
-//! The address of a node, as a flag gives it or by default.
+//! Parses the address of a node from a flag, and chooses the default node for `ferry cluster`.
 
 use tokio::net::TcpStream;
 
@@ -6,11 +6,12 @@ use super::CONNECT;
 
 /// A node's default peer address.
 const DEFAULT_NODE: &str = "127.0.0.1:1328";
-/// The peer addresses of the example cluster. The first takes precedence, so that a default
-/// node on the same machine never gets the changes that a script means for this one.
+/// The peer addresses of the example cluster. The first takes precedence over `DEFAULT_NODE`, so
+/// that changes meant for the example cluster never reach a default node on the same machine.
 const EXAMPLE_NODES: [&str; 3] = ["127.0.0.1:1331", "127.0.0.1:1332", "127.0.0.1:1333"];
 
-/// Parses an address to call. The host stays as it is written, since a certificate must match it.
+/// Parses `HOST:PORT`, with or without `http://`. The host is not resolved or normalized, since the
+/// node's certificate must match it.
 pub(in crate::cli) fn host_and_port(text: &str) -> Result<String, &'static str> {
     let bare = text
         .strip_prefix("http://")
@@ -22,8 +23,9 @@ pub(in crate::cli) fn host_and_port(text: &str) -> Result<String, &'static str> 
     Ok(bare.to_owned())
 }
 
-/// The node to ask without `--node`. Only an overview, which changes nothing and names its
-/// cluster, may come from the example's other nodes.
+/// Returns the node to call when `--node` is absent. The example cluster's second and third nodes
+/// are candidates only if `is_overview`, that is for `status` without `--ready`. That command
+/// changes nothing, and its output names the cluster.
 pub(super) async fn default_node(is_overview: bool) -> &'static str {
     let [first, second, third] = EXAMPLE_NODES;
     let mut candidates = vec![first];
@@ -38,7 +40,8 @@ pub(super) async fn default_node(is_overview: bool) -> &'static str {
     DEFAULT_NODE
 }
 
-/// Whether something listens at a loopback address. A timeout there means a full backlog.
+/// Returns whether something listens at the loopback `address`. A timeout counts as listening: on
+/// the loopback, it means that the backlog is full.
 async fn is_open(address: &str) -> bool {
     let connected = tokio::time::timeout(CONNECT, TcpStream::connect(address)).await;
     !matches!(connected, Ok(Err(_)))

@@ -1,4 +1,7 @@
 //! `ferry cluster check`: compares a hash of each member's state at one log index.
+//!
+//! For each group, the command opens a hash stream at every member, and then appends a *marker* to
+//! the Raft log. Each member hashes its state as of that log entry, so writes can continue.
 
 use std::time::Duration;
 
@@ -18,18 +21,20 @@ use crate::cli::{Output, print_json, print_result};
 
 /// How long a member may take to apply the marker after it is committed.
 const REACH: Duration = Duration::from_secs(10);
-/// How long a group may be without a leader: several elections at the default timing.
+/// How long to retry the marker while the group has no leader. This allows several elections at the
+/// default timing.
 const ELECTION: Duration = Duration::from_secs(15);
+/// The pause between attempts to append the marker.
 const MARK_AGAIN: Duration = Duration::from_millis(200);
 
-/// One member's state of one group.
+/// The result of hashing one group at one member.
 #[derive(Debug, Serialize)]
 struct Replica {
     group: u32,
     node: u64,
     #[serde(flatten)]
     state: Option<State>,
-    /// Why there is no state.
+    /// Why `state` is missing.
     error: Option<String>,
 }
 
@@ -47,7 +52,8 @@ struct Report<'a> {
 }
 
 impl Cluster {
-    /// Checks the groups and members of `status`. Fails unless all replicas are found equal.
+    /// Hashes each group in `status` at each member, and prints the results. Fails if the replicas
+    /// differ, or if one could not be hashed.
     pub(super) async fn check(&self, status: &StatusReply, output: Output) -> Result<()> {
         if status.members.is_empty() {
             bail!("this node belongs to no cluster yet; ask one that does, with --node");
@@ -98,7 +104,8 @@ impl Cluster {
     }
 }
 
-/// Proposes the marker, through an election. Repeating it is safe: all members hash at the first.
+/// Proposes the marker, and retries for up to `ELECTION` while there is no leader. A duplicate is
+/// harmless, since all members hash at the first copy in the log.
 async fn mark(mut node: ReplicasClient<Channel>, marker: Marker) -> Result<(), Status> {
     let end = Instant::now() + ELECTION;
     let may_pass = |status: &Status| matches!(status.code(), Code::Unavailable | Code::Unknown);
@@ -110,7 +117,8 @@ async fn mark(mut node: ReplicasClient<Channel>, marker: Marker) -> Result<(), S
     }
 }
 
-/// Hashing has no time limit: it reads the whole state.
+/// Reads the marker's log index and then the hash from a member's stream. Only the index has a
+/// timeout, because hashing reads the whole state.
 async fn read(mut replies: Streaming<HashReply>) -> Result<State, String> {
     let mut next = async || match replies.message().await {
         Ok(reply) => Ok(reply.and_then(|reply| reply.event)),

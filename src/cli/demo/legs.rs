@@ -1,64 +1,66 @@
-//! The legs of the demonstration: which clients call through which entrance to which
-//! kind of group. Pure; [`crate::cli::demo::server`] builds the servers that a leg needs.
+//! Defines the legs of `ferry demo`. A *leg* is one measurement: a kind of client calls a kind of
+//! Raft group, directly or through ferry. This module does no IO; [`crate::cli::demo::server`]
+//! starts the servers that a leg needs.
 
 use std::{net::SocketAddr, num::NonZeroU32, time::Duration};
 
 use ferry_base::store_settings::Pipeline;
 use ferry_load::{AfterTimeout, Deadline, Form, LoadPlan};
 
-/// Single calls in flight.
+/// The number of concurrent callers when each call carries one session.
 pub(super) const CALLERS: u32 = 2_000;
-/// Connections that the callers share.
+/// The number of connections that the callers share, except with a fleet.
 const CONNECTIONS: u32 = 8;
-/// The sidecars of a fleet, each with one connection of callers.
+/// The number of sidecars in a fleet. Each gets one client connection.
 pub(super) const SIDECARS: u32 = 20;
-/// Batches in flight when the clients batch by hand.
+/// The number of batches in flight when the clients batch by hand.
 const BATCHERS: u32 = 20;
-/// Sessions in each batch when the clients batch by hand.
+/// The number of sessions in each batch when the clients batch by hand.
 pub(super) const HAND_BATCH: u32 = 100;
-/// Bytes of a session's value: what an MQTT broker keeps of a client.
+/// The size of a session's value, which stands for the state that an MQTT broker keeps for a
+/// client.
 const VALUE_BYTES: usize = 256;
-/// How long a patient client waits.
+/// The call timeout of all clients except the impatient ones.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// How long an impatient client waits.
+/// The call timeout of impatient clients.
 pub(super) const IMPATIENCE: Duration = Duration::from_millis(250);
 
-/// Where the clients call.
+/// The path by which calls reach the Raft group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Entrance {
-    /// The group's own node, where each call is a proposal.
+    /// Straight to the group's node, where each call is one Raft proposal.
     Direct,
-    /// A ferry sidecar in front of the node, with default settings.
+    /// Through one ferry with the default policy, which embeds the group.
     Ferry,
-    /// [`SIDECARS`] sidecars in front of the node.
+    /// Through [`SIDECARS`] sidecars in front of the node.
     Fleet,
-    /// [`SIDECARS`] sidecars, with a gateway between them and the node.
+    /// Through [`SIDECARS`] sidecars, and then a gateway in front of the node.
     TwoTiers,
 }
 
-/// Who calls.
+/// The kind of client that generates a leg's load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Clients {
-    /// Old clients: one session a call, patient.
+    /// Legacy clients, which send one session in each call and have a long timeout.
     Single,
-    /// Rewritten clients: batches made by hand.
+    /// Clients that were rewritten to build their own batches.
     ByHand,
-    /// Old clients that give up after [`IMPATIENCE`] and try again.
+    /// Legacy clients that time out after [`IMPATIENCE`] and retry.
     Impatient,
 }
 
-/// One leg.
+/// The setup of one measurement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Leg {
-    /// Its name in the JSON.
+    /// The leg's key in the JSON output.
     pub(super) key: &'static str,
-    /// Its name for people.
+    /// The leg's name in the table and the progress lines.
     pub(super) label: &'static str,
-    /// The kind of group that it calls.
+    /// Whether the Raft group handles proposals serially or pipelines them.
     pub(super) core: Pipeline,
-    /// Where the clients call.
+    /// The path by which calls reach the group.
     pub(super) entrance: Entrance,
-    /// Who calls.
+    /// The kind of client.
     pub(super) clients: Clients,
 }
 
@@ -130,8 +132,8 @@ pub(super) const LEGS: [Leg; 9] = [
 ];
 
 impl Leg {
-    /// The load of this leg on `target`: at most `count` sessions in `duration`, or in
-    /// half of it for impatient clients.
+    /// Returns the leg's load on `target`. It ends after `count` sessions or after `duration`,
+    /// whichever comes first. Impatient clients run for half of `duration`.
     pub(super) fn load(
         &self,
         target: SocketAddr,

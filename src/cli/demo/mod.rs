@@ -1,7 +1,8 @@
-//! `ferry demo`: a batching experiment, live on this machine. Real clients call a
-//! real Raft group on a real disk over loopback sockets, with and without ferry in
-//! between. It prints a table, and succeeds only if every acknowledged session is still
-//! there.
+//! `ferry demo`: measures the effect of batching on this machine.
+//!
+//! Clients call a real Raft group over loopback sockets, with and without ferry in between, and the
+//! group writes to disk. Each such measurement is a *leg*; the module `legs` lists them. The
+//! command prints a table, and succeeds only if every acknowledged session was stored.
 
 use std::{ops::RangeInclusive, path::Path, process::ExitCode, time::Duration};
 
@@ -26,9 +27,9 @@ use outcome::{LegOutcome, Outcome, grouped, legend};
 use server::DemoServer;
 use verify::read_back;
 
-/// How long a leg may run.
+/// The allowed range for a leg's duration.
 const DURATIONS: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(3_600);
-/// How long servers may take to stop after an interruption.
+/// The timeout for closing an interrupted leg's servers, and for shutting down their runtime.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The flags of `ferry demo`.
@@ -51,11 +52,10 @@ pub struct Demo {
 /// Runs `ferry demo`.
 ///
 /// # Errors
-/// If the flags are invalid, a server does not start, or an acknowledged
-/// session is missing.
+/// Fails if the flags are invalid, a server does not start, or an acknowledged session is missing.
 pub fn run(flags: Demo) -> Result<ExitCode> {
     flags.check().map_err(Usage::from)?;
-    // Removed last, after the servers have closed their files in it.
+    // The directory is removed last, after the servers have closed their files in it.
     let directory = tempfile::Builder::new()
         .prefix("ferry-demo-")
         .tempdir()
@@ -123,14 +123,14 @@ impl Demo {
     }
 }
 
-/// The outcome of all legs; `None` if the process was asked to end first.
+/// Runs all legs and returns their outcome, or `None` if a signal interrupts them.
 async fn until_interrupted(flags: &Demo, directory: &Path) -> Result<Option<Outcome>> {
     let mut server = None;
     let ended = tokio::select! {
         outcome = demonstrate(flags, directory, &mut server) => outcome.map(Some),
         signal = interrupted() => signal.map(|()| None),
     };
-    // A leg that was interrupted has left its servers running.
+    // A leg that was interrupted or failed has left its servers running.
     if let Some(server) = server.take() {
         tokio::time::timeout(STOP_TIMEOUT, server.close())
             .await
@@ -139,6 +139,8 @@ async fn until_interrupted(flags: &Demo, directory: &Path) -> Result<Option<Outc
     ended
 }
 
+/// Runs the legs in order. Keeps the current leg's servers in `running`, so that the caller can
+/// close them if this future fails or is dropped.
 async fn demonstrate(
     flags: &Demo,
     directory: &Path,
@@ -148,7 +150,7 @@ async fn demonstrate(
     for (at, leg) in LEGS.iter().enumerate() {
         let (number, of) = (at + 1, LEGS.len());
         say(format_args!("{number}/{of} {}", leg.label));
-        // Each leg has a new group, so that none finds another leg's log.
+        // Each leg gets a new group, so that no leg starts with another's log.
         let data_dir = directory.join(leg.key);
         let server = running.insert(DemoServer::open(leg, &data_dir).await?);
         let outcome = run_leg(leg, server, flags)
@@ -205,7 +207,7 @@ impl LegOutcome {
     }
 }
 
-/// Ends the servers' threads, so that nothing writes to the directory any more.
+/// Stops the servers' threads, so that nothing writes to the directory while it is removed.
 fn stop(runtime: Runtime) {
     runtime.shutdown_timeout(STOP_TIMEOUT);
 }

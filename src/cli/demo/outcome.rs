@@ -1,4 +1,5 @@
-//! The results of the legs: the JSON, and a table with a row for each. Pure.
+//! The results of `ferry demo`, and their formatting as JSON or as a table with a row for each leg.
+//! This module does no IO.
 
 use comfy_table::{CellAlignment, Table, presets::UTF8_FULL_CONDENSED};
 use ferry_load::{Report, milliseconds};
@@ -10,7 +11,7 @@ use super::{
     verify::Verified,
 };
 
-/// The table's rows: the key of a leg, and that of the direct leg which it is compared with.
+/// The table's rows. Each has the key of a leg, and the key of the direct leg that is its baseline.
 const ROWS: [(&str, Option<&str>); 9] = [
     ("before", None),
     ("ferry", Some("before")),
@@ -26,58 +27,59 @@ const ROWS: [(&str, Option<&str>); 9] = [
 /// The result of one leg.
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct LegOutcome {
-    /// Which leg.
+    /// The leg that ran.
     #[serde(skip)]
     pub(super) leg: Leg,
-    /// What the clients saw.
+    /// The load generator's report.
     #[serde(flatten)]
     pub(super) report: Report,
-    /// Proposals handed to the group's core.
+    /// The number of Raft proposals that the group received.
     pub(super) proposals: u64,
-    /// Entries proposed although their caller had already left.
+    /// The number of entries that were sent although their caller had already left.
     pub(super) ghosts: u64,
-    /// The limit that ferry had found by the end of the leg, in batches in flight;
-    /// `null` without ferry. For a fleet, it is the sum over the tier before the store.
+    /// ferry's concurrency limit at the end of the leg, in batches; `null` without ferry. With a
+    /// fleet, this is the gateway's limit if there is a gateway, and otherwise the sum of the
+    /// sidecars' limits.
     pub(super) limit: Option<f64>,
-    /// Whether every acknowledged session is there.
+    /// The result of checking that every acknowledged session was stored.
     #[serde(skip)]
     pub(super) verified: Verified,
 }
 
-/// How pairs of legs compare. Not a number (JSON: null) if one of the two has no
-/// result.
+/// Ratios between pairs of legs. A ratio is NaN (`null` in JSON) if either leg has no result.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub(super) struct Ratios {
-    /// Sessions/s.
+    /// Throughput through ferry, over that of direct calls.
     pub(super) ferry_over_before: f64,
-    /// Sessions/s.
+    /// Throughput through ferry, over that of clients that batch by hand.
     pub(super) ferry_over_by_hand: f64,
-    /// 99th percentile of latency.
+    /// The p99 latency of direct calls, over that through ferry.
     pub before_p99_over_ferry_p99: f64,
-    /// Sessions/s.
+    /// Throughput through ferry to the pipelined group, over that to the serial group.
     pub(super) pipelined_over_ferry: f64,
-    /// Sessions/s of single calls to the pipelined group, with ferry over without.
+    /// Throughput to the pipelined group through ferry, over that of direct calls to it.
     pub(super) pipelined_over_direct_pipelined: f64,
-    /// Sessions/s.
+    /// Throughput through a fleet of sidecars, over that of direct calls.
     pub(super) fleet_over_before: f64,
-    /// Sessions/s.
+    /// Throughput through a fleet and a gateway, over that of direct calls.
     pub(super) fleet_gateway_over_before: f64,
 }
 
 /// The result of the whole demonstration.
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct Outcome {
-    /// Each leg by its key, in the order in which they ran.
+    /// The legs' results, in the order in which they ran. In JSON, this is an object indexed by
+    /// each leg's key.
     #[serde(serialize_with = "by_key")]
     pub(super) legs: Vec<LegOutcome>,
-    /// How they compare.
+    /// The comparisons between legs.
     pub(super) ratios: Ratios,
-    /// Whether every acknowledged session is there, over all legs.
+    /// The checks of acknowledged sessions, summed over all legs.
     pub(super) verified: Verified,
 }
 
 impl Outcome {
-    /// Compares finished legs.
+    /// Computes the ratios and totals of the finished `legs`.
     pub(super) fn of(legs: Vec<LegOutcome>) -> Self {
         let rate = |key| find(&legs, key).map_or(f64::NAN, |leg| leg.report.avg_ops_per_sec);
         let p99 = |key| find(&legs, key).map_or(f64::NAN, |leg| leg.report.latency_ms.p99);
@@ -101,7 +103,7 @@ impl Outcome {
         }
     }
 
-    /// A table with a row for each leg, which fits 80 columns.
+    /// Returns a table with a row for each leg. It fits 80 columns.
     pub(super) fn table(&self) -> Table {
         let mut table = Table::new();
         table.load_style(UTF8_FULL_CONDENSED);
@@ -127,7 +129,7 @@ impl Outcome {
     }
 }
 
-/// What the table's labels mean.
+/// Returns the text that explains the table's labels.
 pub(super) fn legend() -> String {
     format!(
         "{} callers write one session per call; a batch by hand has {HAND_BATCH}.\n\
@@ -160,7 +162,7 @@ fn times(ratio: f64) -> String {
     }
 }
 
-/// A whole number with commas between its thousands.
+/// Rounds `number`, and formats it with commas as thousands separators.
 pub(super) fn grouped(number: f64) -> String {
     HumanCount(number.round() as u64).to_string()
 }

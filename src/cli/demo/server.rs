@@ -1,5 +1,6 @@
-//! The server side of one leg: a new group, and in front of it its own node, one ferry or a
-//! fleet of them, all with default settings.
+//! Starts and stops the servers for one leg of `ferry demo`. Each leg gets a new Raft group, which
+//! a node or a ferry serves. Some legs add a fleet of sidecars, and a gateway. Windows and limits
+//! have their default settings.
 
 use std::{
     net::{Ipv4Addr, SocketAddr},
@@ -23,10 +24,11 @@ use crate::stack::{self, Stack};
 
 /// Any free loopback port.
 const ANY_PORT: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
-/// How long callers that are still connected may take to leave.
+/// How long each server waits for its clients to finish when it drains.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A group and the server in front of it.
+/// The servers of one leg: a Raft group, the node or ferry that serves it, and any gateway and
+/// sidecars.
 pub(super) struct DemoServer {
     groups: Groups,
     server: Stack,
@@ -39,7 +41,7 @@ impl DemoServer {
     /// Starts the servers that `leg` needs, with their data in `data_dir`.
     ///
     /// # Errors
-    /// If the group does not open or the server does not start.
+    /// Fails if the group cannot be opened or a server does not start.
     pub(super) async fn open(leg: &Leg, data_dir: &Path) -> Result<Self> {
         let mut settings = GroupSettings::new(data_dir);
         settings.pipeline = leg.core;
@@ -77,22 +79,23 @@ impl DemoServer {
         })
     }
 
-    /// Where the clients call.
+    /// Returns the address for clients to call. With a fleet, this is the first sidecar's.
     pub(super) fn address(&self) -> SocketAddr {
         self.sidecars.first().unwrap_or(&self.server).local_addr()
     }
 
-    /// Where the clients of a fleet call.
+    /// Returns the addresses of the fleet's sidecars; empty without a fleet.
     pub(super) fn sidecars(&self) -> Vec<SocketAddr> {
         self.sidecars.iter().map(Stack::local_addr).collect()
     }
 
-    /// Proposals handed to the group's core so far.
+    /// Returns the number of Raft proposals that the group has received so far.
     pub(super) fn proposals(&self) -> u64 {
         self.groups.proposals()
     }
 
-    /// Ghosts so far, as counted by the group and by the ferry in front of it.
+    /// Returns the number of ghost entries so far, summed over the group and every ferry in front
+    /// of it.
     pub(super) fn ghosts(&self) -> u64 {
         let fleet: u64 = self
             .sidecars
@@ -103,7 +106,8 @@ impl DemoServer {
         self.groups.ghosts() + self.server.ghosts() + fleet
     }
 
-    /// ferry's limit, in batches in flight; `None` without ferry.
+    /// Returns the concurrency limit of the ferry closest to the group, or the sum of the limits if
+    /// that is a fleet. Returns `None` without ferry.
     pub(super) fn limit(&self) -> Option<f64> {
         let limit = match self.entrance {
             Entrance::Direct => None,
@@ -114,10 +118,11 @@ impl DemoServer {
         limit.map(f64::from)
     }
 
-    /// Looks every acknowledged session up in the group's state.
+    /// Looks up every acknowledged session in the group's state, and counts those that are missing
+    /// or have the wrong value.
     ///
     /// # Errors
-    /// If the state cannot be read.
+    /// Fails if the state cannot be read.
     pub(super) async fn look_up(
         &self,
         sessions: Sessions,
@@ -142,10 +147,10 @@ impl DemoServer {
             .context("the group's state")
     }
 
-    /// Drains the server and closes the group.
+    /// Drains the servers, outermost first, and then shuts down the group.
     ///
     /// # Errors
-    /// If the group's state cannot be made durable.
+    /// Fails if the group's state cannot be made durable.
     pub(super) async fn close(self) -> Result<()> {
         join_all(
             self.sidecars
@@ -164,7 +169,7 @@ impl DemoServer {
     }
 }
 
-/// The policy of a sidecar or a gateway that calls `upstream`.
+/// Returns the policy for a sidecar or gateway in front of `upstream`.
 fn policy_before(upstream: &Stack) -> Result<Policy> {
     let source = Source::new("the demo's policy".into(), AddressOverrides::default());
     let source = source.with_endpoints(vec![upstream.local_addr().to_string()]);

@@ -1,6 +1,6 @@
-//! Checks that every acknowledged session is there. Each is looked up in the group's
-//! own state and compared byte for byte, and a random sample is read back over the
-//! socket, as a client would.
+//! Checks that every session acknowledged during `ferry demo` was stored. Each session is looked up
+//! in the group's state and compared byte for byte. A random sample is also read back over gRPC, as
+//! a client would read it.
 
 use std::{collections::hash_map::RandomState, hash::BuildHasher, net::SocketAddr};
 
@@ -9,22 +9,22 @@ use ferry_base::proto::mqtt::{ListSessionRequest, mqtt_service_client::MqttServi
 use ferry_load::{Acknowledged, Sessions};
 use serde::Serialize;
 
-/// Sessions read back over the socket in each leg.
+/// The number of sessions that are read back over gRPC in each leg.
 const SAMPLED_A_LEG: u64 = 100;
 
-/// What was looked for, and what was not found.
+/// The counts of sessions that were checked, and of those that were missing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub(super) struct Verified {
-    /// Acknowledged sessions looked up in the group's state: all of them.
+    /// The number of acknowledged sessions. All are looked up in the group's state.
     pub(super) acknowledged: u64,
-    /// Of those, read back over the socket.
+    /// The number of sessions that were also read back over gRPC.
     pub(super) sampled: u64,
-    /// Acknowledged sessions that either check did not find, or found with other bytes.
+    /// The number of times that either check found a session absent or with the wrong value.
     pub(super) missing: u64,
 }
 
 impl Verified {
-    /// The sums of both.
+    /// Returns the field-by-field sum of both results.
     pub(super) fn and(self, other: Self) -> Self {
         Self {
             acknowledged: self.acknowledged + other.acknowledged,
@@ -34,7 +34,8 @@ impl Verified {
     }
 }
 
-/// Ticks off the acknowledged sessions as the state is read through once.
+/// A checklist of the acknowledged sessions, which is ticked off during one scan of the group's
+/// state.
 #[derive(Debug)]
 pub(super) struct Roll<'a> {
     sessions: &'a Sessions,
@@ -43,7 +44,7 @@ pub(super) struct Roll<'a> {
 }
 
 impl<'a> Roll<'a> {
-    /// A roll on which no session has been found yet.
+    /// Creates a checklist on which no session has been found yet.
     pub(super) fn new(sessions: &'a Sessions, acknowledged: &'a Acknowledged) -> Self {
         Self {
             sessions,
@@ -52,7 +53,8 @@ impl<'a> Roll<'a> {
         }
     }
 
-    /// The state holds `value` under `client_id`.
+    /// Records that the state holds `value` under `client_id`. The session counts as found if it
+    /// was acknowledged and the value is correct.
     pub(super) fn call(&mut self, client_id: &[u8], value: &[u8]) {
         if let Some(number) = self.sessions.number(client_id)
             && self.acknowledged.contains(number)
@@ -62,17 +64,17 @@ impl<'a> Roll<'a> {
         }
     }
 
-    /// How many acknowledged sessions have not been found.
+    /// Returns the number of acknowledged sessions that have not been found.
     pub(super) fn missing(&self) -> u64 {
         self.acknowledged.total() - self.present.total()
     }
 }
 
-/// Reads a random sample of `acknowledged` back from `server`.
+/// Reads a random sample of the `acknowledged` sessions back from `server`, and counts those that
+/// are missing or have the wrong value.
 ///
 /// # Errors
-/// If the server cannot be asked. A missing session is not an error but
-/// counted.
+/// Fails if connecting or a call fails, or if a reply lists more than two sessions.
 pub(super) async fn read_back(
     server: SocketAddr,
     sessions: &Sessions,

@@ -1,5 +1,5 @@
-//! `ferry example`: the service of the tutorial. Like a database that syncs each commit, it takes the
-//! same time for one order as for many.
+//! `ferry example`: runs the tutorial's service, `shop.Orders`. Like a database that syncs each
+//! commit, it takes as long to commit one order as many.
 
 use std::{collections::HashMap, mem, net::SocketAddr, process::ExitCode, time::Duration};
 
@@ -28,9 +28,11 @@ mod shop {
 }
 
 const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/shop.bin"));
+/// The simulated duration of a commit, whatever its number of orders.
 const COMMIT: Duration = Duration::from_millis(2);
 const CENTS_A_PIECE: u64 = 250;
-/// It keeps at least so many of the latest orders. A load would fill the memory with all.
+/// The service keeps at least this many of the latest orders. Keeping all of them would exhaust
+/// memory under load.
 const KEPT_ORDERS: usize = 100_000;
 
 /// The flags of `ferry example`.
@@ -73,7 +75,8 @@ struct Shop {
     disk: Mutex<Disk>,
 }
 
-/// The pieces of each order, by its id.
+/// The number of pieces in each order, by order id. When `newer` reaches `KEPT_ORDERS`, it replaces
+/// `older`.
 #[derive(Debug, Default)]
 struct Disk {
     newer: HashMap<String, u32>,
@@ -112,7 +115,7 @@ impl Orders for Shop {
         Ok(Response::new(receipt))
     }
 
-    /// Takes all orders or none.
+    /// Commits all orders, or none if one is invalid.
     async fn place_all(&self, basket: Request<Basket>) -> Result<Response<Receipts>, Status> {
         let orders = basket.into_inner().orders;
         let receipts = orders.iter().map(receipt).collect::<Result<_, _>>()?;
