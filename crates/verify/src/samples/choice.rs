@@ -1,4 +1,5 @@
-//! Chooses the samples from which the trials of a method make their calls.
+//! Ranks the samples of a method by how useful they are for its trials. `Lab` makes its calls from
+//! the best ones.
 
 use std::cmp::Reverse;
 
@@ -11,13 +12,18 @@ use super::{
     template::Needs,
 };
 
-/// The most samples of a method that are scanned for company.
+/// The most samples of a method that are ranked. Ranking compares every pair of them.
 const MAX_RANKED: usize = 48;
 
-/// The `own` samples of `rule`, the most useful first. `all` are those that may be sent.
+/// Returns the `own` samples of `rule`, the most useful first. `all` are the samples of any method
+/// that may be sent.
+///
+/// Samples with placeholders come before those without. Within each kind, recordings come first,
+/// and then the samples that can share a batch with the most others.
 pub(crate) fn ranked<'a>(rule: &Method, own: &[&'a Sample], all: &[&'a Sample]) -> Vec<&'a Sample> {
     let mut own = own.to_vec();
-    // A draft makes better trials than a recorded read only if it reads records of its own.
+    // Test a read with its recordings alone, unless some sample reads a record that an earlier
+    // sample creates. A drafted read is otherwise unlikely to find anything.
     let has_records =
         |sample: &&Sample| !relations::setups(sample, all, &Needs::default()).is_empty();
     if rule.plan.rules().read
@@ -40,7 +46,8 @@ pub(crate) fn ranked<'a>(rule: &Method, own: &[&'a Sample], all: &[&'a Sample]) 
         (both.0.partition() == both.1.partition() && own[one].metadata == own[other].metadata)
             .then_some(both)
     };
-    // Clients repeat keys by chance, and two such calls would spoil the batches of valid ones.
+    // Drop a recording, or a duplicate of a read, that repeats the key of an earlier sample.
+    // Clients repeat keys by chance, and two such calls could not share a batch of valid calls.
     let mut places = Vec::new();
     for (place, sample) in own.iter().enumerate() {
         let repeats = |earlier: &usize| {
@@ -55,7 +62,9 @@ pub(crate) fn ranked<'a>(rule: &Method, own: &[&'a Sample], all: &[&'a Sample]) 
             places.push(place);
         }
     }
-    // A sample with a placeholder makes its own company, unless recordings have that in their scope.
+    // Counts the samples that can share a batch with this one. A sample with a placeholder yields
+    // distinct calls of its own, and needs no others. The exception is a recording, whose
+    // placeholder may only be in its scope.
     let company = |place: usize| {
         let needs = &own[place].needs;
         let needs_company =

@@ -1,4 +1,5 @@
-//! Reads the lines of a file of samples, within its limits.
+//! Reads a samples file, which has one JSON object on each line, and enforces its size limits.
+//! `ferry verify` and `ferry record` both use this.
 
 use std::{
     collections::BTreeMap,
@@ -12,12 +13,12 @@ use anyhow::{Context as _, Result, bail, ensure};
 use serde::{Deserialize, Serialize, de::IgnoredAny};
 use serde_json::{Map, Value};
 
-/// All samples are held in memory, several times.
+/// The largest samples file. All samples are held in memory, in several copies.
 pub(crate) const MAX_FILE_BYTES: u64 = 256 << 20;
-/// Each sample is sent about ten times, mostly one after the other.
+/// The most samples in a file. Each is sent about ten times, mostly one call at a time.
 pub(crate) const MAX_LINES: usize = 10_000;
 
-/// A line that names its method.
+/// One line of a samples file.
 #[derive(Clone, Default, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Line {
@@ -27,10 +28,11 @@ pub(crate) struct Line {
     pub(crate) name: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) todo: Option<String>,
-    /// Whether `ferry record` wrote it.
+    /// Whether `ferry record` wrote the line.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub(crate) recorded: bool,
-    /// Whether it reads the record of the line above, and is skipped with that.
+    /// Whether the sample reads the record that the line above writes. If that write is skipped, so
+    /// is this read.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub(crate) reads_back: bool,
     pub(crate) request: Value,
@@ -38,15 +40,18 @@ pub(crate) struct Line {
     pub(crate) optional: Map<String, Value>,
     #[serde(default, alias = "headers", skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) metadata: BTreeMap<String, String>,
-    /// The headers that were not stored, each with a number that is equal where its value was.
+    /// The headers whose values `ferry record` did not store. A number stands in for each value, so
+    /// that equal values can still be recognized.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) withheld: BTreeMap<String, usize>,
-    /// The other headers that were not stored, such as request ids. They keep no calls apart.
+    /// The names of the other headers that were not stored, such as request ids. These do not
+    /// affect which calls merge.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) omitted: Vec<String>,
 }
 
-/// The text of the file at `path`, or of standard input for `-`, with Unix line ends.
+/// Returns the text of the file at `path`, or of standard input for `-`, with Unix line endings and
+/// without a byte order mark.
 pub fn read_input(path: &Path) -> Result<String> {
     let read = || {
         let source: Box<dyn Read> = if path == "-" {
@@ -73,7 +78,8 @@ pub fn read_input(path: &Path) -> Result<String> {
     Ok(text)
 }
 
-/// The lines of the file at `path` that are not blank, by their numbers. A bare request is for the `default` method.
+/// Returns the non-blank lines of the file at `path`, each with its line number. A line that is
+/// only a request belongs to the `default` method.
 pub(crate) fn read_lines(path: &Path, default: Option<&str>) -> Result<Vec<(usize, Line)>> {
     let text = read_input(path)?;
     if let Some(advice) = layout_advice(&text, default.is_some()) {
@@ -110,7 +116,8 @@ pub(super) fn reject_array(request: &Value, type_name: &str) -> Result<()> {
     Ok(())
 }
 
-/// What to do if `text` is one JSON document instead of JSON Lines. A bare request may be an array on one line.
+/// Returns advice if `text` is one JSON document instead of JSON Lines. If `may_be_bare` is set, a
+/// line may be just a request, so an array on one line is accepted here.
 fn layout_advice(text: &str, may_be_bare: bool) -> Option<&'static str> {
     let text = text.trim();
     serde_json::from_str::<IgnoredAny>(text).ok()?;

@@ -1,4 +1,6 @@
-//! Converts requests between the legacy form and the list form of a method that has a `lift`. Pure.
+//! Converts a request between the two forms of a method that has a `lift`: the *legacy form*, with
+//! the fields of one entry, and the *list form*. Samples are kept in the list form, and converted
+//! when a legacy call is needed. Pure.
 
 use bytes::Bytes;
 use ferry_layers::wire::rules::{Matching, OldReply};
@@ -11,17 +13,18 @@ use super::{
     relations::last_step,
 };
 
-/// The two forms that one method takes.
+/// The mapping between the legacy form and the list form of one method.
 pub(crate) struct Forms {
     request: MessageDescriptor,
     legacy: MessageDescriptor,
     list: FieldDescriptor,
-    /// Each legacy field, and its field in an entry unless it is the whole entry.
+    /// Each lifted field of the legacy form, with the entry's field that it fills. That is `None`
+    /// if the legacy field holds the whole entry.
     fields: Vec<(FieldDescriptor, Option<FieldDescriptor>)>,
     reply: Option<ReplyFields>,
 }
 
-/// Where the two forms get their parts, under `reply.legacy`.
+/// The reply fields that hold the part for each form, if the rule has `reply.legacy`.
 struct ReplyFields {
     /// A JSON pointer to the message that has both fields.
     holder: String,
@@ -45,7 +48,8 @@ impl ReplyFields {
 }
 
 impl Forms {
-    /// `None` unless `rule` lifts calls into their own method's `request`.
+    /// Returns the forms of `rule`, whose method takes `request`. Returns `None` unless the rule
+    /// has a `lift` and no `call`.
     pub(crate) fn of(
         rule: &Method,
         request: MessageDescriptor,
@@ -74,12 +78,14 @@ impl Forms {
         })
     }
 
-    /// Whether legacy calls get another reply than lists do.
+    /// Returns whether the rule has `reply.legacy`, so that a legacy call gets its part in another
+    /// field than a list does.
     pub(crate) const fn has_legacy_reply(&self) -> bool {
         self.reply.is_some()
     }
 
-    /// Whether the list in `reply` has exactly one part, which is not empty.
+    /// Returns whether the list in `reply` has exactly one part, and that part is not empty. Always
+    /// false without `reply.legacy`.
     pub(crate) fn has_one_part(&self, reply: &Value) -> bool {
         let Some(fields) = &self.reply else {
             return false;
@@ -89,7 +95,8 @@ impl Forms {
         parts.is_some_and(|parts| parts.len() == 1 && parts[0] != json!({}))
     }
 
-    /// Copies the part in `reply` to the other form's field, since later samples may name either.
+    /// Copies the part in `reply` to the other form's field, since the placeholders of later
+    /// samples may refer to either field.
     pub(crate) fn mirror_part(&self, reply: &mut Value) {
         let Some(fields) = &self.reply else {
             return;
@@ -111,12 +118,13 @@ impl Forms {
         }
     }
 
-    /// The fields that only the legacy form has.
+    /// Returns the fields of the legacy form that the lift moves into an entry.
     pub(crate) fn lifted(&self) -> impl Iterator<Item = &FieldDescriptor> {
         self.fields.iter().map(|(field, _)| field)
     }
 
-    /// The fields that both forms have beside their entries.
+    /// Returns the fields of the legacy form that are neither lifted nor the list. Both forms have
+    /// them.
     pub(crate) fn options(&self) -> impl Iterator<Item = FieldDescriptor> {
         let is_lifted = |field: &FieldDescriptor| self.lifted().any(|lifted| lifted == field);
         self.legacy
@@ -124,7 +132,8 @@ impl Forms {
             .filter(move |field| *field != self.list && !is_lifted(field))
     }
 
-    /// Where the list form has a lifted `field`.
+    /// Returns the JSON pointer to a lifted `field` in the first entry of the list form. Returns
+    /// `None` if the field is the whole entry.
     pub(crate) fn pointer_to(&self, field: &FieldDescriptor) -> Option<String> {
         let (_, target) = self.fields.iter().find(|(own, _)| own == field)?;
         Some(format!(
@@ -139,17 +148,20 @@ impl Forms {
             .any(|field| value_of(request, field).is_some())
     }
 
+    /// Returns whether `request` sets both a lifted field and the list.
     pub(crate) fn has_both(&self, request: &Value) -> bool {
         self.has_lifted(request) && value_of(request, &self.list).is_some()
     }
 
-    /// The list form of a `request`; `None` unless that has the legacy form.
+    /// Converts a legacy `request` to a list of one entry. Returns `None` if the request is not in
+    /// the legacy form.
     pub(crate) fn to_list(&self, request: &Value) -> Option<Value> {
         if value_of(request, &self.list).is_some() {
             return None;
         }
         let mut request = request.clone();
-        // It was recorded before the policy had the legacy message.
+        // If the request was recorded before the policy named the legacy message, its legacy fields
+        // were saved as unknown ones. Decode it again as that message.
         if request.get(UNKNOWN_FIELDS).is_some()
             && let Ok(message) = from_json(&request, &self.request)
         {
@@ -171,7 +183,8 @@ impl Forms {
         Some(request)
     }
 
-    /// The legacy form of the first entry of a `request`; `None` unless that has the list form.
+    /// Converts the first entry of `request` to the legacy form. Returns `None` if the request is
+    /// not in the list form.
     pub(crate) fn to_legacy(&self, request: &Value) -> Option<Value> {
         if self.has_lifted(request) {
             return None;
@@ -189,14 +202,17 @@ impl Forms {
         Some(request)
     }
 
-    /// Converts the first entry of an encoded request to the legacy form; `None` unless it has the list form.
+    /// Converts the first entry of an encoded request to the legacy form. Returns `None` if the
+    /// request is not in the list form.
     pub(crate) fn legacy_message(&self, message: &[u8]) -> Option<Bytes> {
         let request = self.to_legacy(&to_json(message, &self.request))?;
         from_json(&request, &self.legacy).ok().map(Bytes::from)
     }
 }
 
-/// What a `reply` of this `kind` has in place of the parts that `rule` expects.
+/// Returns the fields that a `reply` of type `kind` sets instead of the list of parts, as a reply
+/// to a legacy client may. Returns `None` if the reply has parts or is empty, or if the rule has
+/// `reply.legacy`.
 pub(crate) fn old_reply(
     rule: &Method,
     reply: &Value,
@@ -204,7 +220,7 @@ pub(crate) fn old_reply(
 ) -> Option<OldReply> {
     let rules = rule.plan.rules();
     let list = kind.get_field_by_name(&rule.plan.reply().split.as_ref()?.name)?;
-    // Parts with an index may report only failures.
+    // Parts that are matched by index may report only failures, so their list can be empty.
     if value_of(reply, &list).is_some()
         || rules.legacy_reply.is_some()
         || matches!(rules.matching, Matching::Index(_))

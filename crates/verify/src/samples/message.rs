@@ -1,4 +1,6 @@
-//! Converts requests between their encoding and the JSON of samples. Pure.
+//! Converts requests between protobuf's wire format and the JSON of samples. Fields that the
+//! descriptors lack are kept as base64 under the key `UNKNOWN_FIELDS`, so that a recorded request
+//! loses nothing. Pure.
 
 use std::sync::LazyLock;
 
@@ -11,24 +13,27 @@ use prost_reflect::{
 };
 use serde_json::{Map, Value, json};
 
-/// The field of a map's entry that holds its value.
+/// The field number of the value in a protobuf map entry.
 const MAP_VALUE: u32 = 2;
-/// Larger floats need not be the integer that was written.
+/// 2^53. From here on, an `f64` may differ from the integer that was written.
 const MAX_EXACT: f64 = (1_u64 << f64::MANTISSA_DIGITS) as f64;
 
-/// The requests of which the shipped policies' descriptors have only what the proxy reads.
+/// Complete descriptors of some requests. The shipped policies describe only those fields of them
+/// that the proxy reads, but a sample may set any field.
 static FULL_REQUESTS: LazyLock<DescriptorPool> = LazyLock::new(|| {
     DescriptorPool::decode(ferry_base::proto::FULL_REQUESTS)
         .expect("the build script wrote these descriptors")
 });
 
-/// The message of this type that `json` describes, encoded.
+/// Encodes `json` as a message of type `kind`.
 pub fn encoded(json: &str, kind: &MessageDescriptor) -> Result<Vec<u8>> {
     let request = serde_json::from_str(json)
         .with_context(|| format!("not a {} in JSON", kind.full_name()))?;
     from_json(&request, kind)
 }
 
+/// Encodes `request` as a message of type `kind`. If that fails, tries the type of the same name in
+/// `FULL_REQUESTS`.
 pub(crate) fn from_json(request: &Value, kind: &MessageDescriptor) -> Result<Vec<u8>> {
     let encoded = encode(request, kind).or_else(|error| {
         let full = FULL_REQUESTS
@@ -41,7 +46,8 @@ pub(crate) fn from_json(request: &Value, kind: &MessageDescriptor) -> Result<Vec
     encoded.with_context(|| format!("not a {} in JSON", kind.full_name()))
 }
 
-/// An encoded `message` as JSON from which [`from_json`] restores all of it.
+/// Converts an encoded `message` to JSON from which [`from_json`] restores all of it. If readable
+/// JSON would lose anything, the whole message goes under `UNKNOWN_FIELDS`.
 pub(crate) fn to_json(message: &[u8], kind: &MessageDescriptor) -> Value {
     let raw = |bytes: &[u8]| json!(BASE64_STANDARD.encode(bytes));
     let readable = || {
@@ -51,10 +57,12 @@ pub(crate) fn to_json(message: &[u8], kind: &MessageDescriptor) -> Value {
             &SerializeOptions::new().use_proto_field_name(true),
             raw,
         );
-        // As deep as in a line, since the parser has a limit.
+        // Parse the JSON nested one level deep, as in a line of the samples file, since the parser
+        // limits the depth.
         let [read]: [Value; 1] = serde_json::from_str(&format!("[{json}]")).ok()?;
         let restored = DynamicMessage::decode(kind.clone(), &encode(&read, kind).ok()?[..]).ok()?;
-        // The values differ after a NaN or an explicit default, and the bytes with the order of a map.
+        // A NaN or an explicit default makes equal messages compare unequal, so also compare their
+        // encodings. The bytes are sorted because the order of a map varies.
         (restored == decoded || sorted_bytes(&restored) == sorted_bytes(&decoded)).then_some(json)
     };
     readable().unwrap_or_else(|| json!({UNKNOWN_FIELDS: raw(message)}))
@@ -66,7 +74,9 @@ fn sorted_bytes(message: &DynamicMessage) -> Vec<u8> {
     bytes
 }
 
-/// Encoded messages that follow each other are one, so what the library cannot read is appended.
+/// Encodes `value` as a message of type `kind`. prost-reflect cannot parse `UNKNOWN_FIELDS`, so the
+/// fields that contain that key are encoded separately and appended. Protobuf reads concatenated
+/// messages as one.
 fn encode(value: &Value, kind: &MessageDescriptor) -> Result<Vec<u8>> {
     let Some(fields) = value.as_object().filter(|_| has_unknown_fields(value)) else {
         return Ok(DynamicMessage::deserialize(kind.clone(), value)?.encode_to_vec());
@@ -129,13 +139,14 @@ fn has_unknown_fields(value: &Value) -> bool {
     }
 }
 
-/// The field with this `name`, in either of protobuf's spellings.
+/// Returns the field whose proto name or JSON name is `name`.
 pub(crate) fn field_named(kind: &MessageDescriptor, name: &str) -> Option<FieldDescriptor> {
     kind.get_field_by_name(name)
         .or_else(|| kind.get_field_by_json_name(name))
 }
 
-/// Calls `visit` with each field in `message` and its value, the innermost first.
+/// Calls `visit` with each field in `message` and its value, the innermost first. Does not descend
+/// into the types of `google.protobuf`.
 pub(crate) fn visit_fields(
     message: &mut Value,
     kind: &MessageDescriptor,
@@ -170,7 +181,8 @@ fn elements<'a>(field: &FieldDescriptor, value: &'a mut Value) -> Vec<&'a mut Va
     }
 }
 
-/// Writes `1` for `1.0` in the integers of a `request`, so that trials derive the same calls from both.
+/// Rewrites `1.0` as `1` in the integer fields of `request`, so that the trials derive the same
+/// calls from both spellings.
 pub(crate) fn plain_integers(request: &mut Value, kind: &MessageDescriptor) {
     visit_fields(request, kind, &mut |field, value| {
         match value_kind(field) {
@@ -197,7 +209,8 @@ pub(crate) fn plain_integers(request: &mut Value, kind: &MessageDescriptor) {
     });
 }
 
-/// OTLP's JSON has these ids in hexadecimal: <https://opentelemetry.io/docs/specs/otlp/#json-protobuf-encoding>
+/// Converts trace and span ids from hexadecimal to base64. OTLP's JSON has them in hexadecimal:
+/// <https://opentelemetry.io/docs/specs/otlp/#json-protobuf-encoding>
 fn decode_hex_ids(value: &mut Value) {
     match value {
         Value::Array(all) => all.iter_mut().for_each(decode_hex_ids),

@@ -1,4 +1,9 @@
-//! Reads the sample requests of `ferry verify`.
+//! Loads the samples of `ferry verify`, checks them against the descriptors, and puts them in the
+//! order in which they are sent.
+//!
+//! A *recording* is a sample that `ferry record` took from a real client. A *drafted* sample is any
+//! other, whether `ferry init` or the user wrote it. [`template`] explains the placeholders, and
+//! [`relations`] how samples depend on each other.
 
 pub(crate) mod choice;
 pub(crate) mod file;
@@ -36,54 +41,56 @@ use self::{
 };
 use crate::options::client_address;
 
-/// How the todo begins that `record` gives a write.
+/// The beginning of the `todo` that `ferry record` puts on a recorded write.
 const WRITE_NOTE: &str = "verify repeats this write";
 
 /// The samples of a file.
 #[derive(Clone)]
 pub(crate) struct Samples {
-    /// In the order in which they run.
+    /// The groups, in the order in which they are sent.
     pub(crate) groups: Vec<Group>,
-    /// The lines that the user has yet to fill in.
+    /// The numbers of the lines that are skipped because they have a `todo`.
     pub(crate) unfinished: Vec<usize>,
-    /// The unfinished lines that were recorded, by method.
+    /// The recorded lines among `unfinished`, by method.
     pub(crate) unapproved: BTreeMap<String, Vec<usize>>,
     /// Each warning, with the first line that it is about.
     pub(crate) warnings: BTreeMap<String, usize>,
 }
 
-/// Samples of one method that can be sent at once.
+/// Samples of one method that can be sent at once, because none uses the reply of another.
 #[derive(Clone)]
 pub(crate) struct Group {
     pub(crate) selector: String,
     pub(crate) samples: Vec<Sample>,
 }
 
-/// One request.
+/// One example request, parsed from a line of the samples file.
 #[derive(Clone)]
 pub(crate) struct Sample {
-    /// Its line in the file, from 1.
+    /// The line number in the file, from 1. It also identifies the sample.
     pub(crate) line: usize,
-    /// By this, later samples use its reply.
+    /// The name by which later samples refer to this one's reply.
     pub(crate) name: Option<String>,
     pub(crate) selector: String,
     pub(crate) method: MethodDescriptor,
     pub(crate) errors: Rc<ReplyErrors>,
     pub(crate) effect: Effect,
-    /// Whether the policy or the descriptors say that it changes nothing.
+    /// Whether the policy or the descriptors say that the method changes nothing.
     pub(crate) is_declared_read: bool,
-    /// It has the list form if the method has two, since the server may know no other.
+    /// The request, with its placeholders. A legacy request is stored in the list form, since the
+    /// server may know no other.
     pub(crate) request: Value,
     pub(crate) forms: Option<Rc<Forms>>,
-    /// Whether it was written in the legacy form.
+    /// Whether the request was written in the legacy form.
     pub(crate) is_legacy: bool,
-    /// Further values for the request, which it gets if the server accepts them.
+    /// Values that are added to the request if the server accepts them.
     pub(crate) optional: Vec<Extra>,
     pub(crate) needs: Needs,
     pub(crate) metadata: HeaderMap,
-    /// Whether a real client has made this call.
+    /// Whether a real client made this call.
     pub(crate) is_recorded: bool,
-    /// Whether its metadata is a real client's. That also holds for the read below a recorded write.
+    /// Whether `metadata` comes from a real client. That also holds for the read that
+    /// `ferry record` adds below a recorded write.
     pub(crate) has_recorded_headers: bool,
     /// See [`Line::withheld`].
     pub(crate) withheld: BTreeMap<String, usize>,
@@ -105,7 +112,8 @@ impl Samples {
         full
     }
 
-    /// Drops the recorded values of the headers that `-H` has `given`. A value written by hand stays, with a warning.
+    /// Removes the recorded values of the headers that were `given` with `-H`, so that the given
+    /// values apply. A value that the user wrote into a sample stays, with a warning if it differs.
     pub(crate) fn override_headers(&mut self, given: &HeaderMap) {
         for sample in self.groups.iter_mut().flat_map(|group| &mut group.samples) {
             for (name, value) in given {
@@ -121,7 +129,7 @@ impl Samples {
         }
     }
 
-    /// Puts `sample` in the place of the one on its line.
+    /// Replaces the sample that has the same line number as `sample`.
     pub(crate) fn replace(&mut self, sample: Sample) {
         let mut all = self.groups.iter_mut().flat_map(|group| &mut group.samples);
         if let Some(own) = all.find(|own| own.line == sample.line) {
@@ -139,12 +147,13 @@ impl Samples {
         kept
     }
 
-    /// The samples of one method.
+    /// Returns the samples of one method.
     pub(crate) fn of<'a>(&'a self, selector: &'a str) -> impl Iterator<Item = &'a Sample> {
         self.all().filter(move |sample| sample.selector == selector)
     }
 
-    /// Reads `file`. A line without a method is for the `default` one, or for the policy's only one.
+    /// Reads and checks the samples in `file`. A line without a method belongs to the `default`
+    /// method, or else to the policy's only one.
     pub(crate) fn read(
         file: &Path,
         default: Option<&str>,
@@ -163,7 +172,7 @@ impl Samples {
         };
         let mut last_sent = None;
         for (number, mut line) in lines {
-            // The owner has since declared that the recorded write is a read.
+            // Ignore the `todo` of a recorded write if its rule has since been given `read: true`.
             let is_read = || {
                 let selector =
                     selector_named(&line.method, policy, descriptors).unwrap_or_default();
@@ -235,7 +244,8 @@ impl Samples {
         }
     }
 
-    /// Adds `sample` to its method's last group, or to a new one if it needs a later reply.
+    /// Adds `sample` to the last group of its method. Starts a new group if there is none after the
+    /// groups whose replies the sample uses.
     fn add(&mut self, sample: Sample) -> Result<()> {
         let group_of = |name: &String| {
             let has_it = |it: &Sample| it.name.as_ref() == Some(name);
@@ -310,7 +320,7 @@ impl Sample {
         plain_integers(&mut optional, &method.input());
         spell_out(&mut request, &number.to_string());
         spell_out(&mut optional, &format!("optional{number}"));
-        // In a file that names no sample, `{{user.name}}` is a user's text.
+        // If no sample has a name, `{{user.name}}` cannot refer to a reply, and is plain text.
         if !has_names {
             for value in [&mut request, &mut optional] {
                 change_texts(value, &mut |text| *text = escape_references(text));
@@ -347,12 +357,13 @@ impl Sample {
         Ok(sample)
     }
 
-    /// Its message in this `run`.
+    /// Returns the encoded request, with the placeholders filled in from `run`.
     pub(crate) fn message(&self, run: &mut Run) -> Result<Bytes> {
         self.encode(&run.expand(&self.request)?)
     }
 
-    /// Its `message` in the form in which it was written.
+    /// Converts an encoded `message` back to the legacy form, if the sample was written in that
+    /// form.
     pub(crate) fn as_written(&self, message: Bytes) -> Bytes {
         match &self.forms {
             Some(forms) if self.is_legacy => forms.legacy_message(&message).unwrap_or(message),
@@ -360,12 +371,13 @@ impl Sample {
         }
     }
 
-    /// Whether its answer depends on the form in which it is sent.
+    /// Returns whether the reply depends on the form in which the sample is sent.
     pub(crate) fn has_legacy_reply(&self) -> bool {
         self.forms.as_deref().is_some_and(Forms::has_legacy_reply)
     }
 
-    /// Its `reply` as later samples use it, whichever form was sent.
+    /// Returns `reply` with its part in the fields of both forms, so that later samples can refer
+    /// to either.
     pub(crate) fn in_both_forms(&self, mut reply: Value) -> Value {
         if let Some(forms) = &self.forms {
             forms.mirror_part(&mut reply);
@@ -373,12 +385,12 @@ impl Sample {
         reply
     }
 
-    /// A `request` without placeholders, as a message of its method.
+    /// Encodes `request` for the sample's method. Its placeholders must have been filled in.
     pub(crate) fn encode(&self, request: &Value) -> Result<Bytes> {
         Ok(from_json(request, &self.method.input())?.into())
     }
 
-    /// The dotted path of the field at a JSON `pointer` into its request.
+    /// Converts a JSON `pointer` into the request to a dotted path of proto field names.
     pub(crate) fn path_of(&self, pointer: &str) -> Option<String> {
         let mut within = Some(self.method.input());
         let mut names = Vec::new();
@@ -396,7 +408,8 @@ impl Sample {
         has_value(&self.request, path)
     }
 
-    /// The most records that it writes: as many as its longest list has elements.
+    /// Returns the most records that one call writes: none for a read, and otherwise one for each
+    /// element of the request's longest list, but at least one.
     pub(crate) fn records(&self) -> usize {
         match self.effect {
             Effect::Read => 0,
@@ -405,7 +418,7 @@ impl Sample {
     }
 }
 
-/// Whether a list or a map of this `name` has several elements, at any depth of `request`.
+/// Returns whether a list or a map of this `name` has several elements, at any depth of `request`.
 pub(crate) fn has_several(request: &Value, name: &str) -> bool {
     let is_long = |list: &Value| match list {
         Value::Array(all) => all.len() > 1,
@@ -424,7 +437,7 @@ pub(crate) fn has_several(request: &Value, name: &str) -> bool {
 
 fn longest_list(value: &Value) -> usize {
     match value {
-        // A vector is one value.
+        // A list of floats is a vector, which is one value and not several records.
         Value::Array(all) if all.iter().any(Value::is_f64) => 0,
         Value::Array(all) => all.iter().map(|it| longest_list(it).max(1)).sum(),
         Value::Object(fields) => fields.values().map(longest_list).max().unwrap_or(0),
@@ -436,7 +449,8 @@ fn has_reference(value: &Value) -> bool {
     value.is_string() && !Needs::of(value).replies.is_empty()
 }
 
-/// Leaves out the values that only a run can know, so that the others can be checked.
+/// Removes the values that refer to replies. Those are not known until the samples are sent, but
+/// the rest of the request can be checked now.
 fn drop_references(value: &mut Value) {
     match value {
         Value::Array(all) => {
@@ -451,8 +465,9 @@ fn drop_references(value: &mut Value) {
     }
 }
 
-/// The selector of the method with this `name`, which may lack its service. It is one of the policy's,
-/// or else another unary method, such as one that creates records or reads them back.
+/// Returns the full selector of the method `name`, which may omit its service. Looks among the
+/// policy's methods first, and then among the other unary methods, which a sample may call to
+/// create or read records.
 pub(crate) fn selector_named(
     name: &str,
     policy: &Policy,
@@ -482,7 +497,8 @@ pub(crate) fn selector_named(
     )
 }
 
-/// Whether `request` has a value for the field at a dotted `path`, in any element of the lists on the way.
+/// Returns whether `request` sets the field at a dotted `path`. If the path leads through a list,
+/// any element may set it.
 pub(crate) fn has_value(request: &Value, path: &str) -> bool {
     let mut values = vec![request];
     for step in path.split('.') {

@@ -1,7 +1,9 @@
-//! Makes the calls that users forget from a valid one: invalid, absent, or spelled otherwise. Pure.
+//! Derives from a valid sample the unusual calls that users rarely write themselves, such as one
+//! with an invalid value, an absent key or a key in capitals. An *oddity* is the way in which such
+//! a call differs from its sample. The trials send these calls among valid ones. Pure.
 //!
-//! No change makes a write name a record of someone else. Empty and zero values, which may mean
-//! "all" or name an old record, never replace the key of a write.
+//! No change may make a write affect someone else's record. In particular, the key of a write is
+//! never emptied or zeroed, since that may mean "all records", or name an existing one.
 
 use std::fmt;
 
@@ -15,36 +17,39 @@ use super::{
     template::Needs,
 };
 
-/// The first so many values of a sample are changed, one at a time.
+/// The most values of a sample that are changed, one at a time.
 const MAX_VALUES: usize = 32;
-/// The variants of `Change`.
+/// The number of variants of `Change`.
 const CHANGES_A_VALUE: usize = 4;
-/// The most fields of a read that are set otherwise for a whole batch.
+/// The most oddities that `Oddity::selectors_of` returns.
 const MAX_SELECTORS: usize = 8;
-/// Few rules for names or texts allow this beginning.
+/// A prefix that most rules for names and texts reject.
 const INVALID: &str = "-\u{1} ";
-/// With digits of a seed after it, this is near the end of an int32, where no counter has been.
+/// The prefix of an absent numeric key. With the eight digits of a seed, it gives a number between
+/// 2.0 and 2.1 billion, which fits an int32 but is above the ids in use.
 const HIGH: &str = "20";
 
 /// How a call differs from its sample.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Oddity {
     None,
-    /// It was sent once before, so its record exists, or is gone.
+    /// The call has been sent once before, so its record already exists or is already deleted.
     Repeated,
-    /// The sample on this line has updated or deleted its record.
+    /// The sample on this line has updated or deleted the call's record.
     After(usize),
     /// The value at this JSON pointer is changed.
     Changed(String, Change),
-    /// It has this further value at this JSON pointer.
+    /// The field at this JSON pointer is set to this value.
     Added(String, Value),
-    /// A field of the request has this value.
+    /// This top-level field of the request is set to this value, which may select other records.
     Selector(String, Value),
 }
 
+/// A change to one value of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Change {
-    /// To a key that no record has. It is another in each call if the sample's value is.
+    /// Replaces the value with a key that no record has. With `is_fresh`, each call gets a
+    /// different key, as it does from a value with a placeholder.
     Unknown {
         is_fresh: bool,
     },
@@ -75,8 +80,11 @@ impl fmt::Display for Oddity {
 }
 
 impl Oddity {
-    /// The ways to change one value of `sample`, whose calls have the `shared` values in common.
-    /// The `reads` name its record.
+    /// Returns the oddities that change one value of `sample`. `shared` are the placeholders that
+    /// all its calls have in common, and `reads` are the samples that read its record.
+    ///
+    /// Returns none for a write, other than a create or a put, whose fields look like a range. A
+    /// changed bound could reach other records.
     pub(crate) fn changes_of(sample: &Sample, shared: &Needs, reads: &[&Sample]) -> Vec<Self> {
         let is_own = |value: &Value| !Needs::of(value).without(shared).is_empty();
         let is_key =
@@ -89,7 +97,8 @@ impl Oddity {
         if !creates && sample.effect != Effect::Read && values.iter().any(has_range) {
             return Vec::new();
         }
-        // A name does not show that a value is no key. A read that finds the record without it does.
+        // A field's name cannot prove that the field is no key. The proof is a read that finds the
+        // record without it.
         let read_by = Vec::from_iter(reads.iter().flat_map(|read| leaves(&read.request)));
         let is_read_by = |pointer: &str, value: &Value| {
             read_by.iter().any(|(other, key)| {
@@ -111,7 +120,7 @@ impl Oddity {
         });
         let has_assigned_key = sample.effect == Effect::Create && is_read_by_reply && is_fresh;
         let may_empty = |pointer: &str, value: &Value| {
-            // Beside an assigned id, any fresh value may be a natural key.
+            // Even if the server assigns the id, a value with a placeholder may be a natural key.
             let stays_new = has_own_key || has_assigned_key && !is_own(value);
             creates
                 && stays_new
@@ -141,12 +150,13 @@ impl Oddity {
         changes
     }
 
-    /// The most ways that `changes_of` finds.
+    /// Returns an upper bound on the number of oddities that `changes_of` returns.
     pub(crate) fn max_changes(sample: &Sample) -> usize {
         CHANGES_A_VALUE * leaves(&sample.request).len().min(MAX_VALUES)
     }
 
-    /// Other values for the plain fields of a read, any of which may select further records.
+    /// Returns oddities that each give another value to a top-level bool, enum or number of a read.
+    /// Any such field may make the read select further records.
     pub(crate) fn selectors_of(sample: &Sample) -> Vec<Self> {
         let mut selectors = Vec::new();
         for field in sample.method.input().fields().filter(|it| !it.is_list()) {
@@ -171,7 +181,8 @@ impl Oddity {
         selectors
     }
 
-    /// Changes a `request` of this `run`. `None` if that makes no difference.
+    /// Applies the oddity to a `request` of this `run`. Returns `None` if the field is missing, or
+    /// a change leaves its value the same.
     pub(crate) fn apply(&self, mut request: Value, run: &Run) -> Option<Value> {
         match self {
             Self::None | Self::Repeated | Self::After(_) => {}
@@ -187,7 +198,8 @@ impl Oddity {
                     .as_object_mut()?
                     .insert(name.into(), value.clone());
             }
-            // In proto2, only a field that is left out is missing. An element stays, or its list would be empty.
+            // Remove the field, since proto2 treats an empty value as present. An element of a list
+            // is emptied instead, so that the list does not become empty.
             Self::Changed(pointer, Change::Empty) if !pointer.ends_with("/0") => {
                 let (parent, name) = pointer.rsplit_once('/')?;
                 request.pointer_mut(parent)?.as_object_mut()?.remove(name)?;
@@ -231,7 +243,8 @@ impl Change {
     }
 }
 
-/// Another `text` of the same form, so that it is absent and not invalid.
+/// Returns a key of the same format as `text`, so that the server finds it absent rather than
+/// invalid. `own` is the run's word, and `word` and `number` are unused values to put in.
 fn unknown(text: &str, own: &str, word: &str, number: &str) -> String {
     if text.contains(own) {
         return text.replace(own, word);
@@ -251,7 +264,8 @@ fn unknown(text: &str, own: &str, word: &str, number: &str) -> String {
     }
 }
 
-/// The strings and numbers in `value`, by their JSON pointers. Of a list, only the first element counts.
+/// Returns the strings and numbers in `value`, each with its JSON pointer. Visits only the first
+/// element of each list.
 pub(crate) fn leaves(value: &Value) -> Vec<(String, &Value)> {
     let below = |step: &str, inner| {
         let step = step.replace('~', "~0").replace('/', "~1");
@@ -275,7 +289,7 @@ fn field_name(pointer: &str) -> &str {
     steps.find(|step| *step != "0").unwrap_or("value")
 }
 
-/// The lower-case words of a name in either of protobuf's spellings.
+/// Splits a name in snake case or camel case into lower-case words.
 fn words(name: &str) -> impl Iterator<Item = String> {
     let mut spaced = String::new();
     for letter in name.chars() {

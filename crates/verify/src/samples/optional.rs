@@ -1,4 +1,5 @@
-//! Merges the `optional` values of a sample into its request. Pure.
+//! Merges the `optional` values of a sample into its request. `steps/filling.rs` finds out which of
+//! them the server accepts. Pure.
 
 use prost_reflect::MessageDescriptor;
 use serde_json::{Map, Value, json};
@@ -8,14 +9,15 @@ use super::{Sample, template::Needs};
 /// One optional value.
 #[derive(Clone, Debug)]
 pub(crate) struct Extra {
-    /// The names of the fields that lead to it.
+    /// The field names on the way from the request to the value.
     pub(crate) path: Vec<String>,
     /// A request that has only this value.
     request: Value,
 }
 
 impl Extra {
-    /// The values in `optional` that `request` lacks. Lists of messages pair up by position.
+    /// Returns the values in `optional` that `request` does not set. The elements of lists of
+    /// messages are paired by position.
     pub(crate) fn all(optional: &Value, request: &Value) -> Vec<Self> {
         let mut extras = Vec::new();
         match optional {
@@ -50,7 +52,8 @@ impl Extra {
 }
 
 impl Sample {
-    /// The sample with these of its optional values, and no others.
+    /// Returns a copy of the sample with `extras` merged into its request, and no optional values
+    /// left.
     pub(crate) fn with(&self, extras: &[Extra]) -> Self {
         let mut request = self.request.clone();
         for extra in extras {
@@ -66,7 +69,7 @@ impl Sample {
     }
 }
 
-/// `name` as `message` spells it: `createTime` is `create_time`.
+/// Returns `name` as `message` spells it, such as `create_time` for `createTime`.
 fn spelling_in<'a>(message: &'a Value, name: &'a String) -> &'a String {
     let plain = |name: &str| name.replace('_', "").to_lowercase();
     let mut names = message.as_object().into_iter().flat_map(Map::keys);
@@ -91,7 +94,8 @@ fn merge(request: &mut Value, extra: &Value) {
     }
 }
 
-/// Adds the field at `path` to the update mask beside its record, without which the server ignores it.
+/// Adds the field at `path` to the request's update mask, if there is one. The server would ignore
+/// a value that the mask does not name.
 fn extend_mask(message: &mut Value, kind: &MessageDescriptor, path: &[String]) -> Option<()> {
     let named = |kind: &MessageDescriptor, name: &str| {
         kind.get_field_by_name(name)

@@ -1,4 +1,10 @@
-//! Which samples are about the same record: one uses the other's reply, or both have the same word. Pure.
+//! Finds the samples that concern the same record, so that the trials can create a call's records
+//! first and read them back afterwards. Pure.
+//!
+//! Two samples are related if one uses the other's reply, or if both have the same word, such as
+//! `{{run}}-a`. The *setups* of a sample are the earlier samples that create the records it needs.
+//! For example, a `CreateBook` with the id `{{run}}-a` is a setup of a later `GetBook` with that
+//! id.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,11 +13,11 @@ use serde_json::Value;
 
 use super::{Sample, oddity::leaves, run::as_text, template::Needs};
 
-/// The most reads that show what one write has stored.
+/// The most reads that are used to check what one write has stored.
 const MAX_READS: usize = 2;
 
-/// The samples among `all`, which are in the order of a pass, that create what `sample` needs.
-/// What is `shared` exists already.
+/// Returns the setups of `sample`, direct and indirect. `all` must be in the order in which the
+/// samples are sent. The records behind the `shared` placeholders exist already, and need no setup.
 pub(crate) fn setups<'a>(sample: &Sample, all: &[&'a Sample], shared: &Needs) -> Vec<&'a Sample> {
     let earlier = all.iter().take_while(|it| it.line != sample.line);
     let earlier = Vec::from_iter(earlier.copied());
@@ -23,7 +29,8 @@ pub(crate) fn setups<'a>(sample: &Sample, all: &[&'a Sample], shared: &Needs) ->
     };
     let mut direct = Vec::from_iter(earlier.iter().filter(is_used).copied());
 
-    // A word that many samples have, such as a parent, is mostly covered by the record of a rarer one.
+    // Take the rarest words first. A common word, such as a parent's id, is then usually covered by
+    // the setup of a rarer one.
     let mut words = Vec::from_iter(&needs.words);
     words.sort_by_key(|word| {
         all.iter()
@@ -55,12 +62,14 @@ pub(crate) fn setups<'a>(sample: &Sample, all: &[&'a Sample], shared: &Needs) ->
     found
 }
 
-/// Whether `earlier` creates a record of its own beside that of `sample`, and not its parent.
+/// Returns whether `earlier` creates a sibling of the record of `sample`, and not its parent. A
+/// sibling has a word that `sample` lacks.
 fn is_alike(earlier: &Sample, sample: &Sample) -> bool {
     !earlier.needs.words.is_subset(&sample.needs.words)
 }
 
-/// The reads among `all` that name a record of `write` or of its `setups`, and no other.
+/// Returns up to `MAX_READS` reads among `all` that name only records of `write` or of its
+/// `setups`. The `shared` placeholders are ignored.
 pub(crate) fn reads<'a>(
     write: &Sample,
     setups: &[&Sample],
@@ -78,7 +87,7 @@ pub(crate) fn reads<'a>(
         let is_about_it = !own.is_empty() && own.without(&known).is_empty();
         read.effect == Effect::Read && read.selector != write.selector && is_about_it
     });
-    // The reads of its own record come before those of its parents.
+    // Prefer reads of the write's own record to reads of its parents.
     let mut own = write.needs.clone();
     own.replies.extend(write.name.clone());
     reads.sort_by_key(|read| !read.needs.without(&own).is_empty());
@@ -86,7 +95,7 @@ pub(crate) fn reads<'a>(
     reads
 }
 
-/// `shared`, and all that the samples need whose replies are in it.
+/// Extends `shared` with the needs of every sample whose reply it contains, transitively.
 pub(crate) fn with_sources(mut shared: Needs, all: &[&Sample]) -> Needs {
     for sample in all.iter().rev() {
         if sample
@@ -100,7 +109,8 @@ pub(crate) fn with_sources(mut shared: Needs, all: &[&Sample]) -> Needs {
     shared
 }
 
-/// The writes among `all` that update or delete the records which the samples `made` create, and need no others.
+/// Returns the writes among `all` that update or delete records which the samples `made` create,
+/// and that have no other setups.
 pub(crate) fn later_writes<'a>(
     made: &[&Sample],
     all: &[&'a Sample],
@@ -117,7 +127,9 @@ pub(crate) fn later_writes<'a>(
     writes
 }
 
-/// The reads among `all` that name the record of `write`, which has a fixed key in a new scope.
+/// Returns up to `MAX_READS` reads among `all` that name the record of `write`, which has a fixed
+/// key and placeholders only in its scope. Words cannot identify such a record, so this compares
+/// the values of fields of the same name.
 pub(crate) fn reads_in_scope<'a>(write: &Sample, all: &[&'a Sample]) -> Vec<&'a Sample> {
     let own = named_values(write);
     let in_scope = |method: &str| {
@@ -128,7 +140,8 @@ pub(crate) fn reads_in_scope<'a>(write: &Sample, all: &[&'a Sample]) -> Vec<&'a 
     };
     let writes = in_scope(&write.selector);
     let names_record = |read: &&Sample| {
-        // A sample leaves out a field that is zero, so the key has the fields of all such reads.
+        // A sample omits a field that is zero, so collect the key's fields from all reads of this
+        // method in the scope.
         let mut key = BTreeSet::from_iter(
             in_scope(&read.selector)
                 .into_iter()
@@ -155,7 +168,8 @@ fn named_values(sample: &Sample) -> BTreeMap<String, String> {
         .collect()
 }
 
-/// Gives a `read` without placeholders those that the user has since put into its `write`.
+/// Copies the placeholders of `write` to the fields of the same name in `read`, unless the read has
+/// some already. The user then only has to edit a recorded write, and not its read too.
 pub(crate) fn follow_key(read: &mut Value, write: &Value) {
     if !Needs::of(read).is_empty() {
         return;
@@ -178,7 +192,8 @@ pub(crate) fn last_step(path: &str) -> &str {
         .unwrap_or(path)
 }
 
-/// The last name in `path`, whatever its spelling and number.
+/// Returns the last field name in `path`, normalized so that case, underscores and a plural `s` do
+/// not matter.
 pub(crate) fn plain_name(path: &str) -> String {
     let name = last_step(path).replace('_', "").to_lowercase();
     name.trim_end_matches('s').to_owned()

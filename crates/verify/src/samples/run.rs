@@ -1,4 +1,10 @@
-//! The values of the placeholders in one run of some samples, and their removal from answers.
+//! Fills in the placeholders of samples, and puts them back into answers.
+//!
+//! A *run* is one set of values for the placeholders. Each pass over the samples has its own run,
+//! and so has each call of a trial, so that they do not meet each other's records. To *mask* an
+//! answer is to replace those values with their placeholders. For example, one run expands
+//! `tasks/{{run}}` to `tasks/abcdefghijkl`, and another to `tasks/mnopqrstuvwx`. Both names are
+//! masked as `tasks/{{run}}`, so the two answers compare equal.
 
 use std::{
     collections::BTreeMap,
@@ -18,16 +24,17 @@ use super::template::{
     parts, spell_out,
 };
 
-/// What answers show for a key that no record has.
+/// The mask for a key that no record has.
 const OTHER: &str = "{{other}}";
-/// What they show for the run's word in capitals.
+/// The mask for the run's word in capitals.
 const CAPITALS: &str = "{{RUN}}";
 
-/// Counts up, since random numbers of eight digits would collide in a full window.
+/// The next value of `{{number}}`. It counts up from a random start, since random numbers of eight
+/// digits would collide in a full window.
 static NUMBERS: LazyLock<AtomicU32> =
     LazyLock::new(|| AtomicU32::new(fastrand::u32(10_000_000..90_000_000)));
 
-/// A word and a number that nothing else has used.
+/// Unused values for `{{run}}` and `{{number}}`.
 #[derive(Clone, Debug)]
 pub(crate) struct Seed {
     pub(crate) word: String,
@@ -42,7 +49,8 @@ impl Seed {
         }
     }
 
-    /// The UUIDs of one name differ only in the number at their end, so that answers can be masked by that.
+    /// Fills in the placeholders of `word`. The UUIDs of one name differ between seeds only in the
+    /// number at their end, so masking that number makes them equal.
     fn fill(&self, word: &str) -> String {
         static SALT: LazyLock<String> = LazyLock::new(fresh_run);
         if !word.starts_with(NAMED_UUID) {
@@ -69,7 +77,8 @@ fn sha256(text: &str) -> String {
         .collect()
 }
 
-/// The placeholders of one load, all of whose calls are in the same run.
+/// The placeholder values for a load of `ferry bench call`. All its calls share the values of
+/// `{{run}}` and `{{number}}`.
 #[derive(Clone, Debug)]
 pub struct Placeholders(Run);
 
@@ -79,13 +88,14 @@ impl Placeholders {
         Self(Run::fresh())
     }
 
-    /// `json` with the values that all calls share, as far as that needs no parsing.
+    /// Replaces `{{run}}` and `{{number}}` in `json`. These are the same for all calls, and need no
+    /// parsing.
     pub fn fill_shared(&self, json: &str) -> String {
         json.replace(RUN, &self.0.own.word)
             .replace(NUMBER, &self.0.own.number)
     }
 
-    /// The request of the call with this `number`.
+    /// Returns the request `json` with its placeholders filled in for the call with this `number`.
     pub fn fill(&self, json: &str, number: u64) -> Result<String> {
         let json = json.replace(COUNTER, &number.to_string());
         if !json.contains("{{") {
@@ -98,18 +108,19 @@ impl Placeholders {
     }
 }
 
-/// The values of the placeholders.
+/// The values of the placeholders in one run.
 #[derive(Clone, Debug)]
 pub(crate) struct Run {
     pub(crate) own: Seed,
-    /// For keys that no record has.
+    /// The seed for keys that no record has.
     pub(crate) other: Seed,
-    /// The seeds for what this run shares with others, such as the parent of their records.
+    /// The counterparts of `own` and `other` for values that this run shares with other runs, such
+    /// as the parent of their records.
     pub(crate) common: Seed,
     pub(crate) common_other: Seed,
     shared: Needs,
     replies: BTreeMap<String, Value>,
-    /// The value of each `{{a.name}}` and `{{sha256:…}}` that was used.
+    /// The value of each `{{a.name}}` and `{{sha256:…}}` that has been expanded.
     used: BTreeMap<String, String>,
 }
 
@@ -127,7 +138,7 @@ impl Run {
         }
     }
 
-    /// A new run that has this one's values for the `shared` words and replies.
+    /// Returns a new run that keeps this run's values for the `shared` words and replies.
     pub(crate) fn sharing(&self, shared: &Needs) -> Self {
         let mut replies = self.replies.clone();
         replies.retain(|name, _| shared.replies.contains(name));
@@ -140,17 +151,18 @@ impl Run {
         }
     }
 
-    /// Keeps the `reply` to the sample of this name.
+    /// Stores the `reply` to the sample named `sample`, for later samples to use.
     pub(crate) fn on_reply(&mut self, sample: &str, reply: Value) {
         self.replies.insert(sample.to_owned(), reply);
     }
 
-    /// The value of each field of a reply that was used, by its placeholder.
+    /// Returns the value of each reply field and hash that has been expanded, by its placeholder.
     pub(crate) fn used(&self) -> &BTreeMap<String, String> {
         &self.used
     }
 
-    /// `template` without placeholders.
+    /// Returns `template` with its placeholders filled in. Fails if it uses a reply or a field that
+    /// is missing.
     pub(crate) fn expand(&mut self, template: &Value) -> Result<Value> {
         Ok(match template {
             Value::String(text) => Value::String(self.expand_text(text)?),
@@ -202,7 +214,8 @@ impl Run {
         value.with_context(|| format!("the reply to the sample {sample} has no value at {path}"))
     }
 
-    /// Puts the placeholders back into `value`, so that the answers of different runs compare.
+    /// Replaces this run's values in `value` with their placeholders, so that the answers of
+    /// different runs can be compared.
     pub(crate) fn mask(&self, value: &mut Value) {
         match value {
             Value::String(text) => *text = self.masked(text),
@@ -238,7 +251,7 @@ impl Run {
 
     fn masked_text(&self, text: &str) -> String {
         let mut text = text.to_owned();
-        // No seed is shorter than a number.
+        // A seed's number is the shortest value to mask, so a shorter text contains none.
         if text.len() < self.own.number.len() {
             return text;
         }
@@ -263,7 +276,8 @@ impl Run {
     }
 }
 
-/// The value at a `path` such as `items[0].id`. `createTime` is `create_time`.
+/// Returns the value at a `path` such as `items[0].id`. Either spelling of a name matches, so
+/// `createTime` finds `create_time`.
 pub(crate) fn field_at<'a>(value: &'a Value, path: &str) -> Option<&'a Value> {
     let plain = |name: &str| name.replace('_', "").to_lowercase();
     let mut steps = path.split(['.', '[', ']']).filter(|step| !step.is_empty());
@@ -277,7 +291,8 @@ pub(crate) fn field_at<'a>(value: &'a Value, path: &str) -> Option<&'a Value> {
     })
 }
 
-/// A string or a number as text. An empty string is no value: as a key, it may mean "all".
+/// Returns a string or a number as text. Returns `None` for an empty string, which as a key may
+/// mean "all records".
 pub(crate) fn as_text(value: &Value) -> Option<String> {
     match value {
         Value::String(text) if !text.is_empty() => Some(text.clone()),
@@ -286,7 +301,7 @@ pub(crate) fn as_text(value: &Value) -> Option<String> {
     }
 }
 
-/// A value for [`RUN`]. It is valid in most names, and all such values have the same length.
+/// Returns a random value for [`RUN`]. It is always 12 lower-case letters, which most names allow.
 fn fresh_run() -> String {
     std::iter::repeat_with(fastrand::lowercase)
         .take(12)

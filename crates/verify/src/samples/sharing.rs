@@ -1,4 +1,5 @@
-//! Finds what keeps calls of one method out of each other's batches. Pure.
+//! Finds out why calls of one method cannot share a batch, and words the advice for the user.
+//! `ferry verify` and `ferry record` both report this. Pure.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,53 +24,58 @@ use super::{
     relations::last_step,
 };
 
-/// The most calls, and the most elements of a list, whose fields are compared. Each field costs an encoding.
+/// The most calls, and the most elements of a list, whose fields are compared. Each field that
+/// differs costs one encoding of the request.
 const MAX_COMPARED: usize = 6;
 
-/// The condition of all advice that hides a value from the server.
+/// The caveat in all advice to treat a field or header as a call id, which hides each call's own
+/// value from the server.
 const ONLY_NAMES: &str = "if it only names a call, and is no idempotency key";
 
-/// What decides the batch of a call.
+/// A call, reduced to what decides whether it can merge.
 #[derive(Clone, Debug)]
 pub(crate) struct Candidate {
     pub(crate) message: Bytes,
     pub(crate) headers: BTreeMap<String, String>,
-    /// What its reply had in place of the list of parts.
+    /// The fields that the call's reply had instead of the list of parts.
     pub(crate) old_reply: Option<OldReply>,
 }
 
-/// One reason for which calls share no batch.
+/// One reason why calls cannot share a batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Separator {
     /// A condition under `unbatchable_if` holds for this field.
     Condition(String, FieldState),
-    /// A write lacks this field, by which its part would be found, and a condition keeps it apart for that.
+    /// A write leaves this field empty, and a condition keeps it unbatched because its part is
+    /// matched by that field.
     UnsetKey(String),
-    /// This field lies outside the entries, and differs.
+    /// The calls differ in this field, which lies outside the entries.
     Field(String),
     Header(String),
-    /// This field is named like the id of a call, and `call_id` accepts it.
+    /// This field is named like a call id, and could be listed under `call_id`.
     CallId(String),
-    /// The calls differ in this field or header, which no setting may leave out.
+    /// The calls differ in this field or header, which cannot be treated as a call id.
     Essential(String),
     /// No batch can carry this header.
     UnbatchableHeader(String),
     SameKey(KeySetting),
-    /// The scanner refuses the message for this reason.
+    /// The message itself prevents merging, for this reason.
     Message(String),
 }
 
-/// The setting by which a rule keeps calls of one key apart.
+/// The setting by which a rule keeps calls with the same key in separate batches: `entry_key` or
+/// `reply.match`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct KeySetting {
     fields: String,
     is_entry_key: bool,
-    /// Whether the rule has `sort`, which does not load without a key.
+    /// Whether the rule has `sort`, which requires a key, and so has to be removed with it.
     sorts: bool,
 }
 
 impl KeySetting {
-    /// The setting of `rule` that keeps some of these calls apart. A rule can have both.
+    /// Returns the setting of `rule` that keeps some of these `calls` apart. If the rule has both
+    /// settings, returns `entry_key` only if the calls repeat that key.
     pub(crate) fn of<'a>(rule: &Method, calls: impl IntoIterator<Item = &'a Piece>) -> Self {
         let mut seen = BTreeSet::new();
         let is_new = |piece: &Piece| {
@@ -95,8 +101,9 @@ impl KeySetting {
         }
     }
 
-    /// What to do if the key keeps valid samples apart. `verify` never widens or replaces a written key: it may
-    /// be the owner's, and another key would let writes merge that do not now.
+    /// Returns the advice for valid samples that the key keeps apart. `verify` never widens or
+    /// replaces a key in the policy: the owner may have chosen it, and another key could let writes
+    /// merge that are now kept apart.
     pub(crate) fn remedy(&self) -> String {
         let fields = &self.fields;
         let (settings, without_key) = if self.is_entry_key {
@@ -134,7 +141,7 @@ impl fmt::Display for KeySetting {
     }
 }
 
-/// The rules by which calls of one method share batches.
+/// Everything that decides whether calls of one method share a batch.
 #[derive(Clone)]
 pub(crate) struct Sharing<'a> {
     pub(crate) rule: &'a Method,
@@ -146,7 +153,8 @@ pub(crate) struct Sharing<'a> {
     pub(crate) only_lists: Option<String>,
 }
 
-/// Why `ferry init` drafts no `lift` for `rule`, if some of its `calls` would need one.
+/// Returns why `ferry init` drafts no `lift` for `rule`, if some of the `calls` have no entries and
+/// so would need one.
 pub(crate) fn why_only_lists(
     rule: &Method,
     calls: &[Candidate],
@@ -171,7 +179,7 @@ pub(crate) fn why_only_lists(
     drafted.only_lists().map(str::to_owned)
 }
 
-/// The scanned `message`, if it can merge under `rule`.
+/// Scans `message`, and returns its piece if it can merge under `rule`.
 pub(crate) fn mergeable(rule: &Method, message: &Bytes) -> Option<Piece> {
     match rule.plan.scan(message).ok()? {
         Scan::Merge(piece) => Some(piece),
@@ -179,7 +187,7 @@ pub(crate) fn mergeable(rule: &Method, message: &Bytes) -> Option<Piece> {
     }
 }
 
-/// Whether both have a key that `rule` allows only once in a batch.
+/// Returns whether both pieces have the same key, which `rule` allows only once in a batch.
 pub(crate) fn repeats_key(rule: &Method, one: &Piece, other: &Piece) -> bool {
     let [own, others] = [one, other].map(|piece| {
         let distinct = (rule.plan.keys() == KeyUse::Distinct).then(|| piece.key_hashes());
@@ -189,7 +197,9 @@ pub(crate) fn repeats_key(rule: &Method, one: &Piece, other: &Piece) -> bool {
 }
 
 impl Sharing<'_> {
-    /// The fewest reasons that keep any two of `calls` apart. There is none if two can share a batch.
+    /// Returns why the `calls` cannot share a batch, or nothing if some two of them can. The
+    /// reasons are those of the pair that has the fewest. If fewer than two calls can merge at all,
+    /// the reason is that of the first call that cannot.
     pub(crate) fn separators(&self, calls: &[Candidate]) -> Vec<Separator> {
         let scanned = Vec::from_iter(
             calls
@@ -233,6 +243,7 @@ impl Sharing<'_> {
         all.min_by_key(Vec::len).unwrap_or_default()
     }
 
+    /// Returns the piece of `call`, or the reason why it cannot merge with any other call.
     pub(crate) fn scan(&self, call: &Candidate) -> Result<Piece, Separator> {
         if let Some(name) = call
             .headers
@@ -276,7 +287,8 @@ impl Sharing<'_> {
         })
     }
 
-    /// Whether the rule is a write's, and matches its parts by the request's field at `path`.
+    /// Returns whether the method is a write whose parts are matched by the request's field at
+    /// `path`.
     fn finds_write_by(&self, path: &str) -> bool {
         let rules = self.rule.plan.rules();
         let is_key = |name: &str| last_step(name) == last_step(path);
@@ -315,7 +327,8 @@ impl Sharing<'_> {
         )
     }
 
-    /// Whether `call_id` accepts the field at `path`, and its name does not speak against that.
+    /// Returns whether the field at `path` could be a call id. It must be a string or bytes outside
+    /// any list, and not be named like an idempotency key or a secret.
     fn may_name_call(&self, path: &str) -> bool {
         let kind = path
             .split('.')
@@ -357,7 +370,9 @@ impl Sharing<'_> {
             .collect()
     }
 
-    /// The innermost fields below `pointer` with whose values in `other` the `own` request would leave the partition of its `piece`.
+    /// Returns the innermost fields below `pointer` that put the requests `own` and `other` into
+    /// different partitions. `piece` is the scan of `own`. Each field is tested by copying its
+    /// value from `other` into `own`, and scanning the result.
     fn fields(&self, own: &Value, piece: &Piece, other: &Value, pointer: &str) -> BTreeSet<String> {
         let steps: BTreeSet<String> = match (own.pointer(pointer), other.pointer(pointer)) {
             (Some(Value::Object(one)), Some(Value::Object(other))) => {
@@ -398,12 +413,13 @@ impl Sharing<'_> {
     }
 }
 
-/// Whether the server needs each call's own value of a field or header of this `name`.
+/// Returns whether the field or header `name` looks like an idempotency key or a secret. The server
+/// needs each call's own value of those.
 fn is_essential(name: &str) -> bool {
     is_idempotency_key(name) || may_be_secret(name)
 }
 
-/// `items.id` for `/items/0/id`.
+/// Converts a JSON pointer to a dotted path: `/items/0/id` becomes `items.id`.
 pub(crate) fn dotted(pointer: &str) -> String {
     Vec::from_iter(
         pointer
@@ -415,7 +431,7 @@ pub(crate) fn dotted(pointer: &str) -> String {
 }
 
 impl Separator {
-    /// The field, if its name suggests that `call_id` would help.
+    /// Returns the field to list under `call_id`, if its name suggests that this would help.
     pub(crate) fn call_id(&self) -> Option<&str> {
         match self {
             Self::CallId(path) => Some(path),
@@ -478,7 +494,8 @@ impl fmt::Display for Separator {
     }
 }
 
-/// The `separators` as one sentence about samples; `None` if there are none.
+/// Joins the first few `separators` into one message about a method's samples. Returns `None` if
+/// there are none.
 pub(crate) fn why_apart(separators: &[Separator]) -> Option<String> {
     let all = Vec::from_iter(
         separators

@@ -1,32 +1,39 @@
-//! The placeholders in the strings of a sample. Pure.
+//! Parses the placeholders in the strings of a sample. `samples/run.rs` fills them in, and
+//! docs/reference/verify.md lists them. Pure.
+//!
+//! A *word* is `{{run}}` or `{{number}}` together with the letters, digits, `-` and `_` around it,
+//! or a named UUID. For example, `tasks/{{run}}-a` has the word `{{run}}-a`. Samples with the same
+//! word concern the same record.
 
 use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-/// In a request, this stands for a word that is new in each run.
+/// The placeholder for letters that are new in each run.
 pub(crate) const RUN: &str = "{{run}}";
-/// This stands for digits that are new in each run.
+/// The placeholder for digits that are new in each run.
 pub(crate) const NUMBER: &str = "{{number}}";
-/// In a sample, this is the same as `{{number}}`. In a load, it is the number of the call.
+/// The placeholder for the number of the call in `ferry bench call`. In a sample, it means the same
+/// as `{{number}}`.
 pub const COUNTER: &str = "{{n}}";
-/// This stands for a UUID that nothing else has. `{{uuid:a}}` is the same one wherever a run has it.
+/// The placeholder for a unique UUID. A named one, such as `{{uuid:a}}`, has the same value
+/// throughout a run.
 const UUID: &str = "{{uuid}}";
 pub(crate) const NAMED_UUID: &str = "{{uuid:";
 /// How deep placeholders may nest. Each level of base64 adds a third to the size.
 pub(crate) const MAX_NESTING: usize = 8;
 /// Longer text between double braces is not taken for a mistyped placeholder.
 const MAX_NAME_BYTES: usize = 40;
-/// This stands for two opening braces.
+/// The escape for two literal opening braces.
 const BRACES: &str = "{{braces}}";
 const OPEN: &str = "{{";
 const CLOSE: &str = "}}";
 
-/// A piece of a string.
+/// A piece of a string: plain text, or one placeholder.
 #[derive(Debug, PartialEq)]
 pub(crate) enum Part<'a> {
     Text(&'a str),
-    /// A named UUID, or a word with `{{run}}` or `{{number}}` in it. Samples with the same word are about the same record.
+    /// A word, as the module's comment defines it.
     Word(&'a str),
     /// `{{a.name}}`: a field of the reply to the sample named `a`.
     Reply {
@@ -37,17 +44,18 @@ pub(crate) enum Part<'a> {
     Base64(&'a str),
     /// `{{sha256:…}}`.
     Sha256(&'a str),
-    /// One of those two, with more than [`MAX_NESTING`] levels.
+    /// A `{{base64:…}}` or `{{sha256:…}}` that nests more than [`MAX_NESTING`] levels deep.
     TooDeep,
-    /// It looks like a placeholder, but stays text.
+    /// Text that looks like a placeholder, but is none, and is sent unchanged.
     Unknown(&'a str),
 }
 
-/// What a sample takes from its run.
+/// The words and replies that a request takes from its run. A request without any is the same in
+/// every run.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Needs {
     pub(crate) words: BTreeSet<String>,
-    /// The names of the samples whose replies it uses.
+    /// The names of the samples whose replies the request uses.
     pub(crate) replies: BTreeSet<String>,
 }
 
@@ -104,7 +112,7 @@ pub(crate) fn is_word_char(letter: char) -> bool {
     letter.is_ascii_alphanumeric() || letter == '-' || letter == '_'
 }
 
-/// The pieces of `text`. Braces that are no placeholder stay text.
+/// Splits `text` into plain text and placeholders. Braces that form no placeholder stay text.
 pub(crate) fn parts(mut text: &str) -> Vec<Part<'_>> {
     let mut parts = Vec::new();
     while let Some(open) = text.find(OPEN) {
@@ -125,7 +133,8 @@ pub(crate) fn parts(mut text: &str) -> Vec<Part<'_>> {
     parts
 }
 
-/// `text`, with what looks like a field of a reply as plain text.
+/// Escapes each reference to a reply in `text`, such as `{{a.name}}`, so that it is sent as plain
+/// text.
 pub(crate) fn escape_references(text: &str) -> String {
     let mut escaped = text.to_owned();
     for part in parts(text) {
@@ -149,7 +158,7 @@ fn word_len(text: &str) -> usize {
     text.len() - rest.len()
 }
 
-/// The placeholder at the start of `text`, and its length.
+/// Parses the placeholder at the start of `text`. Returns its length in bytes, and the part.
 fn placeholder(text: &str) -> Option<(usize, Part<'_>)> {
     let mut depth = 0;
     let mut end = 0;
@@ -216,7 +225,8 @@ pub(crate) fn change_texts(value: &mut Value, change: &mut impl FnMut(&mut Strin
     }
 }
 
-/// Writes the short forms in `value` out. Each bare UUID gets a name that begins with `owner`.
+/// Replaces each `{{n}}` in `value` with `{{number}}`, and each `{{uuid}}` with a named UUID. The
+/// name is made of `owner` and a count, so `owner` must be unique among the samples.
 pub(crate) fn spell_out(value: &mut Value, owner: &str) {
     let mut count = 0;
     change_texts(value, &mut |text| {
@@ -233,13 +243,14 @@ pub(crate) fn spell_out(value: &mut Value, owner: &str) {
     });
 }
 
-/// `text` in a form that expands to itself.
+/// Escapes `text`, so that it expands to itself.
 pub(crate) fn literal(text: &str) -> String {
     text.replace(OPEN, BRACES)
 }
 
-/// A warning about the first thing in `text` that only looks like a placeholder. `{{a.id}}` is one only
-/// where the input `has_names`.
+/// Returns a warning about the first piece of `text` that looks like a placeholder but is none. A
+/// reference such as `{{a.id}}` is a placeholder only if `has_names` says that some sample has a
+/// name.
 pub fn placeholder_warning(text: &str, has_names: bool) -> Option<String> {
     parts(text).into_iter().find_map(|part| {
         let written = match part {

@@ -1,4 +1,5 @@
-//! How many requests the server works on at once, and the keys that say so. Pure.
+//! Turns the measured concurrency of a method into its `profile` setting, and into advice and text
+//! for the report. Pure.
 
 use std::fmt;
 
@@ -10,11 +11,14 @@ use crate::{decide::advice::Advice, edit::policy_file::Setting};
 pub(crate) const PROFILE: &str = "profile";
 pub(crate) const GROUP_COMMIT: &str = "upstream.group_commit";
 
-/// A written concurrency does little harm while it is within this factor of the real one.
+/// A profile is reported if its concurrency is off by at least this factor. A smaller error does
+/// little harm.
 const TOLERANCE: u16 = 4;
-/// From this concurrency, the further batches of `upstream.group_commit` make no long queue.
+/// The concurrency from which the extra batches of `upstream.group_commit` build no long queue,
+/// even if the method has no group commit.
 const WIDE: u16 = 32;
 
+/// How many requests of a method the server works on at once, and whether it commits them together.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub(crate) struct Capacity {
     concurrency: u16,
@@ -33,6 +37,7 @@ impl Capacity {
         })
     }
 
+    /// Returns whether `upstream.group_commit` would be harmless for this method.
     pub(crate) const fn bears_group_commit(self) -> bool {
         self.group_commit || self.concurrency >= WIDE
     }
@@ -58,7 +63,8 @@ impl Capacity {
         }
     }
 
-    /// What to change in a policy that has this `written` profile.
+    /// Returns advice to change the policy's `written` profile, if its concurrency is far from the
+    /// measured one.
     pub(crate) fn advice(&self, written: Option<Profile>) -> Option<Advice> {
         let written = written?.concurrency();
         let ratio = written.max(self.concurrency) / written.min(self.concurrency);

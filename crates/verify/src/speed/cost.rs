@@ -1,4 +1,5 @@
-//! What an entry costs the server, by the times of single calls and of batches. Pure.
+//! Turns the latencies of single calls and of batches into a method's `cheap_entries` setting, and
+//! into advice and text for the report. Pure.
 
 use std::fmt;
 
@@ -9,16 +10,18 @@ use crate::{decide::advice::Advice, edit::policy_file::Setting};
 
 pub(crate) const CHEAP_ENTRIES: &str = "cheap_entries";
 
-/// Entries are costly if each adds over this fraction of a call's time. Below it, noise could decide the advice.
+/// `cheap_entries: true` is advised against if each entry adds more than this fraction of a single
+/// call's latency. That is far above the threshold for cheap entries, so that noise does not flip
+/// the advice.
 const COSTLY: f64 = 0.2;
 
-/// The times of a single call and of a batch.
+/// The measured latencies of a single call and of a batch.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Cost {
     call_ms: f64,
     batch_ms: f64,
     batch_entries: usize,
-    /// What each further entry adds.
+    /// The latency that each further entry adds.
     entry_ms: f64,
     /// The value for `cheap_entries`.
     #[serde(skip)]
@@ -38,7 +41,7 @@ impl Cost {
         })
     }
 
-    /// What each further entry adds, as a fraction of a single call's time.
+    /// Returns the latency that each further entry adds, as a fraction of a single call's.
     fn share(&self) -> f64 {
         self.entry_ms / self.call_ms
     }
@@ -51,7 +54,8 @@ impl Cost {
         }
     }
 
-    /// What to change in a method for which `cheap_entries` `is_set` or not.
+    /// Returns advice to change `cheap_entries`, if the measurement contradicts its present value,
+    /// `is_set`.
     pub(crate) fn advice(&self, is_set: bool) -> Option<Advice> {
         let why = if !is_set && self.is_cheap {
             "entries are cheap; say so, or many sidecars can overload the server when a burst begins"

@@ -1,4 +1,5 @@
-//! Carries out the steps of a [`Survey`] at the staging server.
+//! Times a method at the staging server. A [`Survey`] plans the steps and evaluates them; this
+//! module prepares and sends their requests.
 
 use std::{cell::RefCell, time::Duration};
 
@@ -18,17 +19,21 @@ use crate::{
     },
 };
 
-/// The pause after a survey that the server has ended, in which a rate limit or a queue can recover.
+/// The pause after a survey that broke off under concurrent load, so that the server's rate limit
+/// or queue can recover.
 const RECOVERY: Duration = Duration::from_secs(2);
 
-/// A message that is ready to be sent, so that its encoding is not timed.
+/// A request that is encoded in advance, so that encoding does not count towards its latency.
 struct Request<'a> {
     sample: &'a Sample,
     message: Bytes,
     records: usize,
 }
 
-/// Times the batches of a method. Their entries differ, since a server may do the work of equal ones once.
+/// Times a method through its batch method. Returns `None` if nothing could be measured, as when
+/// the trials had no valid batch.
+///
+/// The entries of a batch are distinct, since a server may do the work for equal entries only once.
 pub(crate) async fn of_batches(lab: &Lab<'_>, evidence: &Evidence) -> Result<Option<Measured>> {
     if evidence.trials.is_empty() || evidence.no_batch.is_some() {
         return Ok(None);
@@ -44,7 +49,7 @@ pub(crate) async fn of_batches(lab: &Lab<'_>, evidence: &Evidence) -> Result<Opt
         .min(lab.distinct());
     let mut calls = Vec::new();
     let prepare = async |step: Step| {
-        // Concurrent writes of one key would wait for its lock.
+        // End the survey, since concurrent writes of a fixed key would only wait for its lock.
         if step.callers > 1 && !lab.is_read() && !lab.is_fresh() {
             return Ok(Vec::new());
         }
@@ -74,7 +79,8 @@ pub(crate) async fn of_batches(lab: &Lab<'_>, evidence: &Evidence) -> Result<Opt
     run(lab.server, &lab.rule.target, survey, prepare).await
 }
 
-/// Times a method without a batch form, by a valid `sample`.
+/// Times a method by single calls of a valid `sample`, without batches. Returns `None` if nothing
+/// could be measured, as for a write without placeholders.
 pub(crate) async fn of_calls(
     server: &Server,
     samples: &Samples,
@@ -105,7 +111,8 @@ pub(crate) async fn of_calls(
     run(server, &path, Survey::new(1, 1), prepare).await
 }
 
-/// `prepare` returns the requests of a step, or none to end the survey.
+/// Runs the `survey` against the method at `path`. `prepare` returns the requests for a step, or
+/// none to end the survey.
 async fn run<'a>(
     server: &Server,
     path: &str,
@@ -130,7 +137,8 @@ async fn run<'a>(
     Ok(survey.measured())
 }
 
-/// The latencies of the requests, in the order in which they were sent. `None` if one fails.
+/// Sends the `requests` of one step in a closed loop. Returns their latencies in the order in which
+/// they were sent, or `None` if any request fails.
 async fn send(
     server: &Server,
     path: &str,

@@ -1,4 +1,5 @@
-//! Gives the samples those of their optional values that the server accepts.
+//! Adds to each sample those of its `optional` values that the server accepts. `verification.rs`
+//! runs this before the trials.
 
 use anyhow::Result;
 use ferry_layers::wire::Scan;
@@ -11,10 +12,10 @@ use crate::{
     trials::{evidence, server::Server},
 };
 
-/// A value in a unique column is refused only the second time.
+/// How often a call must succeed. A value for a unique column is refused only the second time.
 const ATTEMPTS: usize = 2;
 
-/// The most records that [`filled`] writes.
+/// Returns the most records that [`filled`] writes.
 pub(crate) fn max_records(samples: &Samples) -> usize {
     let full = samples.full();
     let records = |sample: &Sample| {
@@ -27,6 +28,7 @@ pub(crate) fn max_records(samples: &Samples) -> usize {
         .sum()
 }
 
+/// Returns the session's samples, each with the optional values that the server accepts.
 pub(crate) async fn filled(session: &Session<'_>) -> Result<Samples> {
     let server = session.server;
     let mut samples = session.samples.clone();
@@ -61,7 +63,8 @@ struct Filler<'a> {
 impl Filler<'_> {
     async fn accepted(&self) -> Result<Vec<Extra>> {
         let all = &self.sample.optional;
-        // A value without which the write fails may say what it acts on, and must not be guessed.
+        // Add nothing if the bare request fails. An optional value might then be what selects the
+        // record, and a guess could hit the wrong one.
         if !self.accepts(&[]).await? {
             return Ok(Vec::new());
         }
@@ -85,7 +88,7 @@ impl Filler<'_> {
         Ok(accepted)
     }
 
-    /// Whether the sample succeeds with these `extras`, and can still share the same batches.
+    /// Returns whether the sample succeeds with these `extras`, and stays in the same partition.
     async fn accepts(&self, extras: &[Extra]) -> Result<bool> {
         let full = self.sample.with(extras);
         let attempt = async || {

@@ -1,4 +1,5 @@
-//! Reads and writes `reply.lacks`: the fields of a caller's reply that a batch need not supply.
+//! Reads and writes `reply.lacks`, which lists the fields of a single reply that batched callers do
+//! not get.
 
 use anyhow::Result;
 use ferry_policy::{Method, Policy, Unaccounted};
@@ -8,7 +9,8 @@ use crate::{
     steps::tried::Tried,
 };
 
-/// The accepted fields that are not compared. ferry accepts the others by their names, which a trial may refute.
+/// Returns the fields under `reply.lacks` that the trials do not compare. A field whose name
+/// suggests that it is empty on success is still compared, since a trial may refute that.
 pub(crate) fn accepted_by_owner(policy: &Policy, rule: &Method) -> Vec<String> {
     let written = policy.accepted_fields(&rule.path).unwrap_or_default();
     let mut fields = Unaccounted::lost(&rule.plan);
@@ -16,7 +18,8 @@ pub(crate) fn accepted_by_owner(policy: &Policy, rule: &Method) -> Vec<String> {
     fields
 }
 
-/// Writes the key for a rule that has passed its trials. Returns what the owner should know about that.
+/// Adds `reply.lacks` to a rule that has passed its trials, if the rule needs it. Never extends the
+/// list of a rule that `was_enforced`. Returns a note for the owner, if there is one.
 pub(crate) fn write(
     draft: &mut Draft<'_>,
     tried: &Tried<'_>,
@@ -41,7 +44,8 @@ pub(crate) fn write(
     let mut lost = Unaccounted::lost(&rule.plan);
     lost.retain(|field| !tried.lab.answers.borrow().ignores(field));
     if !lost.is_empty() {
-        // A list without these would stop a rule that merges today.
+        // Only the owner may accept these fields. Write no list, since one that omitted them would
+        // stop a rule that now merges.
         return Some(format!(
             "callers do not get {}. If no client needs that, write under reply: lacks: {list}",
             lost.join(", ")

@@ -1,4 +1,4 @@
-//! Times the methods under `limited`. Their calls are forwarded, so there is nothing to compare.
+//! Times the methods under `limited`. Their calls are forwarded, so they need no trials.
 
 use anyhow::Result;
 use ferry_policy::{Effect, Limited};
@@ -11,7 +11,8 @@ use crate::{
     trials::answers::{Answers, has_succeeded},
 };
 
-/// `answers` are those of a direct pass. With `--write`, `draft` gets the profiles that it lacks.
+/// Times `method` with one of its samples that succeeded in the direct pass, whose `answers` are
+/// given. With `--write`, adds the measured profile to `draft` if the method has none.
 pub(crate) async fn run(
     session: &Session<'_>,
     method: &Limited,

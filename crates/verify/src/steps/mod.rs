@@ -1,4 +1,5 @@
-//! The steps of a verification that call the server. `run.rs` puts them in order.
+//! The steps of `ferry verify`. `verification.rs` runs those that prepare the samples and test the
+//! lifts, and `run.rs` puts the others in order.
 
 pub(crate) mod filling;
 pub(crate) mod lacks;

@@ -1,4 +1,9 @@
-//! Sends the samples as they are written, singly and through the proxy, in several orders.
+//! Sends the samples as the user wrote them, and compares their direct answers with those through
+//! the proxy.
+//!
+//! A *pass* sends every sample once. A *direct* pass sends them one at a time, straight to the
+//! server. A pass through the proxy sends the samples of each group at once, so that they merge.
+//! The comparison is repeated with the samples in several orders.
 
 use std::collections::BTreeSet;
 
@@ -22,7 +27,7 @@ use crate::{
 /// The most calls that are sent at once.
 const AT_ONCE: usize = 100;
 
-/// The samples of each group, in one order.
+/// The samples of each group, in the order in which one pass sends them.
 type Pass<'a> = Vec<Vec<&'a Sample>>;
 
 pub(crate) struct Passes<'a> {
@@ -30,33 +35,37 @@ pub(crate) struct Passes<'a> {
     pub(crate) samples: &'a Samples,
     pub(crate) orders: u32,
     pub(crate) is_strict: bool,
-    /// The lines that are not sent.
+    /// The line numbers of the samples that are not sent.
     pub(crate) left_out: BTreeSet<usize>,
 }
 
 impl Passes<'_> {
-    /// The most records that `compare` writes with so many `orders`.
+    /// Returns the most records that `compare` writes. Each of the `orders`, and one extra round,
+    /// takes up to three passes.
     pub(crate) fn max_records(samples: &Samples, orders: u32) -> usize {
         let records: usize = samples.all().map(Sample::records).sum();
         (3 * (orders as usize + 1)).saturating_mul(records)
     }
 
-    /// One direct pass.
+    /// Makes one direct pass, with the samples in their written order.
     pub(crate) async fn single(&self) -> Result<Answers> {
         self.send(None, &self.pass(1)).await
     }
 
-    /// Compares the answers of both ways, and adds the differences to the methods' `findings`.
+    /// Makes a direct pass and a pass through `proxy` in each order, and adds the differences to
+    /// the methods' `findings`.
     pub(crate) async fn compare(&self, proxy: &Proxy, findings: &mut [Findings]) -> Result<()> {
         let mut invalid_lines = BTreeSet::new();
         for order in 1..=self.orders.saturating_add(1) {
             let mut pass = self.pass(order);
             if order > self.orders {
-                // The invalid samples may have spoiled every batch, so a last pass leaves them out.
+                // An extra round leaves out the invalid samples, if they may have failed every
+                // batch.
                 let is_spoiled = |found: &Findings| {
                     proxy.has_merged(&found.method) && !proxy.has_shared_answer(&found.method)
                 };
-                // Bisection answers the other reads in halves, which hides what their whole batch gets.
+                // An invalid read makes the proxy bisect its batch. The other reads are then
+                // answered in halves, which hides what they would get in a whole batch.
                 let was_bisected = |found: &Findings| {
                     let mut own = self.samples.of(&found.method);
                     !found.differs()
@@ -80,7 +89,8 @@ impl Passes<'_> {
                 let mut both = self.pairs(&found.method, &single, &batched);
                 both.any(|(_, one, other)| !found.comparison.differences(one, other).is_empty())
             };
-            // A clock that has moved by the batched pass has moved by a later one too.
+            // Learn which fields vary from a second direct pass. It follows the batched pass, so a
+            // timestamp that differed there differs here too.
             if order == 1 || findings.iter().any(differs) {
                 let again = self.send(None, &pass).await?;
                 for found in &mut *findings {
@@ -113,7 +123,7 @@ impl Passes<'_> {
         Ok(())
     }
 
-    /// The two answers to each sample of a method.
+    /// Returns the line and both answers of each sample of a method that was sent in both passes.
     fn pairs<'p>(
         &self,
         selector: &str,
@@ -138,14 +148,16 @@ impl Passes<'_> {
         pass
     }
 
-    /// Sends one group after the other: singly, or at once through a `proxy`.
+    /// Makes one pass: directly, or through a `proxy`. Starts over after a transient error.
     async fn send(&self, proxy: Option<&Proxy>, pass: &Pass<'_>) -> Result<Answers> {
         self.server
             .patiently(async || self.send_once(proxy, pass).await)
             .await
     }
 
-    /// A sample that has never succeeded may cause its status itself, which another sample of its method shows.
+    /// Sends one sample. If a direct call gets a transient status and the sample has never
+    /// succeeded, the sample itself may be the cause. Another sample of the method is then sent as
+    /// a control.
     async fn call(&self, proxy: Option<&Proxy>, sample: &Sample, message: Bytes) -> Result<Answer> {
         let server = self.server;
         let has_succeeded = |sample: &Sample| server.troubles.borrow().has_succeeded(sample);
@@ -182,8 +194,10 @@ impl Passes<'_> {
         Ok(Answer::of(result, &sample.method.output()))
     }
 
-    /// A draft that finds no record can put a whole batch of reads in doubt. That doubt is dropped if the
-    /// other `calls` cause none by themselves. The drafts' `answers` are still compared.
+    /// Clears the doubt from `answers` that drafted reads have caused. A drafted read without
+    /// setups may find no record, which can put its whole batch in doubt. The other `calls` are
+    /// therefore sent again without those drafts, and keep their doubt only if it recurs. The
+    /// drafts' answers are still compared.
     async fn excuse_drafts(
         &self,
         proxy: Option<&Proxy>,
@@ -227,7 +241,7 @@ impl Passes<'_> {
         let mut answers = Answers::new();
         for samples in pass {
             let selector = samples.first().map_or("", |sample| &sample.selector);
-            // The other methods only create records or read them back, so they go as in a single pass.
+            // A method without a rule only creates records or reads them back, so call it directly.
             let proxy = proxy.filter(|proxy| rule_of(&proxy.policy, selector).is_some());
             let rule = proxy.and_then(|proxy| rule_of(&proxy.policy, selector));
             let is_lifted = rule.is_some_and(|rule| rule.mode == Mode::Enforce);
@@ -260,7 +274,8 @@ impl Passes<'_> {
     }
 }
 
-/// The samples as written, reversed, or shuffled alike in every run.
+/// Returns the samples of `group` as written for `order` 1, reversed for 2, and otherwise shuffled.
+/// The shuffle is seeded with `order`, so it is reproducible.
 fn ordered(group: &Group, order: u32) -> Vec<&Sample> {
     let mut samples: Vec<_> = group.samples.iter().collect();
     match order {

@@ -1,6 +1,6 @@
-//! Times the batched methods, and adds the keys that record their speed.
+//! Times the batched methods, and writes `profile`, `cheap_entries` and `upstream.group_commit`.
 //!
-//! This comes after all verdicts, since the load may exhaust a quota or leave a queue behind.
+//! This runs after all verdicts, since the load may exhaust a quota or leave a queue at the server.
 
 use anyhow::Result;
 
@@ -16,7 +16,8 @@ use crate::{
     trials::{compare::Allowed, lab::Lab},
 };
 
-/// An observed method gets its keys too, since the forecast uses them.
+/// Times one method, and adds the result to its findings. With `--write`, also adds the settings,
+/// unless the rule has a profile. An observed method gets them too, since the forecast uses them.
 pub(crate) async fn measure(
     session: &Session<'_>,
     case: &Tried<'_>,
@@ -27,7 +28,8 @@ pub(crate) async fn measure(
         return Ok(());
     };
 
-    // Drafts are smaller than real calls. Recorded writes with new keys are in the trials already.
+    // Time a read with its recordings, since drafted samples are smaller than real calls. For a
+    // write, the trials already prefer recordings that have new keys.
     let recorded = session.samples.only(|sample| sample.is_recorded);
     let mut real = None;
     if lab.is_read() && !lab.templates[0].sample.is_recorded {
@@ -46,7 +48,8 @@ pub(crate) async fn measure(
     let capacity = measured.as_ref().and_then(Capacity::of);
     let draft = &mut outcome.draft;
     if session.flags.write && !draft.has(selector, PROFILE) {
-        // The profile or this key records either answer, so that noise cannot change it in a later run.
+        // Write `cheap_entries: false` only if there is no profile to write. Either setting keeps a
+        // later run from changing the answer because of noise.
         if let Some(cost) = &cost
             && (cost.is_cheap || capacity.is_none())
             && !draft.has(selector, CHEAP_ENTRIES)
@@ -67,8 +70,9 @@ pub(crate) async fn measure(
     Ok(())
 }
 
-/// That key keeps a dozen batches of every method in flight, so a write must need it, and all methods
-/// must bear it. Only the run that writes their profiles decides, so that noise cannot change a later one.
+/// Adds `upstream.group_commit: true` if some write showed a group commit, and every method can
+/// tolerate the setting, which keeps many batches of each method in flight. Only the run that
+/// writes the methods' profiles decides this, so that noise cannot change it later.
 pub(crate) fn declare_group_commit(session: &Session<'_>, outcome: &mut Verified<'_>) {
     let original = session.original;
     let batched = outcome.findings.iter().map(|it| (&it.method, it.capacity));

@@ -1,4 +1,5 @@
-//! Bounds the records that a run writes, which it announces before it starts.
+//! Computes an upper bound on the records that `ferry verify` writes. The bound is announced before
+//! the first call, and `Server::charge` enforces it.
 
 use ferry_layers::limit::Survey;
 use ferry_policy::{Limited, Policy};
@@ -14,10 +15,12 @@ use crate::{
     },
 };
 
-/// How often the samples go through the proxy at most, and how often one method's keys are revised.
+/// The most times that `--write` repeats its comparison through the proxy, and the most times that
+/// it revises one method's settings.
 pub(crate) const MAX_ROUNDS: usize = 3;
 
-/// The most records that a run with these `flags` writes.
+/// Returns the most records that the main steps write under these `flags`. `filling` and `lifts`
+/// have their own bounds.
 pub(crate) fn max_records(flags: &Options, samples: &Samples, policy: &Policy) -> usize {
     if !flags.allow_writes {
         return 0;
@@ -28,14 +31,14 @@ pub(crate) fn max_records(flags: &Options, samples: &Samples, policy: &Policy) -
     let limited = limited
         .map(|method| Survey::MAX_CALLS * evidence::records_a_call(samples, &method.path[1..]));
     let rounds = if flags.write { MAX_ROUNDS } else { 1 };
-    // One more round covers the first pass, which finds refused samples.
+    // The extra round covers the first direct pass, which finds the refused samples.
     trials.chain(limited).sum::<usize>()
         + lag::max_records(samples)
         + unordered::max_records(samples)
         + (rounds + 1) * Passes::max_records(samples, flags.orders)
 }
 
-/// The `limited` methods that a run times.
+/// Returns the `limited` methods that are timed.
 pub(crate) fn timed_limited<'a>(
     flags: &Options,
     samples: &Samples,
@@ -47,7 +50,7 @@ pub(crate) fn timed_limited<'a>(
     with_samples(policy, samples)
 }
 
-/// The `limited` methods that have samples, and no rule under `methods`.
+/// Returns the `limited` methods that have samples, and no rule under `methods`.
 fn with_samples<'a>(policy: &'a Policy, samples: &Samples) -> Vec<&'a Limited> {
     let is_timed = |method: &&Limited| {
         let selector = &method.path[1..];

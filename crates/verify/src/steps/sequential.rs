@@ -1,4 +1,6 @@
-//! Tries whether the writes to one key could merge, and writes or refutes the owner's promise.
+//! Decides whether writes to one key may share a batch, as `on_duplicate_key: sequential` allows.
+//! That needs the owner's promise (`--sequential`), and the trials in `trials/sequences.rs` must
+//! not refute it.
 
 use anyhow::Result;
 use ferry_layers::wire::rules::Matching;
@@ -17,8 +19,8 @@ use crate::{
 
 const ON_DUPLICATE_KEY: &str = "on_duplicate_key";
 
-/// Runs the trials with a repeated key, once the other settings are in `draft`, and adds their result to the
-/// `conclusion`. Returns the settings to write for a new promise.
+/// Runs the trials with a repeated key, and adds their result to `conclusion`. `draft` must already
+/// have the method's other settings. Returns the settings to write if a new promise has passed.
 pub(crate) async fn settle(
     session: &Session<'_>,
     tried: &Tried<'_>,
@@ -44,7 +46,8 @@ pub(crate) async fn settle(
     let verdict = match (apart, draft.with(selector, &merging)) {
         (Ok(apart), Ok(merged)) => {
             let rules = [&apart, &merged].map(|draft| draft.rule(selector));
-            // The earlier trials must still pass, such as one whose call got an empty part.
+            // The earlier trials must also pass under the merging rule. One in which a call got an
+            // empty part may not.
             match tried.case().judge(&merged).flaws.first() {
                 Some(flaw) => Sequences::Differ(flaw.describe()),
                 None if reorders(tried, &merged) => {
@@ -86,7 +89,8 @@ pub(crate) async fn settle(
     Ok(Vec::new())
 }
 
-/// Whether the trials pass only because parts are found by their key, which cannot tell two of one key apart.
+/// Returns whether the trials pass only because parts are matched by key, and would fail by
+/// position. A key cannot distinguish the parts of two entries that share it.
 fn reorders(tried: &Tried<'_>, draft: &Draft<'_>) -> bool {
     let selector = tried.lab.selector();
     let rules = draft.rule(selector).plan.rules();
@@ -112,7 +116,8 @@ fn refute(how: &str, conclusion: &mut Conclusion) {
     });
 }
 
-/// `on_duplicate_key` with this `value`, and the key of `reply.match` as `entry_key` if the rule lacks one.
+/// Returns the settings for `on_duplicate_key` with this `value`. If the rule has no `entry_key`,
+/// they include one with the key of `reply.match`.
 fn settings(draft: &Draft<'_>, selector: &str, value: &str) -> Vec<Setting> {
     let mut settings = Vec::new();
     if !draft.has(selector, "entry_key")

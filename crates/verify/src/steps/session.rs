@@ -1,4 +1,5 @@
-//! What all steps of one `ferry verify` share, and the trials of one method.
+//! Holds the state that all steps of one `ferry verify` share, and runs the trials of one method.
+//! `verification.rs` creates the session, and `run.rs` drives it.
 
 use std::{
     cell::RefCell,
@@ -36,27 +37,30 @@ pub(crate) struct Session<'a> {
     pub(crate) server: &'a Server,
     pub(crate) samples: &'a Samples,
     pub(crate) descriptors: &'a Descriptors,
-    /// The policy as it is in its file.
+    /// The policy before the trials add settings to it. It already has the edits of `--call-id`
+    /// and, once the forms have been compared, those of `Lifts::compare`.
     pub(crate) original: &'a Draft<'a>,
     pub(crate) promises: &'a Promises,
     /// See [`Allowed::unordered`].
     pub(crate) unordered: RefCell<BTreeSet<String>>,
-    /// For each method with old clients, the entries that were refused when its forms were compared.
+    /// For each method with a `lift`, the entries that were refused when its forms were compared.
     pub(crate) refused_entries: RefCell<BTreeMap<String, Vec<RefusedEntry>>>,
 }
 
 impl<'a> Session<'a> {
+    /// Returns whether some method with a rule has samples, and is not skipped.
     pub(crate) fn has_batches(&self) -> bool {
         self.blank_findings().iter().any(|found| !found.skipped)
     }
 
-    /// Whether any sample is sent.
+    /// Returns whether any sample is to be sent.
     pub(crate) fn has_work(&self) -> bool {
         self.has_batches()
             || !timed_limited(self.flags, self.samples, &self.original.policy).is_empty()
     }
 
-    /// Says where the trials will write, and allows them so many further `records`.
+    /// Allows `records` further records to be written, and prints that number with the server and
+    /// the methods that write.
     pub(crate) fn announce(&self, records: usize) {
         let policy = &self.original.policy;
         self.server
@@ -94,7 +98,8 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// One for each method of the policy that has samples, in their order.
+    /// Returns empty findings for each method of the policy that has samples, in the order of the
+    /// samples.
     pub(crate) fn blank_findings(&self) -> Vec<Findings> {
         let mut seen = BTreeSet::new();
         let firsts = self.samples.all().filter(|it| seen.insert(&it.selector));
@@ -117,7 +122,8 @@ impl<'a> Session<'a> {
         firsts.filter_map(blank).collect()
     }
 
-    /// Whether `sample` needs writes that may not be sent. Equal answers about absent records prove nothing.
+    /// Returns whether `sample` depends on a write that may not be sent. Its records would be
+    /// absent, and equal answers about absent records prove nothing.
     fn lacks_records(&self, sample: &Sample) -> bool {
         let setups = relations::setups(
             sample,
@@ -137,7 +143,7 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// What may differ in the answers of a method.
+    /// Returns the differences that are allowed between two answers of a method.
     pub(crate) fn allowed(&self, rule: &Method) -> Allowed {
         let mut audit = rule
             .plan
@@ -153,7 +159,11 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Runs the trials of a method, and judges them under `draft`. The inner error says why it has no sample for them.
+    /// Runs the trials of a method, and judges them under `draft`. Repeats them with only the
+    /// recordings if drafted samples showed too little. With `--write`, asks the owner the open
+    /// questions.
+    ///
+    /// The inner error says why the method has no usable sample.
     pub(crate) async fn try_method(
         &self,
         selector: &str,

@@ -1,4 +1,5 @@
-//! Leaves out the drafts that the server refuses, where a recording takes their place.
+//! Drops the drafted samples that the server refuses, if their method has a recording that
+//! succeeds. `verification.rs` runs this before the other steps.
 
 use std::collections::BTreeSet;
 
@@ -12,10 +13,12 @@ use crate::{
     trials::answers::{failure_of, has_succeeded},
 };
 
-/// The samples of `session` without those drafts; `None` if there are none.
+/// Returns the samples of `session` without the refused drafts, or `None` if there are none to
+/// drop.
 ///
-/// Recordings are appended, so the drafts of a method are its lines above them. If one of those succeeds, the
-/// others are taken to be invalid on purpose.
+/// Recordings are appended to the file, so a method's drafts are the unrecorded lines above its
+/// first successful recording. If any of those drafts succeeds, the others are taken to be invalid
+/// on purpose, and all are kept.
 pub(crate) async fn without_refused_drafts(session: &Session<'_>) -> Result<Option<Samples>> {
     let samples = session.samples;
     let all = Vec::from_iter(samples.all());
@@ -59,7 +62,8 @@ pub(crate) async fn without_refused_drafts(session: &Session<'_>) -> Result<Opti
     if lines.is_empty() {
         return Ok(None);
     }
-    // So do the refused writes that only those drafts needed, and the reads of their records.
+    // Also drop the failed setups of those drafts, unless their method has a rule, and any later
+    // sample that depends on a failed setup which is dropped.
     for sample in &all {
         let setups = failed_setups(sample);
         if lines.contains(&sample.line) {

@@ -1,4 +1,5 @@
-//! A method whose trials have run, with what its owner has said about it.
+//! Holds the results of one method's trials together with the owner's answers, so that they can be
+//! judged again under other settings.
 
 use anyhow::Result;
 use prost_reflect::{MessageDescriptor, MethodDescriptor};
@@ -27,20 +28,21 @@ pub(crate) struct Tried<'a> {
     pub(super) is_independent: Option<bool>,
     /// The type of the batch's reply, and the values that its fields had.
     pub(super) replies: Option<(MessageDescriptor, Vec<FieldValues>)>,
-    /// The fields that report refusals, if the owner has said that.
+    /// The fields that report refusals, or `None` if the owner has not answered that question.
     pub(super) refusals: Option<Vec<Sign>>,
     pub(super) asks_again: bool,
     pub(crate) is_preset: bool,
-    /// The trials of other samples, which showed less.
+    /// If the trials ran both with all samples and with only the recordings, the set that was not
+    /// chosen. Only its failures count.
     pub(super) superseded: Option<Box<Self>>,
 }
 
 impl Tried<'_> {
-    /// Sends all kinds of call through `proxy`, and adds the differences to what was `found`.
+    /// Sends valid and unusual calls through `proxy`, and records the resulting flaws in `found`.
     pub(crate) async fn send_through(&self, proxy: &Proxy, found: &mut Findings) -> Result<()> {
         let trials = self.evidence.through(&self.lab, proxy).await?;
         found.trials = Judgement::of(&self.lab, &trials, &self.lab.rule).flaws;
-        // The samples themselves may all have one key.
+        // These calls may be the first to merge, since the samples themselves may all have one key.
         if proxy.has_merged(&found.method) {
             found.on_merged(proxy.has_shared_answer(&found.method));
         }
@@ -54,12 +56,14 @@ impl Tried<'_> {
         self.lab.clean_up().await
     }
 
-    /// Whether drafts made some of its valid calls, and its recordings alone might show more.
+    /// Returns whether the trials should be repeated with only the recordings. That is so if
+    /// drafted samples made some of the valid calls, and the trials showed little but did not fail.
     pub(super) fn is_held_back(&self, conclusion: &Conclusion) -> bool {
         let lab = &self.lab;
         let is_usable =
             |sample: &&Sample| sample.is_recorded && (lab.is_read() || !sample.needs.is_empty());
-        // A draft finds no record unless another sample writes one. Of read-backs in one scope, only the first does.
+        // A drafted read finds no record unless another sample writes one. Of several reads with
+        // fixed keys in one scope, only the first has its record written.
         let first = &lab.templates[0];
         let reads_little = lab.is_read() && (first.setups.is_empty() || !first.is_fresh);
         lab.samples.iter().any(is_usable)

@@ -1,4 +1,5 @@
-//! Finds the lists whose order varies between single calls, as that of a hash map's values does.
+//! Finds the lists in replies whose order varies between direct calls, as the values of a hash map
+//! do. The later comparisons ignore the order of these lists.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -11,13 +12,13 @@ use crate::{
     trials::{answers::Answers, evidence, server::Server},
 };
 
-/// How often a call is made. Go's maps give two values in the other order one time in eight, which
-/// this misses once in 5,000 runs.
+/// The most times that a call is made. Go's maps return two values in the other order one time in
+/// eight, which this many calls miss about once in 5,000 runs.
 const REPEATS: usize = 64;
-/// A slow method is repeated only for this long.
+/// The time after which a slow method is no longer repeated.
 const MAX_TIME: Duration = Duration::from_secs(10);
 
-/// The most records that [`find_lists`] writes.
+/// Returns the most records that [`find_lists`] writes.
 pub(crate) fn max_records(samples: &Samples) -> usize {
     let selectors = BTreeSet::from_iter(samples.all().map(|sample| &sample.selector));
     REPEATS
@@ -27,7 +28,8 @@ pub(crate) fn max_records(samples: &Samples) -> usize {
             .sum::<usize>()
 }
 
-/// Repeats samples whose direct `answers` have lists. Returns the full names of those lists' fields.
+/// Repeats the samples whose direct `answers` have lists. Returns the full field names of the lists
+/// whose order varied.
 pub(crate) async fn find_lists(
     server: &Server,
     samples: &Samples,

@@ -1,5 +1,5 @@
-//! `ferry verify --write`: adds the keys that the trials call for, proves them through the real
-//! proxy, and sets each method's mode.
+//! Implements `ferry verify --write`. It adds the settings that each method's trials call for,
+//! tests them through the real proxy, and then sets each method's mode. `run.rs` calls [`run`].
 
 use std::collections::BTreeMap;
 
@@ -35,20 +35,22 @@ struct Subject<'a> {
     tried: Option<(Tried<'a>, Conclusion)>,
     /// Why no trial could run.
     untried: Option<Reason>,
-    /// Why it is not enforced.
+    /// Why the method must not be enforced.
     obstacle: Option<Reason>,
-    /// The keys that this run has added to its rule.
+    /// The settings that this run has added to the rule.
     added: Vec<Setting>,
-    /// The fields that keep a call unbatched since no sample set them, if this run decides that.
+    /// The *uncovered* fields, which no passed trial had. A call that sets one stays unbatched.
+    /// `None` leaves the rule's conditions as they are.
     uncovered: Option<Vec<String>>,
     was_enforced: bool,
     warnings: Vec<Warning>,
-    /// What the owner should know about the added keys.
+    /// Notes for the owner about the added settings.
     notes: Vec<String>,
 }
 
 impl Subject<'_> {
-    /// `draft` with the keys of this method.
+    /// Returns `draft` with this method's added settings and, unless there is an obstacle, the
+    /// conditions for its uncovered fields.
     fn applied_to<'d>(&mut self, draft: &Draft<'d>, selector: &str) -> Result<Draft<'d>> {
         let draft = draft.with(selector, &self.added)?;
         let (Some(fields), None) = (&self.uncovered, &self.obstacle) else {
@@ -64,7 +66,8 @@ impl Subject<'_> {
         })
     }
 
-    /// Replaces a doubt by its cause, if that lies in the samples.
+    /// Replaces the obstacle with the more specific reason from `diagnosis`, if the cause lies in
+    /// the samples.
     fn explain(&mut self, diagnosis: &Diagnosis) {
         let has_failed = self
             .tried
@@ -90,7 +93,8 @@ impl Subject<'_> {
         }
     }
 
-    /// Only a failed trial ends batching, since the server may carry its load in no other way.
+    /// Records `reason` as the obstacle. For a rule that was already enforced, anything less than a
+    /// failure is only a warning, since the server may depend on batching to carry its load.
     fn on_reason(&mut self, reason: Reason) {
         if reason.severity() == Severity::Failure || !self.was_enforced {
             self.obstacle.get_or_insert(reason);
@@ -102,7 +106,9 @@ impl Subject<'_> {
         }
     }
 
-    /// Whether an invalid call may fail others. Whoever has enforced such a rule accepts that.
+    /// Returns whether an invalid call may fail the others in its batch, which is assumed if no
+    /// trial ran. An owner who enforces such a rule accepts that, so invalid calls are left out of
+    /// the test through the proxy.
     fn shares_errors(&self) -> bool {
         self.tried
             .as_ref()
@@ -110,7 +116,8 @@ impl Subject<'_> {
     }
 }
 
-/// `answers` are those of a direct pass. Also returns the methods that were tried.
+/// Runs the trials, edits the draft, and tests it through the proxy. `answers` come from a direct
+/// pass. Returns the findings with the draft, and the methods whose trials ran.
 pub(crate) async fn run<'a>(
     session: &Session<'a>,
     answers: &Answers,
@@ -125,7 +132,8 @@ pub(crate) async fn run<'a>(
     let blank = session.blank_findings();
     let called = blank.iter().filter(|found| !found.skipped);
     let mut selectors = Vec::from_iter(called.map(|found| found.method.clone()));
-    // Once clients have been recorded, an observed method that they never called may keep its refused drafts.
+    // Once there are recordings, an observed method without any is taken to be unused. It is no
+    // error if the server refuses that method's drafted samples.
     let has_recordings = session
         .samples
         .all()
@@ -140,12 +148,13 @@ pub(crate) async fn run<'a>(
     };
     let mut refused = selectors.clone();
     refused.retain(|selector| !succeeds(selector) && !is_unused(selector));
-    // If nothing succeeds, the cause is the server or the credentials, and says nothing of the policy.
+    // If no sample succeeds, the server or the credentials are the cause, so change no rule.
     if !selectors.iter().any(|selector| succeeds(selector)) {
         selectors.clear();
     }
     selectors.retain(|selector| draft.rule(selector).mode != Mode::Off);
-    // The rule of a batch method inherits on_error from those that call it.
+    // Try a batch method's own rule last, since it inherits `on_error` from the rules that call
+    // that method.
     selectors.sort_by_key(|it| draft.rule(it).path == draft.rule(it).target);
 
     let mut subjects = BTreeMap::new();
@@ -248,7 +257,9 @@ pub(crate) async fn run<'a>(
     Ok((outcome, tried.map(|(case, _)| case).collect()))
 }
 
-/// Settles a method without the conditions that its samples now cover, and finds those that it still needs.
+/// Runs [`settle`] for a method, and decides which of its fields stay uncovered. The trials run
+/// without the conditions for fields that a sample now sets. If they find a problem, they run again
+/// with those conditions.
 async fn settle_and_cover<'a>(
     session: &Session<'a>,
     selector: &str,
@@ -270,7 +281,7 @@ async fn settle_and_cover<'a>(
             .find_map(Warning::reason)
             .cloned())
     {
-        // That says nothing against the rule as it is written.
+        // The removed conditions may be the cause, so test the rule as it is written.
         subject.discard().await?;
         subject = settle(session, selector, draft.clone()).await?;
         subject.warnings.push(Warning::StayUnbatched {
@@ -307,7 +318,7 @@ async fn settle_and_cover<'a>(
     Ok(subject)
 }
 
-/// Runs the trials of a method, and finds the keys that they call for.
+/// Runs the trials of a method, and finds the settings that they call for.
 async fn settle<'a>(
     session: &Session<'a>,
     selector: &str,
@@ -343,8 +354,9 @@ async fn settle<'a>(
     Ok(subject)
 }
 
-/// Stops each rule that resends the refused batches of a method which is not atomic. The trials of
-/// another rule may have shown that. Returns whether there is such a rule.
+/// Blocks each write rule that bisects the batches of a method which is not atomic, and discards
+/// its added settings. The trials of another rule with the same batch method may have refuted the
+/// atomicity. Returns whether any rule was blocked.
 fn withdraw_refuted(draft: &Draft<'_>, subjects: &mut BTreeMap<String, Subject<'_>>) -> bool {
     let tried = subjects.values().flat_map(|subject| &subject.tried);
     let refuting = tried.filter(|(_, conclusion)| conclusion.asks.atomicity == Atomicity::Refuted);
@@ -366,7 +378,7 @@ fn withdraw_refuted(draft: &Draft<'_>, subjects: &mut BTreeMap<String, Subject<'
             .get_mut(selector)
             .and_then(|subject| subject.obstacle.as_mut())
         {
-            // The question is no longer asked.
+            // Atomicity is refuted, so do not ask the owner to promise it.
             *obstacle = reason.clone();
         }
         let is_in_use = rule.mode == Mode::Enforce || subjects.contains_key(selector);
@@ -380,7 +392,9 @@ fn withdraw_refuted(draft: &Draft<'_>, subjects: &mut BTreeMap<String, Subject<'
     has_withdrawn
 }
 
-/// Sends the samples and all kinds of call through the proxy, until the methods that it batches pass.
+/// Sends the samples, and valid and unusual calls, through a proxy with the `draft` policy. A
+/// method that fails gets an obstacle, and is forwarded in any further round. Returns the findings
+/// of each method.
 async fn prove(
     session: &Session<'_>,
     answers: &Answers,
@@ -408,7 +422,8 @@ async fn prove(
         let proxy = Proxy::start(session.host(), &draft.policy, &observed).await?;
         findings = session.blank_findings();
         passes.compare(&proxy, &mut findings).await?;
-        // A write that goes wrong makes later samples differ too, so only the first is blamed.
+        // A wrong write makes later samples differ too. So blame only the first method that
+        // differs, and test the others again in the next round.
         let mut has_blamed = false;
         let mut must_repeat = false;
         for found in &mut findings {
@@ -443,7 +458,8 @@ async fn prove(
     Ok(findings.into_iter().map(latest).collect())
 }
 
-/// `draft` with the method enforced, or observed for the reason that an `obstacle` gives.
+/// Returns `draft` with the method set to `enforce`, or to `observe` with the `obstacle` as its
+/// comment. Fails if the mode has to change, but comes from a variable.
 pub(crate) fn with_mode<'a>(
     draft: &Draft<'a>,
     selector: &str,
@@ -462,7 +478,7 @@ pub(crate) fn with_mode<'a>(
         );
         return Ok(draft.clone());
     }
-    // Which trial is the first to show a cause depends on chance.
+    // Keep the old comment if it gives the same cause. Which trial it names depends on chance.
     let cause = |evidence: &str| evidence.rsplit(": ").next().map(str::to_lowercase);
     if is_same && cause(&draft.file.evidence(selector, "mode")) == cause(&evidence) {
         return Ok(draft.clone());
