@@ -1,5 +1,6 @@
-//! Compiles `proto/` into the service traits that a node serves, and into the descriptors that
-//! policies are checked against. It does so in pure Rust, so `protoc` need not be installed.
+//! Compiles `proto/` into the gRPC code for the store's services, and into the descriptor sets that
+//! `src/proto.rs` embeds. The compiler is `protox`, which is pure Rust, so `protoc` need not be
+//! installed.
 
 use std::{env, error::Error, fs, path::PathBuf};
 
@@ -17,13 +18,14 @@ fn main() -> Result<(), Box<dyn Error>> {
         out.join("descriptors.bin"),
         compiler.encode_file_descriptor_set(),
     )?;
-    // Policies need etcd's descriptors. No node serves them, so no code is generated.
+    // Policies need etcd's descriptors. ferry does not implement that service, so no code is
+    // generated.
     let mut described = protox::Compiler::new(["proto"])?;
     described
         .include_imports(true)
         .open_files(["etcd/kv.proto"])?;
     fs::write(out.join("etcd.bin"), described.encode_file_descriptor_set())?;
-    // The same for the services of the other shipped policies.
+    // The services of the other shipped policies also need only descriptors.
     let mut shipped = protox::Compiler::new(["proto"])?;
     shipped.include_imports(true);
     for service in ["bazel", "kserve", "milvus", "otlp"] {
@@ -36,7 +38,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let mut full = protox::Compiler::new(["proto"])?;
     full.include_imports(true).open_files(files_in("full")?)?;
     fs::write(out.join("full.bin"), full.encode_file_descriptor_set())?;
-    // What services commonly import.
+    // Google's common protos, which many services import.
     let mut google = protox::Compiler::new(["proto"])?;
     google.include_imports(true);
     for package in ["api", "longrunning", "rpc", "type"] {
@@ -49,6 +51,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
+/// Returns the paths of the files in `proto/<folder>`, sorted so that builds are reproducible.
 fn files_in(folder: &str) -> std::io::Result<Vec<PathBuf>> {
     let files = fs::read_dir(PathBuf::from("proto").join(folder))?;
     let files = files.map(|file| Ok(file?.path()));

@@ -1,5 +1,5 @@
-//! What ferry's proxy and store share: sockets and TLS, HPACK, metric names, generated protobuf types, and
-//! the store's commands and settings.
+//! Code that ferry's proxy and store share: sockets and TLS, HPACK, metric names, generated
+//! protobuf types, and the store's commands and settings.
 //!
 //! This crate is a part of `ferry`, and has no stable interface of its own.
 

@@ -1,4 +1,4 @@
-//! The code that `build.rs` generates from `proto/`.
+//! The gRPC code and the descriptor sets that `build.rs` generates from `proto/`.
 
 #![allow(missing_docs, unreachable_pub, clippy::all)]
 
@@ -22,11 +22,12 @@ pub mod cluster {
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
 /// The compiled descriptors of the etcd calls that a policy may batch.
 pub const ETCD: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/etcd.bin"));
-/// The compiled descriptors that the other shipped policies use.
+/// The compiled descriptors for the shipped policies of Bazel, KServe, Milvus and OTLP.
 pub const SHIPPED: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/shipped.bin"));
 /// The compiled descriptors of Google's common protos, which many services import.
 #[doc(hidden)]
 pub const GOOGLE: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/google.bin"));
-/// The compiled descriptors of requests that `ETCD` and `SHIPPED` have only in part, for samples in JSON.
+/// The complete descriptors of requests whose fields `ETCD` and `SHIPPED` declare only in part.
+/// `ferry verify` needs them for samples in JSON.
 #[doc(hidden)]
 pub const FULL_REQUESTS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/full.bin"));

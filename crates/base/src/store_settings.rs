@@ -1,28 +1,29 @@
-//! The store's settings that policies and node files name.
+//! Settings of the store that policies and node files can set. They are defined here because both
+//! the policy loader and the store use them.
 
 use std::time::Duration;
 
-/// The most groups that a node opens: each needs memory and threads of its own.
+/// The maximum number of Raft groups on a node. Each group needs memory and threads of its own.
 pub const GROUPS_MAX: u32 = 64;
 
-/// How many proposals may be under way in the core.
+/// How many proposals a group's Raft core, openraft's main task, works on at once.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Pipeline {
-    /// As many as arrive: the next one is appended while the last one syncs.
+    /// No limit: the next proposal is appended while the previous one is being synced.
     #[default]
     Full,
-    /// One: the next is taken when the last one is synced and committed, as in
+    /// One at a time: the next proposal waits until the previous one is synced and committed, as in
     /// openraft 0.9.
     Serial,
 }
 
-/// Which threads the groups' cores run on.
+/// The threads on which the groups' Raft cores run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Runtime {
     /// The threads of the runtime that opens the groups.
     #[default]
     Shared,
-    /// One thread of its own for each group.
+    /// A dedicated thread for each group.
     Dedicated,
 }
 
@@ -31,15 +32,18 @@ pub enum Runtime {
 pub struct Timing {
     /// How often a leader sends a heartbeat.
     pub heartbeat: Duration,
-    /// The shortest silence after which a follower stands for election.
+    /// The minimum election timeout: how long a follower hears nothing from its leader before it
+    /// starts an election.
     pub election_min: Duration,
-    /// The longest such silence; each follower draws its own between the two.
+    /// The maximum election timeout. Each follower picks a random timeout between the minimum and
+    /// this.
     pub election_max: Duration,
 }
 
 impl Default for Timing {
-    /// A silence of two seconds at the longest, as callers of a Raft store expect. `min` leaves
-    /// half a second for a vote to come back, which a disk has to sync first.
+    /// Returns a timing under which an election starts after at most two seconds of silence, as
+    /// callers of a Raft store expect. `election_min` gives a candidate at least half a second to
+    /// collect votes, which the voters must first sync to disk.
     fn default() -> Self {
         Self {
             heartbeat: Duration::from_millis(100),

@@ -1,8 +1,9 @@
-//! The clock of write ids.
+//! Reads the wall clock, mainly for write ids, whose sequence numbers follow it.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// The time of day in microseconds, which the numbers of write ids follow.
+/// Returns the time since the Unix epoch in microseconds, or 0 if the clock is set before the
+/// epoch.
 #[expect(
     clippy::disallowed_methods,
     reason = "it only orders the sessions of different machines by age"

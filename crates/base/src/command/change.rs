@@ -1,4 +1,5 @@
-//! The changes that a command asks for, sliced out of its message.
+//! Reads the changes that a command makes to the store's tables, as slices of the command's
+//! message. The state machine receives them through `Command::changes`.
 
 use super::{
     CommandError,
@@ -6,38 +7,38 @@ use super::{
     kind::Kind,
 };
 
-/// One change to one of the tables.
+/// One change to one of the store's tables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change<'a> {
-    /// Store this session, in place of any earlier one.
+    /// Stores a client's session, replacing any earlier one.
     PutSession {
         /// The session's key.
         client_id: &'a [u8],
-        /// The session, opaque here.
+        /// The session, which the store treats as opaque bytes.
         session: &'a [u8],
     },
-    /// Forget the session, if there is one.
+    /// Deletes a client's session, if it exists.
     DeleteSession {
         /// The session's key.
         client_id: &'a [u8],
     },
-    /// Store this subscription, in place of any earlier one of that path.
+    /// Stores a subscription, replacing any earlier one with the same client and path.
     PutSubscription {
-        /// The client that it belongs to.
+        /// The subscribing client.
         client_id: &'a [u8],
-        /// The path that it subscribes to.
+        /// The subscribed path.
         path: &'a [u8],
-        /// The subscription, opaque here.
+        /// The subscription, which the store treats as opaque bytes.
         subscribe: &'a [u8],
     },
-    /// Forget the subscription, if there is one.
+    /// Deletes a subscription, if it exists.
     DeleteSubscription {
-        /// The client that it belongs to.
+        /// The subscribing client.
         client_id: &'a [u8],
-        /// The path that it subscribes to.
+        /// The subscribed path.
         path: &'a [u8],
     },
-    /// Store a consumer group's offset in one shard.
+    /// Stores a consumer group's offset in one shard.
     SaveOffset {
         /// The tenant that owns the group.
         tenant: &'a [u8],
@@ -46,16 +47,16 @@ pub enum Change<'a> {
         /// The shard and the offset.
         record: OffsetRecord<'a>,
     },
-    /// Store this value, in place of any earlier one.
+    /// Stores a value, replacing any earlier one under the same key.
     PutValue {
-        /// Its key.
+        /// The key.
         key: &'a [u8],
-        /// The value, opaque here.
+        /// The value, which the store treats as opaque bytes.
         value: &'a [u8],
     },
-    /// Forget the value, if there is one.
+    /// Deletes a value, if it exists.
     DeleteValue {
-        /// Its key.
+        /// The key.
         key: &'a [u8],
     },
 }
@@ -71,8 +72,8 @@ pub struct OffsetRecord<'a> {
     pub partition: u32,
     /// The offset.
     pub offset: u64,
-    /// If this is set and is not the offset stored so far, the whole command
-    /// has no effect.
+    /// The offset that the caller expects to be stored. If this is set and differs from the stored
+    /// offset, the whole command has no effect.
     pub expected: Option<u64>,
 }
 
@@ -118,8 +119,8 @@ pub(super) fn visit<'a>(
     })
 }
 
-/// Visits the offsets of one consumer group. Its name may come after them in
-/// the message, so it is read first.
+/// Calls `visit` for each offset in `entry`, which holds those of one consumer group. The group's
+/// name and tenant are read in a first pass, because they may follow the offsets in the message.
 fn offsets<'a>(entry: &'a [u8], visit: &mut impl FnMut(Change<'a>)) -> Result<(), CommandError> {
     let [group, tenant] = last_of(entry, [1, 3])?;
     each(entry, 2, |encoded| {

@@ -1,17 +1,23 @@
-//! How much larger than its message a command is once it is applied.
+//! Measures a command's *expansion*: the extra bytes, beyond its message, that applying it stores.
+//! The store and the proxy reject writes that expand too much.
 //!
-//! Only offsets expand: the key of each one repeats its tenant and its consumer group. The limit
-//! is a ratio for each entry, so that a batch of acceptable calls is acceptable too.
+//! Only offsets expand, because the key of each stored offset repeats the names of its tenant and
+//! its consumer group. For example, an entry with 1,000 bytes of names and 200 offsets of 4 bytes
+//! each has about 1,800 bytes, and expands by 200,000. That exceeds the limit of 100 times its
+//! size.
+//!
+//! The limit applies to each entry, not to the message, so that a batch of acceptable calls is
+//! acceptable too.
 
 use super::{
     field::{each, last_of},
     kind::Kind,
 };
 
-/// How many times its own size an entry may add by repeating its names.
+/// The largest allowed ratio of an entry's expansion to its encoded size.
 const RATIO_MAX: usize = 100;
 
-/// An entry that expands beyond the limit.
+/// The error for an entry that expands beyond the limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "tenant and group are stored with each offset, which makes {repeated} bytes of an entry of \
@@ -23,17 +29,17 @@ pub struct Oversized {
     size: usize,
 }
 
-/// What the entries of a message expand to.
+/// The expansion of all entries of a message.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Expansion {
     /// The bytes that repeated names add.
     pub bytes: usize,
-    /// The first entry beyond the limit.
+    /// The error for the first entry that exceeds the limit, if any does.
     pub oversized: Option<Oversized>,
 }
 
 impl Expansion {
-    /// Measures the expansion of a `message` of this `kind`, as far as it parses.
+    /// Measures the expansion of a `message` of this `kind`. Stops at the first parse error.
     pub fn of(kind: Kind, message: &[u8]) -> Self {
         let mut found = Self::default();
         if kind != Kind::SaveOffsetData {
@@ -51,14 +57,15 @@ impl Expansion {
             found.oversized = found.oversized.or(oversized);
             walked
         });
-        // A fault is reported when the command is applied, which reads no further either.
+        // Ignore a parse error. Applying the command stops at the error too, and reports it.
         walked.ok();
         found
     }
 }
 
 impl Oversized {
-    /// The error, if an entry of `size` bytes may not add `repeated` bytes.
+    /// Returns the error if an expansion of `repeated` bytes exceeds the limit for an entry of
+    /// `size` bytes.
     pub fn of(repeated: usize, size: usize) -> Option<Self> {
         (repeated > size.saturating_mul(RATIO_MAX)).then_some(Self { repeated, size })
     }

@@ -1,4 +1,5 @@
-//! Protobuf fields, sliced out of a message without decoding it.
+//! Reads protobuf fields as slices of their message, without decoding the message into a struct.
+//! The `change` and `expansion` modules parse commands with these functions.
 
 use ferry_layers::wire::{Record, WireType, records};
 
@@ -30,7 +31,8 @@ impl<'a> Field<'a> {
     }
 }
 
-/// The fields of `message`, in order. Protobuf's groups are refused: proto3 never writes them.
+/// Returns the fields of `message`, in order. A protobuf group is an error, since proto3 never
+/// writes one.
 pub(super) fn fields(message: &[u8]) -> impl Iterator<Item = Result<Field<'_>, CommandError>> {
     records(message).map(move |record| match record {
         Ok(record) if record.wire != WireType::Group => Ok(Field { message, record }),
@@ -38,8 +40,8 @@ pub(super) fn fields(message: &[u8]) -> impl Iterator<Item = Result<Field<'_>, C
     })
 }
 
-/// The last value of each length-delimited field in `numbers`, as proto3 reads
-/// them; empty if the field is absent. Other fields are skipped.
+/// Returns the value of each length-delimited field in `numbers`, or an empty slice if the field is
+/// absent. If a field occurs more than once, its last value wins, as in proto3.
 pub(super) fn last_of<const N: usize>(
     message: &[u8],
     numbers: [u32; N],
@@ -54,8 +56,7 @@ pub(super) fn last_of<const N: usize>(
     Ok(values)
 }
 
-/// Calls `visit` with each length-delimited field `number` of `message`, in
-/// order.
+/// Calls `visit` with each value of the length-delimited field `number` of `message`, in order.
 pub(super) fn each<'a>(
     message: &'a [u8],
     number: u32,

@@ -1,9 +1,9 @@
-//! The writes that a group can apply: the one table of their method paths and
-//! field numbers.
+//! The kinds of write that a Raft group can apply, with their methods, field numbers and replies.
+//! The store and the policy loader both take these facts from here.
 
 use super::{CommandError, IDENTIFIED, VERSION, write_id};
 
-/// What a command does; the second byte of its header.
+/// The kind of write that a command holds. The discriminant is the second byte of its header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Kind {
     /// `CreateSessionRequest` in its batch form.
@@ -22,7 +22,7 @@ pub enum Kind {
     Delete = 7,
 }
 
-/// The empty reply, which says only that the write was done.
+/// An empty reply message, for writes that only report success.
 const EMPTY: &[u8] = b"";
 /// `SaveOffsetDataReply` with `committed` (field 1) true.
 const COMMITTED: &[u8] = b"\x08\x01";
@@ -39,7 +39,7 @@ impl Kind {
         Self::Delete,
     ];
 
-    /// The method whose requests are of this kind, as `package.Service/Method`.
+    /// Returns the method whose requests are of this kind, as `package.Service/Method`.
     #[must_use]
     pub const fn selector(self) -> &'static str {
         match self {
@@ -53,8 +53,8 @@ impl Kind {
         }
     }
 
-    /// The kind of the method that `selector` names; `None` if a group has no
-    /// such write.
+    /// Returns the kind of the method that `selector` names, or `None` if that method is not one of
+    /// the store's writes.
     #[must_use]
     pub fn of_selector(selector: &str) -> Option<Self> {
         Self::ALL
@@ -62,7 +62,7 @@ impl Kind {
             .find(|kind| kind.selector() == selector)
     }
 
-    /// Number of the request field that holds its entries.
+    /// Returns the number of the request's field that holds the entries.
     #[must_use]
     pub const fn batched_field(self) -> u32 {
         match self {
@@ -76,9 +76,9 @@ impl Kind {
         }
     }
 
-    /// Numbers of the entry's fields that decide its Raft group, in the order in
-    /// which they are hashed. The node fixes them, not a policy: a later read or
-    /// delete must find the same group.
+    /// Returns the numbers of the fields that select an entry's Raft group, in the order in which
+    /// they are hashed. A policy cannot change them, because a later read or delete must reach the
+    /// same group.
     #[must_use]
     pub const fn group_key(self) -> &'static [u32] {
         match self {
@@ -94,7 +94,8 @@ impl Kind {
         }
     }
 
-    /// Numbers of the entry's fields that name its record. None of them may be empty.
+    /// Returns the numbers of the fields that identify an entry's record. None of these fields may
+    /// be empty.
     #[must_use]
     pub const fn names(self) -> &'static [u32] {
         match self {
@@ -104,9 +105,11 @@ impl Kind {
         }
     }
 
-    /// The field whose presence makes a write conditional, as field numbers from
-    /// the request down. A conditional write takes effect as a whole or not at
-    /// all, so it shares a command with no other call.
+    /// Returns the path of the field whose presence makes a write conditional, as field numbers
+    /// from the request downwards. Returns `None` if this kind is never conditional.
+    ///
+    /// A failed condition cancels the whole command, so a conditional write must not share a
+    /// command with other calls.
     #[must_use]
     pub const fn condition(self) -> Option<[u32; 3]> {
         match self {
@@ -115,8 +118,7 @@ impl Kind {
         }
     }
 
-    /// The reply to an applied command of this kind, the same for each of its
-    /// callers.
+    /// Returns the encoded reply that each caller gets when a command of this kind takes effect.
     #[must_use]
     pub const fn reply(self) -> &'static [u8] {
         match self {
@@ -126,8 +128,7 @@ impl Kind {
     }
 }
 
-/// Splits an encoded command into the kind that its header names and its
-/// message.
+/// Splits an encoded command into its kind and its message, skipping the write id if there is one.
 pub(super) fn parse(encoded: &[u8]) -> Result<(Kind, &[u8]), CommandError> {
     let [version, kind, message @ ..] = encoded else {
         return Err(CommandError::Malformed);

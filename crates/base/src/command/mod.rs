@@ -1,16 +1,14 @@
-//! What a log entry asks of the state machine, kept as the bytes that arrived.
+//! Commands: the writes that the store's Raft log holds and its state machine applies.
 //!
-//! A command is a header of two bytes followed by the protobuf message of the
-//! call, *unchanged*: the bytes that the sidecar merged are the bytes that the
-//! log stores, and apply slices keys and values out of them. Nothing is decoded
-//! into structs and nothing is copied on the way, which would be most of the
-//! cost of a small write.
+//! A command is a two-byte header, an optional [`WriteId`], and the call's *unchanged* protobuf
+//! message. The log stores the bytes that the proxy merged, and the state machine slices keys and
+//! values out of them. Nothing is decoded into structs or copied on the way, since that would be
+//! most of the cost of a small write.
 //!
-//! A message that does not parse is not an error of the group: every replica
-//! finds the same fault in the same bytes, gives the same answer and applies
-//! none of it. A header that this version does not know is an error of the
-//! group: skipping a write that a newer version applies would make the replicas
-//! diverge for good.
+//! A malformed message fails only its own command: every replica finds the same error in the same
+//! bytes, returns the same result, and applies none of the command. An unknown header stops the
+//! Raft group, because skipping a write that a newer version applies would make the replicas
+//! diverge permanently.
 
 mod change;
 mod expansion;
@@ -31,62 +29,65 @@ pub use expansion::{Expansion, Oversized};
 pub use kind::Kind;
 pub use write_id::{WRITE_ID, WriteId};
 
-/// The format of the header; raised when its meaning changes.
+/// The version byte of a header without a write id. A change in a command's meaning needs a new
+/// version.
 const VERSION: u8 = 1;
-/// The format of a header that is followed by a [`WriteId`].
+/// The version byte of a header that is followed by a [`WriteId`].
 const IDENTIFIED: u8 = 2;
 
-/// Length of the header in bytes.
+/// The length of the header in bytes, without a write id.
 pub const HEADER_LEN: usize = 2;
 
-/// The longest client id, path, name or key that is accepted, in bytes. It is
-/// MQTT's own bound, since MQTT's strings carry a 16-bit length.
+/// The maximum length of a client id, path, name or key, in bytes. This is MQTT's own limit, since
+/// MQTT's strings have a 16-bit length.
 pub const NAME_MAX: usize = 65_535;
 
-/// One encoded command: header, then the message's bytes.
+/// One encoded command: the header, an optional write id, and the message.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Command(Bytes);
 
 /// The outcome of applying a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Applied {
-    /// It took effect.
+    /// The command took effect.
     Done,
-    /// It does not parse. None of it took effect, here or on any other replica.
+    /// The message does not parse. None of the command took effect, on any replica.
     Malformed,
-    /// An offset was not the one that it expected. None of it took effect.
+    /// A stored offset differed from the expected one, or the command's write id was too old to be
+    /// checked for a duplicate. None of the command took effect.
     Conflict,
 }
 
 /// Why a command cannot be applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CommandError {
-    /// Its message does not parse.
+    /// The command's message does not parse.
     #[error("the command does not parse: its message does not match its kind")]
     Malformed,
-    /// This version does not know its header.
+    /// This version of ferry does not know the command's header.
     #[error(
         "a command of version {version} and kind {kind}: it was written by another version of \
          ferry, and this one knows versions up to {IDENTIFIED}, kinds 1 to {kinds}; start the newer \
          one that wrote it", kinds = Kind::ALL.len()
     )]
     Foreign {
-        /// The version in its header.
+        /// The header's version byte.
         version: u8,
-        /// The kind in its header.
+        /// The header's kind byte.
         kind: u8,
     },
 }
 
 impl Command {
-    /// The header to write in front of the message. A batch can then be merged
-    /// behind it in one buffer and never has to be moved again.
+    /// Returns the header to write in front of a message. A caller can then merge a batch directly
+    /// behind the header, in the same buffer, and need not copy the batch again.
     #[must_use]
     pub const fn header(kind: Kind) -> [u8; HEADER_LEN] {
         [VERSION, kind as u8]
     }
 
-    /// The header of a command that is applied at most once if it has an `id`.
+    /// Returns the header, followed by `id` if one is given. A command with an id is applied at
+    /// most once.
     pub fn header_with(kind: Kind, id: Option<&WriteId>) -> Vec<u8> {
         let mut header = Self::header(kind).to_vec();
         if let Some(id) = id {
@@ -96,7 +97,7 @@ impl Command {
         header
     }
 
-    /// The id in its header, if it has one.
+    /// Returns the command's write id, if it has one.
     pub fn write_id(&self) -> Option<WriteId> {
         match &self.0[..] {
             [IDENTIFIED, _, id @ ..] => WriteId::read(id),
@@ -104,7 +105,7 @@ impl Command {
         }
     }
 
-    /// What it expands to when it is applied.
+    /// Returns the command's expansion, which is zero if its header is invalid.
     pub fn expansion(&self) -> Expansion {
         let parsed = kind::parse(&self.0);
         parsed.map_or_else(
@@ -113,23 +114,23 @@ impl Command {
         )
     }
 
-    /// Wraps bytes that begin with [`Command::header`]. They are not checked
-    /// here: a message that does not parse is answered when it is applied.
+    /// Wraps bytes that begin with [`Command::header`] or [`Command::header_with`], without
+    /// checking them. A malformed message is detected when the command is applied.
     #[must_use]
     pub const fn from_encoded(encoded: Bytes) -> Self {
         Self(encoded)
     }
 
-    /// The header and the message.
+    /// Returns the encoded command, including its header.
     #[must_use]
     pub const fn encoded(&self) -> &Bytes {
         &self.0
     }
 
-    /// What the command does.
+    /// Returns the kind that the command's header names.
     ///
     /// # Errors
-    /// If this version does not know its header.
+    /// If the header is truncated, or unknown to this version of ferry.
     pub fn kind(&self) -> Result<Kind, CommandError> {
         Ok(kind::parse(&self.0)?.0)
     }
@@ -137,9 +138,9 @@ impl Command {
     /// Calls `visit` for each change, in the order of the message.
     ///
     /// # Errors
-    /// If the bytes do not parse, or this version does not know their header.
-    /// `visit` has then been called for the changes before the fault, which the
-    /// caller must discard.
+    /// If the command does not parse, or its header is unknown to this version of ferry. `visit`
+    /// may already have been called for the changes that precede the error, and the caller must
+    /// discard those.
     pub fn changes<'a>(&'a self, visit: impl FnMut(Change<'a>)) -> Result<(), CommandError> {
         let (kind, message) = kind::parse(&self.0)?;
         change::visit(kind, message, visit)

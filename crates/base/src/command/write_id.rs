@@ -1,39 +1,42 @@
-//! The identity of a write that may be sent again.
+//! Write ids, with which the store applies a resent write only once. The proxy sends the id as
+//! metadata, and the store puts it into the command's header.
 //!
-//! A session carries one batch at a time, and numbers its calls in increasing order. An attempt
-//! names the numbers of the calls that it stands for. A group applies it only if it has applied
-//! none of those numbers, and no later one. That is enough, because:
+//! A *session* is a sender's sequence of batches. It carries one batch at a time, and numbers its
+//! calls in increasing order. Each attempt to send a batch, or a part of one, names the range of
+//! numbers that it covers. A Raft group applies the attempt only if it has applied neither those
+//! numbers nor a higher one of that session. For example, after applying `10..12`, the group skips
+//! `10..12` and `11..12`, and applies `12..13`. Skipping loses no write, because:
 //!
-//! - every attempt holds all calls of its range whose callers still wait;
-//! - the halves of a bisected batch are sent in order, each after the one before has ended.
+//! - every attempt contains all calls of its range whose callers are still waiting;
+//! - the halves of a bisected batch are sent in order, each after the previous one has ended.
 //!
-//! Numbers follow the sender's clock, in microseconds, so that the oldest session can be told.
-//! No clock decides whether a write is applied twice.
+//! The numbers follow the sender's wall clock, in microseconds, so that the store can evict the
+//! oldest session. A wrong clock cannot make a group apply the same id twice.
 
 use std::{fmt, ops::Range};
 
-/// The metadata that carries it, as `SESSION-START-END` in hexadecimal.
+/// The metadata key of a write id. Its value is `SESSION-START-END`, in hexadecimal.
 pub const WRITE_ID: &str = "ferry-write-id";
 
-/// Its length in a command's header.
+/// The length of a write id in a command's header, in bytes.
 pub(super) const LEN: usize = 32;
 
-/// How far a sender's clock may be ahead, in microseconds. Sessions from the far future would
-/// never be the oldest, and would crowd out all others.
+/// How far a sender's clock may be ahead, in microseconds. Sessions from the far future would never
+/// be evicted as the oldest, and would crowd out all others.
 const AHEAD_MAX: u64 = 3_600_000_000;
 
-/// Some calls of one session.
+/// Identifies one attempt of a write, by a session and a range of that session's calls.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WriteId {
     /// The batch's session.
     pub session: u128,
-    /// The calls of that batch which this attempt covers.
+    /// The sequence numbers of the calls that this attempt covers.
     pub calls: Range<u64>,
 }
 
 impl WriteId {
-    /// Reads the value of [`WRITE_ID`] at the time of day `now`, in microseconds. `None` if it is
-    /// malformed or too far ahead.
+    /// Parses a value of [`WRITE_ID`]. `now` is the Unix time in microseconds. Returns `None` if
+    /// the value is malformed, or if its range is empty or ends more than an hour after `now`.
     pub fn parse(text: &[u8], now: u64) -> Option<Self> {
         let mut parts = str::from_utf8(text).ok()?.splitn(3, '-');
         let session = u128::from_str_radix(parts.next()?, 16).ok()?;
@@ -49,7 +52,8 @@ impl WriteId {
         into.extend(self.calls.end.to_be_bytes());
     }
 
-    /// Reads back what [`WriteId::write`] wrote at the start of `bytes`.
+    /// Reads an id that [`WriteId::write`] encoded from the start of `bytes`. Returns `None` if
+    /// `bytes` is too short.
     pub(super) fn read(bytes: &[u8]) -> Option<Self> {
         let (session, rest) = bytes.split_first_chunk()?;
         let (start, rest) = rest.split_first_chunk()?;

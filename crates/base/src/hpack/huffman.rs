@@ -1,7 +1,9 @@
-//! Decodes HPACK's Huffman code (RFC 7541, appendix B). `h2` keeps its own decoder private. PURE.
+//! HPACK's Huffman code (RFC 7541, appendix B), for the HPACK decoder. `h2` keeps its own
+//! implementation private. This module does no IO.
 //!
-//! The code is canonical: codes ascend with their length, and then with their symbol. So the
-//! lengths define it.
+//! The code is canonical: codes are assigned in ascending order, by length and then by symbol. The
+//! lengths therefore define the whole code. For example, the shortest codes have 5 bits, and the
+//! first two symbols with that length are `0` and `1`, so their codes are `00000` and `00001`.
 
 /// The length of each byte's code, in bits.
 const LENGTHS: [u8; 256] = [
@@ -17,15 +19,18 @@ const LENGTHS: [u8; 256] = [
     22, 25, 25, 24, 24, 26, 23, 26, 27, 26, 26, 27, 27, 27, 27, 27, 28, 27, 27, 27, 27, 27, 26,
 ];
 const LONGEST: u32 = 30;
-/// Codes of up to so many bits, which are nearly all that occur, take one look-up.
+/// Codes of up to this many bits are decoded with one table lookup. Nearly all codes in real
+/// headers are that short.
 const SHORT: u32 = 10;
 
 struct Tables {
-    /// The symbol and length of the short code that these bits begin with; length 0 if none.
+    /// Maps the next `SHORT` bits of the input to the symbol and length of the code that they begin
+    /// with. The length is 0 if that code is longer than `SHORT` bits.
     short: [(u8, u8); 1 << SHORT],
     /// The symbols in the order of their codes.
     symbols: [u8; 256],
-    /// For each length: its first code, that code's place in `symbols`, and how many codes it has.
+    /// For each length: its first code, the index of that code's symbol in `symbols`, and the
+    /// number of codes.
     lengths: [(u32, u32, u32); LONGEST as usize + 1],
 }
 
@@ -58,11 +63,11 @@ static TABLES: Tables = {
     tables
 };
 
-/// Appends the text of `coded` to `to`. `None` if it is not valid.
+/// Decodes `coded`, and appends the result to `to`. Returns `None` if `coded` is invalid.
 pub(super) fn decode(coded: &[u8], to: &mut Vec<u8>) -> Option<()> {
     to.reserve(coded.len() * 8 / 5);
     let mut bytes = coded.iter();
-    // The `count` highest of `bits` have been read and not decoded.
+    // The top `count` bits of `bits` have been read, but not yet decoded.
     let (mut bits, mut count) = (0_u64, 0);
     loop {
         while count <= 56
@@ -71,7 +76,7 @@ pub(super) fn decode(coded: &[u8], to: &mut Vec<u8>) -> Option<()> {
             bits |= u64::from(*byte) << (56 - count);
             count += 8;
         }
-        // The text ends with up to seven ones, which no code consists of.
+        // The input ends with up to seven 1 bits of padding, which cannot be mistaken for a code.
         if count < 8 && bits.leading_ones() == count {
             return Some(());
         }
@@ -85,6 +90,8 @@ pub(super) fn decode(coded: &[u8], to: &mut Vec<u8>) -> Option<()> {
     }
 }
 
+/// Returns the symbol and length of the code at the top of `bits`, which is longer than `SHORT`
+/// bits. Returns `None` for the end-of-string code, which must not occur in the input.
 fn long_code(bits: u64) -> Option<(u8, u32)> {
     (SHORT + 1..=LONGEST).find_map(|length| {
         let (first, place, count) = TABLES.lengths[length as usize];
@@ -99,7 +106,7 @@ fn code_of(byte: u8) -> u32 {
     first + own.expect("every byte has a code") as u32 - place
 }
 
-/// The code of `text`, bit by bit, for tests of what reads it.
+/// Huffman-encodes `text`. This works bit by bit, and is meant only for tests of decoders.
 #[must_use]
 pub fn encode(text: &[u8]) -> Vec<u8> {
     let bits = text.iter().flat_map(|byte| {

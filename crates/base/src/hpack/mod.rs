@@ -1,13 +1,15 @@
-//! HPACK (RFC 7541) for the proxy's header filter and the load generator. It decodes header blocks
-//! without judging their fields, which `h2`'s decoder cannot do. PURE.
+//! HPACK (RFC 7541) for the proxy's header filter and the load generator: a decoder, and functions
+//! that encode single fields. Unlike `h2`'s decoder, this one does not validate names and values,
+//! so it can decode a header block that has invalid fields. This module does no IO.
 
 pub mod huffman;
 
 use std::{collections::VecDeque, mem::replace, ops::Range};
 
-/// The most that the dynamic table may hold. It is HTTP/2's default, which ferry keeps.
+/// The maximum size of the dynamic table, in bytes. This is HTTP/2's default, which ferry keeps.
 pub const TABLE_BYTES: usize = 4_096;
-/// What a field counts beside its name and value.
+/// The overhead that each field adds to the size of a table or a header list, on top of its name
+/// and value.
 pub const FIELD_BYTES: usize = 32;
 
 /// The index of the dynamic table's newest field.
@@ -91,45 +93,51 @@ struct Field {
     value: Text,
 }
 
-/// A field of the last block.
+/// A field of the most recently decoded block.
 #[derive(Debug)]
 struct Coded {
     field: Field,
-    /// Where its code stands in the block.
+    /// The bytes of the block that encode the field, including any table size update in front of
+    /// it.
     at: Range<usize>,
-    /// It is not known from the dynamic table, nor one of the static table's with a value.
+    /// Whether the field is a literal, or refers to an entry of the static table whose value is
+    /// empty. See [`Decoder::new_fields`].
     is_new: bool,
     changes_table: bool,
 }
 
-/// One field as [`Decoder::fields`] gives it.
+/// One decoded field, as [`Decoder::fields`] returns it.
 #[derive(Debug)]
 pub struct Decoded<'a> {
-    /// Its name, whatever bytes that has.
+    /// The name, which may contain any bytes.
     pub name: &'a [u8],
-    /// Its value.
+    /// The value, which may contain any bytes.
     pub value: &'a [u8],
-    /// Where its code stands in the block.
+    /// The bytes of the block that encode the field, including any table size update in front of
+    /// it.
     pub at: Range<usize>,
-    /// Its code adds to the dynamic table, or resizes it.
+    /// Whether the bytes in `at` add to the dynamic table or resize it.
     pub changes_table: bool,
 }
 
-/// Why a header block cannot be decoded. Neither can any later one of its connection.
+/// The error for a header block that cannot be decoded. The dynamic table is then out of sync, so
+/// later blocks of the connection cannot be decoded either.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Undecodable;
 
-/// The state of one direction of a connection, and its last block.
+/// Decodes the header blocks of one direction of a connection. It holds the dynamic table, and the
+/// fields of the most recent block.
 #[derive(Debug)]
 pub struct Decoder {
-    /// The texts of the table and of the last block, among others that are no longer needed.
+    /// The bytes of the names and values in `table` and `block`. Bytes that are no longer needed
+    /// stay here until `forget` compacts the buffer.
     texts: Vec<u8>,
-    /// Newest first.
+    /// The dynamic table, newest field first.
     table: VecDeque<Field>,
     table_bytes: usize,
     max_table_bytes: usize,
     block: Vec<Coded>,
-    /// How often the table has changed.
+    /// The number of insertions and size updates that the dynamic table has had.
     pub changes: u64,
 }
 
@@ -147,10 +155,10 @@ impl Default for Decoder {
 }
 
 impl Decoder {
-    /// Decodes a whole block. Returns its size as HTTP/2 counts it, which may be `max_bytes`.
+    /// Decodes a complete header block. Returns the size of its header list, as HTTP/2 defines it.
     ///
     /// # Errors
-    /// If the block is malformed or larger.
+    /// If the block is malformed, or that size exceeds `max_bytes`.
     pub fn decode(&mut self, mut block: &[u8], max_bytes: usize) -> Result<usize, Undecodable> {
         self.forget();
         let (mut bytes, length, mut start, mut changes) = (0, block.len(), 0, self.changes);
@@ -192,19 +200,21 @@ impl Decoder {
         Ok(bytes)
     }
 
-    /// The fields of the last block.
+    /// Returns the fields of the most recent block.
     pub fn fields(&self) -> impl Iterator<Item = Decoded<'_>> {
         self.block.iter().map(|coded| self.decoded(coded))
     }
 
-    /// The fields of the last block whose value the peer may have newly chosen. It skips references
-    /// to the dynamic table, which an earlier block has shown, and to values of the static table.
+    /// Returns the fields of the most recent block that may still need validation. Skips references
+    /// to the dynamic table, whose fields were returned when they were inserted, and references to
+    /// static entries that have a value.
     pub fn new_fields(&self) -> impl Iterator<Item = Decoded<'_>> {
         let new = self.block.iter().filter(|coded| coded.is_new);
         new.map(|coded| self.decoded(coded))
     }
 
-    /// Drops the last block, and now and then the texts that the table does not need.
+    /// Drops the most recent block. Also compacts the buffer of names and values, once that has
+    /// grown much larger than the dynamic table.
     pub fn forget(&mut self) {
         self.block.clear();
         self.block.shrink_to(64);
@@ -237,6 +247,8 @@ impl Decoder {
         }
     }
 
+    /// Returns the field at an HPACK `index`, which counts from 1 through the static table and then
+    /// the dynamic one.
     fn at(&self, index: usize) -> Result<Field, Undecodable> {
         let index = index.checked_sub(1).ok_or(Undecodable)?;
         match STATIC.get(index) {
@@ -273,7 +285,8 @@ impl Decoder {
         Ok(Text::Own(start, self.texts.len() as u32))
     }
 
-    /// Follows each change of the table.
+    /// Evicts the oldest fields until the dynamic table fits its maximum size, and increments
+    /// `changes`. Call this after every insertion or size update.
     fn evict(&mut self) {
         self.changes += 1;
         while self.table_bytes > self.max_table_bytes
@@ -294,7 +307,8 @@ impl Field {
     }
 }
 
-/// Takes an integer whose first byte has the bits of `mask`.
+/// Reads an integer from the front of `block` (RFC 7541, 5.1). `mask` selects its prefix bits in
+/// the first byte.
 fn integer(block: &mut &[u8], mask: u8) -> Result<usize, Undecodable> {
     let mut value = usize::from(block.split_off_first().ok_or(Undecodable)? & mask);
     if value < usize::from(mask) {
@@ -310,12 +324,12 @@ fn integer(block: &mut &[u8], mask: u8) -> Result<usize, Undecodable> {
     Err(Undecodable)
 }
 
-/// Appends a field in the form that neither uses nor changes a table.
+/// Appends a literal field without indexing, which neither uses nor changes the receiver's tables.
 pub fn put_field(name: &[u8], value: &[u8], to: &mut Vec<u8>) {
     put_literal(0, name, value, to);
 }
 
-/// Appends a field that enters the receiver's table.
+/// Appends a literal field with incremental indexing, which the receiver adds to its dynamic table.
 pub fn put_indexed_field(name: &[u8], value: &[u8], to: &mut Vec<u8>) {
     put_literal(0x40, name, value, to);
 }
@@ -328,7 +342,8 @@ fn put_literal(kind: u8, name: &[u8], value: &[u8], to: &mut Vec<u8>) {
     }
 }
 
-/// Appends an integer whose first byte has these `flags`, and the bits of `mask` for the value.
+/// Appends an integer (RFC 7541, 5.1). `mask` selects its prefix bits in the first byte, and
+/// `flags` gives that byte's other bits.
 pub fn put_integer(flags: u8, mask: u8, value: usize, to: &mut Vec<u8>) {
     let Some(mut rest) = value.checked_sub(mask.into()) else {
         return to.push(flags | value as u8);
@@ -363,7 +378,7 @@ mod tests {
             .collect()
     }
 
-    /// RFC 7541, C.6: answers with Huffman code and a table that evicts.
+    /// RFC 7541, C.6: responses with Huffman coding, and evictions from the table.
     #[test]
     fn the_examples_of_the_standard_decode() {
         let mut decoder = Decoder::default();
@@ -395,8 +410,8 @@ mod tests {
 
     #[test]
     fn broken_blocks_are_refused() {
-        // A cut integer, index 0, an index behind the table, a cut text, a
-        // table that is too large, padding that is none.
+        // In order: a truncated integer, index 0, an index past the end of the table, a truncated
+        // string, too large a table size, and invalid Huffman padding.
         for block in [
             "ff",
             "80",

@@ -1,5 +1,5 @@
-//! When the certificates that ferry uses expire. This is read when somebody asks, since their files
-//! may have been replaced.
+//! The metric for the expiry of ferry's own certificates, which both the proxy and the store
+//! export. It is computed at each scrape, because the certificate files may have been replaced.
 
 use std::cmp::Reverse;
 
@@ -11,20 +11,20 @@ use prometheus::{
 
 use super::{names, options::opts};
 
-/// When the first certificate in a file expires.
+/// The earliest expiry among the certificates in one file.
 #[derive(Clone, Debug)]
 pub struct CertificateExpiry {
     /// The file's path.
     pub file: String,
-    /// In seconds since 1970.
+    /// The expiry, as Unix time in seconds.
     pub at: i64,
 }
 
 impl CertificateExpiry {
-    /// Has `registry` show what `look` finds at each scrape.
+    /// Registers the expiry metric in `registry`. Each scrape calls `look` for the current values.
     ///
     /// # Errors
-    /// If the registry already shows such files.
+    /// If the registry already has this metric.
     pub fn register(
         registry: &Registry,
         look: impl Fn() -> Vec<Self> + Send + Sync + 'static,
@@ -50,10 +50,12 @@ impl<L: Fn() -> Vec<CertificateExpiry> + Send + Sync> Collector for Certificates
     }
 
     fn collect(&self) -> Vec<MetricFamily> {
-        // New each time: a reload may have taken files away, and two may ask at once.
+        // Use new gauges for each scrape: a reload may have dropped a file, and two scrapes may run
+        // at once.
         let gauges = blank().expect("such gauges are registered");
         let mut expiries = (self.look)();
-        // If two places use the same file, one may still use what was in it before.
+        // A file may be listed twice, and one of its users may still hold its old contents. Set the
+        // earliest expiry last, so that it wins.
         expiries.sort_by_key(|expiry| Reverse(expiry.at));
         for CertificateExpiry { file, at } in expiries {
             gauges.with_label_values(&[file]).set(at);

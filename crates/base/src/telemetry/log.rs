@@ -1,7 +1,7 @@
-//! The filter of the log, which can be changed while the process runs.
+//! Lets the admin server change the log filter while the process runs.
 //!
-//! A process has one log, so it has one of these. The command line sets the log up, and
-//! provides the function that changes its filter.
+//! A process has only one log, so the function that changes the filter is global. The command line
+//! installs that function when it sets up logging.
 
 use std::sync::OnceLock;
 
@@ -9,18 +9,18 @@ type Change = Box<dyn Fn(&str) -> Result<(), String> + Send + Sync>;
 
 static CHANGE: OnceLock<Change> = OnceLock::new();
 
-/// Provides the function that changes the log's filter.
+/// Installs the function that changes the log filter.
 ///
 /// Only the first call has an effect.
 pub fn install(change: impl Fn(&str) -> Result<(), String> + Send + Sync + 'static) {
-    // A second log would be somebody else's, so the first one is kept.
+    // Keep the first function: a later one would belong to a logger that is not the process's own.
     let _ = CHANGE.set(Box::new(change));
 }
 
-/// Sets the log's filter, such as `info` or `warn,ferry::batch=debug`.
+/// Sets the log filter, such as `info` or `warn,ferry::batch=debug`.
 ///
 /// # Errors
-/// If `filter` is not a valid filter, or if this process's log has none.
+/// If `filter` is invalid, or if [`install`] has not been called.
 pub fn set_filter(filter: &str) -> Result<(), String> {
     let change = CHANGE.get();
     change.ok_or("this process has no log filter to change")?(filter)

@@ -1,4 +1,5 @@
-//! Condenses a flood of events into one log line now and then, which says how many there were.
+//! Rate-limits log lines, so that a flood of events yields one line per interval, with their count.
+//! The proxy and the store use this for warnings that can recur with every call.
 
 use std::time::Duration;
 
@@ -12,15 +13,15 @@ pub struct LogLimit {
 }
 
 impl LogLimit {
-    /// One that has counted nothing.
+    /// The initial state, as from `default`, for use in constants.
     #[doc(hidden)]
     pub const NEW: Self = Self {
         at: None,
         unlogged: 0,
     };
 
-    /// Counts `many` more events. Returns how many to log now, which is at most once in
-    /// `every`.
+    /// Counts `many` more events. If a log line is due, returns the number of events since the
+    /// previous line. A line is due at the first call, and then at most once per `every`.
     pub fn count(&mut self, many: u64, now: Instant, every: Duration) -> Option<u64> {
         self.unlogged += many;
         if self.at.is_some_and(|at| now - at < every) {

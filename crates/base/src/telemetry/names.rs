@@ -1,15 +1,17 @@
-//! The names of all metrics, and what a scrape says of each. They are an interface: dashboards and
-//! alerts are written against them (base units, `_total` for counters).
+//! The names and help texts of all metrics, for the proxy and the store. The names are a public
+//! interface, since dashboards and alerts depend on them. They follow Prometheus' conventions: base
+//! units, and `_total` for counters.
 
-/// Makes a constant of each name, the list of all of them, and their help texts.
+/// Defines a constant for each metric's name, the list `ALL`, and the function `help`.
 macro_rules! names {
     ($($(#[$doc:meta])* $constant:ident = $name:literal, $help:literal;)+) => {
         $(#[doc = $help] $(#[$doc])* pub const $constant: &str = $name;)+
 
-        /// All names.
+        /// The names of all metrics.
         pub const ALL: &[&str] = &[$($constant),+];
 
-        /// The help text of the metric `name`; empty if there is no such metric.
+        /// Returns the help text of the metric `name`, or an empty string if there is no such
+        /// metric.
         #[must_use]
         pub fn help(name: &str) -> &'static str {
             match name {
@@ -25,7 +27,7 @@ names! {
     CALLS = "ferry_calls_total",
         "Calls that ended, batched or not, by the gRPC status that the caller got (cancelled: \
          it left first). Health checks are not counted.";
-    /// `outcome` is committed, answered (with an error of the entry's own), refused, unknown,
+    /// `outcome` is committed, answered (the entry got an error of its own), refused, unknown,
     /// expired, shed or invalid.
     ENTRIES = "ferry_entries_total", "Entries answered, by outcome.";
     ENTRIES_SHED = "ferry_entries_shed_total",
@@ -46,7 +48,7 @@ names! {
     /// `action` is refused, or forwarded in observe mode.
     VALIDATION_FAILURES = "ferry_validation_failures_total",
         "Calls that failed the checks of upstream.validate, by action: refused or forwarded.";
-    /// `outcome` is sent, shed, expired, left, or passed if the call did not wait.
+    /// A call is counted as passed if it neither waited for a permit nor took one.
     LIMITED_CALLS = "ferry_limited_calls_total",
         "Forwarded calls of the methods under `limited`, by method (without a leading slash) and \
          outcome: sent, shed, expired, left, or passed without a permit.";

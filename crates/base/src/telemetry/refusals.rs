@@ -1,5 +1,6 @@
-//! Clients and calls that a guard refused, and clients that could not be accepted at all. They
-//! are counted by reason, and logged so that an operator can act, but never one by one.
+//! Counts the connections and calls that a guard refused, by reason, and the connections that a
+//! listener failed to accept. Rate-limited warnings say what an operator can do about them. The
+//! listeners of the proxy and the store use this.
 
 use std::{fmt::Display, sync::Mutex, time::Duration};
 
@@ -9,14 +10,14 @@ use tokio::time::Instant;
 
 use super::{log_limit::LogLimit, names, options::opts};
 
-/// The time between two log lines about the same reason, however many refusals there are.
+/// The minimum time between two log lines about the same reason.
 const LOG_EVERY: Duration = Duration::from_secs(10);
 
-/// Names every reason once: its label, and the key of the policy that sets its bound, if there is
-/// one.
+/// Defines `Refusal` from a table. Each row has a variant, its metric label, and the policy setting
+/// that sets its limit, if any.
 macro_rules! refusals {
     ($($(#[$doc:meta])+ $refusal:ident, $name:literal, $key:expr;)+) => {
-        /// Which guard refused, and what.
+        /// The reason why a guard refused a connection or a call.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Refusal {
             $($(#[$doc])+ $refusal,)+
@@ -26,13 +27,13 @@ macro_rules! refusals {
             /// All reasons.
             pub const ALL: [Self; 12] = [$(Self::$refusal),+];
 
-            /// The value of its `reason` label.
+            /// Returns the value of the metric's `reason` label.
             #[must_use]
             pub const fn name(self) -> &'static str {
                 match self { $(Self::$refusal => $name,)+ }
             }
 
-            /// The key of the policy that sets this bound, if there is one.
+            /// Returns the policy setting that sets this limit, if any, as the log names it.
             #[must_use]
             pub const fn key(self) -> Option<&'static str> {
                 match self { $(Self::$refusal => $key,)+ }
@@ -42,34 +43,36 @@ macro_rules! refusals {
 }
 
 refusals! {
-    /// One connection too many.
+    /// The listener has reached its maximum number of connections.
     Connections, "connections", Some("guards.max_connections, or the limit of open files or of memory");
-    /// TLS or HTTP/2 did not come about in time, or the client does not speak HTTP/2 at all.
+    /// The TLS or HTTP/2 handshake did not finish in time, or the client speaks another protocol.
     Handshake, "handshake", Some("guards.handshake_timeout");
-    /// More streams than the listener takes and than this client's share.
+    /// The listener has reached its maximum number of streams, and this connection holds more than
+    /// its share.
     Streams, "streams", Some("guards.max_streams_total");
-    /// A call with too many headers.
+    /// A call has too many headers, or the headers of an HTTP/1 request are too large.
     Headers, "headers", Some("guards.max_headers");
-    /// A frame or header block that did not arrive completely in time.
+    /// A frame or header block did not arrive completely in time.
     FrameTimeout, "frame_timeout", Some("guards.frame_timeout");
-    /// A message that did not arrive completely in time.
+    /// A message did not arrive completely in time.
     MessageTimeout, "message_timeout", Some("guards.message_timeout");
-    /// More bytes of incomplete messages than this client's share.
+    /// The connection holds more than its share of the bytes of incomplete requests or unread
+    /// responses.
     UnfinishedBytes, "unfinished_bytes", Some("guards.max_unfinished_bytes");
-    /// Too many frames that carry nothing.
+    /// The client sent too many frames that carry no data.
     ControlFrames, "control_frames", Some("guards.max_control_frames");
-    /// Too many calls that were reset as soon as they were made.
+    /// The client reset too many calls right after opening them.
     Resets, "resets", Some("guards.max_resets");
-    /// Something that the HTTP/2 implementation itself does not tolerate.
+    /// The client violated the HTTP/2 protocol, or a limit of its implementation.
     Http2, "http2", None;
-    /// No call for a long time, none while other clients wanted to connect, or far fewer calls
-    /// than the connection keeps room for.
+    /// The connection was idle for too long, was idle while other clients needed its place, or kept
+    /// memory for far more streams than it uses.
     Idle, "idle", Some("guards.idle_timeout");
-    /// A failed TLS handshake.
+    /// The TLS handshake failed.
     Tls, "tls", None;
 }
 
-/// The counters of refusals.
+/// The counters of refusals and of failed accepts, with the rate limits for their log lines.
 #[derive(Debug)]
 pub struct Refusals {
     counters: [IntCounter; Refusal::ALL.len()],
@@ -79,7 +82,7 @@ pub struct Refusals {
 }
 
 impl Default for Refusals {
-    /// Counters whose registry nobody has.
+    /// Returns counters that no scrape exports.
     fn default() -> Self {
         let refusals = Self::register(&Registry::new());
         refusals.expect("a new registry does not have them yet")
@@ -87,10 +90,10 @@ impl Default for Refusals {
 }
 
 impl Refusals {
-    /// Counters in `registry`.
+    /// Creates the counters, and registers them in `registry`.
     ///
     /// # Errors
-    /// If it already has them.
+    /// If the registry already has these metrics.
     pub fn register(registry: &Registry) -> prometheus::Result<Self> {
         let refused = IntCounterVec::new(opts(names::GUARD_REFUSALS), &["reason"])?;
         let accept_errors = IntCounter::with_opts(opts(names::ACCEPT_ERRORS))?;
@@ -99,7 +102,8 @@ impl Refusals {
         Ok(Self::new(&refused, accept_errors))
     }
 
-    /// Counts refusals in `refused`, by their label, and failed accepts in `accept_errors`.
+    /// Returns a value that counts refusals in `refused`, under their reason's label, and failed
+    /// accepts in `accept_errors`.
     #[must_use]
     pub fn new(refused: &IntCounterVec, accept_errors: IntCounter) -> Self {
         let counter = |refusal: Refusal| refused.with_label_values(&[refusal.name()]);
@@ -111,10 +115,11 @@ impl Refusals {
         }
     }
 
-    /// Counts a refusal of `peer`.
+    /// Counts a refusal of `peer`. If the reason has a setting to raise, also logs a rate-limited
+    /// warning that names the setting.
     pub fn record(&self, refusal: Refusal, peer: &str) {
         let to_log = self.count_one(refusal);
-        // An idle connection is nothing that an operator could act on.
+        // Closing an idle connection needs no action from an operator.
         let to_log = to_log.filter(|_| refusal != Refusal::Idle);
         if let (Some(refused), Some(key)) = (to_log, refusal.key()) {
             tracing::warn!(
@@ -127,9 +132,8 @@ impl Refusals {
         }
     }
 
-    /// Counts a connection of `peer` that failed in TLS or broke HTTP/2's own rules.
-    ///
-    /// There are many ways to do so, so the `error` is logged.
+    /// Counts a refusal of `peer` that has many possible causes, such as a failed TLS handshake or
+    /// a violation of HTTP/2. Logs a rate-limited warning that includes `error`.
     pub fn record_error(&self, refusal: Refusal, peer: &str, error: &impl Display) {
         let what = match refusal {
             Refusal::Tls => "TLS handshakes with clients failed",
@@ -144,19 +148,21 @@ impl Refusals {
         }
     }
 
-    /// Counts a refusal, and returns how many to log now, if it is time for a log line.
+    /// Counts a refusal. If a log line is due, returns the number of refusals for this reason since
+    /// the previous line.
     fn count_one(&self, refusal: Refusal) -> Option<u64> {
         self.counters[refusal as usize].inc();
         lock(&self.log_limits)[refusal as usize].count(1, Instant::now(), LOG_EVERY)
     }
 
-    /// How many were refused for this reason.
+    /// Returns the number of refusals for this reason.
     #[must_use]
     pub fn count(&self, refusal: Refusal) -> u64 {
         self.counters[refusal as usize].get()
     }
 
-    /// Counts a connection that could not be accepted at `place`, and logs `why`.
+    /// Counts a failed accept on the address `place`, and logs a rate-limited warning with the
+    /// error `why`.
     pub fn record_accept_error(&self, place: &dyn Display, why: &dyn Display) {
         self.accept_errors.inc();
         let to_log = lock(&self.accept_errors_log_limit).count(1, Instant::now(), LOG_EVERY);
@@ -171,7 +177,7 @@ impl Refusals {
         }
     }
 
-    /// How many connections could not be accepted.
+    /// Returns the number of failed accepts.
     #[must_use]
     pub fn accept_errors(&self) -> u64 {
         self.accept_errors.get()

@@ -1,5 +1,5 @@
-//! Reads ferry's own certificates: when they expire, whether they are valid now, and whom they
-//! name. rustls checks only the certificates of others.
+//! Reads the validity period and the Common Name of ferry's own certificates. rustls checks only
+//! the peer's certificates. The TLS loader uses the period for a warning and for the expiry metric.
 
 use std::path::Path;
 
@@ -8,11 +8,12 @@ use x509_parser::{certificate::X509Certificate, prelude::FromDer as _, time::ASN
 
 use crate::telemetry::CertificateExpiry;
 
-/// When the first to expire of `chain` does so, which is what the file at `path` holds.
+/// Returns the earliest expiry in `chain`, which was read from the file at `path`. Returns `None`
+/// if none of the certificates parses.
 ///
-/// Logs a warning if the certificate that ferry shows, the first of `chain`, has expired or is
-/// not valid yet. It is used all the same: others decide whether to accept it, and the clock
-/// of this machine may be wrong.
+/// Logs a warning if the leaf certificate, the first of `chain`, has expired or is not valid yet.
+/// ferry still uses the certificate, because the peer decides whether to accept it, and this
+/// machine's clock may be wrong.
 pub(super) fn expiry_of(
     path: &Path,
     chain: &[CertificateDer<'static>],
@@ -30,7 +31,7 @@ pub(super) fn expiry_of(
     })
 }
 
-/// Why others would refuse a certificate `now`, if its time is the reason.
+/// Returns an error message if `leaf` has expired or is not yet valid at `now`.
 fn validity_error(leaf: &CertificateDer<'_>, now: ASN1Time) -> Option<String> {
     let leaf = parse(leaf)?;
     let (from, until) = (leaf.validity().not_before, leaf.validity().not_after);
@@ -40,7 +41,8 @@ fn validity_error(leaf: &CertificateDer<'_>, now: ASN1Time) -> Option<String> {
     (now > until).then(|| format!("certificate expired at {until}"))
 }
 
-/// The Common Name of the first certificate in the PEM file at `path`, if it has one.
+/// Returns the Common Name of the first certificate in the PEM file at `path`. Returns `None` if
+/// there is no such name, or the file cannot be read.
 pub fn common_name(path: &Path) -> Option<String> {
     let leaf = super::tls::certificates(path).ok()?.swap_remove(0);
     let leaf = parse(&leaf)?;
@@ -65,9 +67,11 @@ mod tests {
     use super::*;
     use crate::transport::tls::{ReloadingTls, ServerFiles, TlsError, TlsFiles};
 
-    /// Two years, and when they begin, as Unix time.
+    /// Two years, each with the Unix time at which it begins.
     const YEARS: [(i32, i64); 2] = [(2040, 2_208_988_800), (2050, 2_524_608_000)];
 
+    /// Returns a self-signed certificate for `host` that expires at the start of `year`, and its
+    /// key.
     fn until(year: i32, host: &str) -> (Certificate, KeyPair) {
         let params = CertificateParams::new(vec![host.to_owned()]);
         let mut params = params.expect("a DNS name");
@@ -76,7 +80,7 @@ mod tests {
         (params.self_signed(&key).expect("it signs itself"), key)
     }
 
-    /// Files that never change. Counts how often they are read.
+    /// TLS files that never change. The loaded configuration is the number of earlier loads.
     struct Unchanged(AtomicU32);
 
     impl TlsFiles<u32> for Unchanged {
@@ -116,7 +120,7 @@ mod tests {
         assert!(early.contains("not valid yet"), "{early}");
         let late = at(2030).expect("its time is over");
         assert!(late.contains("expired"), "{late}");
-        // Half a year into its time, whoever signed it.
+        // Half a year into the validity period. The signer is not checked.
         let during = ASN1Time::from_timestamp(1_593_600_000).unwrap();
         assert_eq!(validity_error(leaf.der(), during), None);
     }
@@ -151,7 +155,8 @@ mod tests {
             tls.expiry().map(|expiry| expiry.at)
         };
         assert_eq!(expiry().await, Some(old));
-        // Longer, since many systems date files in steps of milliseconds.
+        // Use a longer name, so that the file's length changes. On many systems, its timestamp only
+        // advances in steps of milliseconds.
         let (certificate, its_key) = until(new_year, "a-longer-name.example");
         write(&cert, certificate.pem());
         assert_eq!(expiry().await, Some(old), "its key is still to come");

@@ -1,4 +1,5 @@
-//! Reaches upstreams through an HTTP CONNECT proxy (RFC 9110, 9.3.6).
+//! Connects to an upstream through an HTTP CONNECT proxy (RFC 9110, 9.3.6). The policy loader
+//! parses the proxy's URL, and the upstream's connection pool opens the tunnels.
 
 use std::{env, fmt, net::IpAddr};
 
@@ -10,24 +11,25 @@ use tokio::{
     net::TcpStream,
 };
 
-/// The variables that name a proxy, and those that name exceptions. The first that is set counts.
+/// The environment variables that name a proxy, and those that list its exceptions. In each list,
+/// the first variable that is set and not empty wins.
 const PROXY_VARIABLES: [&str; 3] = ["grpc_proxy", "https_proxy", "HTTPS_PROXY"];
 const EXCEPTION_VARIABLES: [&str; 3] = ["no_grpc_proxy", "no_proxy", "NO_PROXY"];
-/// The most bytes that the head of a proxy's response may have.
+/// The maximum size of the status line and headers of a proxy's response.
 const MAX_HEAD_BYTES: usize = 16 << 10;
 
-/// A proxy, and the hosts that are reached without it.
+/// An HTTP CONNECT proxy, with the hosts that bypass it.
 #[derive(Clone, PartialEq, Eq)]
 pub struct EgressProxy {
     /// `HOST:PORT`.
     address: String,
     /// The value of `Proxy-Authorization`.
     credentials: Option<String>,
-    /// A list as in `no_proxy`.
+    /// The hosts that bypass the proxy, as a comma-separated list in the format of `no_proxy`.
     exceptions: String,
 }
 
-/// Shows no credentials.
+/// Shows only the address, never the credentials.
 impl fmt::Display for EgressProxy {
     fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
         to.write_str(&self.address)
@@ -46,10 +48,10 @@ fn first_set(variables: [&'static str; 3]) -> Option<(&'static str, String)> {
 }
 
 impl EgressProxy {
-    /// The proxy at `url`.
+    /// Parses a proxy's `url`. The scheme `http://` is optional, and the port defaults to 80.
     ///
     /// # Errors
-    /// What is wrong with the URL. That does not repeat it, since it may hold a password.
+    /// If the URL is invalid. The message does not quote the URL, which may contain a password.
     pub fn at(url: &str) -> Result<Self, &'static str> {
         let form = "must be http://HOST:PORT or http://USER:PASSWORD@HOST:PORT";
         let rest = match url.split_once("://") {
@@ -78,10 +80,10 @@ impl EgressProxy {
         })
     }
 
-    /// The proxy that the environment names, if any.
+    /// Returns the proxy that the environment variables name, if any, with its exceptions.
     ///
     /// # Errors
-    /// Which variable is wrong, and why.
+    /// If the proxy's URL is invalid. The message names the variable.
     pub fn of_environment() -> Result<Option<Self>, String> {
         let Some((name, url)) = first_set(PROXY_VARIABLES) else {
             return Ok(None);
@@ -94,7 +96,7 @@ impl EgressProxy {
         }))
     }
 
-    /// The way to this `host` and `port`, unless they are among the exceptions.
+    /// Returns an unopened tunnel to `host` and `port`, or `None` if they bypass the proxy.
     pub fn tunnel_to(&self, host: &str, port: u16) -> Option<Tunnel> {
         let to = match host.contains(':') {
             true => format!("[{host}]:{port}"),
@@ -107,7 +109,8 @@ impl EgressProxy {
     }
 }
 
-/// Whether an entry of `no_proxy` covers `host`: `*`, a network, or a name with its subdomains.
+/// Returns whether one entry of `no_proxy` matches `host`. The entry is `*`, an IP address, a CIDR
+/// network, or a domain, which includes its subdomains.
 fn covers(exception: &str, host: &str) -> bool {
     let (network, bits) = exception.split_once('/').unzip();
     let address = |text: &str| match text.parse().ok()? {
@@ -127,19 +130,20 @@ fn covers(exception: &str, host: &str) -> bool {
     exception == "*" || !domain.is_empty() && below.ends_with(&format!(".{domain}"))
 }
 
-/// The way to one host through a proxy, which also resolves its name.
+/// A route to one host through a proxy. The proxy resolves the host's name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tunnel {
     through: EgressProxy,
-    /// `HOST:PORT`.
+    /// The destination, as `HOST:PORT`.
     to: String,
 }
 
 impl Tunnel {
-    /// A socket that leads to the host.
+    /// Opens the tunnel, and returns a socket whose bytes the proxy relays to the host.
     ///
     /// # Errors
-    /// Why there is none, in words for an operator.
+    /// If the proxy is unreachable, or does not answer with a 2xx status. The message is meant for
+    /// an operator.
     pub async fn open(&self) -> Result<TcpStream, String> {
         let failed = |why: &dyn fmt::Display| format!("the proxy {}: {why}", self.through);
         let asked = self.ask().await.map_err(|error| failed(&error));
@@ -154,6 +158,8 @@ impl Tunnel {
         }
     }
 
+    /// Connects to the proxy and sends CONNECT. Returns the socket, and the response's status line
+    /// and headers.
     async fn ask(&self) -> std::io::Result<(TcpStream, Vec<u8>)> {
         let Self { through, to } = self;
         let mut socket = TcpStream::connect(&through.address).await?;
@@ -162,7 +168,8 @@ impl Tunnel {
             request += &format!("Proxy-Authorization: {credentials}\r\n");
         }
         socket.write_all((request + "\r\n").as_bytes()).await?;
-        // Byte by byte, since the upstream's SETTINGS may follow at once.
+        // Read byte by byte, so as not to consume the upstream's SETTINGS frame, which may follow
+        // at once.
         let mut head = Vec::new();
         while !head.ends_with(b"\r\n\r\n") && !head.ends_with(b"\n\n") {
             head.push(socket.read_u8().await?);

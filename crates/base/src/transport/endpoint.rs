@@ -1,4 +1,4 @@
-//! Where an upstream is, as its policy names it.
+//! The address of an upstream's endpoint, as the policy gives it and the connection pool dials it.
 
 use std::{fmt, path::PathBuf};
 
@@ -15,21 +15,22 @@ pub enum Endpoint {
 }
 
 impl Endpoint {
-    /// Whether calls to it go inside TLS.
+    /// Returns whether connections to this endpoint use TLS.
     #[must_use]
     pub fn is_secure(&self) -> bool {
         matches!(self, Self::Url(uri) if uri.scheme() == Some(&Scheme::HTTPS))
     }
 
-    /// The host, without the brackets of an IPv6 address; `None` for a Unix socket.
+    /// Returns the host, without the brackets of an IPv6 address, or `None` for a Unix socket.
     pub fn host(&self) -> Option<&str> {
         let Self::Url(uri) = self else { return None };
         let host = uri.host()?;
         Some(host.trim_start_matches('[').trim_end_matches(']'))
     }
 
-    /// The name that the server's certificate must have, if no other is given; `None` if no
-    /// certificate can have it.
+    /// Returns the name that the server's certificate must have by default, which is the host.
+    /// Returns `None` for a Unix socket, or if the host is neither a valid DNS name nor an IP
+    /// address.
     pub fn server_name(&self) -> Option<ServerName<'static>> {
         ServerName::try_from(self.host()?.to_owned()).ok()
     }

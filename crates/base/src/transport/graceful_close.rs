@@ -1,10 +1,11 @@
-//! A connection that ends only when its other end has hung up as well.
+//! A lingering close: shuts down a socket's write side, and then discards input until the peer
+//! closes too. The proxy and the store's nodes use this for the connections that they accept.
 //!
-//! When a connection is closed while data arrives that nobody has read, the system
-//! resets it, and the other end loses what it has not read yet. HTTP/2 clients send something
-//! for much of what they read (a PING, a WINDOW_UPDATE), and a node that shuts down is still
-//! sent appends. So the last answers would be lost, to writes that were made. An end that
-//! has died never hangs up, so the wait for it is limited.
+//! If data arrives on a closed socket, or is still unread when it closes, the kernel resets the
+//! connection, and the peer loses whatever it has not read yet. Such data is common: HTTP/2 clients
+//! react to replies with a PING or a WINDOW_UPDATE, and a node that shuts down still receives Raft
+//! appends. A plain close could therefore lose the last replies, even to writes that were applied.
+//! A dead peer never closes, so the wait has a timeout.
 
 use std::{
     io,
@@ -19,32 +20,35 @@ use tokio::{
 };
 use tonic::transport::server::Connected;
 
-/// Bytes that are read and thrown away at a time, how often in one turn, and the pause before the
-/// next turn: an end that never stops sending must not keep the thread from others. So it is held up,
-/// and yet all that an end that means well has under way is read in a fraction of a second.
+/// Input is discarded in rounds of `DISCARDS` reads of up to `DISCARD_BYTES` each, with
+/// `DISCARD_PAUSE` between rounds. This throttles a peer that never stops sending, so that it
+/// cannot monopolize the thread. A well-behaved peer's data in flight is still read within a
+/// fraction of a second.
 const DISCARD_BYTES: usize = 4 << 10;
 const DISCARDS: usize = 16;
 const DISCARD_PAUSE: Duration = Duration::from_millis(1);
-/// What an end that floods may send before it is hung up on all the same. One that means well has at
-/// most a receive window's worth under way, and the largest, that of a node's peers, is half of this.
+/// The socket closes without waiting further once it has discarded more than this many bytes. A
+/// well-behaved peer has at most one receive window in flight, and the largest window, that between
+/// the store's nodes, is half of this.
 const DISCARD_MAX: usize = 32 << 20;
 
-/// A socket whose shutdown waits for the other end to hang up.
+/// A socket whose shutdown waits for the peer to close the connection.
 pub struct GracefulClose<S> {
     socket: S,
+    /// Whether the write side has been shut down.
     is_shut: bool,
-    /// Bytes that were thrown away.
+    /// The number of bytes discarded so far.
     discarded: usize,
-    /// Until it may go on throwing bytes away.
+    /// The pause until the next round of discarding.
     pause: Option<Pin<Box<Sleep>>>,
-    /// How long the other end may take to hang up.
+    /// How long the shutdown waits for the peer to close.
     close_timeout: Duration,
-    /// Runs from the first poll of the shutdown.
+    /// The timer for `close_timeout`, which starts at the first poll of the shutdown.
     limit: Option<Pin<Box<Sleep>>>,
 }
 
 impl<S> GracefulClose<S> {
-    /// Wraps `socket`, whose close may take `close_timeout`.
+    /// Wraps `socket`. A shutdown will take at most `close_timeout`.
     pub const fn new(socket: S, close_timeout: Duration) -> Self {
         Self {
             socket,
@@ -120,7 +124,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for GracefulClose<S> {
                 let mut buffer = ReadBuf::new(&mut buffer);
                 let read = ready!(Pin::new(&mut self.socket).poll_read(cx, &mut buffer));
                 self.discarded += buffer.filled().len();
-                // An end that resets the connection has hung up, too.
+                // A read error, such as a reset, also means that the peer has closed.
                 if read.is_err() || buffer.filled().is_empty() || self.discarded > DISCARD_MAX {
                     return Poll::Ready(Ok(()));
                 }
@@ -153,7 +157,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_connection_whose_other_end_never_stops_sending_is_given_up_soon() {
         let (socket, mut other) = duplex(64 << 10);
-        // Long enough to take all that an end which means well may have under way.
+        // Long enough to discard `DISCARD_MAX` bytes.
         let mut closing = GracefulClose::new(socket, 2 * CLOSE_TIMEOUT);
         let floods = async {
             let mut sent = 0;
@@ -174,7 +178,7 @@ mod tests {
         closing.write_all(b"answer").await.unwrap();
         let mut leaving = Box::pin(closing.shutdown());
         assert!(futures_util::poll!(&mut leaving).is_pending());
-        // More than there is room for, unless somebody reads it.
+        // This exceeds the pipe's capacity, so the write finishes only if the shutdown reads it.
         let sent = async { other.write_all(&[0; 1 << 10]).await.unwrap() };
         tokio::select! {
             _ = &mut leaving => panic!("it was not heard yet"),

@@ -1,4 +1,5 @@
-//! What lies below HTTP/2: sockets of all kinds, and how bytes get onto them.
+//! The layers below HTTP/2, for the proxy and the store: TCP and Unix sockets, TLS, CONNECT
+//! proxies, and buffering of reads and writes.
 
 mod certificate;
 mod egress;

@@ -1,4 +1,5 @@
-//! The TLS files of a node of a cluster.
+//! The TLS settings for connections between a cluster's nodes. The node file provides them, and the
+//! store builds its server and client configurations from them.
 
 use std::path::PathBuf;
 
@@ -6,22 +7,21 @@ use rustls::{ClientConfig, ServerConfig};
 
 use super::tls::{ClientFiles, ReloadingTls, ServerFiles, TlsError};
 
-/// The certificate files of a node, and the authority that it trusts, all in
-/// PEM.
+/// The paths of a node's certificate, its key, and the CA that it trusts. All are PEM files.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerTls {
-    /// The node's certificate, followed by its chain up to the authority.
+    /// The node's certificate, followed by its chain up to the CA.
     pub cert: PathBuf,
-    /// Its private key.
+    /// The certificate's private key.
     pub key: PathBuf,
-    /// The authority that signs every node's certificate.
+    /// The CA that signs every node's certificate.
     pub ca: PathBuf,
-    /// Whether a caller has to show a certificate as well.
+    /// Whether clients must present a certificate that the CA has signed (mutual TLS).
     pub verify_clients: bool,
 }
 
 impl PeerTls {
-    /// The configuration of the end that listens.
+    /// Loads the configuration for accepting connections.
     pub fn server(&self) -> Result<ReloadingTls<ServerFiles, ServerConfig>, TlsError> {
         ReloadingTls::new(ServerFiles {
             cert: self.cert.clone(),
@@ -30,7 +30,7 @@ impl PeerTls {
         })
     }
 
-    /// The configuration of the end that connects.
+    /// Loads the configuration for connecting to other nodes.
     pub fn client(&self) -> Result<ReloadingTls<ClientFiles, ClientConfig>, TlsError> {
         ReloadingTls::new(ClientFiles {
             ca: Some(self.ca.clone()),

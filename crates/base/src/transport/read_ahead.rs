@@ -1,11 +1,12 @@
-//! A socket whose first bytes can be put back, and that is read ahead where that pays.
+//! A socket wrapper that replays bytes which were already read, and reads ahead during large
+//! transfers. The proxy uses this for its connections to both clients and the upstream.
 //!
-//! ferry looks at the first bytes of a connection to tell what the client speaks. Not every
-//! kind of socket can be peeked at, so these bytes are read and then put back in front.
+//! ferry reads the first bytes of a connection to detect the client's protocol. Not every kind of
+//! socket supports peeking, so [`ReadAhead::with_prefix`] puts those bytes back.
 //!
-//! The HTTP/2 machine asks for one frame at a time, 16 KiB. Where more of a large message is
-//! waiting, more is read at once and handed to the machine piece by piece: a copy costs less
-//! than a read. A connection that has nothing large to say keeps no memory for this.
+//! h2 reads about one frame at a time, which is 16 KiB. When such a read fills h2's buffer, the
+//! wrapper reads 64 KiB at once and hands that out in pieces, since a copy costs less than a system
+//! call. A connection that receives only small messages holds no buffer.
 
 use std::{
     io::{self, IoSlice},
@@ -15,22 +16,23 @@ use std::{
 
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 
-/// How many bytes are read at once.
+/// The size of a read-ahead, in bytes.
 const READ_SIZE: usize = 64 << 10;
-/// If a read of at least this size was filled, there is more to read.
+/// Read-ahead starts when a read fills a buffer of at least this size, which suggests that more
+/// data is waiting.
 const LARGE: usize = 4 << 10;
 
-/// A socket that is read ahead where that pays. (`tokio::io::BufReader` would keep its buffer
-/// for as long as the connection lives.)
+/// A socket that reads ahead during large transfers. Unlike `tokio::io::BufReader`, it frees its
+/// buffer in between.
 #[derive(Debug)]
 pub struct ReadAhead<IO> {
     io: IO,
-    /// What was read. It is not filled with zeros first, which would cost as much as the read.
-    /// Without memory if nothing is left of it, and the last read was not filled.
+    /// The prefix, or the bytes that were read ahead. The buffer is not zeroed before a read, which
+    /// would cost as much as the read. It is freed once it has been consumed, unless `more` is set.
     bytes: Vec<u8>,
-    /// How much of it has been handed on.
+    /// The number of bytes of `bytes` that have been consumed.
     from: usize,
-    /// The last read was filled.
+    /// Whether the last read from `io` filled a large buffer. If so, the next one reads ahead.
     more: bool,
 }
 
@@ -40,7 +42,8 @@ impl<IO> ReadAhead<IO> {
         Self::with_prefix(Box::default(), io)
     }
 
-    /// A socket of which `first` has already been read.
+    /// Wraps `io`, from which `first` has already been read. Reads return `first` before anything
+    /// else.
     pub fn with_prefix(first: Box<[u8]>, io: IO) -> Self {
         Self {
             io,
@@ -50,7 +53,7 @@ impl<IO> ReadAhead<IO> {
         }
     }
 
-    /// Hands on what has been read, as far as `buffer` has room.
+    /// Copies as many buffered bytes into `buffer` as fit.
     fn take_buffered(&mut self, buffer: &mut ReadBuf<'_>) {
         let len = buffer.remaining().min(self.bytes.len() - self.from);
         buffer.put_slice(&self.bytes[self.from..self.from + len]);
@@ -134,7 +137,7 @@ mod tests {
 
     use super::*;
 
-    /// Has these bytes, notes how much each read took, and then is pending.
+    /// A socket that yields `bytes`, and then returns `Pending`. Records the size of each read.
     #[derive(Debug, Default)]
     struct Having {
         bytes: VecDeque<u8>,
@@ -157,7 +160,7 @@ mod tests {
         }
     }
 
-    /// Reads what is there in pieces of `piece`.
+    /// Reads all available bytes, at most `piece` at a time.
     fn read(socket: &mut ReadAhead<Having>, piece: usize) -> Vec<u8> {
         let (mut all, mut some) = (Vec::new(), vec![0; piece]);
         while let Some(len) = socket.read(&mut some).now_or_never() {
@@ -179,7 +182,7 @@ mod tests {
     fn a_large_message_is_read_in_few_reads_and_whole() {
         let (mut socket, bytes) = having(300_000);
         assert_eq!(read(&mut socket, 16 << 10), bytes);
-        // The first read is the machine's own, and the last one finds nothing.
+        // The first read goes directly into the caller's buffer, and the last one finds nothing.
         assert_eq!(socket.io.reads.len(), 2 + 300_000_usize.div_ceil(READ_SIZE));
     }
 

@@ -1,8 +1,10 @@
-//! The sockets on which calls arrive: TCP or Unix, made here or handed over.
+//! Listening sockets, TCP or Unix, for the proxy and the admin server. The store shares the TCP
+//! options.
 //!
-//! If whoever started ferry already listens on a socket (systemd's socket activation,
-//! `LISTEN_FDS`), ferry uses it for the address that it is bound to. That socket stays open
-//! while one ferry ends and the next begins, so no caller ever finds nobody there.
+//! ferry either binds a socket itself, or *inherits* it from the process that started ferry
+//! (systemd's socket activation, `LISTEN_FDS`). An inherited socket is used for the configured
+//! address that it is bound to. It stays open while ferry restarts, so no client's connection is
+//! refused.
 
 use std::{
     fmt,
@@ -25,24 +27,27 @@ use tokio::{
     net::{TcpListener, TcpSocket, TcpStream, UnixListener},
 };
 
-/// How long the other end of a connection may acknowledge nothing, neither data nor keep-alive
-/// probes, before it counts as gone.
+/// A connection is dropped when its peer has acknowledged neither data nor keep-alive probes for
+/// this long.
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The mode of a Unix socket, which is the one that systemd gives to those it makes.
+/// The file mode of a Unix socket. This is also systemd's default.
 const SOCKET_MODE: u32 = 0o666;
-/// The backlog: how many clients may have connected and not been accepted yet; fewer if the
-/// system allows fewer. A client that finds the line full tries again after a second.
+/// The TCP listen backlog: how many connections may wait to be accepted. The kernel may cap it
+/// lower. A client that finds the queue full retries after a second.
 pub const BACKLOG: u32 = 4_096;
-/// The pause after a failed accept: while no more files can be opened, the next one fails at once.
+/// The pause after a failed accept. Without it, the accept loop would spin while the process is out
+/// of file descriptors.
 pub const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-/// How long an accept on a socket that others hold too may block its thread; the system makes a few
-/// milliseconds of it. Whoever hands the socket to the next process may make it blocking for all
-/// who hold it, as systemd and Go's `os/exec` do. Without a bound, the thread would then stand
-/// still until another client comes.
+/// The longest that an accept on an inherited socket may block its thread. The kernel rounds this
+/// up to a few milliseconds.
+///
+/// A parent that passes the socket to another process may switch it to blocking mode, as systemd
+/// and Go's `os/exec` do, and that affects every process that holds the socket. Without this
+/// timeout, the thread would then block until the next client connects.
 const ACCEPT_BLOCKS: Duration = Duration::from_millis(1);
 
-/// An address to listen on, of either kind.
+/// A TCP or Unix address to listen on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ListenAddress {
     /// A TCP socket.
@@ -60,13 +65,13 @@ impl fmt::Display for ListenAddress {
     }
 }
 
-/// Why an address cannot be listened on.
+/// The error for an address on which ferry cannot listen.
 #[derive(Debug, thiserror::Error)]
 #[error("listen address {address}: {error}; {}", remedy(.error))]
 pub struct BindError {
-    /// The address that was asked for.
+    /// The requested address.
     pub address: ListenAddress,
-    /// The system's error.
+    /// The operating system's error.
     #[source]
     pub error: io::Error,
 }
@@ -84,15 +89,17 @@ fn remedy(error: &io::Error) -> &'static str {
     }
 }
 
-/// A socket that listens.
+/// A listening TCP or Unix socket.
 #[derive(Debug)]
 pub struct Listener {
-    /// Removed before the socket is closed, since anybody may take its place after that.
-    /// `None` if the file is somebody else's.
+    /// The file of a Unix socket that this process bound, or else `None`. This field comes first so
+    /// that the file is removed before the socket closes. After the close, another process may
+    /// replace the file.
     _file: Option<SocketFile>,
     socket: Socket,
     address: ListenAddress,
-    /// Whoever handed the socket over holds it too, and the next process will.
+    /// Whether the socket was inherited. The parent then holds it too, and can pass it to the next
+    /// process.
     inherited: bool,
 }
 
@@ -102,10 +109,11 @@ enum Socket {
     Unix(UnixListener),
 }
 
+/// Removes a Unix socket's file when dropped, unless the file has been replaced.
 #[derive(Debug)]
 struct SocketFile {
     path: PathBuf,
-    /// Which file it is, since another ferry may have put its own in its place.
+    /// The file's device and inode numbers, to detect that another process has replaced it.
     file: [u64; 2],
 }
 
@@ -121,23 +129,23 @@ impl SocketFile {
 impl Drop for SocketFile {
     fn drop(&mut self) {
         if file_id(&self.path).is_ok_and(|file| file == self.file) {
-            // Somebody may have removed it already, which is just as well.
+            // Ignore errors: the file may have been removed in the meantime.
             let _ = fs::remove_file(&self.path);
         }
     }
 }
 
-/// The device and inode numbers of the file at `path`.
+/// Returns the device and inode numbers of the file at `path`.
 fn file_id(path: &Path) -> io::Result<[u64; 2]> {
     let file = fs::symlink_metadata(path)?;
     Ok([file.dev(), file.ino()])
 }
 
-/// Any kind of connection.
+/// A byte stream of any kind, such as a TCP, Unix or TLS connection.
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<IO: AsyncRead + AsyncWrite + Send + Unpin> Stream for IO {}
 
-/// For hyper's client.
+/// Lets hyper's client use a boxed stream as its connection.
 impl Connection for Box<dyn Stream> {
     fn connected(&self) -> Connected {
         Connected::new()
@@ -145,10 +153,10 @@ impl Connection for Box<dyn Stream> {
 }
 
 impl Listener {
-    /// Listens on `address`. If nobody listens on the file of a Unix socket, it is replaced.
+    /// Listens on `address`. Replaces a stale Unix socket file, on which no process listens.
     ///
     /// # Errors
-    /// If the address is taken, forbidden, or not one of this machine.
+    /// If the address is in use, is not permitted, or does not belong to this machine.
     pub async fn bind(address: &ListenAddress) -> Result<Self, BindError> {
         let bind = |error| BindError {
             address: address.clone(),
@@ -162,7 +170,8 @@ impl Listener {
             ListenAddress::Unix(path) => {
                 remove_stale_socket(path).await.map_err(bind)?;
                 let socket = UnixListener::bind(path).map_err(bind)?;
-                // The umask is meant for files. The directory decides who may call.
+                // Override the umask, which is meant for ordinary files. The directory's
+                // permissions control who may connect.
                 fs::set_permissions(path, Permissions::from_mode(SOCKET_MODE)).map_err(bind)?;
                 Ok(Self {
                     socket: Socket::Unix(socket),
@@ -174,9 +183,9 @@ impl Listener {
         }
     }
 
-    /// Whether a TCP socket could be bound to `address`, as far as that can be told without
-    /// listening. This is for callers that have to prepare something first, and should not
-    /// leave it behind for nothing.
+    /// Checks that a TCP `address` can be bound, as far as that is possible without listening. A
+    /// Unix address always passes. This lets a caller fail before it creates state that a failed
+    /// start would leave behind.
     ///
     /// # Errors
     /// As [`Listener::bind`].
@@ -190,22 +199,22 @@ impl Listener {
         })
     }
 
-    /// Whether sockets may have been handed over that nobody has taken yet.
+    /// Returns whether `LISTEN_FDS` is set, which means that there may be inherited sockets that
+    /// [`Listener::inherit`] has not taken yet.
     #[must_use]
     pub fn may_inherit() -> bool {
         std::env::var_os("LISTEN_FDS").is_some()
     }
 
-    /// Takes every socket that was handed over by whoever started this process. This works
-    /// only once.
+    /// Takes all sockets that this process inherited. A later call finds none.
     ///
     /// # Errors
-    /// If one of them is not a listening socket.
+    /// If an inherited file descriptor is neither a TCP socket nor a Unix stream socket.
     pub fn inherit() -> io::Result<InheritedSockets> {
         let mut inherited = ListenFd::from_env();
         let mut sockets = Vec::new();
         for index in 0..inherited.len() {
-            // The only way to tell which kind a socket is of is to try.
+            // `listenfd` does not report a socket's kind, so try TCP first, and then Unix.
             let tcp = inherited.take_tcp_listener(index);
             if let Ok(Some(socket)) = tcp {
                 sockets.push(Self::inherited(socket)?);
@@ -235,7 +244,7 @@ impl Listener {
         })
     }
 
-    /// A socket that others hold too.
+    /// Wraps an inherited TCP socket, which other processes hold too.
     pub fn inherited(socket: std::net::TcpListener) -> io::Result<Self> {
         socket.set_nonblocking(true)?;
         SockRef::from(&socket).set_read_timeout(Some(ACCEPT_BLOCKS))?;
@@ -246,19 +255,21 @@ impl Listener {
         })
     }
 
-    /// Whether the socket goes on listening after this process lets go of it, along with all
-    /// clients that are in line.
+    /// Returns whether the socket was inherited. Such a socket keeps listening after this process
+    /// closes it, and keeps the connections that wait in its backlog.
     pub const fn is_inherited(&self) -> bool {
         self.inherited
     }
 
-    /// The address that it listens on. For port 0, this has the port that the system chose.
+    /// Returns the listening address. If port 0 was requested, this has the port that the kernel
+    /// chose.
     #[must_use]
     pub fn address(&self) -> &ListenAddress {
         &self.address
     }
 
-    /// Undoes what [`ACCEPT_BLOCKS`] tells of.
+    /// Restores non-blocking mode on an inherited socket, which another process may have switched
+    /// off. See [`ACCEPT_BLOCKS`].
     fn unblock(&self, socket: &impl AsFd) -> io::Result<()> {
         match self.inherited {
             true => SockRef::from(socket).set_nonblocking(true),
@@ -266,13 +277,13 @@ impl Listener {
         }
     }
 
-    /// Accepts the next connection, and tells who makes it.
+    /// Accepts the next connection. Returns the stream, and a description of the peer for the log.
     pub async fn accept(&self) -> io::Result<(Box<dyn Stream>, String)> {
         match &self.socket {
             Socket::Tcp(socket) => {
                 self.unblock(socket)?;
                 let (stream, peer) = socket.accept().await?;
-                // Small answers must not wait until they fill a segment.
+                // Disable Nagle's algorithm, which would delay small replies.
                 let _ = stream.set_nodelay(true);
                 set_keepalive(&stream);
                 Ok((Box::new(stream), peer.to_string()))
@@ -286,12 +297,12 @@ impl Listener {
     }
 }
 
-/// Sockets that were handed over, and that nobody has taken yet.
+/// The inherited sockets that have not yet been matched with a configured address.
 #[derive(Debug)]
 pub struct InheritedSockets(Vec<Listener>);
 
 impl InheritedSockets {
-    /// Listens on `address`, with the socket that was handed over for it if there is one.
+    /// Returns the inherited socket for `address` if there is one, and otherwise binds a new one.
     ///
     /// # Errors
     /// As [`Listener::bind`].
@@ -302,8 +313,9 @@ impl InheritedSockets {
         }
     }
 
-    /// Listens on a TCP `address`, with the socket that was handed over for it if there is one.
-    /// Returns the socket and its address, with the port that the system chose for port 0.
+    /// Returns the inherited TCP socket for `address` if there is one, and otherwise binds a new
+    /// one. Also returns the bound address, which has the kernel's choice of port if port 0 was
+    /// requested.
     pub async fn tcp(
         &mut self,
         address: SocketAddr,
@@ -326,10 +338,10 @@ impl InheritedSockets {
         Some(self.0.swap_remove(taken))
     }
 
-    /// Checks that all sockets were taken.
+    /// Checks that every inherited socket has been taken.
     ///
     /// # Errors
-    /// The addresses of those that are left, if there are any.
+    /// If any are left. The error lists their addresses.
     pub fn are_all_taken(self) -> Result<(), String> {
         let addresses: Vec<_> = self.0.iter().map(|left| left.address.to_string()).collect();
         match addresses.is_empty() {
@@ -339,40 +351,41 @@ impl InheritedSockets {
     }
 }
 
-/// A TCP socket that is bound to `address` and does not listen yet.
+/// Returns a TCP socket that is bound to `address`, but is not listening yet.
 pub fn bind_tcp(address: SocketAddr) -> io::Result<TcpSocket> {
     let socket = match address {
         SocketAddr::V4(_) => TcpSocket::new_v4(),
         SocketAddr::V6(_) => TcpSocket::new_v6(),
     }?;
-    // Otherwise a restarted process would have to wait until the old one's connections are
-    // forgotten.
+    // Otherwise a restarted process could not bind until the old one's connections have left
+    // TIME_WAIT.
     socket.set_reuseaddr(true)?;
     socket.bind(address)?;
     Ok(socket)
 }
 
-/// Makes the kernel find out when the other end is gone, or reads nothing at all any more.
-/// Without this, a connection with nobody at its other end stays silent, and open, for ever.
+/// Enables TCP keep-alive, so that the kernel drops the connection if the peer is gone. On Linux,
+/// it also does so if the peer stops reading. Without this, a dead peer's connection would stay
+/// open forever.
 pub fn set_keepalive(stream: &TcpStream) {
     let socket = SockRef::from(stream);
-    // Where Linux also has a timeout, it ignores the number of probes, so several fit into the
-    // time.
+    // With `TCP_USER_TIMEOUT`, Linux ignores the probe count. Choose an interval that fits several
+    // probes into the timeout.
     let keepalive = TcpKeepalive::new()
         .with_time(KEEPALIVE_TIMEOUT / 4)
         .with_interval(KEEPALIVE_TIMEOUT / 4);
-    // If the system cannot do this, the connection still works like any other.
+    // Ignore errors: the connection also works without these options.
     let _ = socket.set_tcp_keepalive(&keepalive);
     #[cfg(target_os = "linux")]
     let _ = socket.set_tcp_user_timeout(Some(KEEPALIVE_TIMEOUT));
 }
 
-/// Removes the file of a socket whose process is gone. If somebody listens on the socket, the
-/// file stays, and binding to it then fails.
+/// Removes the Unix socket file at `path` if no process listens on it. Otherwise the file stays,
+/// and the following bind fails.
 async fn remove_stale_socket(path: &Path) -> io::Result<()> {
     match fs::symlink_metadata(path) {
         Ok(file) if file.file_type().is_socket() => {}
-        // There is nothing, or something that is not ours to remove.
+        // The path does not exist, or is not a socket and must not be removed.
         _ => return Ok(()),
     }
     match tokio::net::UnixStream::connect(path).await {
@@ -400,7 +413,8 @@ mod tests {
         let next = socket.try_clone().expect("descriptors are left");
         let address = socket.local_addr().expect("it is bound");
         let listener = Listener::inherited(socket).expect("it listens");
-        // Should this thread stand still, another client frees it, whom the test does not expect.
+        // If an accept blocks this thread, an extra client unblocks it after 10 s, and fails the
+        // test.
         let (_done, is_done) = channel::<()>();
         thread::spawn(move || {
             let done = is_done.recv_timeout(Duration::from_secs(10));
@@ -414,7 +428,7 @@ mod tests {
         let unblocked = SockRef::from(&next).nonblocking();
         assert!(unblocked.expect("it is a socket"), "it costs no more time");
 
-        // The admin address accepts by itself.
+        // The admin server accepts on the plain `TcpListener`, without `Listener::accept`.
         let admin = InheritedSockets(vec![listener]).tcp(address).await;
         let (admin, _) = admin.expect("it was handed over");
         hand_on();
@@ -429,7 +443,7 @@ mod tests {
         let path = home.path().join("ferry.sock");
         let address = ListenAddress::Unix(path.clone());
         let first = Listener::bind(&address).await.expect("it is free");
-        // A process takes a place over by a rename, or like this.
+        // Another process can take over the path by a rename, or by removing the file and binding.
         fs::remove_file(&path).expect("it is there");
         let second = Listener::bind(&address).await.expect("it is free again");
         drop(first);

@@ -1,10 +1,11 @@
-//! TLS with rustls. Keys and certificates come from files, which are read again when they
-//! change, since a certificate expires sooner than a process ends.
+//! Builds rustls configurations from PEM files, for the proxy and the store. The files are reloaded
+//! when they change, since a process may outlive its certificate.
 //!
-//! The files are checked when a connection comes, at most once a second. A listener that
-//! nobody calls needs no certificate, and a task that does nothing but check files is one more
-//! thing to stop. If new files cannot be used, the old ones stay in force, the log says why,
-//! and the next check tries again: whoever writes them may not be done.
+//! The files are checked on demand, at most once a second: for a new connection, or when the expiry
+//! metric is scraped. An idle listener needs no certificate, and a background task would be one
+//! more thing to shut down. If the new files are unusable, the old configuration stays in use and
+//! the error is logged. The next check tries again, since the files may have been only partly
+//! written.
 
 use std::{
     fs,
@@ -34,65 +35,65 @@ use super::{
 };
 use crate::telemetry::CertificateExpiry;
 
-/// The least time between two checks of the files.
+/// The minimum time between two checks of the files.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// How often they are read even if nobody has changed them: a certificate may have expired since,
-/// which is logged then, and the machine may trust other authorities.
+/// A check reloads even unchanged files once the configuration is this old. That logs a certificate
+/// which has expired since, and picks up changes to the system's CA certificates.
 const READ_EVERY: Duration = Duration::from_secs(60);
-/// The protocol inside TLS: HTTP/2, and nothing else.
+/// The only protocol that ferry offers in ALPN: HTTP/2.
 const ALPN: &[u8] = b"h2";
 
-/// Stands in the PEM header of a key that needs a password.
+/// Appears in the PEM header of a password-protected key.
 const ENCRYPTED: &[u8] = b"ENCRYPTED";
 
-/// The files that a listener's TLS is made from.
+/// The files of a listener's TLS configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServerFiles {
     /// The certificate chain, leaf first, as PEM.
     pub cert: PathBuf,
-    /// Its private key, as PEM.
+    /// The certificate's private key, as PEM.
     pub key: PathBuf,
-    /// Who must have signed a client's certificate. Without this file, clients are not asked
-    /// for one.
+    /// The CA certificates against which clients' certificates are verified. If this is `None`,
+    /// clients are not asked for a certificate.
     pub client_ca: Option<PathBuf>,
 }
 
-/// What a client of an upstream needs for TLS.
+/// The TLS settings for connecting to an upstream, or to another node of the store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClientFiles {
-    /// Who must have signed the upstream's certificate. Without this file, the authorities
-    /// that the machine trusts.
+    /// The CA certificates against which the server's certificate is verified. If this is `None`,
+    /// the system's CA certificates are used.
     pub ca: Option<PathBuf>,
-    /// The certificate chain and the key that are shown to the upstream, as PEM.
+    /// The client's certificate chain and private key for mutual TLS, as PEM.
     pub identity: Option<(PathBuf, PathBuf)>,
-    /// The name that the upstream's certificate must have, if it is not the endpoint's own.
+    /// The name that the server's certificate must have, if that is not the endpoint's host.
     pub server_name: Option<String>,
 }
 
-/// Why a TLS configuration cannot be made from files.
+/// The reason why a TLS configuration cannot be loaded.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
-    /// A file cannot be read, or holds no PEM of its kind.
+    /// A file is unreadable, or does not hold PEM data of the expected kind.
     #[error("tls: {path}: {error}; name a PEM file with {wanted}")]
     File {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The problem with the file.
         error: String,
-        /// What it should hold.
+        /// The contents that were expected, such as "a private key".
         wanted: &'static str,
     },
-    /// The files do not fit together.
+    /// The key does not match the leaf certificate, or that certificate does not parse.
     #[error("tls: {path}: {error}; name a certificate chain and its matching key")]
     Pair {
         /// The certificate's file.
         path: PathBuf,
-        /// What rustls says about them.
+        /// The problem with the certificate or the key.
         error: String,
     },
 }
 
-/// A configuration that is made from files, and made again when they change.
+/// A TLS configuration `C` that is loaded from the files `F`, and reloaded when they change.
 #[derive(Debug)]
 pub struct ReloadingTls<F, C> {
     files: F,
@@ -102,35 +103,35 @@ pub struct ReloadingTls<F, C> {
 #[derive(Debug)]
 struct LoadedTls<C> {
     config: Arc<C>,
-    /// When the certificate in it expires, if it has one.
+    /// The expiry of the configuration's own certificate chain, if it has one.
     expiry: Option<CertificateExpiry>,
-    /// What the files looked like when the configuration was made.
+    /// The files' stamps at the last successful load.
     stamps: Vec<Stamp>,
-    /// What they looked like when they last could not be used, so that the log says so only
-    /// once.
+    /// The files' stamps at the last load, if that load failed. A repeated failure with the same
+    /// stamps is not logged again.
     failed: Option<Vec<Stamp>>,
     checked_at: Instant,
-    /// When the configuration was made.
+    /// The time of the last successful load.
     read_at: Instant,
 }
 
-/// Which file it is, its length, and when it was last written, renamed or made readable.
-/// `None` if there is no file.
+/// A file's device, inode, length and ctime (seconds and nanoseconds), by which changes are
+/// detected. The ctime also changes with a rename or new permissions. `None` if stat fails.
 type Stamp = Option<[u64; 5]>;
 
-/// Files from which a TLS configuration is made.
+/// A set of files from which a TLS configuration `C` can be loaded.
 pub trait TlsFiles<C> {
-    /// Every file that is needed.
+    /// Returns the paths of the files to check for changes.
     fn paths(&self) -> Vec<&Path>;
-    /// The configuration, and when the certificate in it expires. Fails if one of the files
-    /// cannot be used, or they do not fit together.
+    /// Loads the configuration, and returns it with the expiry of its own certificate chain, if
+    /// any. Fails if a file is unusable, or the key does not match the certificate.
     fn load(&self) -> Result<(C, Option<CertificateExpiry>), TlsError>;
 }
 
 impl<C, F: TlsFiles<C>> ReloadingTls<F, C> {
-    /// Reads the files.
+    /// Loads the initial configuration from `files`.
     pub fn new(files: F) -> Result<Self, TlsError> {
-        // Taken before the files are read, so that a change in the meantime is seen later.
+        // Take the stamps first, so that the next check notices a change during the load.
         let stamps = stamps(&files.paths());
         let (config, expiry) = files.load()?;
         let loaded = Mutex::new(LoadedTls {
@@ -144,12 +145,12 @@ impl<C, F: TlsFiles<C>> ReloadingTls<F, C> {
         Ok(Self { files, loaded })
     }
 
-    /// The current configuration, after a check of the files if one is due.
+    /// Returns the current configuration, after checking the files if a check is due.
     pub fn config(&self) -> Arc<C> {
         Arc::clone(&self.checked().config)
     }
 
-    /// When the certificate that the next connection shows expires, if it shows one.
+    /// Returns the expiry of the certificate chain that the next connection will present, if any.
     pub fn expiry(&self) -> Option<CertificateExpiry> {
         self.checked().expiry.clone()
     }
@@ -192,37 +193,40 @@ impl<C> LoadedTls<C> {
     }
 }
 
-/// The TLS of a listener. A reload of the policy may name other files for it.
+/// A listener's TLS configuration, which a policy reload can switch to other files. Clones share
+/// the configuration.
 #[derive(Clone, Debug)]
 pub struct ServerTls(Arc<ArcSwap<ReloadingTls<ServerFiles, ServerConfig>>>);
 
 impl ServerTls {
-    /// Reads the files.
+    /// Loads the initial configuration from `files`.
     ///
     /// # Errors
-    /// If they cannot be used.
+    /// If the files are unusable.
     pub fn new(files: ServerFiles) -> Result<Self, TlsError> {
         Ok(Self(Arc::new(ArcSwap::from_pointee(ReloadingTls::new(
             files,
         )?))))
     }
 
-    /// The configuration that serves the next connection.
+    /// Returns the configuration for the next connection.
     pub fn config(&self) -> Arc<ServerConfig> {
         self.0.load().config()
     }
 
-    /// When the certificate that the next connection shows expires.
+    /// Returns the expiry of the certificate chain that the next connection will present.
     pub fn expiry(&self) -> Option<CertificateExpiry> {
         self.0.load().expiry()
     }
 
-    /// Returns a function that puts `files` in force. If they are the ones in use, they are
-    /// only checked: if they cannot be used now, the old configuration stays, as it does
-    /// without a reload.
+    /// Loads `files` for a policy reload, and returns a function that switches the listener to
+    /// them.
+    ///
+    /// If `files` are the paths already in use, this checks them for changes at once. Should they
+    /// be unusable, the old configuration stays and no error is returned, as in any other check.
     ///
     /// # Errors
-    /// If `files` are not the ones in use, and cannot be used.
+    /// If `files` differ from the paths in use, and are unusable.
     pub fn prepare(&self, files: &ServerFiles) -> Result<impl FnOnce() + use<>, TlsError> {
         let now = self.0.load_full();
         let next = match now.files == *files {
@@ -254,11 +258,12 @@ fn file_error(path: &Path, wanted: &'static str, error: impl ToString) -> TlsErr
     }
 }
 
-/// The largest PEM file. A system's whole CA bundle has about 200 KiB.
+/// The maximum size of a PEM file. A system's whole CA bundle has about 200 KiB.
 #[doc(hidden)]
 pub const MAX_PEM_BYTES: u64 = 16 << 20;
 
-/// Refuses a pipe, which would block whoever reads it, and a file that would fill the memory.
+/// Rejects anything but a regular file, since reading a pipe could block, and a file above
+/// `MAX_PEM_BYTES`. If stat fails, the following read reports the error.
 fn regular(path: &Path, wanted: &'static str) -> Result<(), TlsError> {
     match fs::metadata(path) {
         Ok(file) if !file.is_file() => Err(file_error(path, wanted, "is not a regular file")),
@@ -275,6 +280,7 @@ fn regular(path: &Path, wanted: &'static str) -> Result<(), TlsError> {
     }
 }
 
+/// Reads the certificates in the PEM file at `path`. The result is never empty.
 pub(super) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let wanted = "certificates";
     regular(path, wanted)?;
@@ -298,7 +304,8 @@ fn key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
     })
 }
 
-/// The authorities in a file, both as rustls takes them and as they are.
+/// Reads the CA certificates in a file. Returns them both as a root store and as DER, which
+/// `Verifier` compares with the peer's certificate.
 fn authorities(path: &Path) -> Result<(RootCertStore, Vec<CertificateDer<'static>>), TlsError> {
     let (mut roots, all) = (RootCertStore::empty(), certificates(path)?);
     for certificate in &all {
@@ -309,8 +316,10 @@ fn authorities(path: &Path) -> Result<(RootCertStore, Vec<CertificateDer<'static
     Ok((roots, all))
 }
 
-/// ferry's own certificate and key, and when it expires. It is for the peer to judge the
-/// certificate; rustls would refuse to show one of X.509 version 1.
+/// Loads ferry's own certificate chain and key, and returns them with the chain's expiry.
+///
+/// This checks the key against the certificate without rustls, which would reject an X.509 version
+/// 1 certificate. Whether to accept one is the peer's decision.
 fn identity(
     cert: &Path,
     key_file: &Path,
@@ -338,7 +347,7 @@ fn identity(
     Ok((Arc::new(CertifiedKey::new(chain, key).into()), expiry))
 }
 
-/// The cryptography that the program has installed, or else ring's.
+/// Returns the crypto provider that the program has installed as its default, or else ring's.
 #[allow(
     deprecated,
     reason = "ring has no post-quantum exchange, but aws-lc needs a larger toolchain"
@@ -402,7 +411,7 @@ impl TlsFiles<ClientConfig> for ClientFiles {
             Ok(below) => builder
                 .dangerous()
                 .with_custom_certificate_verifier(Arc::new(Verifier { below, trusted })),
-            // There is no authority at all.
+            // The root store is empty, so every server certificate will be rejected.
             Err(_) => builder.with_root_certificates(RootCertStore::empty()),
         };
         let (mut config, expiry) = match &self.identity {
@@ -417,7 +426,8 @@ impl TlsFiles<ClientConfig> for ClientFiles {
     }
 }
 
-/// The authorities that the machine trusts, without any that cannot be read.
+/// Returns the system's CA certificates, both as a root store and as DER. Skips any that cannot be
+/// read, and warns if none is left.
 fn machine_authorities() -> (RootCertStore, Vec<CertificateDer<'static>>) {
     let (mut roots, all) = (
         RootCertStore::empty(),
@@ -425,7 +435,7 @@ fn machine_authorities() -> (RootCertStore, Vec<CertificateDer<'static>>) {
     );
     roots.add_parsable_certificates(all.iter().cloned());
     if roots.is_empty() {
-        // Otherwise it would look as if the servers' certificates were wrong.
+        // Without this warning, the handshake errors would seem to blame the servers' certificates.
         tracing::warn!(
             "no system CA certificates found, so no server certificate can be verified: install \
              ca-certificates, or name a file under tls.ca"
@@ -434,18 +444,18 @@ fn machine_authorities() -> (RootCertStore, Vec<CertificateDer<'static>>) {
     (roots, all)
 }
 
-/// A client's certificate, kept as its digest, which tells one client from another.
+/// Identifies a client by the SHA-256 digest of its certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientCertificate(Arc<[u8]>);
 
 impl ClientCertificate {
-    /// The digest of `leaf`.
+    /// Computes the digest of the client's `leaf` certificate.
     pub fn of(leaf: &CertificateDer<'_>) -> Self {
         let digest = ring::digest::digest(&ring::digest::SHA256, leaf);
         Self(digest.as_ref().into())
     }
 
-    /// Its SHA-256.
+    /// Returns the SHA-256 digest.
     #[must_use]
     pub fn digest(&self) -> &[u8] {
         &self.0
@@ -458,7 +468,7 @@ mod tests {
 
     use super::*;
 
-    /// Makes a string of what is in a file, unless it is told that the file cannot be used.
+    /// Loads a file's text as the configuration. Loading fails while `usable` is false.
     struct Text {
         path: PathBuf,
         usable: AtomicBool,
@@ -490,7 +500,8 @@ mod tests {
     async fn files_that_could_not_be_used_are_tried_again_though_they_look_the_same() {
         let (_home, reloading) = text("old");
         reloading.files.usable.store(false, Relaxed);
-        // Longer, since many systems date files in steps of milliseconds.
+        // Use a longer text, so that the file's length changes. On many systems, its timestamp only
+        // advances in steps of milliseconds.
         fs::write(&reloading.files.path, "newer").expect("it is writable");
         tokio::time::advance(CHECK_EVERY).await;
         assert_eq!(*reloading.config(), "old");

@@ -1,8 +1,10 @@
-//! Checks the certificates of peers as rustls does, with two additions.
+//! Verifies peers' certificates for the configurations in `tls.rs`. It wraps rustls' verifiers, and
+//! adds two things:
 //!
-//! A certificate that is itself in the file of authorities is trusted, with its dates and name
-//! still checked. `openssl req -x509` marks what it makes as an authority, and rustls refuses that
-//! in a peer. And where rustls refuses what other libraries take, the error says how to mend it.
+//! - A peer's certificate that is itself in the CA file is trusted. Its validity period and a
+//!   server's name are still checked. This admits self-signed certificates from
+//!   `openssl req -x509`, which rustls rejects in a peer because they are marked as a CA.
+//! - If rustls rejects a certificate that other TLS libraries accept, the error says how to fix it.
 
 use std::{fmt::Debug, sync::Arc};
 
@@ -28,19 +30,20 @@ use x509_parser::{
 
 use super::certificate::parse;
 
-/// Makes a key that rustls takes.
+/// A command that generates a key which rustls accepts. Error messages suggest it.
 pub(super) const NEW_KEY: &str = "openssl genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-256";
-/// Makes a certificate that rustls takes.
+/// A command that generates a certificate which rustls accepts. Error messages suggest it.
 const NEW_CERTIFICATE: &str = "openssl req -new -x509 -sha256 -days 365 -key KEY -CA CA_CERT -CAkey \
     CA_KEY -subj /CN=NAME -addext subjectAltName=DNS:NAME -addext basicConstraints=CA:FALSE";
 
-/// rustls' verifier, and the certificates that it was made from.
+/// Wraps rustls' verifier, `below`. `trusted` holds the CA certificates from which that was built.
 #[derive(Debug)]
 pub(super) struct Verifier<V: ?Sized> {
     pub(super) below: Arc<V>,
     pub(super) trusted: Vec<CertificateDer<'static>>,
 }
 
+/// An error that says what is wrong with the peer's certificate, and how to fix it.
 #[derive(thiserror::Error)]
 #[error("the peer's certificate {0}: {1}")]
 struct Advice(&'static str, String);
@@ -52,8 +55,9 @@ impl Debug for Advice {
 }
 
 impl<V: ?Sized> Verifier<V> {
-    /// Takes a second look at a `leaf` that rustls has refused with `error`. A server's must have
-    /// the `name`.
+    /// Accepts a `leaf` that rustls rejected with `error`, if it is in `trusted` and passes
+    /// `check_trusted`. Otherwise returns the error, with advice where there is some. `name` is the
+    /// expected name of a server, or `None` for a client.
     fn reconsider(
         &self,
         leaf: &CertificateDer<'_>,
@@ -73,6 +77,7 @@ impl<V: ?Sized> Verifier<V> {
     }
 }
 
+/// Checks the validity period of a directly trusted `leaf` and, for a server, its `name`.
 fn check_trusted(
     leaf: &CertificateDer<'_>,
     fields: &X509Certificate<'_>,
@@ -90,7 +95,7 @@ fn check_trusted(
     let Some(name) = name else {
         return Ok(());
     };
-    // As in gRPC's C core, the Common Name counts where there is no other.
+    // As in gRPC's C core, fall back to the Common Name if there is no subjectAltName.
     let mut common = fields.subject().iter_common_name();
     let is_common = |it: &str| it.eq_ignore_ascii_case(&name.to_str());
     match !has_names(fields) && common.any(|it| it.as_str().is_ok_and(is_common)) {
@@ -103,7 +108,8 @@ fn has_names(fields: &X509Certificate<'_>) -> bool {
     matches!(fields.subject_alternative_name(), Ok(Some(_)))
 }
 
-/// `error`, or its true cause and the remedy if the way that the certificate was made is at fault.
+/// Replaces `error` with its cause and remedy if the certificate was generated in a way that rustls
+/// rejects. Returns other errors unchanged.
 fn advised(fields: &X509Certificate<'_>, error: Error, is_trusted: bool) -> Error {
     use CertificateError::{
         Expired, ExpiredContext, NotValidForName, NotValidForNameContext, NotValidYet,
@@ -148,7 +154,8 @@ fn advice(what: &'static str, remedy: String) -> Error {
     CertificateError::Other(OtherError(Arc::new(Advice(what, remedy)))).into()
 }
 
-/// The methods that both traits have, and that rustls' verifier answers.
+/// Implements the signature methods that the client's and the server's verifier traits have in
+/// common, by delegating to rustls' verifier.
 macro_rules! signatures {
     ($($method:ident),+) => {
         $(fn $method(
