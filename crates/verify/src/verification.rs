@@ -1,4 +1,5 @@
-//! Reads the files of a verification, runs it, and saves the policy.
+//! The entry point of `ferry verify`, which the command line calls. It reads the policy and the
+//! samples, runs the steps, saves the edited policy, and builds the report.
 
 use std::{
     cell::{Cell, RefCell},
@@ -36,41 +37,43 @@ use crate::{
 
 /// The most warnings about the samples that are shown.
 const SHOWN_WARNINGS: usize = 5;
-/// Up to so many methods, each passed check has a line.
+/// The most methods for which the report lists each passed check. With more, that takes
+/// `--verbose`.
 const DETAILED_METHODS: usize = 2;
 
 /// A policy, and the server at which it is tested.
 pub struct Verification<'a> {
-    /// What to do.
+    /// The command's options.
     pub options: &'a Options,
-    /// It loads edited texts of the policy.
+    /// The source of the policy, through which edited texts of it are loaded.
     pub source: &'a Source,
-    /// The policy, with the methods that need server reflection.
+    /// The loaded policy, including the methods that need server reflection.
     pub policy: &'a Policy,
     /// The descriptors of all the server's methods.
     pub descriptors: &'a Descriptors,
     /// A client of the server.
     pub client: &'a RemoteClient,
-    /// The program that runs this.
+    /// The program that runs the verification. It prints messages, asks questions and starts
+    /// proxies.
     pub host: Rc<dyn Host>,
 }
 
 /// The result of a verification.
 pub struct Report {
-    /// Whether it has passed.
+    /// Whether the verification has passed.
     pub is_ok: bool,
-    /// The findings, for people.
+    /// The findings as text.
     pub text: String,
-    /// The findings, for programs.
+    /// The findings as JSON, for `--format json`.
     pub json: Value,
     /// Likely causes of the differences.
     pub hints: Vec<&'static str>,
-    /// What the user has to do.
+    /// The next steps for the user.
     pub steps: Vec<String>,
 }
 
 impl Verification<'_> {
-    /// Runs it. After an error, the policy file is unchanged.
+    /// Runs the verification. If it returns an error, the policy file is unchanged.
     pub async fn run(&self) -> Result<Report> {
         let options = self.options;
         let name = options.policy.display().to_string();

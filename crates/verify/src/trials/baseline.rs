@@ -1,4 +1,10 @@
-//! What direct calls of a method get and store. Its trials are judged against that.
+//! Holds the *baseline* of a method: what its calls return and store when they are sent directly.
+//! `Lab` measures it, and `judge` compares the trials with it.
+//!
+//! - A *template* is a sample from which the trials make calls.
+//! - The *scope* is what all calls of a batch must have in common, such as their parent or tenant.
+//! - A template is *fresh* if it has placeholders outside the scope, so that each of its calls has
+//!   new keys. Otherwise it has *fixed keys*.
 
 use std::{cell::RefCell, collections::BTreeSet, rc::Rc};
 
@@ -13,18 +19,18 @@ use crate::samples::{
     template::Needs,
 };
 
-/// A sample, and the others that are about its records.
+/// A sample from which calls are made, with the other samples that concern its records.
 pub(crate) struct Template<'a> {
     pub(crate) sample: &'a Sample,
-    /// They create what it needs.
+    /// The samples that create the records which a call needs.
     pub(crate) setups: Vec<&'a Sample>,
-    /// They may show what it has stored.
+    /// The reads that may show what a call has stored.
     pub(crate) reads: Vec<&'a Sample>,
-    /// They update or delete its records.
+    /// The writes that update or delete a call's records.
     pub(crate) later_writes: Vec<&'a Sample>,
-    /// Whether each of its calls has other keys.
+    /// Whether each call has new keys.
     pub(crate) is_fresh: bool,
-    /// Its answer to a direct call, with placeholders.
+    /// The masked answer to a direct call.
     pub(crate) answer: Option<Answer>,
 }
 
@@ -35,7 +41,8 @@ impl<'a> Template<'a> {
             .is_some_and(|answer| answer.accepts(self.sample))
     }
 
-    /// Whether it is a read of a fixed key, whose direct reply has no parts, or no more than that key.
+    /// Returns whether this is a read of a fixed key that found no record: its direct reply has no
+    /// parts, or only repeats values of the request.
     pub(crate) fn is_miss(&self, rule: &Method) -> bool {
         let asked = leaves(&self.sample.request);
         let is_empty = |answer: &Answer| match &rule.plan.reply().split {
@@ -52,7 +59,7 @@ impl<'a> Template<'a> {
         rule.plan.rules().read && !self.is_fresh && self.answer.as_ref().is_some_and(is_empty)
     }
 
-    /// The samples that delete its records.
+    /// Returns the samples that delete a call's records, or none if the template has fixed keys.
     pub(crate) fn deletes(&self) -> Vec<&'a Sample> {
         let mut writes = [&[self.sample], &self.later_writes[..]].concat();
         writes.retain(|write| write.effect == Effect::Delete && self.is_fresh);
@@ -60,52 +67,57 @@ impl<'a> Template<'a> {
     }
 }
 
-/// A call whose records exist, and which has not been sent.
+/// A call that is ready to be sent: the records that it needs have been created.
 #[derive(Clone)]
 pub(crate) struct Call {
-    /// The place of its template.
+    /// The index of the call's template in `Baseline::templates`.
     pub(crate) template: usize,
     pub(crate) run: Run,
     pub(crate) piece: Piece,
     pub(crate) oddity: Oddity,
 }
 
-/// What the server shows of a call's records: the answer to each read that could be made, and last,
-/// if no read shows a write, the answer to the call when it is made once more.
+/// The result of reading a write back: the answer to each of its template's reads, or `None` if
+/// that read could not be made. If no read shows the method's writes, a last element holds the
+/// answer to repeating the write, such as ALREADY_EXISTS.
 pub(crate) type Stored = Vec<Option<Answer>>;
 
-/// What a direct call gets and does.
+/// The answer to a direct call, and what the call stored.
 pub(crate) struct Outcome {
     pub(crate) answer: Answer,
     pub(crate) stored: Stored,
-    /// The answers to the reads that need its reply, for an id that the server assigns.
+    /// The answers to the reads that need a value from the call's reply, such as an id that the
+    /// server assigns.
     pub(crate) followed: Stored,
 }
 
 pub(crate) struct Baseline<'a> {
     /// The rule by which the trials' batches are made.
     pub(crate) rule: Method,
-    /// All samples of its method.
+    /// All samples of the method.
     pub(crate) samples: Vec<&'a Sample>,
-    /// How many templates make the valid calls. Those with fixed keys do so only if there are no others.
+    /// How many of the first `templates` make the valid calls. Templates with fixed keys count only
+    /// if there is no fresh one.
     pub(crate) valid: usize,
-    /// Those, and then the others. All can share a batch.
+    /// The valid templates, followed by those that make unusual calls. All are in one partition.
     pub(crate) templates: Vec<Template<'a>>,
-    /// What all calls share, such as their parent.
+    /// The placeholders of the scope, whose values all calls share.
     pub(crate) shared: Needs,
-    /// Whether its writes have fixed keys, so that each trial takes new values for what they share.
+    /// Whether the method writes fixed keys, and each trial gets a new scope so that its records
+    /// are new.
     pub(crate) is_scoped: bool,
-    /// For the method's own answers.
+    /// Compares the method's own answers.
     pub(crate) answers: RefCell<Comparison>,
-    /// For what is read back.
+    /// Compares the answers of the reads that check what was stored.
     pub(crate) records: RefCell<Comparison>,
-    /// For each valid template: what the server shows without its call, and with it.
+    /// For each valid template of a write, what reading back shows without the call. `applied` has
+    /// the outcome of the call.
     pub(crate) unapplied: Vec<Stored>,
     pub(crate) applied: Vec<Rc<Outcome>>,
 }
 
 impl<'a> Baseline<'a> {
-    /// Answers may differ in what is `allowed`.
+    /// Creates an empty baseline. Answers may differ in the ways that are `allowed`.
     pub(crate) fn new(rule: &Method, samples: &'a Samples, allowed: Allowed) -> Self {
         Self {
             rule: rule.clone(),
@@ -118,7 +130,8 @@ impl<'a> Baseline<'a> {
             shared: Needs::default(),
             is_scoped: false,
             answers: RefCell::new(Comparison::new(allowed.clone())),
-            // A field that the write's reply lacks must still be stored.
+            // `reply.lacks` excuses a field in the write's reply, but the field must still be
+            // stored.
             records: RefCell::new(Comparison::new(Allowed {
                 lacks: Vec::new(),
                 ..allowed
@@ -140,12 +153,12 @@ impl<'a> Baseline<'a> {
         self.templates[0].is_fresh
     }
 
-    /// Whether it writes, and no trial meets the records of an earlier one.
+    /// Returns whether the method is a write, and no trial meets the records of an earlier one.
     pub(crate) fn writes_new_records(&self) -> bool {
         !self.is_read() && (self.is_fresh() || self.is_scoped)
     }
 
-    /// How many valid calls can differ from each other.
+    /// Returns how many distinct valid calls can be made.
     pub(crate) fn distinct(&self) -> usize {
         if self.is_fresh() {
             usize::MAX
@@ -154,7 +167,7 @@ impl<'a> Baseline<'a> {
         }
     }
 
-    /// Whether anything shows that an accepted write was stored.
+    /// Returns whether there is any way to see that an accepted write was stored.
     pub(crate) fn can_read_back(&self) -> bool {
         let mut followed = self.applied.iter().flat_map(|it| &it.followed).flatten();
         (0..self.valid).any(|template| self.shows_write(template)) || followed.any(Answer::is_ok)
@@ -164,13 +177,15 @@ impl<'a> Baseline<'a> {
         self.templates[call.template].sample
     }
 
-    /// Whether the server shows that a call of this valid `template` was applied, without its reply.
+    /// Returns whether reading back shows that a call of this valid `template` was applied, without
+    /// using the call's reply.
     pub(crate) fn shows_write(&self, template: usize) -> bool {
         let both = self.unapplied.get(template).zip(self.applied.get(template));
         both.is_some_and(|(before, after)| self.stored_difference(before, &after.stored).is_some())
     }
 
-    /// Whether the `answer` to a write differs from a valid one in a field that these `errors` read.
+    /// Returns whether the `answer` to a write differs from a valid call's in a field that one of
+    /// the rules `errors` reads.
     pub(crate) fn reports_failure(&self, answer: &Answer, errors: &[StatusRule]) -> bool {
         let paths = errors
             .iter()
@@ -186,7 +201,7 @@ impl<'a> Baseline<'a> {
         steps.any(|step| fields.contains(step))
     }
 
-    /// The first way in which what is `stored` is not as `expected`.
+    /// Returns the first difference between two results of reading back.
     pub(crate) fn stored_difference(
         &self,
         expected: &Stored,

@@ -1,4 +1,8 @@
-//! Turns answers into JSON, and finds the fields in which two of them differ.
+//! Converts answers to JSON, and finds the fields in which two answers differ. The passes and the
+//! trials both use this.
+//!
+//! Fields such as times and assigned ids differ between direct calls too. A [`Comparison`] learns
+//! these *varying* fields from pairs of direct answers, and does not require them to be equal.
 
 use std::{
     borrow::Cow,
@@ -20,7 +24,7 @@ use crate::samples::{
     run::{Run, as_text},
 };
 
-/// Headers of the transport, which say nothing about the answer.
+/// Prefixes of the headers that belong to the transport. They are not compared.
 const TRANSPORT: [&str; 6] = ["content-", "date", "grpc-", "server", "trailer", EXPLAIN];
 
 /// What may differ between two answers.
@@ -29,12 +33,12 @@ pub(crate) struct Allowed {
     pub(crate) audit: Audit,
     /// The lists whose order varies between single calls, by the full names of their fields.
     pub(crate) unordered: BTreeSet<String>,
-    /// The top-level fields of the reply that the owner lets batched callers go without.
+    /// The top-level fields of the reply that batched callers need not get, from `reply.lacks`.
     pub(crate) lacks: Vec<String>,
 }
 
 impl Allowed {
-    /// Whether `path`, from the top of an answer, lies in a field that callers may go without.
+    /// Returns whether `path`, which starts at the top of an answer, lies in a field under `lacks`.
     fn may_lack(&self, path: &str) -> bool {
         let field = path
             .strip_prefix("reply.")
@@ -42,7 +46,9 @@ impl Allowed {
         self.lacks.iter().any(|name| field == Some(name.as_str()))
     }
 
-    /// A double outside a list may be an amount or a time, so the tolerance does not grow with its size.
+    /// Returns the differences that exceed the audit's tolerance. That tolerance is relative, but
+    /// is also applied as an absolute one to a double outside a list, which may be an amount or a
+    /// time.
     fn differences(&self, single: &Value, batched: &Value) -> Vec<Difference> {
         if single == batched {
             return Vec::new();
@@ -67,23 +73,24 @@ impl Allowed {
     }
 }
 
-/// What a caller got.
+/// The status, metadata and reply that one caller got.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Answer {
-    /// `status`, `metadata` and `reply`.
+    /// A JSON object with the keys `status`, `metadata` and `reply`.
     fields: Value,
     /// The reply, if the call succeeded.
     message: Option<(Bytes, MessageDescriptor)>,
-    /// The values that the server assigned to the records of this caller's run, by their placeholders.
+    /// The values that this caller's run took from replies, such as assigned ids, and its hashes.
+    /// The key is the placeholder.
     assigned: BTreeMap<String, String>,
-    /// What ferry says that it did with the call.
+    /// The proxy's explanation of how it handled the call. Empty for a direct call.
     pub(crate) explained: String,
-    /// The message that it answers, if it is that of a pass.
+    /// The request that was sent. It is set only for the answers of a pass.
     pub(crate) request: Bytes,
 }
 
 impl Answer {
-    /// The `result` of a call whose reply is of this type.
+    /// Converts the `result` of a call whose reply has the type `reply`.
     pub(crate) fn of(result: Result<Replies, Status>, reply: &MessageDescriptor) -> Self {
         match result {
             Ok(replies) => {
@@ -95,7 +102,7 @@ impl Answer {
         }
     }
 
-    /// What a caller would get of a batch's reply.
+    /// Returns the answer that a caller would get from its `part` of a batch's reply.
     pub(crate) fn of_part(part: Result<Bytes, Status>, reply: &MessageDescriptor) -> Self {
         let replies = part.map(|message| Replies {
             messages: vec![message],
@@ -135,13 +142,13 @@ impl Answer {
         self
     }
 
-    /// The name of its status, and its message.
+    /// Returns the name of the status code, and the status message.
     pub(crate) fn status(&self) -> (&str, &str) {
         let text = |key| self.fields["status"][key].as_str().unwrap_or_default();
         (text("code"), text("message"))
     }
 
-    /// Whether the proxy did not trust its part of a batch, and sent the call again.
+    /// Returns whether the proxy found the batch's reply in doubt, and resent the call.
     pub(crate) fn was_in_doubt(&self) -> bool {
         self.explained.contains("reason=doubt")
     }
@@ -150,7 +157,8 @@ impl Answer {
         self.status().0 == "OK"
     }
 
-    /// Whether this answer to `sample` has neither a failing status, nor an error that the proxy reads.
+    /// Returns whether this answer to `sample` is a success: its status is OK, and its reply has no
+    /// error that the proxy would read.
     pub(crate) fn accepts(&self, sample: &Sample) -> bool {
         self.is_ok()
             && !self
@@ -158,7 +166,8 @@ impl Answer {
                 .is_some_and(|reply| sample.errors.is_failure(reply))
     }
 
-    /// Its failing status, or what seems to be an error inside its reply to `sample`.
+    /// Describes the failing status, or else anything in the reply to `sample` that looks like an
+    /// error.
     pub(crate) fn refusal(&self, sample: &Sample) -> Option<String> {
         match self.status() {
             ("OK", _) => sample.errors.find(self.bytes()?),
@@ -166,17 +175,18 @@ impl Answer {
         }
     }
 
-    /// Its reply in JSON, without the fields that have their defaults.
+    /// Returns the reply as JSON, without the fields that have their default values.
     pub(crate) fn reply(&self) -> &Value {
         &self.fields["reply"]
     }
 
-    /// Its reply as it was encoded.
+    /// Returns the encoded reply.
     pub(crate) fn bytes(&self) -> Option<&Bytes> {
         self.message.as_ref().map(|(bytes, _)| bytes)
     }
 
-    /// Its reply as later samples use it: an id may be 0.
+    /// Returns the reply as JSON for the placeholders of later samples. It includes default values,
+    /// since an id may be 0.
     pub(crate) fn whole_reply(&self) -> Option<Value> {
         let (bytes, kind) = self.message.as_ref()?;
         let message = DynamicMessage::decode(kind.clone(), &bytes[..]).ok()?;
@@ -187,7 +197,8 @@ impl Answer {
         }))
     }
 
-    /// The lists in its reply that have an order, by the full names of their fields. Floats are taken for vectors.
+    /// Returns the reply's lists of two or more elements, by the full names of their fields. Skips
+    /// lists of floats, which are taken to be vectors.
     pub(crate) fn lists(&self) -> BTreeMap<String, Vec<Vec<String>>> {
         let mut lists = BTreeMap::<_, Vec<_>>::new();
         if let Some((_, kind)) = &self.message {
@@ -200,7 +211,8 @@ impl Answer {
                         .entry(field.full_name().to_owned())
                         .or_default()
                         .push(all.iter().map(Value::to_string).collect());
-                    // The order of an inner list must not hide that of an outer one.
+                    // Sort this list, so that its order does not make the elements of an outer list
+                    // look different.
                     all.sort_by_cached_key(Value::to_string);
                 }
             });
@@ -224,7 +236,7 @@ impl Answer {
         fields
     }
 
-    /// How the `batched` answer differs from this one, beyond what is `allowed`.
+    /// Returns how the `batched` answer differs from this one, beyond what is `allowed`.
     fn differences(&self, batched: &Self, allowed: &Allowed) -> Vec<Difference> {
         if self.status().0 == batched.status().0 {
             return allowed.differences(
@@ -232,7 +244,7 @@ impl Answer {
                 &batched.sorted(&allowed.unordered),
             );
         }
-        // All else follows from that.
+        // The status codes differ. Report only that, since all other differences follow from it.
         let whole = |(code, text): (&str, &str)| json!({"status": {"code": format!("{code} {text}").trim()}});
         differences(
             &whole(self.status()),
@@ -241,7 +253,7 @@ impl Answer {
         )
     }
 
-    /// The placeholders that stand for `value` in its run.
+    /// Returns the placeholders that stood for `value` in this answer's run.
     fn placeholders_of(&self, value: &Value) -> Vec<&String> {
         let text = as_text(value);
         let same = self
@@ -263,7 +275,8 @@ pub(crate) struct Comparison {
 #[derive(Clone, Copy, Debug, Default)]
 struct Varying {
     may_be_absent: bool,
-    /// It has been seen to hold a value that the server did not assign to the caller's records.
+    /// Whether the field has varied in a way that the ids assigned to each caller's records do not
+    /// explain.
     is_unrelated: bool,
 }
 
@@ -275,7 +288,8 @@ impl Comparison {
         }
     }
 
-    /// Notes the fields in which the answers to two equal direct calls differ.
+    /// Records as varying the fields in which the answers to two equivalent direct calls differ.
+    /// Learns nothing if their status codes differ.
     pub(crate) fn learn(&mut self, one: &Answer, other: &Answer) {
         if one.status().0 != other.status().0 {
             return;
@@ -287,13 +301,14 @@ impl Comparison {
         }
     }
 
-    /// The fields of replies that vary.
+    /// Returns the varying fields of the reply.
     pub(crate) fn varying(&self) -> impl Iterator<Item = &str> {
         let fields = self.varying.keys().map(String::as_str);
         fields.filter(|field| field.starts_with("reply"))
     }
 
-    /// Whether the user has said that this field of the reply may differ.
+    /// Returns whether the user lets the reply's field at `path` differ, by `--ignore`,
+    /// `audit.ignore` or `reply.lacks`.
     pub(crate) fn ignores(&self, path: &str) -> bool {
         let with = |value: bool| {
             let reply = path
@@ -309,8 +324,9 @@ impl Comparison {
         self.varying.contains_key(&plain(field))
     }
 
-    /// How the `batched` answer differs from the `single` one. A field that varies must still be
-    /// there, and an assigned id must still be that of the caller's own record.
+    /// Returns how the `batched` answer differs from the `single` one. A varying field may have
+    /// another value, but must still be present, and an assigned id must still be that of the
+    /// caller's own record.
     pub(crate) fn differences(&self, single: &Answer, batched: &Answer) -> Vec<Difference> {
         let mut all = single.differences(batched, &self.allowed);
         all.retain(|difference| {
@@ -330,21 +346,22 @@ impl Comparison {
         all
     }
 
-    /// The first difference on which programs depend.
+    /// Returns the first difference in the status code or the reply.
     pub(crate) fn first(&self, single: &Answer, batched: &Answer) -> Option<Difference> {
         let mut all = self.differences(single, batched).into_iter();
         all.find(|difference| !difference.is_minor())
     }
 }
 
-/// Whether both values of a `difference` are the same placeholder's, each in its own run.
+/// Returns whether one placeholder, such as `{{a.id}}`, stood for both values of `difference`, each
+/// in its own run.
 fn is_same_record(one: &Answer, other: &Answer, difference: &Difference) -> bool {
     let own = other.placeholders_of(&difference.batched);
     let mut placeholders = one.placeholders_of(&difference.single).into_iter();
     placeholders.any(|placeholder| own.contains(&placeholder))
 }
 
-/// `items.id` for `items[0].id`.
+/// Removes the indexes from a path: `items[0].id` becomes `items.id`.
 fn plain(field: &str) -> String {
     let steps = field.split('.');
     Vec::from_iter(steps.filter_map(|step| step.split('[').next())).join(".")

@@ -1,6 +1,8 @@
-//! The trial of a varying field beside the parts: does it count requests, as a position in a log does?
+//! Tests whether a varying number outside the parts of a reply counts requests, as a position in a
+//! log does. If so, all callers of a batch may share it. `Evidence::complete` runs this trial.
 //!
-//! All entries of a batch then have that position. An id or a total advances with each entry instead.
+//! It sends a single call, a batch of two, and another single call. A log position reads 7, 8, 9.
+//! An id or a total advances with each entry, and reads 7, 9, 10.
 
 use anyhow::Result;
 use ferry_policy::{
@@ -22,7 +24,8 @@ use crate::samples::{
 };
 
 impl Lab<'_> {
-    /// The fields that advance by one from a single call to a batch, and from that to the next call.
+    /// Returns the fields that advance by one from a single call to a batch, and by one again to
+    /// the next call.
     pub(super) async fn counters(&self) -> Result<Vec<String>> {
         let plan = &self.rule.plan;
         let mut fields = Unaccounted::of(&self.templates[0].sample.method, plan).in_reply;
@@ -31,7 +34,8 @@ impl Lab<'_> {
                 && is_log_position(last_step(field))
                 && !is_handle(&self.templates[0].sample.method, last_step(field))
         });
-        // Without parts, the field is the write's own result.
+        // If the reply has no parts, the field is the write's own result, which callers cannot
+        // share.
         if fields.is_empty() || plan.reply().split.is_none() || !self.writes_new_records() {
             return Ok(Vec::new());
         }
@@ -77,7 +81,8 @@ impl Lab<'_> {
     }
 }
 
-/// Whether a request of the server of `method` takes a field of a like `name`. Callers may then use it to name their own write.
+/// Returns whether any request in the descriptors has a field named like `name`. Callers may then
+/// use the value to refer to their own write, so they cannot share it.
 fn is_handle(method: &MethodDescriptor, name: &str) -> bool {
     let takes = |message: &MessageDescriptor| {
         message

@@ -1,6 +1,9 @@
-//! Tries what production will bring and samples lack: other orders, a full window, and absent,
-//! repeated and invalid keys among valid ones. These batches go straight to the server, so that
-//! their replies can be judged under any policy.
+//! Chooses and runs the trials of one method, and collects their results. `Session::try_method`
+//! calls it, and `decide` draws the conclusions.
+//!
+//! The trials cover what production traffic has and samples lack: other orders, a full window, and
+//! absent, repeated and invalid keys among valid ones. Their batches go straight to the server, so
+//! the replies can later be judged under any rule. docs/dev/verify.md lists the trials.
 
 use std::{cmp::Reverse, collections::BTreeSet, mem, rc::Rc};
 
@@ -27,36 +30,39 @@ use crate::samples::{
     template::Needs,
 };
 
-/// The most calls of a batch that is tried.
+/// The most calls in the batch of a trial.
 const MAX_CALLS: usize = 5_000;
-/// The search for the largest batch sends at most so many full windows.
+/// The search for the largest batch sends at most this many full windows' worth of calls in total.
 const WINDOWS_SENT: usize = 4;
-/// The most further ones that end with a refused call, each with another status.
+/// The most full batches that end with a refused call. Each tests a different status.
 const REFUSED_WINDOWS: usize = 3;
-/// How many calls of a full window are checked singly.
+/// The most calls of a full window that are compared with direct calls.
 const CHECKED_IN_WINDOW: usize = 6;
-/// The calls of a batch that tests the order. They have 120 orders.
+/// The calls in a batch that tests the order of parts. Five calls have 120 orders, so a reordering
+/// is unlikely to go unnoticed.
 const ORDERED_CALLS: usize = 5;
 /// How often a read is sent to see whether its answer changes.
 const EQUAL_READS: usize = 3;
-/// Upper bounds of the calls in the trials besides the window: for each sample, for each oddity, and further ones.
+/// For `max_records`, upper bounds on the calls in the small trials: for each sample, for each
+/// oddity, and a fixed remainder.
 const CALLS_A_SAMPLE: usize = 20;
 const CALLS_AN_ODDITY: usize = 14;
 const FURTHER_CALLS: usize = 50;
 
-/// A refusal of batches above some size.
+/// The server's limit on the size of a batch, as the search has bracketed it.
 pub(crate) struct Cap {
-    /// The most entries that a batch has had.
+    /// The entries in the largest batch that was accepted. `refused` has those in the smallest
+    /// batch that was not.
     pub(crate) accepted: usize,
     pub(crate) refused: usize,
     pub(crate) status: Status,
 }
 
-/// A kind of unusual call.
+/// A kind of unusual call: a template with an oddity.
 struct Odd {
     template: usize,
     oddity: Oddity,
-    /// An entry of that kind, from which others take what to expect.
+    /// An entry of this kind. Later entries copy its expected outcome.
     model: Entry,
 }
 
@@ -66,24 +72,26 @@ pub(crate) struct Evidence {
     pub(crate) trials: Vec<Trial>,
     pub(crate) large_reads: LargeReads,
     pub(crate) cap: Option<Cap>,
-    /// Why no batch of valid calls succeeded, if none did.
+    /// The status with which the first batch of two valid calls was refused, if it was.
     pub(crate) no_batch: Option<Status>,
-    /// Whether a batch removed a record that it did not name. No further one is sent then.
+    /// Whether a batch removed a record that it did not name. If so, no further batch is sent.
     pub(crate) removes_records: bool,
-    /// Whether the largest batch could be looked for.
+    /// Whether the search for the largest batch has run to its end.
     pub(crate) has_tried_window: bool,
-    /// The entries with distinct keys in that batch, if it had to repeat the keys of writes.
+    /// The number of entries with distinct keys in the largest batch, if that batch had to repeat
+    /// the fixed keys of writes.
     pub(crate) distinct_entries: Option<usize>,
-    /// The statuses of a read that was sent several times, if they differ.
+    /// The two statuses, if repeats of one read got different ones.
     pub(crate) changing: Option<String>,
     /// The fields of the reply that count requests, as a position in a log does.
     pub(crate) counters: Vec<String>,
-    /// The calls of the largest batch that the server took.
+    /// The number of calls in the largest accepted batch. Only `window_of_fixed_keys` sets it,
+    /// since its batches are not kept in `trials`.
     largest: usize,
     odd: Vec<Odd>,
 }
 
-/// The most records that one call of a method writes, with those that it needs.
+/// Returns the most records that one call of a method writes, including those of its setups.
 pub(crate) fn records_a_call(samples: &Samples, selector: &str) -> usize {
     let all = Vec::from_iter(samples.all());
     let records = |sample: &Sample| {
@@ -93,14 +101,14 @@ pub(crate) fn records_a_call(samples: &Samples, selector: &str) -> usize {
     samples.of(selector).map(records).max().unwrap_or(0)
 }
 
-/// The most records that the trials of `rule` write.
+/// Returns the most records that the trials of `rule` write.
 pub(crate) fn max_records(samples: &Samples, rule: &Method, is_timed: bool) -> usize {
     let own = Vec::from_iter(samples.of(&rule.path[1..]));
     let changes = own.iter().map(|it| Oddity::max_changes(it));
     let selectors = own.iter().map(|it| Oddity::selectors_of(it).len());
     let count = own.len().min(MAX_SAMPLES);
     let oddities = count + changes.max().unwrap_or(0) + selectors.max().unwrap_or(0);
-    // A write may be made once more, to see whether it was applied.
+    // Double the count, since a write may be repeated to see whether it was applied.
     let small = 2 * (CALLS_A_SAMPLE * count + CALLS_AN_ODDITY * oddities + FURTHER_CALLS);
     let windows = if rule.plan.rules().merges_equal {
         0
@@ -121,11 +129,13 @@ pub(crate) fn max_records(samples: &Samples, rule: &Method, is_timed: bool) -> u
 }
 
 impl Evidence {
-    /// Sends each read several times, or sees whether a batch of writes keeps other records. Then sends a batch of two calls.
+    /// Runs the first trials. A read is repeated, to learn what varies; a write is tested for
+    /// whether its batch removes other records. Then sends a batch of two valid calls.
     pub(crate) async fn begin(lab: &Lab<'_>, samples: &Samples) -> Result<Self> {
         let mut evidence = Self::default();
         if lab.is_read() {
-            // One sample may find no record, and so lack the fields that vary.
+            // Repeat every accepted template, since one that finds no record lacks the fields that
+            // vary.
             for (place, template) in lab.templates.iter().enumerate() {
                 if template.is_accepted() {
                     evidence.repeat_read(lab, place).await?;
@@ -147,8 +157,9 @@ impl Evidence {
         Ok(evidence)
     }
 
-    /// Runs the other trials. A large batch counts as accepted if one of these `rules` can divide its reply.
-    /// `repeating` are the same rules without deduplication.
+    /// Runs the trials that follow `begin`. `rules` are the method's rule and its variants with
+    /// other values of `reply.match`. A large batch counts as accepted if any of them can split its
+    /// reply. `repeating` are the same rules without deduplication.
     pub(crate) async fn complete(
         &mut self,
         lab: &Lab<'_>,
@@ -160,7 +171,7 @@ impl Evidence {
         }
         let mut rules = rules.to_vec();
         rules.retain(|rule| judge::answers_all(lab, &self.trials[0], rule));
-        // Fixed keys fill a window only if the server takes a key twice.
+        // Fixed keys can fill a window only if the server accepts a key twice.
         let takes_equal = lab.is_fresh() || self.twice(lab, 2).await?;
         if lab.is_scoped {
             self.window_of_fixed_keys(lab, &rules).await?;
@@ -195,7 +206,8 @@ impl Evidence {
         lab.learn_again().await
     }
 
-    /// The calls with one changed value that were tried, each with its template. Accepted ones come first.
+    /// Returns the oddities that changed one value, each with the index of its template. For a
+    /// write, those that the server accepted come first.
     pub(super) fn changes(&self) -> Vec<(usize, &Oddity)> {
         let mut odd = Vec::from_iter(
             self.odd
@@ -213,7 +225,8 @@ impl Evidence {
             .any(Entry::needs_following)
     }
 
-    /// Makes the reads that judging the trials under any of these `rules` needs.
+    /// Reads back the records whose ids come from the replies, as far as is needed to judge the
+    /// trials under each of these `rules`.
     pub(crate) async fn follow(&mut self, lab: &Lab<'_>, rules: &[&Method]) -> Result<()> {
         for rule in rules {
             for trial in &mut self.trials {
@@ -242,7 +255,8 @@ impl Evidence {
         Ok(())
     }
 
-    /// Runs a trial, if its `entries` can share a batch. Each attempt takes new ones.
+    /// Runs a trial and keeps it, unless there are fewer than two `entries` or they cannot share a
+    /// batch. Each attempt calls `entries` for new ones.
     async fn add(
         &mut self,
         lab: &Lab<'_>,
@@ -264,7 +278,8 @@ impl Evidence {
         Ok(())
     }
 
-    /// Valid calls in the order in which their records were made, reversed, and shuffled.
+    /// Sends batches of `count` valid calls: in the order in which they were prepared, reversed,
+    /// and shuffled.
     async fn orders(&mut self, lab: &Lab<'_>, count: usize) -> Result<()> {
         for name in ["in order", "reversed", "shuffled"] {
             let entries = async || {
@@ -279,10 +294,12 @@ impl Evidence {
             self.add(lab, valid(&format!("valid calls, {name}")), entries)
                 .await?;
         }
-        // A field counts as covered only if its sample was read back after a batch.
+        // Batch the remaining templates too. A field counts as covered only if its sample was read
+        // back after a batch.
         for first in (count..lab.valid).step_by(count) {
             if lab.writes_new_records() {
-                // Fixed keys do not wrap around, so their last batch overlaps the one before.
+                // Calls with fixed keys do not wrap around, so their last batch overlaps the
+                // previous one.
                 let first = first.min(lab.distinct() - count);
                 let entries = async || valid_entries(lab, first, count, &Oddity::None).await;
                 self.add(lab, valid("further valid calls"), entries).await?;
@@ -291,7 +308,9 @@ impl Evidence {
         Ok(())
     }
 
-    /// Finds the largest batch that the server takes, by bisection.
+    /// Finds the largest batch that the server accepts, by binary search from a full window. For
+    /// example, with a window of 100 and a limit of 60, it tries 100, 51, 75, 63, 57 and then
+    /// stops, since another batch would exceed `WINDOWS_SENT`.
     async fn full_window(
         &mut self,
         lab: &Lab<'_>,
@@ -366,7 +385,8 @@ impl Evidence {
         if lab.is_fresh() {
             self.trials.extend(largest);
         } else if self.large_reads.all_agree() {
-            // The first call has filled those batches, so it was not compared.
+            // The first call was the filler of those batches, and was not compared. Send one more
+            // batch with another filler.
             unused.swap(0, 1);
             let entries = window_entries(lab, &unused[..taken]);
             Box::pin(self.large_reads.send(lab, repeating, &entries)).await?;
@@ -375,8 +395,8 @@ impl Evidence {
         Box::pin(self.large_reads.narrow(lab, repeating, entries)).await
     }
 
-    /// Finds the largest batch that the server accepts, for samples with fixed keys in a new scope. The keys
-    /// repeat, apart from the last one, which is read back.
+    /// Finds the largest batch that the server accepts, for writes with fixed keys in a new scope.
+    /// The keys repeat, except that of the last call, which is read back.
     async fn window_of_fixed_keys(&mut self, lab: &Lab<'_>, rules: &[&Method]) -> Result<()> {
         let (window, piece) = (lab.rule.window, &self.trials[0].entries[0].call.piece);
         let each = piece.entries() as usize;
@@ -427,7 +447,8 @@ impl Evidence {
         Ok(())
     }
 
-    /// Puts each unusual call between valid ones. The first to fail with each status also goes first and last.
+    /// Sends each unusual call in a batch between valid ones. The first call to fail with each
+    /// status is also tried at the start and at the end of a batch.
     async fn oddities(&mut self, lab: &Lab<'_>, room: usize) -> Result<()> {
         let mut codes = BTreeSet::new();
         let mut unused = Vec::new();
@@ -444,7 +465,8 @@ impl Evidence {
                     let Some(entry) = odd.entry(lab).await? else {
                         return Ok(Vec::new());
                     };
-                    // With fixed keys, the changed sample's own valid call comes last, if it is needed at all.
+                    // Start with the second template. With fixed keys, the unusual call has the key
+                    // of the first, which is therefore used only if there is no other.
                     let mut entries = valid_entries(lab, 1, 2.min(room - 1), &Oddity::None).await?;
                     entries.insert((*place).min(entries.len()), entry);
                     Ok(entries)
@@ -460,7 +482,9 @@ impl Evidence {
         Ok(())
     }
 
-    /// Ends the largest batch with an `odd` call that has failed a small one, since a server may commit in chunks.
+    /// Sends the largest accepted batch with the `odd` call at its end, if that call has just
+    /// failed a small batch. A server that commits in chunks would store the earlier entries.
+    /// `unused` holds prepared calls that can be sent again.
     async fn refused_window(
         &mut self,
         lab: &Lab<'_>,
@@ -478,7 +502,7 @@ impl Evidence {
             let missing = largest.saturating_sub(calls.len() + 1);
             calls.extend(lab.fillers(missing).await?);
             let mut entries = window_entries(lab, &calls);
-            // Reading back may make a call again.
+            // Reuse only the unchecked calls, since reading a write back may repeat it.
             let unchecked = entries.iter().filter(|entry| !entry.is_checked);
             *unused = unchecked.map(|entry| entry.call.clone()).collect();
             entries.extend(odd.entry(lab).await?);
@@ -500,7 +524,7 @@ impl Evidence {
         matches!(last, Some(Split::Refused(_)))
     }
 
-    /// One call twice in a batch. Returns whether the server accepts that.
+    /// Sends a batch that has one call twice. Returns whether the server accepts it.
     async fn twice(&mut self, lab: &Lab<'_>, room: usize) -> Result<bool> {
         let entries = async || {
             let between = valid_entries(lab, 1, 1.min(room - 2), &Oddity::None).await?;
@@ -516,7 +540,8 @@ impl Evidence {
         Ok(matches!(reply, Some(Reply::Batch(Ok(_)))))
     }
 
-    /// Reads with other fields set. A list that is one filter among others then answers more than its entries.
+    /// Sends batches of reads with other values in their other fields. If the list is only one
+    /// filter among several, the reply then has more records than the entries asked for.
     async fn selectors(&mut self, lab: &Lab<'_>, room: usize) -> Result<()> {
         for selector in Oddity::selectors_of(lab.templates[0].sample) {
             let entries = async || valid_entries(lab, 0, room.min(3), &selector).await;
@@ -526,7 +551,8 @@ impl Evidence {
         Ok(())
     }
 
-    /// Sends all kinds of call at once through the real `proxy`, which resends and bisects by its policy.
+    /// Sends valid, unusual and repeated calls together through the real `proxy`, which resends and
+    /// bisects them as its policy says. Returns those trials.
     pub(crate) async fn through(&self, lab: &Lab<'_>, proxy: &Proxy) -> Result<Vec<Trial>> {
         if self.trials.is_empty() || !lab.writes_new_records() && !lab.is_read() {
             return Ok(Vec::new());
@@ -534,7 +560,7 @@ impl Evidence {
         let mut trials = Vec::new();
         let mut unsent = &self.odd[..];
         if lab.is_scoped {
-            // These calls have one key, so each needs a scope of its own.
+            // With fixed keys, the unusual calls share a key, so each needs its own scope.
             for odd in mem::take(&mut unsent) {
                 let attempt = async || {
                     lab.renew_scope().await?;
@@ -553,7 +579,8 @@ impl Evidence {
         loop {
             let attempt = async || {
                 let trial = proxied(lab, proxy, &unsent[..at_once]).await;
-                // Bisection makes a burst of requests, which a rate limit may never admit.
+                // Halve the number of calls for the next attempt. Bisection sends a burst of
+                // requests, which a rate limit may never admit.
                 if trial.is_err() {
                     at_once = at_once.div_ceil(2);
                 }
@@ -566,7 +593,8 @@ impl Evidence {
                 break;
             }
         }
-        // Bisection may have left only single calls.
+        // Bisection may have split every batch down to single calls, so send one that can succeed
+        // as a whole.
         if !proxy.has_shared_answer(lab.selector()) {
             let attempt = async || {
                 lab.renew_scope().await?;
@@ -589,7 +617,8 @@ impl Evidence {
 }
 
 impl Odd {
-    /// Makes a call with this `oddity` from a `template`. Returns its kind, and its direct answer.
+    /// Sends a direct call of `template` with this `oddity`. Returns the kind of call and the
+    /// answer, or `None` if such a call cannot be made or reproduced.
     async fn of(lab: &Lab<'_>, template: usize, oddity: Oddity) -> Result<Option<(Self, Answer)>> {
         let send = async |call: Call| {
             let mut model = Entry {
@@ -607,11 +636,13 @@ impl Odd {
         let Some((answer, mut model)) = lab.with_call(template, &oddity, send).await? else {
             return Ok(None);
         };
-        // Further fields may vary, such as one that the server fills if it is empty.
+        // Take a second outcome, since the change may make further fields vary, such as one that
+        // the server fills in if it is empty.
         if !lab.is_read() && matches!(oddity, Oddity::Changed(..)) && answer.is_ok() {
             model.twin = lab.outcome_of(template, &oddity).await?.map(Rc::new);
         }
-        // A value that must be unique exists from then on, so no two such calls are alike.
+        // The second call failed, probably because the changed value must be unique. No later call
+        // of this kind would behave like the first.
         if model.twin.as_ref().is_some_and(|twin| !twin.answer.is_ok()) {
             return Ok(None);
         }
@@ -641,7 +672,7 @@ impl Odd {
     }
 }
 
-/// The unusual calls that are tried, each with the place of its template.
+/// Returns the unusual calls to try, each with the index of its template.
 pub(super) fn unusual_calls(baseline: &Baseline<'_>) -> Vec<(usize, Oddity)> {
     let own = baseline.valid..baseline.templates.len();
     let mut calls = Vec::from_iter(own.map(|template| (template, Oddity::None)));
@@ -660,7 +691,8 @@ pub(super) fn unusual_calls(baseline: &Baseline<'_>) -> Vec<(usize, Oddity)> {
     let changes = Oddity::changes_of(template.sample, shared, &template.reads);
     calls.extend(changes.into_iter().map(|change| (place, change)));
 
-    // A batch method may have a query of its own, which finds records that were deleted softly.
+    // Also try calls after an update or a delete. A batch method may have its own query, which
+    // wrongly finds soft-deleted records.
     let mut methods = BTreeSet::from([baseline.selector()]);
     for (place, template) in valid() {
         for write in &template.later_writes {
@@ -675,7 +707,8 @@ pub(super) fn unusual_calls(baseline: &Baseline<'_>) -> Vec<(usize, Oddity)> {
     calls
 }
 
-/// Sends these `kinds` of call, some valid ones and a pair of equal ones through `proxy`.
+/// Sends one call of each of these `kinds`, some valid calls and a pair of equal ones through
+/// `proxy`, all at once.
 async fn proxied(lab: &Lab<'_>, proxy: &Proxy, kinds: &[Odd]) -> Result<Option<Trial>> {
     lab.renew_scope().await?;
     let mut between = valid_entries(lab, 1, 2, &Oddity::None).await?;
@@ -699,7 +732,8 @@ async fn proxied(lab: &Lab<'_>, proxy: &Proxy, kinds: &[Odd]) -> Result<Option<T
     Ok(Some(trial))
 }
 
-/// Reads each call's record by its own part under `rule`, and by the part for which the judge exchanges that.
+/// Reads back each call's record by the id in its part under `rule`. Also reads it by the part that
+/// `judge::exchanged` gives the call, so that the judge can see whether a mix-up would show.
 async fn follow(lab: &Lab<'_>, trial: &mut Trial, rule: &Method) -> Result<()> {
     let Split::Parts(own) = judge::split(lab, trial, rule) else {
         return Ok(());
@@ -723,7 +757,8 @@ fn valid(name: &str) -> (String, Purpose) {
     (name.to_owned(), Purpose::Valid)
 }
 
-/// Up to `count` valid calls that differ from each other.
+/// Returns up to `count` distinct valid calls, starting with the template `first`, each with the
+/// `selector` applied.
 async fn valid_entries(
     lab: &Lab<'_>,
     first: usize,
@@ -737,7 +772,7 @@ async fn valid_entries(
     ))
 }
 
-/// One valid call, the entries `between`, and the same call again.
+/// Returns a valid call, the entries `between`, and the same call again.
 async fn around_pair(lab: &Lab<'_>, between: Vec<Entry>) -> Result<Vec<Entry>> {
     let Some(call) = lab.call(0, &Oddity::None).await? else {
         return Ok(Vec::new());
@@ -750,7 +785,8 @@ async fn around_pair(lab: &Lab<'_>, between: Vec<Entry>) -> Result<Vec<Entry>> {
     Ok([vec![first], between, vec![second]].concat())
 }
 
-/// `calls` in a random order, of which the first, the last and a few between are checked.
+/// Returns `calls` as the entries of a large batch, in a random order. The first, the last and a
+/// few in between are checked. Reads of fixed keys go to `large_reads::padded` instead.
 fn window_entries(lab: &Lab<'_>, calls: &[Call]) -> Vec<Entry> {
     if lab.is_read() && !lab.is_fresh() {
         return large_reads::padded(lab, calls);

@@ -1,4 +1,5 @@
-//! A way in which the calls of a trial are not like direct ones.
+//! Describes a *flaw*: a way in which the calls of a trial fare differently from direct calls.
+//! `judge` finds the flaws, and `decide` and the report use them.
 
 use ferry_policy::compare::Difference;
 use serde::Serialize;
@@ -24,19 +25,20 @@ pub(crate) struct Flaw {
     pub(crate) size: SizeEvidence,
     #[serde(skip)]
     pub(crate) kind: FlawKind,
-    /// Whether the caller is not told: it gets OK, or its write is applied twice.
+    /// Whether the flaw is silent: the caller gets OK, or its write is applied twice.
     pub(crate) is_wrong: bool,
     #[serde(flatten)]
     pub(crate) difference: Difference,
 }
 
-/// Whether the size of its batch may have caused a flaw.
+/// Whether the size of the batch may have caused a flaw.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SizeEvidence {
     None,
-    /// Only the large batch has failed. A rare entry explains that as well, and a smaller window would hide it.
+    /// Only the large batch failed. A rare entry would explain that too, and a smaller window would
+    /// then only hide the flaw.
     Suspected,
-    /// Batches of the same reads pass up to this size.
+    /// Batches of the same reads pass up to this number of calls.
     PassesUpTo(usize),
 }
 
@@ -46,9 +48,10 @@ pub(crate) enum FlawKind {
     Answer,
     /// The records differ when they are read back.
     Records,
-    /// A refused batch has stored calls that the rule sends again.
+    /// A refused batch has stored calls that the rule would resend.
     AppliedTwice,
-    /// The rule lets the valid calls share no batch: by this key, or else by a condition.
+    /// The rule keeps the valid calls from sharing a batch: by this key, or by a condition if
+    /// `None`.
     KeptApart(Option<KeySetting>),
     /// The reply has no part for a valid read.
     NoPart,
@@ -67,12 +70,13 @@ impl Flaw {
         }
     }
 
-    /// A caller gets this `part`, which is not its direct answer.
+    /// Creates the flaw of a caller whose `part` differs from its direct answer.
     pub(crate) fn in_answer(trial: &Trial, part: &Answer, difference: Difference) -> Self {
         Self::new(trial, FlawKind::Answer, part.is_ok(), difference)
     }
 
-    /// A caller gets this `part`, and its records are not those of a direct call.
+    /// Creates the flaw of a caller who gets this `part`, and whose stored records differ from a
+    /// direct call's.
     pub(crate) fn in_records(trial: &Trial, part: &Answer, mut difference: Difference) -> Self {
         difference.field.insert_str(0, "read back: ");
         Self::new(trial, FlawKind::Records, part.is_ok(), difference)
@@ -87,7 +91,7 @@ impl Flaw {
         Self::new(trial, FlawKind::AppliedTwice, true, difference)
     }
 
-    /// Valid calls fail with this `status`.
+    /// Creates the flaw of valid calls whose batch fails with this `status`.
     pub(crate) fn refused(trial: &Trial, status: &str) -> Self {
         Self::instead_of_ok(trial, FlawKind::Answer, status)
     }
@@ -117,7 +121,7 @@ impl Flaw {
         self.kind.is_failure()
     }
 
-    /// The trial, and what it has shown.
+    /// Returns the trial's name and what it has shown.
     pub(crate) fn describe(&self) -> String {
         format!(
             "{}: {}",
@@ -126,19 +130,22 @@ impl Flaw {
         )
     }
 
-    /// Whether its trial was about the size of a batch, and one of at least three calls is smaller.
+    /// Returns whether the flaw comes from a trial of the batch size with more than three calls, so
+    /// that a smaller window could still hold three.
     pub(crate) fn is_of_large_batch(&self) -> bool {
         self.calls > 3 && self.trial == batch_name(self.calls)
     }
 }
 
 impl FlawKind {
-    /// Whether a caller is worse off. Otherwise the trial has only shown nothing.
+    /// Returns whether a caller is worse off than with a direct call. Otherwise the trial was only
+    /// inconclusive.
     pub(crate) const fn is_failure(&self) -> bool {
         !matches!(self, Self::KeptApart(_) | Self::NoPart)
     }
 
-    /// What a trial with such a flaw in `field` has shown. It has no values, which change from run to run.
+    /// Describes a flaw of this kind in `field`. The text has no values, since those change from
+    /// run to run.
     pub(crate) fn describe(&self, field: &str) -> String {
         match self {
             Self::Records => "the stored records differ from those of single calls".to_owned(),

@@ -1,6 +1,7 @@
-//! The trial of a `lift`: does a legacy call get and store what its entry does in a list?
+//! Tests a `lift`: whether a legacy call gets the same answer, and stores the same, as its entry
+//! does in a list of one. `steps/lifts.rs` runs this trial, and defines the two forms.
 //!
-//! The other trials compare such a list with a batch.
+//! The other trials then compare such a list with a batch.
 
 use std::cell::Cell;
 
@@ -23,13 +24,14 @@ use crate::samples::{Samples, forms::Forms, oddity::Oddity, sharing::mergeable};
 /// How the server treats the two forms.
 pub(crate) enum Likeness {
     Same,
-    /// It refuses or ignores a legacy call whose list form succeeds.
+    /// The server refuses or ignores a legacy call whose list form succeeds.
     ListOnly,
-    /// In this way.
+    /// The forms differ, as the text describes.
     Different(String),
-    /// They differ in this way: a legacy call gets OK, where ferry would end it with an error.
+    /// The forms differ, as the text describes: a legacy call gets OK directly, but would get an
+    /// error through ferry.
     OkOnlyDirectly(String),
-    /// For this reason.
+    /// The forms could not be compared, for this reason.
     Unknown(String),
 }
 
@@ -45,8 +47,13 @@ impl Likeness {
 }
 
 impl Lab<'_> {
-    /// Each of its samples must have one entry, with only lifted fields. `in_place` is its rule without a key.
-    /// Some entry must fail in its part, unless the rule `declares_failures`. Those that did are added to `refused`.
+    /// Sends valid and unusual calls in both forms, and compares their outcomes. Each sample of the
+    /// lab must have one entry, with only lifted fields. `in_place` is the lab's rule with parts
+    /// matched by position.
+    ///
+    /// If the rule is a write with `reply.legacy` whose parts can report errors, some entry must be
+    /// seen to fail, unless `declares_failures` is set. If a legacy call fails and its list gets an
+    /// OK reply, that reply is added to `refused`.
     pub(crate) async fn compare_forms(
         &self,
         forms: &Forms,
@@ -62,13 +69,15 @@ impl Lab<'_> {
             return Ok(Likeness::Different("a list removes other records".into()));
         }
         let mut kinds = Vec::from_iter((0..self.valid).map(|template| (template, Oddity::None)));
-        // Only a call that does something in a list shows whether the server knows the legacy form.
+        // Start with a call whose list form has a visible effect. Only such a call shows whether
+        // the server knows the legacy form.
         let effective = (0..self.valid).find(|template| self.shows_write(*template));
         let first = effective.unwrap_or(0);
         kinds.swap(0, first);
         kinds.extend(unusual_calls(self));
         let unset = self.vary_fields(forms, &mut kinds);
-        // A read that fails in its part is resent in its own form, unless its record is absent.
+        // Only a write has to be seen failing. ferry resends a read that fails in its part in its
+        // own form, unless its record is absent.
         let lacks_failure = Cell::new(
             forms.has_legacy_reply()
                 && !self.is_read()
@@ -79,7 +88,8 @@ impl Lab<'_> {
         let as_list = async |call: Call| {
             let mut outcome = self.outcome(&call).await?;
             latest_reply.set(outcome.answer.bytes().cloned());
-            // Among other parts, a placeholder without a key goes to the entry in its place.
+            // Match a single non-empty part by position. It may be a placeholder without a key,
+            // which a larger batch would give to the entry at its position.
             let rule = if forms.has_one_part(outcome.answer.reply()) {
                 in_place
             } else {
@@ -159,7 +169,8 @@ impl Lab<'_> {
         )))
     }
 
-    /// What `rule` gives a legacy caller, if the list form of its `call` gets this `answer`.
+    /// Returns the answer that ferry would give a legacy caller under `rule`, if the list form of
+    /// its `call` gets this `answer`.
     pub(super) async fn for_legacy_caller(
         &self,
         rule: &Method,
@@ -180,14 +191,15 @@ impl Lab<'_> {
         {
             return Ok(part.masked(&call.run));
         }
-        // ferry resends such a read unchanged.
+        // ferry resends a read that gets no part, in its legacy form.
         if self.is_read() {
             return self.send(&legacy).await;
         }
         Ok(answer)
     }
 
-    /// Whether a list of one write succeeded, and its entry did not. `mapped` is the answer for a legacy caller.
+    /// Returns whether a list of one write got OK, but its entry failed. `mapped` is the answer
+    /// that ferry would give a legacy caller.
     fn has_failed_in_part(&self, listed: &Answer, mapped: &Answer) -> bool {
         let rules = self.rule.plan.rules();
         listed.is_ok()
@@ -196,7 +208,8 @@ impl Lab<'_> {
                 || self.reports_failure(listed, &rules.part_errors))
     }
 
-    /// Why ferry's `mapped` answer has another shape than the server's `legacy` one, if it has.
+    /// Explains the difference if ferry's `mapped` answer has another status than the server's
+    /// `legacy` answer, or lacks some of its fields.
     fn mapping_problem(&self, legacy: &Answer, mapped: &Answer) -> Option<String> {
         let rules = self.rule.plan.rules();
         let (direct, merged) = (legacy.status().0, mapped.status().0);
@@ -227,12 +240,13 @@ impl Lab<'_> {
         answers.any(|answer| *answer.reply() != json!({}))
     }
 
-    /// Adds a kind of call for each lifted field that no sample sets. Returns those for which that is unsafe.
+    /// Adds to `kinds` a call for each lifted field that no sample sets, with an invented value.
+    /// Returns the names of the fields for which no value can safely be invented.
     fn vary_fields(&self, forms: &Forms, kinds: &mut Vec<(usize, Oddity)>) -> Vec<String> {
         let valid = self.templates[..self.valid].iter();
         let requests =
             Vec::from_iter(valid.filter_map(|template| forms.to_legacy(&template.sample.request)));
-        // In any other write, a further field might select records of someone else.
+        // In any other write, an invented value might select someone else's records.
         let may_invent = matches!(
             self.templates[0].sample.effect,
             Effect::Read | Effect::Create | Effect::Store
@@ -259,7 +273,8 @@ impl Lab<'_> {
         Some(Call { piece, ..call })
     }
 
-    /// How the `legacy` outcome differs from those of the list form `before` and `after` it.
+    /// Returns how the `legacy` outcome differs from that of the list form. The list was sent
+    /// `before` and `after` it, to learn which fields vary.
     pub(super) fn difference(
         &self,
         legacy: &Outcome,
@@ -271,7 +286,8 @@ impl Lab<'_> {
         answers.learn(&before.answer, &after.answer);
         learn_stored(&mut records, &before.stored, &after.stored);
         learn_stored(&mut records, &before.followed, &after.followed);
-        // The first call may have used up a value that must be unique, so the later one counts.
+        // Compare with the later list, since the first may have used up a value that must be
+        // unique.
         answers.first(&after.answer, &legacy.answer).or_else(|| {
             let mut difference = stored_difference(&records, &after.stored, &legacy.stored)
                 .or_else(|| stored_difference(&records, &after.followed, &legacy.followed))?;
@@ -291,7 +307,7 @@ impl Lab<'_> {
             .is_none()
     }
 
-    /// Whether another record is left otherwise by a legacy call than by a list.
+    /// Returns whether a legacy call and a list differ in their effect on an unrelated record.
     async fn touches_others(&self, forms: &Forms) -> Result<bool> {
         let mut states = Vec::new();
         for is_legacy in [false, true, false] {
@@ -315,7 +331,7 @@ impl Lab<'_> {
     }
 }
 
-/// A value for `field` that is not its default.
+/// Returns a value for `field` that is not its default.
 pub(super) fn some_value(field: &FieldDescriptor) -> Value {
     let value = match field.kind() {
         Kind::Message(entry) if field.is_map() => {
@@ -323,7 +339,7 @@ pub(super) fn some_value(field: &FieldDescriptor) -> Value {
         }
         Kind::Message(_) => json!({}),
         Kind::Bool => json!(true),
-        // It is base64 too.
+        // "test" is also valid base64, as a bytes field needs.
         Kind::String | Kind::Bytes => json!("test"),
         Kind::Enum(all) => json!(all.values().last().map(|value| value.number())),
         _ => json!(1),

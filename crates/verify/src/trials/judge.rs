@@ -1,4 +1,5 @@
-//! Says what the callers of a trial would have got under a rule, and whether direct calls get the same.
+//! Works out what the callers of a trial would have got under a given rule, and compares that with
+//! direct calls. It sends nothing, so `decide` can judge the same trials under many rules.
 
 use std::collections::HashSet;
 
@@ -23,12 +24,12 @@ use crate::samples::{
     sharing::{KeySetting, mergeable},
 };
 
-/// What becomes of a trial's batch.
+/// What ferry would make of a trial's batch under one rule.
 pub(crate) enum Split {
-    /// The rule keeps its calls apart.
+    /// The rule would not send this batch: it keeps some of the calls apart, or deduplicates them.
     Prevented,
     Refused(Status),
-    /// Each call's answer, or `None` if ferry sends it again by itself.
+    /// Each call's answer, or `None` if ferry would resend the call unbatched.
     Parts(Vec<Option<Answer>>),
 }
 
@@ -42,22 +43,24 @@ pub(crate) enum Stores {
 
 /// A refused batch of writes.
 pub(crate) struct Refusal {
-    /// Whether it had a key twice, and neither of two single calls gets this status.
+    /// Whether a repeated key caused the refusal: the batch had one call twice, and the repeat does
+    /// not get this status when it is sent directly.
     pub(crate) is_for_repetition: bool,
     pub(crate) status: Status,
 
-    /// Whether the rule sends its calls again.
+    /// Whether ferry would resend the batch's calls under the rule.
     pub(crate) is_recovered: bool,
 }
 
-/// What some trials come to under one rule.
+/// The result of judging some trials under one rule.
 #[derive(Default)]
 pub(crate) struct Judgement {
     pub(crate) flaws: Vec<Flaw>,
     pub(crate) refusals: Vec<Refusal>,
-    /// The most that a refused batch has stored.
+    /// The worst case of what a refused batch of writes has stored, or `None` if there is no
+    /// evidence.
     pub(crate) stores: Option<Stores>,
-    /// How many trials have unusual calls that the rule keeps apart.
+    /// The number of trials with unusual or repeated calls whose batch the rule would not send.
     pub(crate) prevented: usize,
 }
 
@@ -66,9 +69,9 @@ pub(crate) struct Judgement {
 pub(crate) enum Order {
     /// Parts in another order would have been noticed.
     Confirmed,
-    /// All parts were equal.
+    /// All parts of a write were equal, so their order does not matter.
     Irrelevant,
-    /// Parts differ, but nothing says which is whose.
+    /// The parts differ, but nothing shows which belongs to which call.
     Unknown,
     /// All parts of a read were equal, although those of other records would differ.
     Untested,
@@ -82,7 +85,8 @@ pub(crate) fn shown(status: &Status) -> String {
     format!("{} {:?}", code(status), status.message())
 }
 
-/// The calls of `trial` as `rule` reads them, unless it keeps some of them apart.
+/// Returns the calls of `trial` as `rule` scans them, or `None` if the rule would not send them as
+/// this batch.
 fn pieces(trial: &Trial, rule: &Method) -> Option<Vec<Piece>> {
     let mut pieces = Vec::new();
     let mut keys = HashSet::new();
@@ -103,6 +107,7 @@ fn pieces(trial: &Trial, rule: &Method) -> Option<Vec<Piece>> {
     (!is_sent_once).then_some(pieces)
 }
 
+/// Returns what the callers of `trial` would get under `rule`.
 pub(crate) fn split(baseline: &Baseline<'_>, trial: &Trial, rule: &Method) -> Split {
     let reply = match &trial.reply {
         Reply::Proxied(answers) => {
@@ -119,7 +124,8 @@ pub(crate) fn split(baseline: &Baseline<'_>, trial: &Trial, rule: &Method) -> Sp
     }
 }
 
-/// What the callers of `pieces` get of `reply`. Only the parts at the `wanted` places are decoded.
+/// Splits `reply` among the callers of `pieces`. Decodes only the parts at the `wanted` indexes,
+/// and gives `None` for the others.
 pub(super) fn divide(
     baseline: &Baseline<'_>,
     rule: &Method,
@@ -140,7 +146,9 @@ pub(super) fn divide(
         Ok(Divided::Each(parts)) => parts,
         Err(error) => vec![Err(Failure::Unmatched(error.to_string())); pieces.len()],
     };
-    // Callers of the list confirm NOT_FOUND. From then on, the proxy gives it to legacy callers too.
+    // A read in `findings.errors` counts as resent. The exception is a legacy call with NOT_FOUND:
+    // once callers of the list have confirmed that status, the proxy returns it to legacy callers
+    // too.
     if rules.legacy_reply.is_some() {
         findings.errors.retain(|&(place, code)| {
             code != Code::NotFound as i32 || pieces[place].form() != Form::Fields
@@ -161,14 +169,16 @@ pub(super) fn divide(
     Split::Parts(parts.into_iter().enumerate().map(answer).collect())
 }
 
-/// Whether the batch itself gives each call of `trial` an OK answer under `rule`.
+/// Returns whether the batch gives every call of `trial` an OK answer under `rule`, without a
+/// resend.
 pub(crate) fn answers_all(baseline: &Baseline<'_>, trial: &Trial, rule: &Method) -> bool {
     let is_ok = |part: &Option<Answer>| part.as_ref().is_some_and(Answer::is_ok);
     matches!(split(baseline, trial, rule), Split::Parts(parts) if parts.iter().all(is_ok))
 }
 
-/// Why the server does not take the valid calls of `trial` as one batch, if it does not. It may
-/// refuse them, page its reply, or leave parts out.
+/// Returns why the server did not handle the valid calls of `trial` as one batch, or `None` if it
+/// did. It may have refused the batch, paged its reply, or left parts out. In the last two cases
+/// the status is OK, with the reason as its message.
 pub(crate) fn refusal_of_size(
     baseline: &Baseline<'_>,
     trial: &Trial,
@@ -182,7 +192,7 @@ pub(crate) fn refusal_of_size(
     if rules.iter().any(|rule| answers_all(baseline, trial, rule)) {
         return None;
     }
-    // A key that keeps these calls apart says nothing about the server's limit.
+    // If a key keeps these calls apart, their missing answers say nothing about the server's limit.
     let is_kept_apart = rules.iter().all(|rule| pieces(trial, rule).is_none());
     let (plan, mut findings) = (&baseline.rule.plan, Findings::default());
     let pieces = Vec::from_iter(trial.entries.iter().map(|it| &it.call.piece));
@@ -223,7 +233,8 @@ impl Judgement {
                 }
                 Split::Prevented => {
                     judgement.prevented += 1;
-                    // The rule sends no such batch, but it can still show that there is no transaction.
+                    // The rule would not send this batch, but the batch can still show that the
+                    // method is not atomic.
                     if matches!(trial.reply, Reply::Batch(Err(_)))
                         && stored_by(baseline, trial) == Stores::Some
                     {
@@ -237,7 +248,7 @@ impl Judgement {
         judgement
     }
 
-    /// Whether it has no flaw, apart from what keeping equal keys apart would cure.
+    /// Returns whether there is no flaw, other than those that keeping equal keys apart would fix.
     pub(crate) fn divides_rightly(&self) -> bool {
         self.flaws.iter().all(|flaw| flaw.purpose == Purpose::Twice)
     }
@@ -285,7 +296,8 @@ impl Judgement {
         {
             flaw = None;
         }
-        // A fixed key may name an absent record, and the proxy resends that read. It exists if another batch has `found` it.
+        // A fixed key may name an absent record, whose read has no part and is resent by the proxy.
+        // That is a flaw only if another batch has `found` the record, or if no batch found any.
         let lacks_parts = if baseline.is_read() && !baseline.is_fresh() {
             let mut pairs = trial.entries.iter().zip(&parts);
             found.is_empty() && parts.iter().all(Option::is_none)
@@ -300,7 +312,7 @@ impl Judgement {
     }
 }
 
-/// The templates for whose unchanged calls some batch had a part.
+/// Returns the templates whose unchanged calls got an OK part in some batch.
 fn found_templates(splits: &[(&Trial, Split)]) -> HashSet<usize> {
     let mut found = HashSet::new();
     for (trial, split) in splits {
@@ -316,7 +328,7 @@ fn found_templates(splits: &[(&Trial, Split)]) -> HashSet<usize> {
     found
 }
 
-/// What the refused batch of `trial` has stored.
+/// Returns whether the refused batch of `trial` has stored any of its valid calls.
 fn stored_by(baseline: &Baseline<'_>, trial: &Trial) -> Stores {
     let stored = trial.entries.iter().filter(|entry| entry.is_valid);
     let stored = stored.filter_map(|entry| Some((entry.call.template, entry.stored.as_ref()?)));
@@ -332,7 +344,8 @@ fn stored_by(baseline: &Baseline<'_>, trial: &Trial) -> Stores {
     stores.max().unwrap_or(Stores::Unknown)
 }
 
-/// The `parts` for other callers: two equal calls swap theirs, and in other trials each gets its neighbour's.
+/// Returns the `parts` given to the wrong callers. The two equal calls of a `Twice` trial swap
+/// theirs, and in other trials each call gets its neighbour's.
 pub(crate) fn exchanged(trial: &Trial, parts: &[Option<Answer>]) -> Vec<Option<Answer>> {
     let mut others = parts.to_vec();
     if trial.purpose == Purpose::Twice {
@@ -343,7 +356,8 @@ pub(crate) fn exchanged(trial: &Trial, parts: &[Option<Answer>]) -> Vec<Option<A
     others
 }
 
-/// The worst flaw of these answers to the calls of `trial`.
+/// Returns the first silent flaw in these answers to the calls of `trial`, or else the first flaw
+/// of any kind.
 fn first_flaw(baseline: &Baseline<'_>, trial: &Trial, parts: &[Option<Answer>]) -> Option<Flaw> {
     let mut found = None;
     for (entry, part) in trial.entries.iter().zip(parts) {
@@ -360,7 +374,7 @@ fn first_flaw(baseline: &Baseline<'_>, trial: &Trial, parts: &[Option<Answer>]) 
     found
 }
 
-/// How the answer to `entry`, or what is stored of it, differs from a direct call's.
+/// Returns how the answer to `entry`, or what it stored, differs from a direct call's.
 pub(super) fn flaw_of(
     baseline: &Baseline<'_>,
     trial: &Trial,
@@ -391,7 +405,8 @@ pub(super) fn flaw_of(
     in_store.map(|difference| Flaw::in_records(trial, &part, difference))
 }
 
-/// Whether the trials would have shown parts in another order: each caller is given its neighbour's.
+/// Returns whether the trials would have detected parts in the wrong order. To find out, it gives
+/// each caller its neighbour's part, and looks for a flaw.
 pub(crate) fn order(baseline: &Baseline<'_>, trials: &[Trial], rule: &Method) -> Order {
     let mut order = Order::Irrelevant;
     for purpose in [Purpose::Valid, Purpose::Odd] {
@@ -408,7 +423,8 @@ pub(crate) fn order(baseline: &Baseline<'_>, trials: &[Trial], rule: &Method) ->
             }
             order = Order::Unknown;
         }
-        // A failure in its place says nothing about valid parts that differ, or that were all empty.
+        // Do not go on to the unusual calls. An error at the right position says nothing about the
+        // order of valid parts that differ, nor about reads whose parts were all equal.
         if order == Order::Unknown {
             return order;
         }

@@ -1,5 +1,8 @@
-//! Makes any number of calls from a method's samples, each about records of its own, and knows
-//! what each gets and stores when it is sent directly.
+//! Prepares and sends the calls of one method's trials.
+//!
+//! A [`Lab`] makes any number of calls from the method's samples, and creates the records that each
+//! call needs. It measures the [`Baseline`] by sending such calls directly, reads writes back, and
+//! deletes the records at the end. `baseline.rs` defines *template*, *scope* and *fresh*.
 
 use std::{cell::RefCell, ops::Deref, rc::Rc};
 
@@ -28,36 +31,37 @@ use crate::samples::{
 
 /// The most samples of a method that its trials use.
 pub(crate) const MAX_SAMPLES: usize = 16;
-/// How many calls get their records at once.
+/// How many calls have their records created, or deleted, concurrently.
 pub(crate) const PREPARED_AT_ONCE: usize = 16;
 
-/// A baseline, and the server at which it is taken.
+/// The baseline of one method, with the means to make further calls at the server.
 pub(crate) struct Lab<'a> {
     pub(crate) server: &'a Server,
     baseline: Baseline<'a>,
-    /// The run that has created what all calls share.
+    /// The run that created the current scope, whose values all calls share.
     common: RefCell<Run>,
-    /// The samples that create it.
+    /// The samples that create the scope.
     scope_setups: Vec<&'a Sample>,
-    /// Whether only repeating a write shows that it was applied.
+    /// Whether reading back also repeats the write, because no read shows that it was applied.
     repeats: bool,
     /// The calls whose records a sample can delete.
     deletable: RefCell<Vec<Deletable>>,
     all_samples: &'a Samples,
 }
 
-/// A call to clean up after. Its template may have been moved or dropped since, so samples go by their lines.
+/// A call whose records are to be deleted at the end. Samples are identified by line number, since
+/// the call's template may have been moved or dropped by then.
 struct Deletable {
     call: Call,
     line: usize,
     deletes: Vec<usize>,
 }
 
-/// Why no trial can be made of a method's samples.
+/// Why none of a method's samples can be used for trials.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Unusable {
     NoneMerges,
-    /// The first sample that can merge got `code`, when it was sent after only the samples that it depends on.
+    /// The first sample that can merge got `code`, when it was sent after only its own setups.
     Refused {
         line: usize,
         code: String,
@@ -89,7 +93,8 @@ impl<'a> Deref for Lab<'a> {
 }
 
 impl<'a> Lab<'a> {
-    /// `None` if no sample of the method can merge and succeeds.
+    /// Opens a lab with all samples of the method. Returns `None` if no sample both can merge and
+    /// succeeds.
     pub(crate) async fn open(
         server: &'a Server,
         samples: &'a Samples,
@@ -101,7 +106,8 @@ impl<'a> Lab<'a> {
             .ok())
     }
 
-    /// Opens a lab for the method's samples that are `wanted`, if any of them can merge and succeeds.
+    /// Opens a lab with the method's samples that are `wanted`, and measures their baseline. The
+    /// inner error says why none of them can be used.
     pub(crate) async fn open_with(
         server: &'a Server,
         samples: &'a Samples,
@@ -139,7 +145,8 @@ impl<'a> Lab<'a> {
         let valid = Vec::from_iter(valid.map(|it| it.is_fresh));
         let fresh = valid.iter().filter(|is_fresh| **is_fresh).count();
         lab.baseline.valid = if fresh > 0 { fresh } else { valid.len() };
-        // Lookups of absent records count as unusual calls, if the others can fill a batch.
+        // Treat lookups of absent records as unusual calls, if at least two other reads can form a
+        // batch.
         let hits = lab.templates[..lab.valid]
             .iter()
             .filter(|template| !template.is_miss(rule))
@@ -149,7 +156,8 @@ impl<'a> Lab<'a> {
         }
         lab.baseline.is_scoped &= fresh == 0 && lab.valid > 1;
         if lab.valid > 0 && !lab.is_read() {
-            // A write of a fixed key would meet its own earlier calls.
+            // Drop the accepted writes with fixed keys, if there are fresh ones. Each would meet
+            // the records of its own earlier calls.
             let fixed = lab.valid..valid.len();
             lab.baseline.templates.drain(fixed);
             lab.learn_writes().await?;
@@ -166,8 +174,8 @@ impl<'a> Lab<'a> {
         Ok(Ok(lab))
     }
 
-    /// Creates what the calls of a batch must share, such as their parent. Returns the first sample
-    /// that can merge and succeeds, and its partition.
+    /// Finds and creates the scope: the placeholders of those values that change a call's
+    /// partition. Returns the first sample that can merge and succeeds, and its partition.
     async fn find_scope(
         &mut self,
         own: &[&'a Sample],
@@ -259,7 +267,8 @@ impl<'a> Lab<'a> {
         Ok(())
     }
 
-    /// Finds out what varies between equal writes, and how to see whether one was applied.
+    /// Learns which fields vary between equal writes, and how to see whether a write was applied:
+    /// by the reads, or else by repeating it.
     async fn learn_writes(&mut self) -> Result<()> {
         for template in 0..self.valid {
             let send = async |call: Call| self.send(&call).await;
@@ -285,7 +294,8 @@ impl<'a> Lab<'a> {
             self.baseline.valid = self.applied.len();
             self.learn_again().await?;
             if let Some(shown) = (0..self.valid).find(|template| self.shows_write(*template)) {
-                // Most trials vary the first template, and a recording may have failed inside its reply.
+                // Put a template whose write is visible first, since most trials vary the first
+                // one. A recording may have failed inside an OK reply.
                 if self.is_scoped {
                     self.baseline.templates.swap(0, shown);
                     self.baseline.unapplied.swap(0, shown);
@@ -307,7 +317,8 @@ impl<'a> Lab<'a> {
         Ok(applied.map(|applied| (unapplied, applied)))
     }
 
-    /// Makes the valid writes directly once more. After the trials, that shows every clock that has moved.
+    /// Repeats the valid writes directly, to learn further varying fields. After the trials, this
+    /// finds every timestamp that has advanced during them.
     pub(crate) async fn learn_again(&self) -> Result<()> {
         for (template, (unapplied, applied)) in self.unapplied.iter().zip(&self.applied).enumerate()
         {
@@ -330,14 +341,16 @@ impl<'a> Lab<'a> {
         mergeable(&self.rule, &sample.encode(&request).ok()?)
     }
 
-    /// A new call of a `template`. `None` if it cannot be made, or would be sent unbatched.
+    /// Prepares a new call of a `template`, and creates the records that it needs. Returns `None`
+    /// if the call cannot be made, or would be unbatched.
     pub(crate) async fn call(&self, template: usize, oddity: &Oddity) -> Result<Option<Call>> {
         self.server
             .patiently(async || self.prepare(template, oddity).await)
             .await
     }
 
-    /// Begins a trial. If keys are fixed, the calls from now on have a new scope.
+    /// Creates a new scope for the following calls, if the keys are fixed. Call this at the start
+    /// of each trial.
     pub(crate) async fn renew_scope(&self) -> Result<()> {
         if self.is_scoped {
             self.common.replace(self.new_scope().await?);
@@ -349,7 +362,8 @@ impl<'a> Lab<'a> {
         self.server.set_up(&self.scope_setups, Run::fresh()).await
     }
 
-    /// So many valid calls, none of which has the key of a call of the first template. Fixed keys repeat.
+    /// Prepares `count` valid calls that share no key with another call of the first template.
+    /// Fixed keys repeat among them.
     pub(crate) async fn fillers(&self, count: usize) -> Result<Vec<Call>> {
         if !self.is_scoped {
             return self.calls(0, count, &Oddity::None).await;
@@ -358,7 +372,8 @@ impl<'a> Lab<'a> {
         Ok(distinct.into_iter().cycle().take(count).collect())
     }
 
-    /// What `step` returns for a new call that shares no batch. After a trouble, it gets another.
+    /// Prepares a call that is to be sent directly, and returns the result of `step` for it. With
+    /// fixed keys, the call gets its own scope. After a `Trouble`, starts over with a new call.
     pub(crate) async fn with_call<T>(
         &self,
         template: usize,
@@ -402,7 +417,8 @@ impl<'a> Lab<'a> {
         let Some(piece) = self.piece(sample, oddity, &mut run) else {
             return Ok(None);
         };
-        // A changed scope shares no batch with valid calls, and may be that of someone else.
+        // Skip a change of the scope. Such a call shares no batch with valid ones, and may reach
+        // someone else's records.
         if matches!(oddity, Oddity::Changed(..))
             && self
                 .piece(sample, &Oddity::None, &mut run)
@@ -432,8 +448,8 @@ impl<'a> Lab<'a> {
         Ok(Some(call))
     }
 
-    /// Deletes the records of all calls so far, as far as the samples' own deletes can. It takes no id from
-    /// the reply to a batch, which might be that of another record.
+    /// Deletes the records of all calls so far, as far as the samples include deletes for them.
+    /// Never takes an id from the reply to a batch, since it might belong to another record.
     pub(crate) async fn clean_up(&self) -> Result<()> {
         let delete = async |deletable: &Deletable| {
             let call = &deletable.call;
@@ -459,7 +475,8 @@ impl<'a> Lab<'a> {
         Ok(())
     }
 
-    /// So many valid calls, of the valid templates in turn, beginning with the `first`.
+    /// Prepares up to `count` calls with this `oddity`. They use the valid templates in turn,
+    /// starting with the template `first`.
     pub(crate) async fn calls(
         &self,
         first: usize,
@@ -475,7 +492,8 @@ impl<'a> Lab<'a> {
         Ok(calls)
     }
 
-    /// Sends `call` directly.
+    /// Sends `call` directly, and returns its masked answer. If an unusual call gets a transient
+    /// status, a valid call follows as a control.
     pub(crate) async fn send(&self, call: &Call) -> Result<Answer> {
         let (server, sample) = (self.server, self.sample(call));
         let message = call.piece.message().clone();
@@ -498,7 +516,8 @@ impl<'a> Lab<'a> {
         Ok(Answer::of(result, &sample.method.output()).masked(&call.run))
     }
 
-    /// Sends `calls`, which are of one partition, straight to the batch method. `kind` names such batches.
+    /// Sends `calls`, which must be of one partition, straight to the batch method. `kind` names
+    /// this kind of batch for `Server::attribute`.
     pub(crate) async fn send_batch(
         &self,
         kind: &str,
@@ -512,7 +531,7 @@ impl<'a> Lab<'a> {
             }
             Ok(())
         };
-        // Such a batch is the control itself.
+        // A batch of two distinct valid calls is the same as the control, so it cannot be blamed.
         if calls.len() == 2
             && calls[0].piece.message() != calls[1].piece.message()
             && calls
@@ -536,7 +555,7 @@ impl<'a> Lab<'a> {
             .await
     }
 
-    /// What a direct write of this kind gets and does.
+    /// Makes a new direct write of this kind, and returns its outcome.
     pub(crate) async fn outcome_of(
         &self,
         template: usize,
@@ -546,7 +565,7 @@ impl<'a> Lab<'a> {
             .await
     }
 
-    /// Makes a write directly, and reads it back.
+    /// Sends the write `call` directly, and reads it back.
     pub(crate) async fn outcome(&self, call: &Call) -> Result<Outcome> {
         let answer = self.send(call).await?;
         Ok(Outcome {
@@ -556,7 +575,8 @@ impl<'a> Lab<'a> {
         })
     }
 
-    /// What the server shows of the records of a write. This may make the call again, so it is done once.
+    /// Reads back the records of a write. This may repeat the write, so do it only once for each
+    /// call.
     pub(crate) async fn read_back(&self, call: &Call) -> Result<Stored> {
         let template = &self.templates[call.template];
         let mut run = self.with_predicted(call);
@@ -582,7 +602,8 @@ impl<'a> Lab<'a> {
         run
     }
 
-    /// The fields of a valid call's reply that follow from its request. A refused batch has no reply to take them from.
+    /// Predicts the reply to `call` from its template's answer, without the fields that vary. Reads
+    /// that use the reply need this if a refused batch returned none.
     fn predicted(&self, call: &Call) -> Option<Value> {
         let answer = self.templates[call.template].answer.as_ref()?;
         let mut reply = answer.reply().clone();
@@ -597,7 +618,8 @@ impl<'a> Lab<'a> {
         Some(self.sample(call).in_both_forms(reply))
     }
 
-    /// Makes the reads that use the reply in this `answer` to a write, where that could not be predicted.
+    /// Makes the reads that need an unpredictable value from this `answer` to a write, such as an
+    /// assigned id. A read that `read_back` can make without the answer gives `None`.
     pub(crate) async fn follow(&self, call: &Call, answer: &Answer) -> Result<Stored> {
         let Template { sample, reads, .. } = &self.templates[call.template];
         let mut followed = Vec::new();

@@ -1,4 +1,6 @@
-//! Finds out how long the server's reads take to show a write, as those of a replica do.
+//! Measures how long a write takes to become visible to reads, as at a lagging replica. Later reads
+//! wait that long, so that lag is not mistaken for a lost write. It runs before the trials, and
+//! again after one has failed.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -13,17 +15,19 @@ use super::{
 };
 use crate::samples::{Sample, Samples, relations, run::Run, template::Needs};
 
-/// How many writes of each method are watched before the trials.
+/// How many writes of each method are timed before the trials.
 pub(crate) const FIRST_PROBES: usize = 2;
-/// How many writes are watched after a failed trial. It takes many, since only one of several replicas may
-/// lag.
+/// How many writes of each method are timed after a failed trial. It takes many, since only one of
+/// several replicas may lag.
 pub(crate) const THOROUGH_PROBES: usize = 20;
-/// The trials wait hundreds of times, so a longer lag is an error.
+/// The longest lag that is accepted. The trials wait for it hundreds of times, so a longer one is
+/// an error.
 const MAX_LAG: Duration = Duration::from_secs(2);
-/// How long a read may fail to find a new record before the samples count as the cause.
+/// How long a read may return NOT_FOUND for a new record. After that, the samples are taken to be
+/// the cause, and not a lag.
 const MAX_ABSENCE: Duration = Duration::from_secs(6);
 const MIN_POLL: Duration = Duration::from_millis(10);
-/// Reads wait so many times as long as the longest lag that was seen.
+/// Reads wait for this multiple of the longest lag that was seen.
 const MARGIN: f64 = 1.5;
 
 /// A write, and a read of its record.
@@ -32,12 +36,13 @@ struct Probe<'a> {
     samples: &'a Samples,
     write: &'a Sample,
     read: &'a Sample,
-    /// The read's answer without that write, unless it needs the write's reply.
+    /// The read's answer if the write has not been made. `None` if the read needs the write's
+    /// reply.
     unwritten: Option<Answer>,
     comparison: Comparison,
 }
 
-/// The most records that all probes of a run write.
+/// Returns the most records that the measurements of the lag write.
 pub(crate) fn max_records(samples: &Samples) -> usize {
     let selectors = BTreeSet::from_iter(samples.all().map(|sample| &sample.selector));
     let records = selectors
@@ -46,7 +51,8 @@ pub(crate) fn max_records(samples: &Samples) -> usize {
     2 * THOROUGH_PROBES * records.sum::<usize>()
 }
 
-/// Watches `count` writes of each method. Returns whether reads now wait longer than before.
+/// Measures the lag of `count` writes of each method. Returns whether reads now wait longer than
+/// before.
 pub(crate) async fn measure(server: &Server, samples: &Samples, count: usize) -> Result<bool> {
     let all = Vec::from_iter(samples.all().filter(|sample| server.may_call(sample)));
     let known = server.pace.lag.get();
@@ -101,7 +107,8 @@ impl Probe<'_> {
         Ok(answer.map(|answer| answer.masked(run)))
     }
 
-    /// Uses records that are never written, since a cache may remember that one was absent.
+    /// Learns the read's answer without the write. Uses keys that are never written later, since a
+    /// cache may remember that a record was absent.
     async fn learn_unwritten(&mut self) -> Result<()> {
         for _ in 0..2 {
             let mut run = self.server.fresh_run_for(self.write, self.samples).await?;
@@ -127,7 +134,9 @@ impl Probe<'_> {
         }
     }
 
-    /// Zero if the first read shows a write, and `None` if none does.
+    /// Makes the write, and polls the read until it shows the write. Returns the time that this
+    /// took, which is zero if the first read shows it. Returns `None` if the write fails, never
+    /// shows, or cannot be told from a drifting answer.
     async fn lag(&self) -> Result<Option<Duration>> {
         let mut run = self.server.fresh_run_for(self.write, self.samples).await?;
         if !self
@@ -160,7 +169,8 @@ impl Probe<'_> {
         Ok(None)
     }
 
-    /// Whether the read changes from this `answer` without any write, as one with a clock does.
+    /// Returns whether the read's `answer` changes again without any write, as one with a timestamp
+    /// does.
     async fn drifts(&self, answer: &Answer, run: &mut Run, lag: Duration) -> Result<bool> {
         if self
             .unwritten

@@ -1,7 +1,8 @@
-//! Compares large batches of reads with single calls, and finds the size from which they differ.
+//! Compares large batches of reads with single calls, and finds the smallest size at which they
+//! differ. `Evidence` uses this during its search for the largest batch.
 //!
-//! Fixed keys fill a large batch only if one call repeats. Servers treat repeated keys in many valid
-//! ways, so only the other calls are compared.
+//! Samples with fixed keys can fill a large batch only by repeating one call, the *filler*. Servers
+//! handle repeated keys in many valid ways, so only the other calls are compared.
 
 use std::collections::{HashMap, HashSet};
 
@@ -31,7 +32,7 @@ pub(crate) struct LargeReads(Vec<Batch>);
 
 struct Batch {
     trial: Trial,
-    /// A flaw that no choice of `reply.match` removes.
+    /// A flaw that remains under every choice of `reply.match`.
     flaw: Option<Flaw>,
 }
 
@@ -47,7 +48,8 @@ impl LargeReads {
         self.0.is_empty()
     }
 
-    /// Keeps `trial`, and returns whether it differs under each of the `rules` that can divide its reply.
+    /// Keeps `trial`. Returns whether it differs from single calls under all those `rules` that can
+    /// split its reply, of which there must be at least one.
     pub(super) fn add(&mut self, baseline: &Baseline<'_>, trial: Trial, rules: &[&Method]) -> bool {
         let mut flaw = None;
         for rule in rules {
@@ -66,7 +68,7 @@ impl LargeReads {
         differs
     }
 
-    /// Sends a batch of `entries`, and adds it.
+    /// Sends a batch of `entries` and keeps it. Returns whether it differs, as `add` does.
     pub(super) async fn send(
         &mut self,
         lab: &Lab<'_>,
@@ -82,12 +84,13 @@ impl LargeReads {
         Ok(self.add(lab, trial, rules))
     }
 
-    /// Whether there are batches, and none differs.
+    /// Returns whether there is at least one batch, and none differs.
     pub(super) fn all_agree(&self) -> bool {
         !self.is_empty() && self.0.iter().all(|batch| batch.flaw.is_none())
     }
 
-    /// If a batch differs, bisects for the smallest one that does. `entries` makes one of a given size.
+    /// If some batch differs, finds the smallest size that does by binary search. `entries` makes a
+    /// batch of a given size.
     pub(super) async fn narrow(
         &mut self,
         lab: &Lab<'_>,
@@ -110,7 +113,7 @@ impl LargeReads {
         Ok(())
     }
 
-    /// The flaw of the smallest batch that differs under `rule`.
+    /// Returns the flaw of the smallest batch that differs under `rule`.
     pub(crate) fn flaw(&self, baseline: &Baseline<'_>, rule: &Method) -> Option<Flaw> {
         self.0
             .iter()
@@ -126,7 +129,9 @@ pub(super) fn batch_name(count: usize) -> String {
     format!("a batch of {count} valid calls")
 }
 
-/// As many entries as `calls`: the distinct ones at both ends, and copies of the first between them.
+/// Returns as many entries as there are `calls`. If some calls are equal, the first becomes the
+/// filler in the middle, and the other distinct calls stand at both ends. For example, six calls of
+/// a, b and c may become b, a, a, a, a, c.
 pub(super) fn padded(baseline: &Baseline<'_>, calls: &[Call]) -> Vec<Entry> {
     let mut seen = HashSet::new();
     let distinct = calls
@@ -184,7 +189,7 @@ fn read(baseline: &Baseline<'_>, trial: &Trial, rule: &Method) -> Reading {
     }
 }
 
-/// Compares the checked ones among `entries` with their parts of `reply`.
+/// Compares each checked entry's part of `reply` with its direct answer.
 fn compare(
     baseline: &Baseline<'_>,
     trial: &Trial,
@@ -216,18 +221,19 @@ fn compare(
     }
 }
 
-/// The parts that answer a repeated call.
+/// Identifies the parts that answer the filler.
 struct Repetition<'a> {
-    /// The number of the list of parts.
+    /// The field number of the list of parts.
     list: u32,
     /// The paths to the values that identify a part.
     key: Vec<&'a [Step]>,
-    /// How often the batch had the call.
+    /// How often the filler was in the batch.
     copies: usize,
 }
 
 impl Repetition<'_> {
-    /// `message` with each such part only once. `holder` leads to the message that has the list.
+    /// Returns `message` with only one part for the filler. `holder` is the path to the message
+    /// that has the list.
     fn remove(&self, message: &[u8], holder: &[Step]) -> Vec<u8> {
         let [step, rest @ ..] = holder else {
             return self.remove_from_list(message);

@@ -1,4 +1,8 @@
-//! Sends trial batches to the server, and says what their callers would get under a rule.
+//! Sends trial batches to the server, and works out what their callers would get under a rule.
+//!
+//! `lab` prepares the calls, and measures the `baseline` of direct calls. `evidence` chooses the
+//! trials and runs them, and `judge` compares their replies with the baseline. All requests go
+//! through `server`.
 
 pub(crate) mod answers;
 pub(crate) mod baseline;

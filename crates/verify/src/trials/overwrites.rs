@@ -1,4 +1,5 @@
-//! The trial of a `lift` on a record that exists: one form may replace it, and the other keep or patch it.
+//! Tests a `lift` on a record that already exists: one form may replace the record, while the other
+//! keeps or patches it. `Lab::compare_forms` runs this trial.
 
 use anyhow::Result;
 use ferry_policy::{Effect, is_key_name};
@@ -16,22 +17,25 @@ use crate::samples::{
     template::Needs,
 };
 
-/// The most second writes that are tried, and the most values of fields beside the list.
+/// The most variants of the second write, and the most values for *options*: the request's fields
+/// outside the list.
 const MAX_CHANGES: usize = 16;
 const MAX_OPTIONS: usize = 4;
-/// Each combination writes a record twice, in three runs, and may repeat the write to see it.
+/// The most writes of this trial. Each combination of a change and an option runs three times, and
+/// each run writes a record twice and may repeat the write to read it back.
 pub(crate) const MAX_WRITES: usize = MAX_CHANGES * (1 + MAX_OPTIONS) * 3 * 3;
 
 /// The second write of a record.
 struct Overwrite<'a> {
     template: usize,
     change: &'a Oddity,
-    /// A field beside the list, which both writes set.
+    /// The value of an option, which both writes set.
     option: &'a Oddity,
 }
 
 impl Lab<'_> {
-    /// How the forms differ in a second write, if they do. `unusual` are the kinds of first write.
+    /// Returns how the forms differ in the second write of a record, if they do. Those of the
+    /// `unusual` calls that have an empty or unknown value are also tried as second writes.
     pub(super) async fn compare_overwrites(
         &self,
         forms: &Forms,
@@ -83,7 +87,8 @@ impl Lab<'_> {
         Ok(None)
     }
 
-    /// Another value for each lifted field that is no key: that of another sample, if there is one.
+    /// Returns a change of each lifted field that is no key and has no placeholder. The value comes
+    /// from another sample, or else is invented if the method is a create or a put.
     fn other_values(&self, forms: &Forms) -> Vec<Oddity> {
         let first = self.templates[0].sample;
         let may_invent = matches!(first.effect, Effect::Create | Effect::Store);
@@ -109,13 +114,15 @@ impl Lab<'_> {
         changes
     }
 
-    /// No option, and then those that samples set beside the list. The server may apply one to a single form.
+    /// Returns `Oddity::None`, followed by the other values that samples give the options. The
+    /// server may honour an option in only one of the forms.
     fn options(&self, forms: &Forms) -> Vec<Oddity> {
         let first = &self.templates[0].sample.request;
         let mut options = vec![Oddity::None];
         for field in forms.options() {
             let name = field.name();
-            // A new scope may be all that keeps the record from being someone else's.
+            // Never replace a placeholder. A new scope may be all that keeps the write away from
+            // someone else's record.
             if !is_fixed(&first[name]) {
                 continue;
             }
@@ -136,7 +143,8 @@ impl Lab<'_> {
         options
     }
 
-    /// Writes a new record in a list, and then again: as a legacy call if `is_legacy` is set.
+    /// Writes a new record in the list form, and then overwrites it, in the legacy form if
+    /// `is_legacy` is set. Returns the outcome of the second write.
     async fn overwrite(
         &self,
         write: &Overwrite<'_>,
@@ -152,7 +160,7 @@ impl Lab<'_> {
             else {
                 return Ok(None);
             };
-            // A changed scope may be that of someone else.
+            // Skip a change of the scope, which may reach someone else's records.
             if first.piece.partition() != second.piece.partition() {
                 return Ok(None);
             }
@@ -171,7 +179,8 @@ impl Lab<'_> {
             .flatten())
     }
 
-    /// A call about the record of `call`. The server may refuse it, so it counts as unusual.
+    /// Returns a call for the record of `call`, with `option` and `change` applied. The server may
+    /// refuse it, so it is marked as unusual.
     fn varied(&self, call: &Call, option: &Oddity, change: &Oddity) -> Option<Call> {
         let mut sample = Sample::clone(self.sample(call));
         sample.request = option.apply(sample.request, &call.run)?;

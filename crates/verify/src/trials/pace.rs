@@ -1,15 +1,19 @@
-//! Spaces requests for a server that has pushed back, and holds reads until they show earlier writes.
+//! Spaces out requests after the server has shown overload, and delays reads until earlier writes
+//! are visible. `Server` holds the one `Pace`.
+//!
+//! The gap between requests starts at zero. Transient errors raise it to 2 ms, 4 ms and so on up to
+//! 1 s, and each answer shrinks it by 5 %.
 
 use std::{cell::Cell, rc::Rc, time::Duration};
 
 use tokio::time::{Instant, sleep_until};
 
-/// The bounds of the gap between two requests, once there is one.
+/// The bounds of the gap between two requests. A gap below the minimum counts as none.
 const MIN_GAP: Duration = Duration::from_millis(2);
 const MAX_GAP: Duration = Duration::from_secs(1);
-/// Each answer shortens the gap by this factor.
+/// Each answer multiplies the gap by this factor.
 const RECOVERY: f64 = 0.95;
-/// Refusals within this time count once, since concurrent requests meet one limit together.
+/// Refusals within this time count as one, since concurrent requests hit a limit together.
 const SAME_REFUSAL: Duration = Duration::from_millis(100);
 
 #[derive(Default)]
@@ -18,7 +22,7 @@ pub(crate) struct Pace {
     last_turn: Cell<Option<Instant>>,
     slowed_at: Cell<Option<Instant>>,
     holds: Rc<()>,
-    /// How long after a write the reads show it.
+    /// How long a read must wait after the last write.
     pub(crate) lag: Cell<Duration>,
     written_at: Cell<Option<Instant>>,
 }
@@ -37,7 +41,7 @@ impl Pace {
         }
     }
 
-    /// Waits until reads show all writes so far.
+    /// Waits until all earlier writes should be visible to reads.
     pub(crate) async fn catch_up(&self) {
         if let Some(written_at) = self.written_at.get()
             && written_at.elapsed() < self.lag.get()
@@ -46,7 +50,8 @@ impl Pace {
         }
     }
 
-    /// The gap does not shrink while the result lives. Otherwise a long trial would meet a rate limit in each attempt.
+    /// Doubles the gap, and returns a guard. The gap does not shrink while a guard is held, since a
+    /// long trial would otherwise speed up and hit the rate limit in every attempt.
     pub(crate) fn slow_down(&self) -> Rc<()> {
         if self
             .slowed_at

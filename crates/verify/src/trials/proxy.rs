@@ -1,4 +1,5 @@
-//! Runs the real proxy under a policy, so that all calls which are sent at once can share a batch.
+//! Runs the real proxy in this process, with the policy changed so that calls which are sent at
+//! once share a batch. The passes and the last trials send their calls through it.
 
 use std::{net::Ipv4Addr, time::Duration};
 
@@ -15,12 +16,12 @@ use crate::{
     host::{Host, Started},
 };
 
-/// How long a window waits, so that all calls that are sent at once share it.
+/// How long a window waits. It is long enough for all calls that are sent at once to join it.
 const LINGER: Duration = Duration::from_millis(100);
-/// More than all samples have, so that the proxy sheds none.
+/// The limit on buffered bytes. It is far more than any samples need, so that the proxy sheds none.
 const ROOM_BYTES: usize = usize::MAX >> 4;
 
-/// The real proxy, started in this process with windows that wait.
+/// A running proxy, with its metrics and its changed policy.
 pub(crate) struct Proxy {
     pub(crate) started: Started,
     metrics: Metrics,
@@ -28,8 +29,8 @@ pub(crate) struct Proxy {
 }
 
 impl Proxy {
-    /// Starts `policy` on the loopback, one batch at a time. It batches every method whatever its
-    /// mode, except the `forwarded` ones.
+    /// Starts a proxy for `policy` on the loopback interface, with one batch in flight at a time.
+    /// It batches every method regardless of its mode, except the `forwarded` ones.
     pub(crate) async fn start(
         host: &dyn Host,
         policy: &Policy,
@@ -65,7 +66,7 @@ impl Proxy {
         })
     }
 
-    /// Whether any batch of this method held more than one call.
+    /// Returns whether any batch of this method held more than one call.
     pub(crate) fn has_merged(&self, selector: &str) -> bool {
         use ferry_base::telemetry::names::{BATCH_ENTRIES, QUEUE_SECONDS};
         let families = self.metrics.registry().gather();
@@ -84,7 +85,7 @@ impl Proxy {
         count(QUEUE_SECONDS) > count(BATCH_ENTRIES)
     }
 
-    /// Whether such a batch has succeeded.
+    /// Returns whether a batch of several calls of this method has succeeded.
     pub(crate) fn has_shared_answer(&self, selector: &str) -> bool {
         let rule = rule_of(&self.policy, selector);
         rule.is_some_and(|rule| (self.started.has_shared_answer)(&rule.path))

@@ -1,4 +1,5 @@
-//! Collects the values that each field of a batch's reply had in the trials. It reads no name.
+//! Collects the values that each field of the batch reply had in the trials. `decide/refusals` uses
+//! them to find the fields that could report a refusal. Nothing here depends on a field's name.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +12,8 @@ use super::{
     trial::{Entry, Purpose, Reply, Trial},
 };
 
-/// A field with fewer distinct values than this may be a code, such as 200 beside 201 and 204.
+/// The fewest distinct values with which a field counts as varying. A field with fewer may be a
+/// code, such as 200, 201 or 204.
 const MIN_DISTINCT_VALUES: usize = 5;
 
 /// One value of a field, or of an element if the field is a list.
@@ -38,26 +40,28 @@ impl Seen {
     }
 }
 
-/// What the trials have shown of one field. A message counts as a field only if valid calls never had it.
+/// The values that one field had in the trials. A field of a message type is included only if valid
+/// calls never set it, or if it is a time.
 pub(crate) struct FieldValues {
-    /// Its dotted path from the reply.
+    /// The field's dotted path within the reply.
     pub(crate) path: String,
     pub(crate) field: FieldDescriptor,
-    /// Its values for plain valid calls.
+    /// The values in batches of plain valid calls.
     pub(crate) valid: BTreeSet<Seen>,
-    /// Its values in all batches whose calls succeed directly.
+    /// The values in all batches whose calls succeed when they are sent directly.
     pub(crate) successes: BTreeSet<Seen>,
-    /// Its other values in batches with a call that fails directly, each with the statuses of such calls.
+    /// The values that occurred only beside a call that fails directly, each with the statuses of
+    /// such calls.
     pub(crate) failures: BTreeMap<Seen, BTreeSet<String>>,
-    /// Whether it repeats a field of the requests, or is a fixed multiple of one.
+    /// Whether the field repeats a field of the requests, or is a fixed multiple of one.
     pub(crate) is_echo: bool,
-    /// Whether it is the number of the batch's entries.
+    /// Whether the field was the number of entries in every batch of valid calls.
     pub(crate) follows_size: bool,
-    /// Whether it was the number of the stored entries in every batch.
+    /// Whether the field was the number of stored entries in every batch.
     pub(crate) counts_stored: bool,
-    /// Whether it was the number of the refused entries in every batch.
+    /// Whether the field was the number of refused entries in every batch.
     pub(crate) counts_refused: bool,
-    /// Whether it was the number of all entries in every batch.
+    /// Whether the field was the number of all entries in every batch, also in those with refusals.
     pub(crate) counts_all: bool,
 }
 
@@ -66,14 +70,15 @@ impl FieldValues {
         matches!(self.field.kind(), Kind::Bool | Kind::Enum(_))
     }
 
-    /// Whether it changed beside a call that gets NOT_FOUND directly.
+    /// Returns whether the field took a special value in a batch with a call that gets NOT_FOUND
+    /// directly.
     pub(crate) fn shows_misses(&self) -> bool {
         self.failures
             .values()
             .any(|statuses| statuses.contains("NOT_FOUND"))
     }
 
-    /// Whether valid calls gave it too many values for a code.
+    /// Returns whether successful calls gave the field too many values for it to be a code.
     pub(crate) fn varies(&self) -> bool {
         self.valid.len() > 1
             && self.successes.len() >= MIN_DISTINCT_VALUES
@@ -81,7 +86,8 @@ impl FieldValues {
             && !self.follows_size
     }
 
-    /// Whether it is a time or a number, such as an id or a log position, that valid calls always had.
+    /// Returns whether valid calls always set the field, and it is a time or a varying number, such
+    /// as an id or a log position.
     pub(crate) fn is_time_or_varying_number(&self) -> bool {
         let is_set_number = |value: &Seen| matches!(value, Seen::Number(number) if *number != 0);
         is_time(&self.field.kind()) && !self.valid.contains(&Seen::Absent)
@@ -89,7 +95,8 @@ impl FieldValues {
     }
 }
 
-/// The OK reply to a list of one entry, for which a legacy call gets this status.
+/// The OK reply to a list of one entry, and the error status that the same entry gets as a legacy
+/// call.
 #[derive(Clone)]
 pub(crate) struct RefusedEntry {
     pub(crate) reply: Bytes,
@@ -165,7 +172,7 @@ impl Fields {
         Some(&self.0.get(path)?.1)
     }
 
-    /// Whether a message around the field at `path` was absent.
+    /// Returns whether any message that encloses the field at `path` was absent.
     fn lacks_holder_of(&self, path: &str) -> bool {
         let mut holders = path
             .match_indices('.')
@@ -186,9 +193,9 @@ fn is_time(kind: &Kind) -> bool {
 struct Batch {
     is_valid: bool,
     entries: i64,
-    /// The number of the entries whose calls fail directly.
+    /// The number of entries whose calls fail when they are sent directly.
     refused: i64,
-    /// The statuses with which its calls fail directly.
+    /// The statuses with which those calls fail.
     errors: BTreeSet<String>,
     requests: Fields,
     reply: Fields,
@@ -239,8 +246,10 @@ impl Batch {
     }
 }
 
-/// The fields of `reply_type` that the replies to these `trials` had. The `refused` entries are those
-/// of a method with old clients: its lists get OK directly, so only a legacy call shows that one has failed.
+/// Returns the values of each field of `reply_type` in the replies to these `trials`.
+///
+/// `refused` comes from the comparison of a lift's forms. The lists of such a method get OK even
+/// when they are sent directly, so only a legacy call shows that an entry has failed.
 pub(crate) fn of(
     baseline: &Baseline<'_>,
     trials: &[Trial],
@@ -312,7 +321,8 @@ pub(crate) fn of(
                     .insert((*status).clone());
             }
         }
-        // A refusal may leave out the whole message around a flag or an enum.
+        // A refusal may omit the whole message around a flag or an enum. Count that as the value 0,
+        // if successes always had the message.
         let is_always_held = found.is_enum_or_bool()
             && !succeeded
                 .iter()
@@ -336,7 +346,8 @@ pub(crate) fn of(
     all
 }
 
-/// Whether a field of the requests had the same values as `found` in each batch.
+/// Returns whether some field of the requests had the same values as `found` in every batch of
+/// valid calls.
 fn is_echo(found: &FieldValues, valid: &[&Batch], succeeded: &[&Batch]) -> bool {
     let mut sources = valid.iter().take(1).flat_map(|batch| &batch.requests.0);
     sources.any(|(source, (field, _))| {
@@ -344,7 +355,7 @@ fn is_echo(found: &FieldValues, valid: &[&Batch], succeeded: &[&Batch]) -> bool 
         let is_alike = field.full_name() == found.field.full_name()
             || matches!(field.kind(), Kind::String | Kind::Bytes | Kind::Enum(_))
                 && field.kind() == found.field.kind();
-        // One flag or number may equal another by chance, unless it varies.
+        // A flag or a number may equal another by chance, unless it varies.
         let is_evident =
             is_alike && !found.valid.iter().all(Seen::is_default) || found.valid.len() > 1;
         valid.iter().all(agrees)
@@ -352,7 +363,8 @@ fn is_echo(found: &FieldValues, valid: &[&Batch], succeeded: &[&Batch]) -> bool 
     })
 }
 
-/// Whether `found` varied in proportion to a number of the requests, as a price does with a quantity.
+/// Returns whether `found` varied in proportion to a number in the requests, as a price does with a
+/// quantity.
 fn is_multiple(found: &FieldValues, valid: &[&Batch]) -> bool {
     let numbers = |fields: &Fields, path: &str| -> Option<Vec<i128>> {
         let number = |value: &Seen| match value {

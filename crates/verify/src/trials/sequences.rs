@@ -1,4 +1,5 @@
-//! Trials of two writes to one key in a batch, against the same calls made one after the other.
+//! Tests whether a batch with two writes to one key behaves like the same calls sent one after the
+//! other. `steps/sequential.rs` runs these trials for `on_duplicate_key: sequential`.
 
 use std::rc::Rc;
 
@@ -21,23 +22,25 @@ use crate::samples::{
     sharing::dotted,
 };
 
-/// The most changed calls that are tried, each before and after a valid one.
+/// The most changed calls that are tried. Each is sent both before and after a valid call.
 const MAX_CHANGES: usize = 5;
-/// A trial makes its two calls three times, and each read-back may repeat one. Two more may check the server.
+/// The most calls of one trial. It sends its pair twice directly and once as a batch, and each
+/// read-back may repeat one call. Two more calls may serve as a control.
 const CALLS_A_TRIAL: usize = 3 * (2 + 1) + 2;
-/// The most calls of all these trials, with those that only show a key.
+/// The most calls of all these trials, including those that are prepared only to compare their
+/// keys.
 pub(super) const MAX_CALLS: usize = (1 + 2 * MAX_CHANGES) * CALLS_A_TRIAL + 4;
 
-/// Whether the server treats a batch as it does calls in sequence.
+/// Whether the server treats a batch like calls in sequence.
 pub(crate) enum Sequences {
     Agree,
-    /// The trials could show nothing, for this reason.
+    /// The trials were inconclusive, for this reason.
     Unknown(&'static str),
-    /// A trial differed in this way.
+    /// A trial differed, as the text describes.
     Differ(String),
 }
 
-/// A valid call, and one with the same key and this `oddity`.
+/// A valid call, and a second call with the same key and this `oddity`.
 #[derive(Clone, Copy)]
 struct Pair<'a> {
     template: usize,
@@ -45,7 +48,8 @@ struct Pair<'a> {
     is_valid_first: bool,
 }
 
-/// Tries the calls that the rule `apart` keeps apart, and judges their batches under the rule `merged`.
+/// Batches pairs of calls that the rule `apart` would keep apart, and judges the replies under the
+/// rule `merged`.
 pub(crate) async fn run(
     lab: &Lab<'_>,
     evidence: &Evidence,
@@ -78,7 +82,8 @@ pub(crate) async fn run(
     Ok(verdict)
 }
 
-/// Two identical calls, as a call and its retry, and then pairs that differ outside the key.
+/// Returns the pairs to try: two identical calls, like a call and its retry, and then calls that
+/// differ outside the key.
 async fn pairs<'a>(lab: &Lab<'_>, evidence: &'a Evidence, apart: &Method) -> Result<Vec<Pair<'a>>> {
     let mut pairs = vec![Pair {
         template: 0,
@@ -86,7 +91,7 @@ async fn pairs<'a>(lab: &Lab<'_>, evidence: &'a Evidence, apart: &Method) -> Res
         is_valid_first: true,
     }];
     let mut changes = evidence.changes();
-    // All changes are made to one template.
+    // All changes derive from the same template.
     let Some(&(template, _)) = changes.first() else {
         return Ok(pairs);
     };
@@ -102,7 +107,7 @@ async fn pairs<'a>(lab: &Lab<'_>, evidence: &'a Evidence, apart: &Method) -> Res
         let calls = pair(oddity, true).calls(lab, call.clone());
         calls.is_some_and(|[one, other]| share_key(apart, &one, &other))
     });
-    // The last one stays, since it is a refused call if there is any.
+    // Keep the last change. Refused calls are sorted last, so one is tried if there is any.
     if changes.len() > MAX_CHANGES {
         changes.drain(MAX_CHANGES - 1..changes.len() - 1);
     }
@@ -122,7 +127,8 @@ fn share_key(rule: &Method, one: &Call, other: &Call) -> bool {
 }
 
 impl Pair<'_> {
-    /// Both calls in their order. They share a run, so that each answer is masked by the values of both.
+    /// Returns both calls in the order in which they are sent. They share a run, so that each
+    /// answer is masked with the values of both.
     fn calls(self, lab: &Lab<'_>, mut valid: Call) -> Option<[Call; 2]> {
         let sample = lab.templates[self.template].sample;
         let (piece, oddity) = match self.oddity {
@@ -137,7 +143,8 @@ impl Pair<'_> {
         if self.is_valid_first {
             return Some([valid, other]);
         }
-        // It meets an existing record, so its error says nothing of the server's health.
+        // The valid call comes second and meets an existing record. Mark it as unusual, so that its
+        // error is not taken for a problem of the server.
         valid.oddity = Oddity::Repeated;
         Some([other, valid])
     }
@@ -146,7 +153,8 @@ impl Pair<'_> {
         usize::from(!self.is_valid_first)
     }
 
-    /// What new calls of this kind get one after the other, and what is stored after both.
+    /// Sends a new pair of this kind directly, one call after the other. Returns each call's
+    /// answer, with what is stored after both.
     async fn directly(self, lab: &Lab<'_>) -> Result<Option<[Rc<Outcome>; 2]>> {
         let send = async |valid: Call| {
             let Some(calls) = self.calls(lab, valid) else {
@@ -190,13 +198,14 @@ impl Pair<'_> {
             changed if self.is_valid_first => format!("{changed} after a valid one"),
             changed => format!("{changed} before a valid one"),
         };
-        // `Purpose::Twice` would accept the two answers in either order.
+        // Do not use `Purpose::Twice`, which accepts the two answers in either order.
         let trial = Trial::send(lab, None, (name, Purpose::Odd), entries.collect()).await?;
         trial.look(lab).await.map(Some)
     }
 }
 
-/// How the callers of `trial` fare otherwise under `rule` than in sequence, if they do.
+/// Returns how the outcome of `trial` under `rule` differs from that of calls in sequence, if it
+/// does.
 fn difference(lab: &Lab<'_>, evidence: &Evidence, trial: &Trial, rule: &Method) -> Option<String> {
     let judgement = Judgement::of(lab, std::slice::from_ref(trial), rule);
     if let Some(reason) = judgement.flaws.first().map(Flaw::describe) {
@@ -215,7 +224,9 @@ fn difference(lab: &Lab<'_>, evidence: &Evidence, trial: &Trial, rule: &Method) 
         return (!is_one_calls || !refusal.is_recovered)
             .then(|| format!("{}: the batch fails with {code}", trial.name));
     }
-    // A field that varies, such as an offset, is not compared. It must still differ where it does otherwise.
+    // A varying field, such as an offset, has not been compared yet. It must not fall from the
+    // first part to the second. It must also differ between them, if it does between direct calls
+    // and between the parts of distinct keys.
     let [one, other] = two_parts(lab, trial, rule)?;
     if let Some(field) = falling_counter(trial, [&one, &other]) {
         return Some(format!(
@@ -240,7 +251,8 @@ fn difference(lab: &Lab<'_>, evidence: &Evidence, trial: &Trial, rule: &Method) 
     ))
 }
 
-/// A number that has risen with each direct call, and would go on rising if the two `parts` were exchanged.
+/// Returns the path of a counter which shows that the server applied the two entries in reverse.
+/// For example, the direct calls got 10, 11, 12 and 13, and the two `parts` have 15 and 14.
 fn falling_counter(trial: &Trial, parts: [&Answer; 2]) -> Option<String> {
     let expected = trial.entries.iter().flat_map(|entry| &entry.expected);
     let twins = trial.entries.iter().flat_map(|entry| &entry.twin);

@@ -1,4 +1,5 @@
-//! Sends the calls of `ferry verify`, and keeps them within the announced number of records.
+//! Sends every request of `ferry verify`, directly or through a proxy. It retries after transient
+//! errors, and stops before more records are written than were announced.
 
 use std::{
     cell::{Cell, RefCell},
@@ -29,10 +30,10 @@ use crate::{
     samples::{Sample, Samples, relations, run::Run, template::Needs},
 };
 
-/// The pause before a trial is repeated. It doubles with each attempt.
+/// The first pause before an attempt is repeated. It doubles with each attempt.
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 
-/// No connection to the server can be made, for this reason.
+/// The error that ends a verification if the server cannot be reached. It holds the reason.
 #[derive(Debug, thiserror::Error)]
 #[error("the upstream cannot be reached: {0}")]
 pub struct Unreachable(String);
@@ -43,12 +44,12 @@ pub(crate) struct Server {
     pub(crate) direct: RemoteClient,
     pub(crate) headers: HeaderMap,
     pub(crate) timeout: Duration,
-    /// The shell command that restores its data.
+    /// The shell command from `--reset`, which restores the server's data.
     pub(crate) reset: Option<String>,
     pub(crate) allows_writes: bool,
     /// The most records that may be written.
     pub(crate) max_records: Cell<usize>,
-    /// How many have been.
+    /// The records written so far.
     pub(crate) records: Cell<usize>,
     pub(crate) pace: Pace,
     pub(crate) troubles: RefCell<Troubles>,
@@ -69,8 +70,10 @@ impl Server {
         Ok(())
     }
 
-    /// Makes an `attempt` until it meets no [`Trouble`], for about as long as one call may take.
-    /// A write that has met one may have been applied, so each attempt must use new keys.
+    /// Repeats `attempt` with back-off until it meets no [`Trouble`]. After `STRIKES` repeats,
+    /// gives up if the credentials are rejected, or once about `timeout` has passed.
+    ///
+    /// A write that met a trouble may have been applied, so each attempt must use new keys.
     pub(crate) async fn patiently<T>(
         &self,
         mut attempt: impl AsyncFnMut() -> Result<T>,
@@ -103,8 +106,10 @@ impl Server {
         }
     }
 
-    /// The `result` of an unusual `kind` of request. Its [`Trouble`] becomes its answer if the request is the cause.
-    /// `control` makes a valid request of the same method.
+    /// Decides whether an unusual `kind` of request has itself caused the [`Trouble`] in its
+    /// `result`. `control` sends a valid request of the same method. Once that kind has failed
+    /// `STRIKES` times in a row while the control passed, the status is returned as its answer.
+    /// Until then it stays an error, so that the caller retries.
     pub(crate) async fn attribute(
         &self,
         selector: &str,
@@ -131,7 +136,8 @@ impl Server {
         Err(trouble.into())
     }
 
-    /// Calls the method of `sample` with `message`, directly or through a `proxy`. A direct read outlasts troubles.
+    /// Calls the method of `sample` with `message`, directly or through a `proxy`. A direct read is
+    /// retried after a [`Trouble`].
     pub(crate) async fn call(
         &self,
         proxy: Option<&Proxy>,
@@ -159,7 +165,8 @@ impl Server {
             .await
     }
 
-    /// Like [`Self::exchange`], but at the server's pace. A [`Trouble`] is an error.
+    /// Sends a request like [`Self::exchange`], but waits for the [`Pace`] first, and returns a
+    /// [`Trouble`] as the outer error.
     pub(crate) async fn send(
         &self,
         proxy: Option<&Proxy>,
@@ -170,7 +177,7 @@ impl Server {
         if sample.effect == Effect::Read {
             self.pace.catch_up().await;
         }
-        // Calls through the proxy have to arrive together.
+        // Do not space out calls through the proxy, which must arrive together to merge.
         if proxy.is_none() {
             self.pace.turn().await;
         }
@@ -192,7 +199,7 @@ impl Server {
         Ok(result)
     }
 
-    /// A new run in which the records exist that `sample` needs.
+    /// Returns a new run, after creating the records that `sample` needs.
     pub(crate) async fn fresh_run_for(&self, sample: &Sample, samples: &Samples) -> Result<Run> {
         let callable = Vec::from_iter(samples.all().filter(|other| self.may_call(other)));
         let setups = relations::setups(sample, &callable, &Needs::default());
@@ -200,7 +207,7 @@ impl Server {
             .await
     }
 
-    /// `run`, after the samples that create its records.
+    /// Sends the `setups` in `run`, and returns the run with their replies.
     pub(crate) async fn set_up(&self, setups: &[&Sample], mut run: Run) -> Result<Run> {
         for setup in setups {
             self.run(setup, &mut run).await?;
@@ -208,7 +215,8 @@ impl Server {
         Ok(run)
     }
 
-    /// Sends `sample` directly, and keeps its reply in `run`.
+    /// Sends `sample` directly, and stores its reply in `run`. Returns `None` if its request cannot
+    /// be built, as when a reply that it needs is missing.
     pub(crate) async fn run(&self, sample: &Sample, run: &mut Run) -> Result<Option<Answer>> {
         let Ok(message) = sample.message(run) else {
             return Ok(None);
@@ -218,7 +226,8 @@ impl Server {
         Ok(Some(answer))
     }
 
-    /// Sends a `message` to `path`, with the metadata of `sample`.
+    /// Sends `message` to `path` at once, with the metadata of `sample`. Fails with [`Unreachable`]
+    /// if the server is down.
     pub(crate) async fn exchange(
         &self,
         proxy: Option<&Proxy>,
@@ -250,7 +259,8 @@ impl Server {
         Ok(result)
     }
 
-    /// Counts `records` that are about to be written.
+    /// Counts `records` that are about to be written. Fails if they would exceed the announced
+    /// number.
     pub(crate) fn charge(&self, records: usize) -> Result<()> {
         let total = self.records.get() + records;
         ensure!(
@@ -263,7 +273,7 @@ impl Server {
     }
 }
 
-/// Lets later samples of `run` use the `answer` to `sample`.
+/// Stores the `answer` to `sample` in `run` for later samples to use, if the sample has a name.
 pub(crate) fn keep_reply(sample: &Sample, answer: &Answer, run: &mut Run) {
     if let Some(name) = &sample.name
         && let Some(reply) = answer.whole_reply()

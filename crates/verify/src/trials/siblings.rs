@@ -1,4 +1,5 @@
-//! The trial of a key of several fields: two calls that differ in only one of them.
+//! Tests a guessed key of several fields. For each field, it batches a valid call with a *sibling*:
+//! a call that differs only in that field. `Evidence::complete` runs these trials.
 
 use std::rc::Rc;
 
@@ -18,7 +19,8 @@ use crate::samples::{
 };
 
 impl Lab<'_> {
-    /// The JSON pointers to the fields of such a key in the samples, if `init` has guessed one.
+    /// Returns the JSON pointers to the key's fields in the samples, if the rule has a guessed key
+    /// of several fields.
     pub(super) fn key_fields(&self) -> Vec<String> {
         let rules = self.rule.plan.rules();
         let Matching::Key(pairs) = &rules.matching else {
@@ -44,7 +46,8 @@ impl Lab<'_> {
             .collect()
     }
 
-    /// A valid call that is read back, and one with another value at `pointer`. `is_first` is about the former.
+    /// Returns the entries of one trial: a valid call, which is read back, and its sibling with
+    /// another value at `pointer`. `is_first` says whether the valid call comes first.
     pub(super) async fn siblings(&self, pointer: &str, is_first: bool) -> Result<Vec<Entry>> {
         let Some(call) = self.call(0, &Oddity::None).await? else {
             return Ok(Vec::new());
@@ -75,7 +78,8 @@ impl Lab<'_> {
         })
     }
 
-    /// What `call` and its sibling get directly, and what is then stored of the former.
+    /// Sends `call` and its sibling directly. Returns their answers, each with what is then stored
+    /// for `call`.
     async fn outcomes(
         &self,
         call: &Call,
@@ -105,7 +109,7 @@ impl Lab<'_> {
         let is_fresh = own.is_some_and(|value| !Needs::of(value).is_empty());
         let oddity = Oddity::Changed(pointer.into(), Change::Unknown { is_fresh });
         let mut run = call.run.clone();
-        // The server may refuse an invented value, so a fixed one is taken from another sample.
+        // Prefer a fixed value from another sample, since the server may refuse an invented one.
         let mut others = self.templates[..self.valid]
             .iter()
             .filter_map(|template| template.sample.request.pointer(pointer));
@@ -119,7 +123,7 @@ impl Lab<'_> {
                 .insert(name.into(), value.clone());
             self.piece(&changed, &Oddity::None, &mut run)
         } else if matches!(sample.effect, Effect::Update | Effect::Delete) {
-            // An invented value might widen a range.
+            // In an update or a delete, an invented value might widen a range.
             None
         } else {
             self.piece(sample, &oddity, &mut run)

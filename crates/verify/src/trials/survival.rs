@@ -1,4 +1,5 @@
-//! The first trial of a write: does a record that was written earlier survive a batch?
+//! Tests whether a record that was written earlier survives a batch. This is the first trial of a
+//! write, since further batches could destroy data if the batch method replaces a whole collection.
 
 use anyhow::Result;
 use ferry_policy::Effect;
@@ -7,7 +8,7 @@ use super::{baseline::Call, compare::Answer, lab::Lab};
 use crate::samples::{Sample, Samples, oddity::Oddity, template::Needs};
 
 impl Lab<'_> {
-    /// Whether the batch method replaces a whole list.
+    /// Returns whether a batch removes a record that it does not name, and single calls do not.
     pub(crate) async fn batch_removes_records(&self, samples: &Samples) -> Result<bool> {
         let removes = async |is_batched| {
             let attempt = async || {
@@ -19,7 +20,8 @@ impl Lab<'_> {
             };
             self.server.patiently(attempt).await
         };
-        // Single calls may change an earlier record too, as a release ends the last one's being the latest.
+        // Single calls may change an earlier record too, as when a new release clears the previous
+        // one's `latest` flag. The batch is then not to blame.
         Ok(removes(true).await? && !(self.has_single_method() && removes(false).await?))
     }
 
@@ -27,7 +29,8 @@ impl Lab<'_> {
         self.rule.path != self.rule.target
     }
 
-    /// Makes the `earlier` call and then two others. Returns whether its record is gone.
+    /// Sends the `earlier` call, and then two others, as a batch if `is_batched` is set. Returns
+    /// whether the earlier record is gone.
     async fn is_removed(
         &self,
         earlier: &Call,
@@ -65,7 +68,8 @@ impl Lab<'_> {
             .any(|pair| matches!(pair, (Some(before), Some(after)) if self.is_gone(before, after))))
     }
 
-    /// Whether a read of the whole scope shows a word of `call`. It is asked only if no read finds that record alone.
+    /// Returns whether a read that lists the whole scope shows the record of `call`. Always false
+    /// if some read finds that record by itself, since reading back then suffices.
     async fn is_listed(&self, call: &Call, samples: &Samples) -> Result<bool> {
         if !self.templates[call.template].reads.is_empty() {
             return Ok(false);
@@ -87,25 +91,28 @@ impl Lab<'_> {
         Ok(false)
     }
 
-    /// Whether a read that got the answer `before` no longer finds its record.
+    /// Returns whether a read that got the answer `before` no longer finds its record in `after`.
     fn is_gone(&self, before: &Answer, after: &Answer) -> bool {
         let mut differences = self.records.borrow().differences(before, after);
         differences.retain(|difference| !difference.is_minor());
         differences.iter().any(|difference| {
             let was_own = !Needs::of(&difference.single).is_empty();
-            // Only single calls can show that a field is not cleared by any later write.
+            // A cleared field counts only if there is a single method, which can show whether any
+            // later write clears it.
             let is_cleared = difference.batched.is_null() && self.has_single_method();
-            // A record with a fixed key has no word of its own that could be missed.
+            // A record with a fixed key has no word of its own to look for, so any difference
+            // counts.
             self.is_scoped || difference.field == "status.code" || was_own || is_cleared
         })
     }
 
-    /// A call of the second sample that has all in common with `call` that the samples have, such as a project.
+    /// Prepares a call of the second template in the run of `call`. The two calls then share all
+    /// that their samples share, such as a project.
     async fn neighbour_of(&self, call: &Call) -> Result<Option<Call>> {
         let [first, second, ..] = &self.templates[..self.valid] else {
             return Ok(None);
         };
-        // The neighbour must not change what the reads of that call show.
+        // The neighbour must not change what the reads of `call` show.
         let is_read_by = |read: &&Sample| read.needs.without(&second.sample.needs).is_empty();
         if first.reads.is_empty() || first.reads.iter().any(is_read_by) {
             return Ok(None);

@@ -1,4 +1,5 @@
-//! One trial: some calls that are sent together, and what the server answered and stored.
+//! Sends one trial, a set of calls that travel together, and records what the server answered and
+//! stored. `evidence.rs` chooses the calls, and `judge.rs` evaluates the result.
 
 use std::{collections::BTreeMap, rc::Rc};
 
@@ -19,11 +20,11 @@ use super::{
 /// What a trial is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Purpose {
-    /// Distinct valid calls, which the batch itself must answer.
+    /// Distinct valid calls, all of which the batch must answer without a resend.
     Valid,
     /// An unusual call among valid ones.
     Odd,
-    /// Its first and last calls are equal, so the server may take either first.
+    /// The first and the last call are equal, so the server may apply either one first.
     Twice,
 }
 
@@ -31,18 +32,20 @@ pub(crate) enum Purpose {
 #[derive(Clone)]
 pub(crate) struct Entry {
     pub(crate) call: Call,
-    /// Whether it is a plain call of a valid sample.
+    /// Whether the call is an unchanged call of a valid sample.
     pub(crate) is_valid: bool,
-    /// Whether it is read back, or for a read sent singly. A full window has only a few such.
+    /// Whether the call is checked: a write is read back, and a read is also sent directly. In a
+    /// full window, only a few calls are.
     pub(crate) is_checked: bool,
-    /// What it gets and does directly. For a read, that is asked when the trial is sent.
+    /// The outcome of such a call when it is sent directly. For a read, `Trial::send` fills it in.
     pub(crate) expected: Option<Rc<Outcome>>,
-    /// A second direct outcome, if this kind of call makes further fields vary. Fields in which it differs
-    /// from `expected` are not compared.
+    /// A second direct outcome, if this kind of call makes further fields vary. Fields in which it
+    /// differs from `expected` are not compared.
     pub(crate) twin: Option<Rc<Outcome>>,
-    /// What the server showed after the trial.
+    /// The result of reading the write back after the trial.
     pub(crate) stored: Option<Stored>,
-    /// For each reply that a rule might give its caller: the answers to the reads that use that reply.
+    /// For each reply that a rule might give this caller, the answers to the reads that use that
+    /// reply.
     pub(crate) followed: BTreeMap<Bytes, Stored>,
 }
 
@@ -63,7 +66,8 @@ pub(crate) struct Trial {
 }
 
 impl Entry {
-    /// Whether its record can be read only by a value in its reply, such as an assigned id.
+    /// Returns whether the call's record can be read only by a value from its reply, such as an
+    /// assigned id.
     pub(crate) fn needs_following(&self) -> bool {
         let mut reads = self.expected.iter().flat_map(|direct| &direct.followed);
         self.stored.is_some() && reads.any(Option::is_some)
@@ -103,7 +107,7 @@ impl Trial {
         let calls = Vec::from_iter(entries.iter().map(|entry| &entry.call));
         let reply = match proxy {
             None => {
-                // Batches of valid calls differ only in their size.
+                // Batches of valid calls differ only in size, so they count as one kind of request.
                 let kind = if purpose == Purpose::Valid {
                     "many valid calls"
                 } else {
@@ -128,9 +132,10 @@ impl Trial {
         })
     }
 
-    /// Reads back what writes have stored. Reads are sent again, to see what varies by itself.
+    /// Reads back the checked writes. Sends the checked reads directly once more, to learn which
+    /// fields vary.
     pub(crate) async fn look(mut self, lab: &Lab<'_>) -> Result<Self> {
-        // Both calls of a pair are about one record.
+        // The two equal calls of a `Twice` trial have one record, so skip the first.
         let unpaired = usize::from(self.purpose == Purpose::Twice);
         for entry in self
             .entries
@@ -149,7 +154,7 @@ impl Trial {
     }
 }
 
-/// The messages of a reply as one.
+/// Joins the messages of a reply, which may be a stream, into one.
 fn joined(replies: &Replies, rule: &Method) -> Bytes {
     let mut all = BytesMut::new();
     for message in &replies.messages {

@@ -1,7 +1,9 @@
-//! Separates the troubles of a staging server, such as a rate limit, from answers about a request.
+//! Distinguishes a staging server's *troubles*, such as a rate limit or expired credentials, from
+//! its answers to particular requests. `Server` retries after a trouble.
 //!
-//! A request can also cause such a status itself, as a batch that is too large does. It counts as the
-//! cause once it has failed several times in a row, each time followed by a valid request that passed.
+//! A request can also cause a transient status itself, as a batch that is too large does. Each time
+//! that a kind of request fails and a valid *control* request then passes, that kind gets a
+//! *strike*. After [`STRIKES`] strikes in a row, the status counts as its answer.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,17 +16,18 @@ use tonic::{Code, Status};
 use super::judge;
 use crate::samples::Sample;
 
-/// How often that has to happen.
+/// The strikes in a row after which a kind of request counts as the cause of its status.
 pub(crate) const STRIKES: u32 = 3;
 
-/// The sample from which a request was made, and the method to which it went.
+/// Identifies a request by the line of its sample, and the path of the method that it was sent to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Sent {
     pub(crate) line: usize,
     pub(crate) path: String,
 }
 
-/// An answer that says nothing about batching. It ends its trial, which is repeated with new keys.
+/// An error that says nothing about batching. It aborts its trial, which is then repeated with new
+/// keys.
 #[derive(Debug, thiserror::Error)]
 #[error("{sent} gets {}", judge::shown(.status))]
 pub(crate) struct Trouble {
@@ -32,15 +35,16 @@ pub(crate) struct Trouble {
     pub(crate) status: Status,
 }
 
-/// What the server has answered so far.
+/// The history of the server's answers, from which troubles are recognized.
 #[derive(Default)]
 pub(crate) struct Troubles {
     succeeded: BTreeSet<Sent>,
-    /// By the selector and the kind of request.
+    /// The strikes in a row, by selector and kind of request.
     strikes: BTreeMap<(String, String), u32>,
-    /// The statuses that requests of a method cause themselves.
+    /// The transient statuses that a method's own requests have been found to cause, with its
+    /// selector.
     caused: Vec<(String, Code)>,
-    /// The lines of the samples that do so as they are written.
+    /// The lines of the samples that cause such a status even when they are unchanged.
     pub(crate) failing_lines: BTreeSet<usize>,
     last_answered: Option<Sent>,
     first_unanswered: Option<Sent>,
@@ -65,7 +69,7 @@ impl Troubles {
 
     pub(crate) fn is_trouble(&self, sent: &Sent, status: &Status, is_proxied: bool) -> bool {
         let has_expired = status.code() == Code::Unauthenticated && self.succeeded.contains(sent);
-        // Through the proxy, a call also gets the status that another has caused.
+        // Through the proxy, a call may share the status that another call in its batch has caused.
         let is_shared = is_proxied
             && self
                 .caused
@@ -75,7 +79,8 @@ impl Troubles {
             && !self.failing_lines.contains(&sent.line)
     }
 
-    /// A `kind` of request got `code`, and a valid one then passed. Returns whether that kind is the cause.
+    /// Records that a `kind` of request got `code`, and that the control then passed. Returns
+    /// whether that kind now counts as the cause.
     pub(crate) fn strike(&mut self, selector: &str, kind: &str, code: Code) -> bool {
         let strikes = self
             .strikes
@@ -88,14 +93,16 @@ impl Troubles {
         *strikes >= STRIKES
     }
 
-    /// Such a request has passed, or the valid one has failed too.
+    /// Resets the strikes of a `kind` of request, because it has passed or the control has failed
+    /// too. A kind that already counts as the cause stays so.
     pub(crate) fn acquit(&mut self, selector: &str, kind: &str) {
         if let Some(strikes @ ..STRIKES) = self.strikes.get_mut(&(selector.into(), kind.into())) {
             *strikes = 0;
         }
     }
 
-    /// The requests of which a server may have died.
+    /// Describes the last answered and the first unanswered request, either of which may have
+    /// crashed the server.
     pub(crate) fn last_samples(&self) -> String {
         let answered = self
             .last_answered
