@@ -1,4 +1,4 @@
-//! Lets this crate's tests find RocksDB.
+//! Build script that lets this crate's tests find a shared RocksDB library at run time.
 
 use std::env;
 
@@ -6,7 +6,7 @@ fn main() {
     find_rocksdb_at_run_time();
 }
 
-/// Records the folder of a shared RocksDB in the binaries, since the loader may not search it.
+/// Adds the folder of a shared RocksDB to the binaries' rpath, since the loader may not search it.
 fn find_rocksdb_at_run_time() {
     println!("cargo:rerun-if-env-changed=ROCKSDB_LIB_DIR");
     println!("cargo:rerun-if-env-changed=ROCKSDB_STATIC");

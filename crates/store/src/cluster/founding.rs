@@ -1,14 +1,16 @@
-//! How a cluster is founded (bootstrapped): once.
+//! Founds (bootstraps) a cluster, and makes sure that this happens only once. `member.rs` runs it
+//! as a task when a node starts.
 //!
-//! Of the nodes that the configurations name as the first members, the one with the smallest
-//! number founds the cluster. It waits until every other one answers and belongs to no
-//! cluster. Then it draws the cluster's id, has each of them adopt it for good, and only then
-//! gives the groups their members.
+//! The *founder* is the node with the smallest number among the initial members that the
+//! configuration lists. It waits until every other initial member answers and belongs to no other
+//! cluster. Then it generates the cluster's id, has each member adopt that id permanently, and only
+//! then initializes the Raft groups with their members.
 //!
-//! A second founder, on purpose or by accident, finds a node that already has an id, and goes
-//! no further. A node that lost its directory is stopped in the same way, and waits to be
-//! removed and added again. If its file names no other node that still belongs to the cluster, only
-//! a call from one of them can stop it. None may arrive in time, so it warns its operator earlier.
+//! A second founder finds a node that already has another id, and stops there. That also stops a
+//! founder that has lost its data directory, which then has to be removed and added again. But if
+//! its configuration lists no other current member, only an incoming call from a member can stop
+//! it, and that call may arrive too late. So the founder warns about such a configuration as soon
+//! as the cluster has other members.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -26,45 +28,48 @@ use crate::{
     state_machine,
 };
 
-/// Pause before another attempt while other nodes are not ready yet.
+/// The pause between attempts while other nodes are not ready yet.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
-/// Pause before another attempt after an error that an operator has to fix.
+/// The pause between attempts after an error that an operator has to fix.
 const FAULT_RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// How many heartbeats a founder without other members listens for a cluster that it belonged to.
+/// How many heartbeat intervals a founder waits if it has no cluster id and is the only listed
+/// member. If it has lost its data, its old cluster may call it in that time.
 const LISTEN_HEARTBEATS: u32 = 20;
 
-/// What the founder of a cluster needs.
+/// The task that founds a cluster.
 pub(super) struct Founding {
     pub(super) peers: Peers,
     pub(super) groups: Groups,
-    /// The first members and their peer addresses.
+    /// The initial members and their peer addresses.
     pub(super) members: BTreeMap<u64, String>,
     pub(super) heartbeat: Duration,
 }
 
-/// Why there is no cluster yet.
+/// Why the cluster could not be founded yet.
 enum Obstacle {
-    /// It may pass by itself.
+    /// A temporary condition, such as a node that is not up yet.
     Waiting(String),
-    /// Somebody has to mend it, here or at another node.
+    /// An error that an operator has to fix, on this node or another.
     Refused(String),
 }
 
 impl Founding {
-    /// Founds the cluster, unless that is another node's part or was done before. Returns when
-    /// there is nothing left to do.
+    /// Founds the cluster, retrying until that succeeds. Founds nothing if this node is not the
+    /// founder, already belongs to a founded cluster, or is added to one meanwhile.
     pub(super) async fn run(self) {
         let own = self.peers.identity().node();
         if self.members.keys().next() != Some(&own) {
             return;
         }
         let mut told = String::new();
-        // A node that starts again already belongs to its cluster, which is no news.
+        // A restarted node already has its cluster's id, so it need not log that it was added.
         let belonged = self.peers.identity().id().is_some();
         if !belonged && self.members.len() == 1 {
             tokio::time::sleep(LISTEN_HEARTBEATS * self.heartbeat).await;
         }
-        // Kept, since the calls end when this node is removed. A listed node is asked instead.
+        // An unlisted node that has called this one as a member of its cluster. Remember it,
+        // because its calls stop once this node is removed. Listed nodes are checked by
+        // `check_peer`.
         let mut claimant = None;
         loop {
             let unlisted = |node: &u64| !self.members.contains_key(node);
@@ -73,7 +78,8 @@ impl Founding {
                 Some(node) if self.peers.identity().id().is_none() => Err(claimed(own, node)),
                 _ => self.found().await,
             };
-            // Whatever `found` says: a node that was taken into a cluster founds none.
+            // A node that has adopted another node's cluster id must not found a cluster, whatever
+            // the result of this attempt.
             let taken_in = self.peers.identity().adopted_id();
             if let Some(id) = taken_in.filter(|_| found.is_err() || !belonged) {
                 tracing::info!(
@@ -104,9 +110,9 @@ impl Founding {
         }
     }
 
-    /// Warns once the cluster has other members, and the configuration names none of them. If
-    /// this node lost its directory it would ask nobody who knows the cluster, and could found
-    /// another.
+    /// Waits until the cluster has other members of which the configuration lists none, and then
+    /// logs a warning. If this node lost its data directory, it would ask no node that knows the
+    /// cluster, and could found a second one.
     async fn warn_if_others_are_unlisted(&self) {
         let own = self.peers.identity().node();
         let mut now = self.groups.at(0).raft().server_metrics();
@@ -131,6 +137,7 @@ impl Founding {
         );
     }
 
+    /// Makes one attempt to found the cluster. Does nothing if all groups are initialized.
     async fn found(&self) -> Result<(), Obstacle> {
         let mut missing = Vec::new();
         for (number, group) in self.groups.all().iter().enumerate() {
@@ -177,7 +184,9 @@ impl Founding {
         others.map(|(node, address)| (*node, address.as_str()))
     }
 
-    /// Checks that a node is up, and free to be a first member.
+    /// Checks that `node` is up, belongs to no other cluster, and has the same number of groups. It
+    /// must not have initialized any of the groups in `missing`, which this node has not
+    /// initialized.
     async fn check_peer(
         &self,
         node: u64,
@@ -219,7 +228,7 @@ impl Founding {
         }
     }
 
-    /// Has a node adopt the cluster's id for good.
+    /// Asks `node` to adopt the cluster's `id` permanently. Fails if it already has another.
     async fn offer_id(&self, node: u64, address: &str, id: &str) -> Result<(), Obstacle> {
         let taken = join(&self.peers, Some(node), address, id, &[])
             .await

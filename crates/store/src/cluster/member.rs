@@ -1,4 +1,5 @@
-//! A node of a cluster: its groups, and the listener that its peers call.
+//! Starts and stops a node of a cluster: its Raft groups, and the listener for its peers.
+//! `ferry node` runs one [`Member`].
 
 use std::{collections::BTreeMap, fs, io, net::SocketAddr, path::Path, sync::Arc, time::Duration};
 
@@ -29,25 +30,25 @@ use crate::{
 
 /// The folder in the data directory for snapshots that are still being received.
 const INCOMING: &str = "incoming";
-/// The most calls of one peer that may be under way on a connection: its groups'
-/// streams, and as many writes for the leader as it may have at once.
+/// The most concurrent calls on one peer's connection. This has to cover the append streams of all
+/// groups, and all writes that the peer forwards to this node as the leader.
 const STREAMS_MAX: u32 = 4096;
 
 /// The settings with which a node of a cluster starts.
 #[derive(Clone, Debug)]
 pub struct MemberSettings {
-    /// Its groups; their identity names cluster and node.
+    /// The settings of its Raft groups, whose `identity` names the cluster and the node.
     pub groups: GroupSettings,
-    /// The address at which its peers, and operators, call it.
+    /// The address on which it listens for its peers and for operators.
     pub peer: SocketAddr,
-    /// TLS between the nodes; `None` for connections without it.
+    /// TLS between the nodes, or `None` for plaintext.
     pub tls: Option<PeerTls>,
-    /// The first members and their peer addresses; empty for a node that is to be added
+    /// The cluster's initial members and their peer addresses. Empty for a node that is to be added
     /// to an existing cluster.
     pub members: BTreeMap<u64, String>,
 }
 
-/// Why a node does not start.
+/// Why a node failed to start.
 #[derive(Debug, thiserror::Error)]
 pub enum MemberError {
     /// Its groups cannot be opened.
@@ -61,16 +62,16 @@ pub enum MemberError {
     Listen {
         /// The address.
         address: SocketAddr,
-        /// What the system said.
+        /// The operating system's error message.
         reason: String,
     },
-    /// The cluster id or the folder for snapshots, both in its data directory, cannot
-    /// be used.
+    /// The file with the cluster id, or the folder for incoming snapshots, cannot be used. Both are
+    /// in the data directory.
     #[error("data directory {path}: {source}")]
     DataDir {
         /// The directory.
         path: String,
-        /// What is wrong.
+        /// The underlying error.
         source: io::Error,
     },
 }
@@ -82,20 +83,20 @@ pub struct Member {
     address: SocketAddr,
     /// The longest election timeout.
     election_max: Duration,
-    /// Answers its peers.
+    /// The Raft service for its peers.
     server: RaftServer,
     serving: JoinHandle<()>,
     founding: JoinHandle<()>,
 }
 
 impl Member {
-    /// Opens the groups, listens for peers, and founds the cluster if that is this
-    /// node's part. Does not wait for a leader: [`Groups::is_ready`] tells whether
-    /// there is one.
+    /// Opens the groups and starts listening for peers. If this node is the founder, it founds the
+    /// cluster in the background. Does not wait for a leader: use [`Groups::is_ready`] for that.
     ///
     /// # Errors
-    /// One clear line, as for [`Groups::open`], or if the peer address cannot be
-    /// listened on.
+    /// If the groups cannot be opened (see [`Groups::open`]), if the certificates or the data
+    /// directory cannot be used, or if the node cannot listen on the peer address. The message is a
+    /// single line.
     pub async fn start(settings: MemberSettings, registry: &Registry) -> Result<Self, MemberError> {
         let MemberSettings {
             mut groups,
@@ -110,9 +111,9 @@ impl Member {
             address: peer,
             reason: error.to_string(),
         };
-        // Listening begins once the groups are open. Until then callers are refused,
-        // and know that nothing was taken; a call that was accepted and had to wait
-        // could end in doubt.
+        // Bind here, but listen only once the groups are open. Until then connections are refused,
+        // so callers know that their request had no effect. A call that was accepted and then had
+        // to wait could end with an unknown outcome.
         let socket = bind_tcp(peer).map_err(taken)?;
         let address = socket.local_addr().map_err(taken)?;
         let mut server = server(timing);
@@ -149,9 +150,9 @@ impl Member {
             .add_service(operators)
             .add_service(replicas);
         let ended = answering.streams_ended();
-        // A live peer hangs up within a round trip. The wait for a dead one must be
-        // shorter than an election timeout: meanwhile this node hears from no leader,
-        // and would stand itself.
+        // How long a closing connection waits for the peer to close its side. A live peer does so
+        // within a round trip. The wait for a dead one must be shorter than an election timeout,
+        // since this node hears no leader meanwhile and would start an election.
         let close_timeout = timing.election_min / 2;
         let serving = tokio::spawn(async move {
             let served = match tls {
@@ -187,46 +188,47 @@ impl Member {
         })
     }
 
-    /// Its groups.
+    /// Returns the node's Raft groups.
     #[must_use]
     pub const fn groups(&self) -> &Groups {
         &self.groups
     }
 
-    /// The address at which its peers call it.
+    /// Returns the address on which the node listens for its peers.
     #[must_use]
     pub const fn peer_addr(&self) -> SocketAddr {
         self.address
     }
 
-    /// Waits until a snapshot that a group needs cannot be stored, and returns the
-    /// reason. That group does not go on until it can be; the others do, and can be
-    /// drained.
+    /// Waits until a snapshot that a group needs cannot be stored on disk, and returns the reason.
+    /// That group makes no progress until the snapshot can be stored. The other groups keep
+    /// running, so the caller can still drain their calls.
     pub async fn lacks_room(&self) -> String {
         self.server.storage_failed().await
     }
 
-    /// Hands leadership on, answers the writes that other nodes have sent here, stops
-    /// the listener and the groups, and closes the directory.
+    /// Shuts the node down. Transfers leadership, answers the writes that other nodes have
+    /// forwarded, stops the listener and the groups, and closes the data directory.
     ///
     /// # Errors
-    /// As [`Groups::shutdown`].
+    /// If [`Groups::shutdown`] fails.
     pub async fn shutdown(mut self) -> io::Result<()> {
         self.founding.abort();
         let groups = self.groups.all().iter();
         join_all(groups.map(async |group| {
             group.transfer_leadership().await;
             group.catch_up(self.election_max).await;
-            // A core that has stopped by itself may still be ending, and its answers to peers
-            // wait for that. openraft panics later if they are cut off meanwhile.
+            // A Raft core that hit a fatal error may still be shutting down, and calls from peers
+            // wait for it to finish. Let it finish first: if such a wait is cancelled, openraft
+            // panics later.
             let core = group.raft().metrics();
             if core.borrow_watched().running_state.is_err() {
                 group.end_core().await;
             }
         }))
         .await;
-        // Before the cores end: nobody can tell what becomes of a write that is on its
-        // way to a core that ends.
+        // Stop the listener before the Raft cores. A forwarded write that is on its way to a core
+        // when that core stops would have an unknown outcome.
         self.server.end_streams();
         if timeout(self.election_max, &mut self.serving).await.is_err() {
             self.serving.abort();
@@ -243,7 +245,8 @@ fn open_identity(groups: &GroupSettings) -> Result<Arc<PeerIdentity>, MemberErro
     ))
 }
 
-/// Whether it has taken part in a cluster, which no node does without the cluster's id.
+/// Returns whether any group has been initialized with members. The caller treats that as an error
+/// if the node has no cluster id, since a node gets the id first.
 async fn has_members(groups: &Groups) -> bool {
     for group in groups.all() {
         if group.raft().is_initialized().await.unwrap_or(false) {
@@ -263,24 +266,25 @@ fn unusable(path: &Path, source: io::Error) -> MemberError {
 fn server(timing: Timing) -> Server {
     Server::builder()
         .max_concurrent_streams(STREAMS_MAX)
-        // While this node stands still, its peers give up heartbeats and reads. With h2's own
-        // bound, 20 of them would end the connection, and with it every other call.
+        // While this node is paused, its peers cancel their heartbeats and reads. By default, h2
+        // closes the connection after 20 such resets, which would fail all its other calls.
         .http2_max_pending_accept_reset_streams(Some(STREAMS_MAX as usize))
         .initial_stream_window_size(WINDOW)
-        // A stream that is not read must leave the others their share.
+        // A stream that is not being read must not use up the whole connection's window.
         .initial_connection_window_size(CONNECTION_WINDOW)
-        // The peers do the same from their end. The calls of a silent peer are dropped.
+        // Keepalive pings close the connection of a silent peer, and so drop its calls. The peers
+        // send such pings too.
         .http2_keepalive_interval(Some(timing.election_min / 2))
         .http2_keepalive_timeout(Some(timing.election_min))
 }
 
-/// Logs each failed accept at `address`, and pauses after it. tonic says nothing and tries again at
-/// once: while the process can open no more files, that would take a whole processor core.
+/// Logs failed accepts on `address`, and pauses after each. tonic would retry silently and at once,
+/// which takes a whole CPU core while the process is out of file descriptors.
 fn pause_after_errors<S>(
     incoming: impl Stream<Item = io::Result<S>>,
     address: SocketAddr,
 ) -> impl Stream<Item = io::Result<S>> {
-    // Only for its log lines: the counters in the metrics are those of the callers' listeners.
+    // Used only for logging. The exported counters cover only the listeners for clients.
     let refusals = Refusals::default();
     incoming.then(move |accepted| {
         if let Err(error) = &accepted {
@@ -295,8 +299,8 @@ fn pause_after_errors<S>(
     })
 }
 
-/// Creates the folder, and removes the snapshots that were still being received when the process
-/// ended. Any other file is somebody else's.
+/// Creates the folder for incoming snapshots, and removes those that an earlier process was still
+/// receiving. Leaves all other files alone, since ferry did not create them.
 fn prepare_incoming(folder: &Path) -> io::Result<()> {
     fs::create_dir_all(folder)?;
     for entry in fs::read_dir(folder)? {

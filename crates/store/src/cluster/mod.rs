@@ -1,7 +1,8 @@
-//! What an operator asks of a cluster, answered by any of its nodes.
+//! Runs a node of a cluster. This file implements the service that `ferry cluster` calls to show
+//! the status, to add, promote or remove a node, and to transfer leadership.
 //!
-//! A change is made group by group, each at its own leader. A request may be
-//! repeated: what is already done is left as it is.
+//! Any node can answer. A change is made separately in each Raft group, by that group's leader. A
+//! request that failed halfway can be repeated: groups that already have the change are left alone.
 
 mod founding;
 mod identity_check;
@@ -34,7 +35,7 @@ pub use member::{Member, MemberError, MemberSettings};
 #[cfg(test)]
 pub(crate) use server::RaftServer;
 
-/// Answers `ferry cluster`.
+/// The gRPC service that `ferry cluster` calls.
 #[derive(Clone, Debug)]
 pub(crate) struct ClusterService {
     pub(super) peers: Peers,
@@ -42,7 +43,8 @@ pub(crate) struct ClusterService {
 }
 
 impl ClusterService {
-    /// The id of this node's cluster. A node without one knows no leader, whoever leads.
+    /// Returns the id of this node's cluster. Fails if the node has none yet: it then knows no
+    /// leader, even if the cluster has one.
     fn cluster_id(&self) -> Result<String, Status> {
         self.peers.identity().id().ok_or_else(|| {
             Status::failed_precondition(
@@ -57,9 +59,9 @@ impl ClusterService {
         join_all(changes).await.into_iter().collect()
     }
 
-    /// Checks that every group has a leader with a majority behind it, and that
-    /// this node knows of all earlier changes. Returns a committed entry of each group that none
-    /// of those comes after.
+    /// Checks that every group has a leader backed by a majority, and waits until this node has
+    /// applied all earlier changes. Returns one committed log entry for each group, which is at or
+    /// after all of those changes.
     async fn is_led(&self) -> Result<Vec<LogId>, Status> {
         let asked = join_all(self.groups.all().iter().map(Group::committed)).await;
         let mut committed = Vec::new();
@@ -80,13 +82,13 @@ impl ClusterService {
         Ok(committed)
     }
 
-    /// Whether a node is a member of any group.
+    /// Returns whether `node` is a member of any group.
     fn is_member(&self, node: u64) -> bool {
         self.members().iter().any(|member| member.node == node)
     }
 
-    /// Whether a node may be added: some group lacks it, and the groups that
-    /// have it know it by this address.
+    /// Returns whether an unfinished addition of `node` can be completed: some group lacks the
+    /// node, and all groups that have it know it by `address`.
     fn may_be_added(&self, node: u64, address: &str) -> bool {
         let groups = self.groups.all().iter();
         let known = groups.map(|group| {
@@ -98,7 +100,7 @@ impl ClusterService {
             && known.iter().flatten().all(|known| known.address == address)
     }
 
-    /// The members of all groups. A node counts as a voter only if it is one in
+    /// Returns the members of all groups. A node is reported as a voter only if it is a voter in
     /// every group.
     fn members(&self) -> Vec<MemberStatus> {
         let groups = self.groups.all();
@@ -152,7 +154,8 @@ impl Cluster for ClusterService {
             )));
         }
         let version = protocol::version_at(&self.peers, found.node, &address).await;
-        // An older node ignores its fences, and nobody can tell whether its number is new.
+        // A node of an older protocol would ignore its fences (see `leadership/fence.rs`). That is
+        // safe only if its number was never used before, which cannot be checked.
         if version < Some(protocol::VERSION) {
             return Err(Status::failed_precondition(format!(
                 "node {} at {address} does not speak protocol {}, which this cluster uses; \
@@ -162,8 +165,8 @@ impl Cluster for ClusterService {
             )));
         }
         let fences = self.is_led().await?;
-        // A node that already has the id is no newcomer: it may only complete an
-        // addition.
+        // A node that already has the cluster's id is not new. It is accepted only to complete an
+        // unfinished addition.
         let is_known = match found.cluster_id.is_empty() {
             true => self.is_member(found.node),
             false => !self.may_be_added(found.node, &address),
@@ -175,14 +178,15 @@ impl Cluster for ClusterService {
                 found.node
             )));
         }
-        // A fence must not precede the node's removal.
+        // A fence must not be older than the node's removal. So refuse if any membership has
+        // changed since the fences were read.
         let mut groups = self.groups.all().iter().zip(&fences);
         if groups.any(|(group, fence)| group.members_changed_after(fence)) {
             return Err(Status::unavailable(
                 "nothing was changed: another membership change is in progress; try again",
             ));
         }
-        // This comes last, since a node keeps the id for good.
+        // Do this only after all checks, since the node keeps the cluster's id permanently.
         let taken = join(&self.peers, Some(found.node), &address, &own, &fences).await?;
         if taken != own {
             return Err(Status::failed_precondition(format!(

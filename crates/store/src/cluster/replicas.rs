@@ -1,4 +1,7 @@
-//! The calls of `ferry cluster check`, which compares the members' states.
+//! The service behind `ferry cluster check`, which compares the members' states.
+//!
+//! `Mark` writes a *marker* into a group's log. `Hash` returns a checksum of this node's state as
+//! of that marker. See `state/hash.rs`.
 
 use ferry_base::proto::cluster::{
     HashReply, MarkReply, Marker, StateHash, hash_reply::Event, replicas_server::Replicas,
@@ -14,10 +17,10 @@ use crate::{
     state::{HashEvent, marker},
 };
 
-/// The longest token, in bytes.
+/// The maximum length of a marker's token, in bytes.
 const TOKEN_MAX: usize = 64;
 
-/// Answers them for one node.
+/// Serves `Mark` and `Hash` for one node's groups.
 pub(super) struct ReplicasService(pub(super) Groups);
 
 impl ReplicasService {

@@ -1,7 +1,9 @@
-//! The server that answers the other nodes.
+//! The Raft service, which answers the other nodes of the cluster. `member.rs` serves it behind
+//! `identity_check.rs`, so the caller's identity is already checked.
 //!
-//! The [`crate::cluster::IdentityCheck`] has checked who calls before a call gets here. What this
-//! node's own core answers is passed on as it is, but the group's fence comes before the core.
+//! Most calls are passed to the group's Raft core, whose answer is returned. Before that, the
+//! group's fence (`leadership/fence.rs`) and its divergence check (`leadership/divergence.rs`) may
+//! refuse the call.
 
 use std::{
     future::Future,
@@ -51,7 +53,7 @@ pub(crate) struct RaftServer {
     incoming: PathBuf,
     snapshots: Arc<AtomicU64>,
     ending: Arc<watch::Sender<bool>>,
-    /// Why a snapshot could not be stored; empty until that happens.
+    /// Why a snapshot could not be stored. Empty unless that has happened.
     fault: Arc<watch::Sender<String>>,
     /// Held while the node joins a cluster.
     joining: Arc<Mutex<()>>,
@@ -70,8 +72,8 @@ impl RaftServer {
         }
     }
 
-    /// Ends the streams of appends, which have no end of their own. Then the other
-    /// calls can be answered and the connections closed.
+    /// Ends the append streams, which would otherwise stay open for ever. The listener can then
+    /// finish its other calls and close its connections.
     pub(crate) fn end_streams(&self) {
         self.ending.send_replace(true);
     }
@@ -84,15 +86,16 @@ impl RaftServer {
         }
     }
 
-    /// Resolves, with the reason, when this node's disk cannot store a snapshot. A node
-    /// is sent only snapshots that it cannot do without, and would be sent this one for
-    /// ever.
+    /// Resolves, with the reason, when this node's disk cannot store a snapshot. The node cannot
+    /// catch up without that snapshot, so the leader would resend it for ever.
     pub(crate) async fn storage_failed(&self) -> String {
         let mut fault = self.fault.subscribe();
         let told = fault.wait_for(|fault| !fault.is_empty()).await;
         told.map(|fault| fault.clone()).unwrap_or_default()
     }
 
+    /// Returns the status for a snapshot that could not be stored. Unless `error` is transient,
+    /// also wakes [`Self::storage_failed`].
     fn storage_fault(&self, incoming: &Incoming, error: &io::Error) -> Status {
         let path = incoming.0.display();
         let fault = format!("the snapshot that it needs cannot be stored in {path}: {error}");
@@ -114,7 +117,8 @@ impl RaftServer {
         })
     }
 
-    /// Reads a request for a vote or a pre-vote, unless its candidate is refused.
+    /// Decodes a request for a vote or a pre-vote, and returns it with its group's Raft handle.
+    /// Fails if the fence refuses the candidate, or if the candidate was removed.
     fn ballot(
         &self,
         request: VoteRequest,
@@ -124,15 +128,15 @@ impl RaftServer {
         let request = wire::read_vote_request(request, own)?;
         let (node, last) = (request.vote.leader_id.node_id, request.last_log_id);
         group.fence().admit_candidate(&request.vote, last)?;
-        // It would lose anyway, but nothing else tells a removed node why.
+        // A removed candidate would lose anyway, but this error is how it learns of its removal.
         if was_removed(&group.raft().metrics().borrow_watched(), node, last) {
             return Err(removal(node));
         }
         Ok((group.raft(), request))
     }
 
-    /// Sets each group's fence for a node that joins. `fences` is `None` from a node of protocol
-    /// 2 or earlier, and empty from a founder.
+    /// Sets each group's fence when this node joins a cluster. `fences` is `None` if the caller
+    /// speaks protocol 2 or earlier, and empty if the caller is the founder.
     async fn set_fences(&self, fences: Option<&[LogId]>) -> Result<(), Status> {
         let is_blank = self.identity.id().is_none();
         for (number, group) in self.groups.all().iter().enumerate() {
@@ -156,7 +160,7 @@ impl RaftServer {
         Ok(())
     }
 
-    /// Writes the pieces to a file, which is removed when the returned handle is
+    /// Writes the pieces of a snapshot to a file, which is removed when the returned handle is
     /// dropped.
     async fn receive(&self, pieces: &mut Streaming<SnapshotPiece>) -> Result<Incoming, Status> {
         let number = self.snapshots.fetch_add(1, Ordering::Relaxed);
@@ -178,8 +182,8 @@ impl RaftServer {
     }
 }
 
-/// Whether `error` is a passing condition of the process and not a fault of its disk:
-/// too many open files, or too little memory.
+/// Returns whether `error` is a temporary shortage of file descriptors or memory, rather than a
+/// failure of the disk.
 fn is_transient(error: &io::Error) -> bool {
     let too_many = [Errno::MFILE, Errno::NFILE].map(|errno| Some(errno.raw_os_error()));
     too_many.contains(&error.raw_os_error()) || error.kind() == io::ErrorKind::OutOfMemory
@@ -215,7 +219,7 @@ impl raft_server::Raft for RaftServer {
         let fences = fences_of(&request)?;
         let JoinRequest { cluster_id } = request.into_inner();
         let _joining = self.joining.lock().await;
-        // Before the id, without which the node takes part in nothing.
+        // Store the fences first. The node takes part in Raft as soon as it has the cluster's id.
         if self.identity.id().is_none_or(|own| own == cluster_id) {
             self.set_fences(fences.as_deref()).await?;
         }
@@ -253,11 +257,11 @@ impl raft_server::Raft for RaftServer {
         let group = self.group(first.group)?;
         let (raft, fence) = (group.raft().clone(), group.fence());
         let first = wire::read_append(first)?;
-        // All appends of a stream come from one leader.
+        // All appends of a stream come from one leader, so the fence checks only the first.
         fence.admit_leader(&first.vote, first.leader_commit).await?;
         let divergence = group.divergence().clone();
         divergence.admit_append(&first)?;
-        // An append that cannot be read ends the stream; the sender begins another.
+        // An append that is malformed or refused ends the stream. The leader then opens a new one.
         let rest = appends.scan((), move |_, next| {
             let read = next.and_then(wire::read_append);
             let read = read.and_then(|append| divergence.admit_append(&append).map(|()| append));
@@ -306,7 +310,7 @@ impl raft_server::Raft for RaftServer {
                     "the snapshot does not match its header",
                 ));
             }
-            // This code tells the sender to check its own snapshot.
+            // DATA_LOSS makes the sender check its own copy of the snapshot.
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {
                 return Err(Status::data_loss(format!("group {group}: {error}")));
             }
@@ -325,7 +329,7 @@ impl raft_server::Raft for RaftServer {
     ) -> Result<Response<TransferLeaderReply>, Status> {
         let request = request.into_inner();
         let group = self.group(request.group)?;
-        // openraft stands for this election even while elections are disabled.
+        // Check the fence here, since openraft starts this election even if elections are disabled.
         if !group.fence().is_passed() {
             let refused = "it has not caught up since it was added".to_owned();
             return Ok(Response::new(TransferLeaderReply { refused }));
@@ -371,7 +375,8 @@ impl raft_server::Raft for RaftServer {
         let group = self.group(request.group)?;
         let at = group.read_index().await;
         let at = at.map_err(|error| Status::unavailable(error.to_string()))?;
-        // It would wait for an entry that nobody sends it. Only a confirmed leader can be sure of that.
+        // A removed caller would wait for a log entry that it will never be sent. Check this after
+        // the read index, since only a confirmed leader can be sure of the removal.
         if let Some(node) = caller
             && !group.has_member(node)
         {

@@ -1,10 +1,10 @@
-//! The format of a value in the log database, and of a state's position: a
-//! version, the content, and a checksum over the key and both.
+//! Encodes and decodes the values of the log database, a state's position and a group's fence. A
+//! value consists of a version byte, the content, and a CRC-32 over the key, the version and the
+//! content.
 //!
-//! RocksDB has checksums for its own blocks. This one also covers the way
-//! between ferry's memory and RocksDB's, and detects an entry that ended up
-//! under another key. The error about a damaged value says which one it is; its
-//! content is never guessed.
+//! RocksDB has checksums for its own blocks. This checksum also detects corruption between ferry's
+//! memory and RocksDB's, and a value that ended up under the wrong key. A damaged value is always
+//! reported as an error, and never repaired by guessing.
 
 use bytes::{BufMut, Bytes};
 use ferry_base::command::Command;
@@ -14,7 +14,7 @@ use crate::types::{Entry, LogId, Types, Vote};
 
 type LeaderId = <Types as openraft::RaftTypeConfig>::LeaderId;
 
-/// The format of a value; raised when its layout changes.
+/// The version of the value format. Increase it when the layout changes.
 const VERSION: u8 = 1;
 const CHECKSUM_LEN: usize = 4;
 
@@ -22,9 +22,8 @@ const BLANK: u8 = 0;
 const NORMAL: u8 = 1;
 const MEMBERSHIP: u8 = 2;
 
-/// What to do about data that is damaged or gone. In a cluster an older copy of
-/// the directory is no remedy: the node would have forgotten what it
-/// acknowledged and whom it voted for.
+/// The advice in errors about damaged or missing data. A node of a cluster must not go back to an
+/// older copy of its directory: it would forget which writes it acknowledged and how it voted.
 pub(crate) const RESTORE: &str = "restore a backup into an empty directory (a node of a cluster: \
                                   remove it from the cluster, empty the directory and add it \
                                   again)";
@@ -42,12 +41,12 @@ pub(crate) enum Corrupt {
     Content,
 }
 
-/// What to do about a format that this version does not know.
+/// The message, with advice, for data in a format that this version does not know.
 pub(crate) const OTHER_VERSION: &str =
     "was written by another version of ferry; use that version, or a later one";
 
 impl Corrupt {
-    /// What to say of a value with this fault, and what to do about it.
+    /// Returns the description of the error and the advice, phrased to follow the value's name.
     pub(crate) fn verdict(&self) -> String {
         match self {
             Self::Version(_) => format!("{OTHER_VERSION}: {self}"),
@@ -56,7 +55,7 @@ impl Corrupt {
     }
 }
 
-/// Writes the value of `entry`, to be stored under `key`, into `value`.
+/// Encodes `entry` into `value`, to be stored under `key`.
 pub(crate) fn write_entry(key: &[u8], entry: &Entry, value: &mut Vec<u8>) {
     seal(key, value, |value| {
         let leader = &entry.log_id.leader_id;
@@ -74,7 +73,7 @@ pub(crate) fn write_entry(key: &[u8], entry: &Entry, value: &mut Vec<u8>) {
     });
 }
 
-/// Reads the entry with this `index`, whose value was stored under `key`.
+/// Decodes the log entry at `index` from the `value` that was stored under `key`.
 pub(crate) fn read_entry(key: &[u8], index: u64, value: Vec<u8>) -> Result<Entry, Corrupt> {
     let value = Bytes::from(value);
     let content = unseal(key, &value)?;
@@ -97,7 +96,7 @@ pub(crate) fn read_entry(key: &[u8], index: u64, value: Vec<u8>) -> Result<Entry
     })
 }
 
-/// The value of a log id, to be stored under `key`.
+/// Encodes a log id, to be stored under `key`.
 pub(crate) fn log_id(key: &[u8], id: &LogId) -> Vec<u8> {
     let mut value = Vec::with_capacity(32);
     seal(key, &mut value, |value| {
@@ -108,7 +107,7 @@ pub(crate) fn log_id(key: &[u8], id: &LogId) -> Vec<u8> {
     value
 }
 
-/// Reads back what [`log_id`] wrote.
+/// Decodes a value that [`log_id`] encoded.
 pub(crate) fn read_log_id(key: &[u8], value: &[u8]) -> Result<LogId, Corrupt> {
     let content = unseal(key, value)?;
     let (leader_id, rest) = read_leader(content)?;
@@ -119,7 +118,7 @@ pub(crate) fn read_log_id(key: &[u8], value: &[u8]) -> Result<LogId, Corrupt> {
     })
 }
 
-/// The value of a vote, to be stored under `key`.
+/// Encodes a vote, to be stored under `key`.
 pub(crate) fn vote(key: &[u8], vote: &Vote) -> Vec<u8> {
     let mut value = Vec::with_capacity(32);
     seal(key, &mut value, |value| {
@@ -130,7 +129,7 @@ pub(crate) fn vote(key: &[u8], vote: &Vote) -> Vec<u8> {
     value
 }
 
-/// Reads back what [`vote`] wrote.
+/// Decodes a value that [`vote`] encoded.
 pub(crate) fn read_vote(key: &[u8], value: &[u8]) -> Result<Vote, Corrupt> {
     let content = unseal(key, value)?;
     let (leader_id, rest) = read_leader(content)?;
@@ -143,7 +142,7 @@ pub(crate) fn read_vote(key: &[u8], value: &[u8]) -> Result<Vote, Corrupt> {
     }
 }
 
-/// Writes one checked value, whose content is what `write` appends.
+/// Replaces `value` with the version, the content that `write` appends, and the checksum.
 pub(crate) fn seal(key: &[u8], value: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
     value.clear();
     value.put_u8(VERSION);
@@ -156,7 +155,7 @@ pub(crate) fn write_json(value: &mut Vec<u8>, membership: &impl serde::Serialize
     serde_json::to_writer(value, membership).expect("members are numbers and addresses");
 }
 
-/// Checks a value that [`seal`] wrote, and returns its content.
+/// Verifies the checksum and version of a value that [`seal`] wrote, and returns its content.
 pub(crate) fn unseal<'a>(key: &[u8], value: &'a [u8]) -> Result<&'a [u8], Corrupt> {
     let (framed, found) = value
         .split_last_chunk::<CHECKSUM_LEN>()

@@ -1,15 +1,14 @@
-//! Places at which the crash harness can make the process die.
+//! Crash points: named places in the code at which the crash tests can abort the process.
 //!
-//! `FERRY_FAIL=log.synced@200` ends the process when it passes the place
-//! `log.synced` for the 200th time, with nothing flushed and nobody told. The
-//! variable is read once. Without it a place costs one load and one branch that
-//! is never taken. There are places only where the process writes to the disk,
-//! never on the path of a single entry.
+//! `FERRY_FAIL=log.synced@200` aborts the process when it reaches `log.synced` for the 200th time,
+//! without flushing anything or answering any caller. The variable is read once. If it is not set,
+//! a crash point costs one load and one branch that is never taken. Crash points exist only around
+//! disk writes, never in code that runs for each entry.
 //!
-//! [`ACKNOWLEDGE`] does not end the process but makes it lie: from then on the
-//! log acknowledges what it does not write. This proves that the harness would
-//! find such a fault. A line in the log tells the harness when it begins.
-//! Only builds with debug assertions have that mode, so no release binary does.
+//! [`ACKNOWLEDGE`] does not abort the process, but injects a bug: from then on, the log
+//! acknowledges writes without storing them. This proves that the tests would detect such a bug. A
+//! log message shows the tests when it begins. The mode exists only in builds with debug
+//! assertions, so no release binary has it.
 
 use std::{
     env,
@@ -19,42 +18,41 @@ use std::{
     },
 };
 
-/// The variable that names a place, and at which pass it takes effect.
+/// The environment variable that selects a crash point, as `PLACE@COUNT`.
 pub const VARIABLE: &str = "FERRY_FAIL";
 
-/// The log writer is about to write a round.
+/// The log writer is about to write a round: the queued requests that share one write.
 pub const LOG_WRITE: &str = "log.write";
-/// The log writer has synced a round, but nobody has been told.
+/// The log writer has written a round, and synced it if needed, but has not acknowledged it yet.
 pub const LOG_SYNCED: &str = "log.synced";
 /// A vote is about to be saved.
 pub const VOTE_SAVE: &str = "vote.save";
-/// A vote is durable, but the core has not been told.
+/// A vote is durable, but has not been acknowledged to the Raft core yet.
 pub const VOTE_SAVED: &str = "vote.saved";
 /// A chunk of entries is about to be applied.
 pub const APPLY_WRITE: &str = "apply.write";
 /// A chunk of entries is applied, but no caller has been answered.
 pub const APPLY_WRITTEN: &str = "apply.written";
-/// A snapshot's state is flushed, but none of its file is written.
+/// The state has been flushed for a snapshot, but nothing of the snapshot's file is written yet.
 pub const SNAPSHOT_FLUSHED: &str = "snapshot.flushed";
 /// A snapshot's file is half written.
 pub const SNAPSHOT_HALF: &str = "snapshot.half";
-/// A snapshot's file is complete, but does not have its name yet.
+/// A snapshot's file is complete, but has not been renamed into place yet.
 pub const SNAPSHOT_WHOLE: &str = "snapshot.whole";
 /// A purge is about to be written.
 pub const PURGE_WRITE: &str = "purge.write";
-/// A purge is written, but the files of what was purged are still there.
+/// A purge is written, but the files with the purged log entries are not deleted yet.
 pub const PURGE_WRITTEN: &str = "purge.written";
 /// A snapshot from another node is half loaded.
 pub const INSTALL_HALF: &str = "install.half";
 /// A snapshot from another node is loaded, but the old state is still in use.
 pub const INSTALL_LOADED: &str = "install.loaded";
-/// A snapshot from another node has become the state, but the old one is still
-/// on disk.
+/// A snapshot from another node has replaced the state, but the old state is still on disk.
 pub const INSTALL_MOVED: &str = "install.moved";
 /// From this round on, the log acknowledges rounds that it does not write.
 pub const ACKNOWLEDGE: &str = "log.acknowledge";
 
-/// Every place at which the process can die.
+/// Every crash point at which the process can be aborted.
 pub const PLACES: [&str; 14] = [
     LOG_WRITE,
     LOG_SYNCED,
@@ -72,7 +70,7 @@ pub const PLACES: [&str; 14] = [
     INSTALL_MOVED,
 ];
 
-/// The place that was named, and after how many more passes it takes effect.
+/// The selected crash point, and the number of passes left until it triggers.
 struct Armed {
     place: &'static str,
     left: AtomicU64,
@@ -80,7 +78,7 @@ struct Armed {
 
 static ARMED: OnceLock<Option<Armed>> = OnceLock::new();
 
-/// Ends the process if `place` was named and its time has come.
+/// Aborts the process if `place` is the selected crash point and has reached its count.
 #[inline]
 pub(crate) fn reached(place: &'static str) {
     if is_triggered(place) {
@@ -89,7 +87,8 @@ pub(crate) fn reached(place: &'static str) {
     }
 }
 
-/// Whether `place` was named and its time has come, now or before.
+/// Counts a pass of `place`. Returns whether it is the selected crash point and has reached its
+/// count, in this pass or an earlier one.
 #[inline]
 pub(crate) fn is_triggered(place: &'static str) -> bool {
     match ARMED.get_or_init(armed) {
@@ -115,9 +114,11 @@ impl Armed {
     }
 }
 
+/// Reads the selected crash point from the environment.
+///
 /// # Panics
-/// If the variable names no place: the harness must not believe that it tests
-/// something.
+/// If the variable is malformed or names an unknown crash point. Otherwise a test could pass
+/// without testing any crash.
 fn armed() -> Option<Armed> {
     let value = env::var(VARIABLE).ok()?;
     match parse(&value) {

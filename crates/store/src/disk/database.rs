@@ -1,11 +1,11 @@
-//! A RocksDB database that can be closed while there are still handles to it.
+//! A RocksDB database that can be closed or replaced while handles to it still exist. The log and
+//! each group's state use one. This file also has the helpers for writing files durably.
 //!
-//! RocksDB holds its directory until the last handle is gone, and handles would
-//! be everywhere: in the core, in readers, in streams to slow clients. So all of
-//! these borrow the database from here, for one operation at a time. Closing
-//! takes it away from them, and waits for the operations under way. Replacing it
-//! waits for nobody, since a slow reader must not hold up a group: the last user
-//! of the old database removes it.
+//! RocksDB locks its directory until the last reference is dropped, and many tasks need the
+//! database: the Raft core, readers, and streams to slow clients. So they borrow it from a
+//! [`Database`], for one operation at a time. Closing refuses new operations, and waits for those
+//! in progress. Replacing does not wait, since a slow reader must not block a group: the old
+//! database is deleted when its last user drops it.
 
 use std::{
     fs, io,
@@ -23,23 +23,23 @@ use arc_swap::ArcSwapOption;
 use rocksdb::{BottommostLevelCompaction, CompactOptions, DB, DBCompressionType, Options};
 use tokio::time::Instant;
 
-/// How long [`Database::close`] waits for the operations under way.
+/// How long [`Database::close`] waits for operations in progress.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 const CLOSE_POLL: Duration = Duration::from_millis(1);
 
-/// One RocksDB database, or the place where one was.
+/// A shared handle to a RocksDB database, which may have been closed.
 pub(crate) struct Database {
     open: ArcSwapOption<OpenDatabase>,
 }
 
-/// A database in use. Its last user closes it.
+/// An open database. It is closed when its last user drops it.
 pub(crate) struct OpenDatabase {
     /// `None` only while it is being dropped.
     db: Option<DB>,
-    /// Whether another database has taken its place. Its directory is then
-    /// removed with it.
+    /// Whether another database has replaced this one. If so, dropping it also removes its
+    /// directory.
     is_replaced: AtomicBool,
-    /// How many calls of [`Database::compact`] are under way.
+    /// The number of calls of [`Database::compact`] in progress.
     compactions: AtomicUsize,
 }
 
@@ -52,15 +52,15 @@ impl OpenDatabase {
         })
     }
 
-    /// Ends the compactions under way, which may take minutes. No flush succeeds after that.
+    /// Cancels any manual compactions in progress, which could otherwise run for minutes. If there
+    /// are any, this stops all background work, so no later flush succeeds.
     fn cancel_compactions(&self) {
         if self.compactions.load(Ordering::SeqCst) > 0 {
             self.cancel_all_background_work(false);
         }
     }
 
-    /// Whether another database has taken its place. A long operation checks
-    /// this, and stops.
+    /// Returns whether another database has replaced this one. Long operations check this and stop.
     pub(crate) fn is_replaced(&self) -> bool {
         self.is_replaced.load(Ordering::Acquire)
     }
@@ -79,7 +79,7 @@ impl Drop for OpenDatabase {
         let path = self.path().to_owned();
         drop(self.db.take());
         if self.is_replaced() {
-            // A failure here does no harm to the state that is now in use.
+            // A failure only wastes space. The database that replaced this one is not affected.
             if let Err(error) = fs::remove_dir_all(&path) {
                 let path = path.display();
                 tracing::warn!(%error, "{path} cannot be removed; it stays until the next start");
@@ -93,20 +93,18 @@ impl Database {
         Ok(Self::from(DB::open(options, path)?))
     }
 
-    /// The database, for one operation; an error once it is closed.
+    /// Borrows the database for one operation. Fails if it is closed.
     pub(crate) fn get(&self) -> io::Result<Arc<OpenDatabase>> {
         let closed = || io::Error::other("the database is closed: the Raft group was shut down");
         self.open.load_full().ok_or_else(closed)
     }
 
-    /// Whether [`Database::close`] has begun. A long operation checks this, and
-    /// stops.
+    /// Returns whether [`Database::close`] has begun. Long operations check this and stop.
     pub(crate) fn is_closed(&self) -> bool {
         self.open.load().is_none()
     }
 
-    /// Puts another database in place of this one, whose directory is removed
-    /// when nobody uses it any more.
+    /// Replaces the database. The old one's directory is removed when its last user drops it.
     pub(crate) fn replace(&self, with: DB) {
         if let Some(old) = self.open.swap(Some(OpenDatabase::new(with))) {
             old.is_replaced.store(true, Ordering::Release);
@@ -114,8 +112,9 @@ impl Database {
         }
     }
 
-    /// Flushes the memtables and rewrites the files that hold `keys`, or all files, without what
-    /// is deleted. Blocks until that is done or the database is closed; writes go on.
+    /// Flushes the memtables and compacts the files that hold `keys` (all files for `None`), which
+    /// drops deleted data. Blocks until that is done or the database is closed. Writes continue
+    /// meanwhile.
     pub(crate) fn compact(&self, keys: Option<Range<&[u8]>>) -> io::Result<()> {
         let db = self.get()?;
         let mut options = CompactOptions::default();
@@ -130,8 +129,8 @@ impl Database {
         Ok(())
     }
 
-    /// Closes the database. Blocks until the operations under way have ended,
-    /// and fails if that takes longer than [`CLOSE_TIMEOUT`].
+    /// Closes the database. Blocks until the operations in progress have ended, and fails if that
+    /// takes longer than [`CLOSE_TIMEOUT`].
     pub(crate) fn close(&self) -> io::Result<()> {
         let open = self.open.swap(None);
         open.inspect(|db| db.cancel_compactions())
@@ -147,7 +146,7 @@ impl From<DB> for Database {
     }
 }
 
-/// Drops a database as soon as nobody else uses it.
+/// Waits until `db` has no other users, and drops it. Fails after [`CLOSE_TIMEOUT`].
 #[expect(
     clippy::disallowed_methods,
     reason = "closing runs on a thread that may block, and an Arc cannot tell when it is let go"
@@ -178,21 +177,21 @@ fn release(mut db: Arc<OpenDatabase>) -> io::Result<()> {
     }
 }
 
-/// How many of its files a database keeps open. Otherwise it would be all of them, and a large
-/// state would need more descriptors than the process may have (`stack/open_files.rs`).
+/// The most files that a database keeps open. By default RocksDB keeps all of them open, so a large
+/// state would exceed the process's limit on file descriptors (`stack/open_files.rs`).
 const OPEN_FILES: i32 = 100;
 
-/// Options that the log and the state databases have in common.
+/// Returns the options that the log and the state databases have in common.
 pub(crate) fn options() -> Options {
     let mut options = Options::default();
     options.create_if_missing(true);
-    // The build has no compression library, which would gain little: sessions
-    // are mostly small and dense.
+    // The build includes no compression library. It would gain little, since most session records
+    // are small and dense.
     options.set_compression_type(DBCompressionType::None);
     options.set_max_background_jobs(2);
     options.set_max_open_files(OPEN_FILES);
-    // A file goes to the disk as it grows. If all of it went at its end, the syncs that callers
-    // wait for would stand behind tens of megabytes.
+    // Write a file back to disk as it grows. If it were synced only when complete, the log syncs
+    // that callers wait for would queue behind tens of megabytes.
     options.set_bytes_per_sync(1 << 20);
     options.set_keep_log_file_num(2);
     options.set_max_log_file_size(1 << 20);
@@ -200,17 +199,17 @@ pub(crate) fn options() -> Options {
     options
 }
 
-/// Adds to an error which database it comes from.
+/// Returns a function that converts a RocksDB error, and adds the database's `path` to it.
 pub(crate) fn io_error(path: &Path) -> impl Fn(rocksdb::Error) -> io::Error {
     move |error| io::Error::other(format!("database {}: {error}", path.display()))
 }
 
-/// The error for stored data that is damaged or missing.
+/// Returns the error for stored data that is damaged or missing.
 pub(crate) fn invalid_data(what: impl Into<String>) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, what.into())
 }
 
-/// Replaces a file as a whole or not at all, even if the power fails.
+/// Replaces the file at `path` atomically and durably, even if the power fails.
 pub(crate) fn write_atomically(path: &Path, content: &[u8]) -> io::Result<()> {
     let temporary = temporary(path);
     std::fs::write(&temporary, content)?;
@@ -218,13 +217,14 @@ pub(crate) fn write_atomically(path: &Path, content: &[u8]) -> io::Result<()> {
     move_into_place(&temporary, path)
 }
 
-/// Renames a synced file or directory to `path`, and makes the name durable.
+/// Renames a synced file or directory to `path`, and makes the rename durable.
 pub(crate) fn move_into_place(temporary: &Path, path: &Path) -> io::Result<()> {
     std::fs::rename(temporary, path)?;
     sync_directory(path.parent().unwrap_or_else(|| Path::new(".")))
 }
 
-/// The number in a file's `name`, if ferry would write exactly that name for it.
+/// Parses the number between `prefix` and `suffix` in a file's `name`. Returns `None` unless ferry
+/// would write exactly that name: `007` and `+7` are not accepted.
 pub(crate) fn number_in(name: &str, prefix: &str, suffix: &str) -> Option<u64> {
     let digits = name.strip_prefix(prefix)?.strip_suffix(suffix)?;
     let number: u64 = digits.parse().ok()?;
@@ -237,8 +237,8 @@ pub(crate) fn sync_directory(path: &Path) -> io::Result<()> {
 
 /// A file that is locked until this is dropped.
 ///
-/// Closing the file would not unlock it at once: a process that this one is just starting has it
-/// open too, until it runs its own program.
+/// Dropping unlocks the file explicitly, since closing it may not be enough: a child process that
+/// is just being spawned shares the descriptor, and so the lock, until it calls `exec`.
 #[derive(Debug)]
 pub(crate) struct LockedFile(fs::File);
 
@@ -250,12 +250,12 @@ impl LockedFile {
 
 impl Drop for LockedFile {
     fn drop(&mut self) {
-        // If this fails, it is unlocked when all have closed it.
+        // If this fails, the lock is released when all processes have closed the file.
         self.0.unlock().ok();
     }
 }
 
-/// The name under which a file is written before it is renamed to `path`.
+/// Returns the name under which a file is written before it is renamed to `path`.
 pub(crate) fn temporary(path: &Path) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(".new");
@@ -307,7 +307,7 @@ mod tests {
         let home = tempfile::tempdir().unwrap();
         let lock = || LockedFile::new(fs::File::create(home.path().join("LOCK")).unwrap());
         let locked = lock().unwrap();
-        // It shares the lock, as that process does.
+        // The clone shares the lock, like a descriptor that a child process has inherited.
         let _inherited = locked.0.try_clone().unwrap();
         assert!(lock().is_err(), "it is held");
         drop(locked);

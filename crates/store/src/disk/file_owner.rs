@@ -1,12 +1,11 @@
-//! Who owns the files of a data directory.
+//! Changes the owner of the files that a backup or a restore creates in a data directory.
+//! `group/backup.rs` uses this.
 //!
-//! Operators mostly save and restore backups as root, while the service that uses
-//! the directory runs as another user, who may not open files that root has made. So
-//! whatever is made in a user's directory is given to that user.
+//! Operators often save and restore backups as root, while ferry runs as another user, who could
+//! not open root's files. So files that are created in a user's directory are given to that user.
 //!
-//! While that happens, the user could put a link in the place of a directory. So
-//! each directory is held open while its entries are visited, and no link is
-//! followed.
+//! Meanwhile, that user could replace a directory with a symbolic link. So each directory is held
+//! open while its entries are visited, and no link is followed.
 
 use std::{
     ffi::{CStr, CString},
@@ -21,19 +20,19 @@ use std::{
 
 use rustix::fs::{self, AtFlags, Dir, FileType, Gid, Mode, OFlags, Uid};
 
-/// The owner of the nearest directory that existed before anything was made.
+/// The owner of the data directory or, if that did not exist yet, of its nearest existing ancestor.
 #[derive(Debug)]
 pub(crate) struct FileOwner {
     user: Uid,
     group: Gid,
     folder: File,
-    /// The topmost directory that did not exist yet: the data directory, or one
-    /// above it.
+    /// The name, within `folder`, of the topmost directory that did not exist yet: the data
+    /// directory or an ancestor. `None` if `folder` is the data directory itself.
     made: Option<CString>,
     data_dir: PathBuf,
 }
 
-/// Gives the owner what was made when this is dropped, also if the work is given up.
+/// Calls [`FileOwner::chown`] on drop, so that it also runs if the work is cancelled.
 pub(crate) struct ChownOnDrop(pub(crate) FileOwner);
 
 impl Drop for ChownOnDrop {
@@ -43,8 +42,8 @@ impl Drop for ChownOnDrop {
 }
 
 impl FileOwner {
-    /// Finds out who must own what will be made at `data_dir` or in it. `None` if
-    /// nothing has to be given away: root can open everything.
+    /// Finds the user who must own the files that will be created at or in `data_dir`. Returns
+    /// `None` if that cannot be determined, or if the owner is root, who can open any file.
     pub(crate) fn of(data_dir: &path::Path) -> Option<Self> {
         let data_dir = path::absolute(data_dir).ok()?;
         let mut there = data_dir.ancestors();
@@ -61,8 +60,8 @@ impl FileOwner {
         })
     }
 
-    /// Gives the owner what was made. If that is not permitted, the log says what is
-    /// left to do; the files themselves are complete.
+    /// Gives the created files to the owner. If that fails, logs a warning with the `chown` command
+    /// to run. The files' contents are complete either way.
     pub(crate) fn chown(&self) {
         let given = match &self.made {
             Some(name) => self.chown_entry(&self.folder, name),
@@ -83,7 +82,7 @@ impl FileOwner {
         for entry in Dir::read_from(&folder)? {
             let entry = entry?;
             let name = entry.file_name();
-            // `lost+found` belongs to the file system, and is in its root directory.
+            // `lost+found` belongs to the file system. It exists if the directory is a mount point.
             if ![c".", c"..", c"lost+found"].contains(&name) {
                 self.chown_entry(&folder, name)?;
             }

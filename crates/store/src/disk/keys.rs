@@ -1,35 +1,33 @@
-//! The keys of both databases, as plain byte arrays.
+//! Builds and parses the keys of the log database and the state databases.
 //!
-//! The log entries of all groups share one database, so a key is `group|index`,
-//! both big-endian. The entries of a group are next to each other and in order,
-//! and one writer can make several groups durable with one sync. What else a
-//! group must remember (its vote, how far its log was purged) comes after every
-//! possible entry, under a group number that is never assigned. So it is never
-//! inside a range that is scanned or deleted.
+//! The log entries of all groups share one database, so that one sync can make several groups
+//! durable. A key is `group|index`, both big-endian, which keeps a group's entries adjacent and in
+//! order. A group's [`HardState`], such as its vote, is stored under a group number that is never
+//! assigned. Its keys sort after every log entry, so they are never inside a range that is scanned
+//! or deleted.
 //!
-//! In a state database the first byte of a key names the table, so that later
-//! kinds of records can join the same column family. There has to be only one,
-//! because that is what keeps the records and the position they belong to
-//! together.
+//! In a state database, the first byte of a key names the table. That lets all kinds of records,
+//! including future ones, share one column family. There must be only one, so that RocksDB always
+//! flushes the records together with the log position that they belong to.
 
-/// Length of every key in the log database.
+/// The length of every key in the log database, in bytes.
 pub const LOG_KEY_LEN: usize = 12;
 
 /// The group number under which the hard states of all groups are kept.
 const HARD_STATE_GROUP: u32 = u32::MAX;
 
-/// What a group remembers besides its entries.
+/// The values that a group stores in the log database besides its log entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HardState {
-    /// The vote it last saved.
+    /// The last saved vote.
     Vote = 1,
-    /// The last log id that was purged.
+    /// The id of the last purged log entry.
     Purged = 2,
-    /// The last log id it knew to be committed.
+    /// The id of the last log entry that is known to be committed.
     Committed = 3,
 }
 
-/// The key of a log entry.
+/// Returns the key of a log entry.
 #[must_use]
 pub fn entry(group: u32, index: u64) -> [u8; LOG_KEY_LEN] {
     let mut key = [0; LOG_KEY_LEN];
@@ -38,7 +36,7 @@ pub fn entry(group: u32, index: u64) -> [u8; LOG_KEY_LEN] {
     key
 }
 
-/// The key of one part of a group's hard state.
+/// Returns the key of one value of a group's hard state.
 #[must_use]
 pub fn hard_state(group: u32, hard_state: HardState) -> [u8; LOG_KEY_LEN] {
     entry(
@@ -47,8 +45,7 @@ pub fn hard_state(group: u32, hard_state: HardState) -> [u8; LOG_KEY_LEN] {
     )
 }
 
-/// The group and index that a log entry's key stands for; `None` for any
-/// other key.
+/// Returns the group and the index in a log entry's key, or `None` for any other key.
 #[must_use]
 pub fn parse_entry(key: &[u8]) -> Option<(u32, u64)> {
     let key: &[u8; LOG_KEY_LEN] = key.try_into().ok()?;
@@ -61,37 +58,39 @@ pub fn parse_entry(key: &[u8]) -> Option<(u32, u64)> {
 /// The table of sessions in a state database. Key: `s`, client id.
 pub const SESSIONS: u8 = b's';
 
-/// The table of subscriptions. Key: `t`, client id after its length, path.
+/// The table of subscriptions. Key: `t`, length-prefixed client id, path.
 pub const SUBSCRIPTIONS: u8 = b't';
 
-/// The table of consumer offsets. Key: `u`, then tenant, group, shard and
-/// topic, each after its length, then the partition. The offsets of one
-/// consumer group are next to each other.
+/// The table of consumer offsets. Key: `u`, then tenant, group, shard and topic, each
+/// length-prefixed, then the partition. The offsets of one consumer group are adjacent.
 pub const OFFSETS: u8 = b'u';
 
-/// The table of values. Key: `v`, then the value's own key. Keys are in their
-/// own order, so those with a common prefix are next to each other.
+/// The key-value table. Key: `v`, then the client's key. It has no length prefix, so keys with a
+/// common prefix are adjacent.
 pub const VALUES: u8 = b'v';
 
-/// The first key after the records. From here on is what the state machine remembers for itself:
-/// snapshots hold it, and backups do not. This key holds the horizon of the write sessions, and is
-/// the prefix of their keys.
+/// The key of the write sessions' horizon (see `state/write_sessions.rs`), and the prefix of their
+/// keys.
+///
+/// It is also the first key after the tables of records. Keys from here on are the state machine's
+/// own bookkeeping, which snapshots include and backups do not.
 pub(crate) const HORIZON: &[u8] = b"w";
 
-/// Holds the index of the last command that was applied in pieces, from its first piece on.
+/// The key of the log index of the last command that was applied in several write batches. It is
+/// written with the first of them.
 pub(crate) const IN_PIECES: &[u8] = b"x";
 
-/// The key of a write session.
+/// Returns the key of a write session.
 pub(crate) fn write_session(session: u128) -> [u8; 17] {
     let mut key = [HORIZON[0]; 17];
     key[1..].copy_from_slice(&session.to_be_bytes());
     key
 }
 
-/// Where a state machine keeps the log id that it applied last.
+/// The key of the last log id that a state machine has applied.
 pub const APPLIED: &[u8] = b"\0applied";
 
-/// Where a state machine keeps the membership it applied last.
+/// The key of the last membership that a state machine has applied.
 pub const MEMBERSHIP: &[u8] = b"\0membership";
 
 /// Appends a session's key.
@@ -112,7 +111,7 @@ pub fn subscription(key: &mut Vec<u8>, client_id: &[u8], path: &[u8]) {
 pub struct Shard<'a> {
     /// Its name.
     pub name: &'a [u8],
-    /// Its topic, if the name does not identify it.
+    /// Its topic, if the name alone does not identify the shard.
     pub topic: &'a [u8],
     /// The topic's partition.
     pub partition: u32,
@@ -126,14 +125,14 @@ pub fn offset(key: &mut Vec<u8>, tenant: &[u8], group: &[u8], shard: Shard<'_>) 
     key.extend_from_slice(&shard.partition.to_be_bytes());
 }
 
-/// Appends the prefix that the keys of all offsets of one consumer group have.
+/// Appends the common prefix of the keys of one consumer group's offsets.
 pub fn offsets_of(key: &mut Vec<u8>, tenant: &[u8], group: &[u8]) {
     key.push(OFFSETS);
     part(key, tenant);
     part(key, group);
 }
 
-/// The shard in an offset's key; `None` for any other key.
+/// Returns the shard in an offset's key, or `None` for any other key.
 #[must_use]
 pub fn parse_offset(key: &[u8]) -> Option<Shard<'_>> {
     let mut rest = key.strip_prefix(&[OFFSETS])?;
@@ -155,8 +154,7 @@ pub fn value(key: &mut Vec<u8>, name: &[u8]) {
     key.extend_from_slice(name);
 }
 
-/// Appends a part after its length, so that no two lists of parts make the same
-/// key.
+/// Appends `part` with a length prefix, so that different lists of parts never give the same key.
 fn part(key: &mut Vec<u8>, part: &[u8]) {
     // A part comes from a gRPC message, which is shorter than 4 GiB.
     key.extend_from_slice(&(part.len() as u32).to_be_bytes());

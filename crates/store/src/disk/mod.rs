@@ -1,4 +1,5 @@
-//! What everything on disk is built from: RocksDB databases, keys and checksummed records.
+//! The building blocks of the store's files: RocksDB databases, keys and checksummed values. The
+//! log, the state and the snapshots are built on them.
 
 pub(crate) mod codec;
 pub mod crash_point;

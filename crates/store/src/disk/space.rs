@@ -1,4 +1,5 @@
-//! How much room a data directory takes, and how much its disk has left.
+//! Measures how much space a data directory uses, and how much its disk has free. The disk metrics
+//! and the checks for a full disk use this.
 
 use std::{fs, io, os::unix::fs::MetadataExt as _, path::Path};
 
@@ -9,12 +10,13 @@ const BLOCK_BYTES: u64 = 512;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Space {
     pub(crate) total: u64,
-    /// What a process without privileges may still use.
+    /// The bytes that an unprivileged process can still use.
     pub(crate) free: u64,
 }
 
 impl Space {
-    /// Of the file system that holds `path`, or would hold it.
+    /// Measures the file system that holds `path` or, if `path` does not exist, its nearest
+    /// existing ancestor.
     pub(crate) fn of(path: &Path) -> io::Result<Self> {
         let existing = path.ancestors().find(|path| path.exists());
         let disk = rustix::fs::statvfs(existing.unwrap_or_else(|| Path::new(".")))?;
@@ -25,8 +27,8 @@ impl Space {
     }
 }
 
-/// The bytes allocated to the files below `folder`. Those that vanish meanwhile are left out, and
-/// hard links, as in a backup's checkpoint, count once together.
+/// Returns the bytes allocated to the files below `folder`. Skips files that vanish meanwhile. A
+/// file's size is divided among its hard links, so a backup's checkpoint is not counted twice.
 pub(crate) fn used_bytes(folder: &Path) -> u64 {
     let entries = fs::read_dir(folder).into_iter().flatten().flatten();
     let sizes = entries.map(|entry| match entry.metadata() {

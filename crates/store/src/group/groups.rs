@@ -1,9 +1,10 @@
-//! All Raft groups of a node: opened together, closed together, chosen by key.
+//! Opens and closes all Raft groups of a node, and finds the group that holds a key. The embedded
+//! store and `cluster/member.rs` use [`Groups`].
 //!
-//! They share the data directory, the log database and its writer thread, so that one
-//! sync serves all of them. Each has its own core, state database and apply thread. A
-//! key's group is a stable hash of the key ([`ferry_layers::wire::group_of`]) over the number
-//! of groups, which never changes.
+//! The groups share the data directory, the log database and its writer thread, so that one sync
+//! serves all of them. Each has its own Raft core, state database and apply thread. A key's group
+//! is a stable hash of the key ([`ferry_layers::wire::group_of`]) over the number of groups, which
+//! never changes.
 
 mod pipelines;
 
@@ -34,18 +35,17 @@ use crate::{
     state_machine,
 };
 
-/// The open groups of a node. Clones are handles to the same ones.
+/// The open Raft groups of a node. Clones are handles to the same groups.
 #[derive(Clone, Debug)]
 pub struct Groups(Arc<[Group]>);
 
 impl Groups {
-    /// Opens every group in the settings' directory, or begins them there. On a
-    /// standalone node, returns when the node leads every group and has applied
-    /// everything that was in their logs.
+    /// Opens every group in the data directory, creating the groups if it is new. On a standalone
+    /// node, returns once the node leads every group and has applied all that their logs held.
     ///
     /// # Errors
-    /// One clear line: the directory is in use, unusable or another node's, or its
-    /// content is damaged.
+    /// If the directory is in use, unusable, damaged or another node's. The message is a single
+    /// line.
     pub async fn open(settings: GroupSettings, registry: &Registry) -> Result<Self, OpenError> {
         let path = settings.data_dir.clone();
         let opened = Self::launch(settings, registry).await;
@@ -63,7 +63,7 @@ impl Groups {
             .map(|group| RaftMetrics::register(registry, group))
             .collect::<prometheus::Result<Vec<_>>>()?;
         if let Some(tls) = settings.peers.as_ref().and_then(Peers::tls) {
-            // Its peers are shown the same certificate when they call.
+            // One certificate serves for both outgoing and incoming peer connections.
             CertificateExpiry::register(registry, move || tls.expiry().into_iter().collect())?;
         }
         let settings = Arc::new(settings);
@@ -85,14 +85,14 @@ impl Groups {
         }
         let groups = Self(open.into());
         if fault.is_none() {
-            // This comes before anything can be acknowledged: nobody has the groups yet.
+            // No caller has the groups yet, so the directory is marked complete before any write
+            // can be acknowledged.
             let laid_out = state_machine::blocking(move || Ok(storage.mark_complete())).await;
             let laid_out = laid_out.map_err(|source| settings.store_error(source));
             fault = laid_out.and_then(|done| Ok(done?)).err();
         }
         if let Some(fault) = fault {
-            // The first fault is the one to report; a group that does not close either
-            // would only hide it.
+            // Ignore an error from the shutdown, which would only hide the original one.
             groups.shutdown().await.ok();
             return Err(fault);
         }
@@ -104,86 +104,86 @@ impl Groups {
         Self([group].into())
     }
 
-    /// How many groups there are.
+    /// Returns the number of groups.
     ///
     /// # Panics
-    /// Never: without a group there are no `Groups`.
+    /// Never, since there is always at least one group.
     #[must_use]
     pub fn count(&self) -> NonZeroU32 {
         let count = u32::try_from(self.0.len()).ok().and_then(NonZeroU32::new);
         count.expect("1..=GROUPS_MAX were opened")
     }
 
-    /// All of them, in order.
+    /// Returns all groups, in the order of their numbers.
     #[must_use]
     pub fn all(&self) -> &[Group] {
         &self.0
     }
 
-    /// The group with this number, counted from 0.
+    /// Returns the group with this `number`, counted from 0.
     ///
     /// # Panics
-    /// If there are not that many.
+    /// If there is no such group.
     #[must_use]
     pub fn at(&self, number: u32) -> &Group {
         &self.0[number as usize]
     }
 
-    /// The group that holds the records with this key, which is made of the deciding
-    /// fields in order.
+    /// Returns the group that holds the records with this `key`: the fields that determine a
+    /// record's group, in order.
     #[must_use]
     pub fn of(&self, key: &[&[u8]]) -> &Group {
         self.at(self.number_of(key))
     }
 
-    /// The number of the group that holds the records with this key.
+    /// Returns the number of the group that holds the records with this `key`.
     #[must_use]
     pub fn number_of(&self, key: &[&[u8]]) -> u32 {
         wire::group_of(key.iter().copied(), self.count())
     }
 
-    /// Whether every group takes writes.
+    /// Returns whether every group accepts writes.
     #[must_use]
     pub fn is_ready(&self) -> bool {
         self.0.iter().all(Group::is_ready)
     }
 
-    /// Waits until one of the groups stops for good, and returns the reason. A group
-    /// does so when its disk is full, for example, or its log cannot be written. A
-    /// process with a stopped group serves nobody and is in the way: it should end.
+    /// Waits until one of the groups stops permanently, and returns the reason, such as a full disk
+    /// or a failed write to the log. The process should then exit, since the group cannot recover.
     pub async fn stopped(&self) -> String {
         let groups = self.0.iter().map(|group| Box::pin(stops(group)));
         select_all(groups).await.0
     }
 
-    /// Proposals handed to the cores since the groups were opened.
+    /// Returns the number of proposals submitted to the Raft cores since the groups were opened.
     #[must_use]
     pub fn proposals(&self) -> u64 {
         self.0.iter().map(Group::proposals).sum()
     }
 
-    /// Entries that were proposed although their caller had already left, since the
-    /// groups were opened.
+    /// Returns how many entries were proposed after their caller had left, since the groups were
+    /// opened.
     #[must_use]
     pub fn ghosts(&self) -> u64 {
         self.0.iter().map(Group::ghosts).sum()
     }
 
-    /// Stops the groups, makes their state durable and closes their directory,
-    /// so that it can be opened again at once. A second call does nothing.
+    /// Stops the groups, makes their state durable and closes the data directory, so that it can be
+    /// reopened at once. A second call does nothing.
     ///
     /// # Errors
-    /// If a state cannot be flushed or a database stays in use; nothing that
-    /// was acknowledged is lost even then, since the log has it.
+    /// If a state cannot be flushed or a database stays in use. Even then no acknowledged write is
+    /// lost, since the log has it.
     pub async fn shutdown(&self) -> io::Result<()> {
         let closed = join_all(self.0.iter().map(Group::shutdown)).await;
         closed.into_iter().collect()
     }
 }
 
+/// Waits until the Raft core of `group` has stopped, and returns the reason.
 async fn stops(group: &Group) -> String {
-    // These metrics are updated only when they change, the others at every turn of the
-    // core. They end with the core.
+    // Watch the server metrics, whose channel closes when the core stops. They are sent only when
+    // they change, whereas the full metrics are sent on every iteration of the core's loop.
     let mut changes = group.raft().server_metrics();
     while changes.changed().await.is_ok() {}
     match &group.raft().metrics().borrow_watched().running_state {
@@ -193,19 +193,19 @@ async fn stops(group: &Group) -> String {
 }
 
 impl Group {
-    /// Ends the core, if it still runs, and waits until it has ended.
+    /// Stops the Raft core if it is still running, and waits until it has stopped.
     pub(crate) async fn end_core(&self) {
         let raft = self.raft().clone();
-        // openraft panics here if somebody else's wait for this was cut off before. The core has
-        // ended by then, and in a task of its own the panic ends nothing else.
+        // openraft panics here if an earlier wait for the core's shutdown was cancelled. The core
+        // has stopped by then, so a separate task is enough to contain the panic.
         tokio::spawn(async move { raft.shutdown().await })
             .await
             .ok();
     }
 }
 
-/// Refuses the directory of a cluster's node if the settings name no peers: alone the
-/// node would wait for a leadership that only the others can give.
+/// Fails if the data directory belongs to a node of a cluster. Opened as a standalone node, it
+/// would wait for ever to be elected, which takes the other nodes' votes.
 fn check_standalone(settings: &GroupSettings) -> Result<(), OpenError> {
     let Identity { cluster, node, .. } = &settings.identity;
     let peer_identity = PeerIdentity::open(&settings.data_dir, cluster, *node);
@@ -219,7 +219,7 @@ fn check_standalone(settings: &GroupSettings) -> Result<(), OpenError> {
     })
 }
 
-/// What the groups of a node share on disk.
+/// The data directory and the log database, which all groups of a node share.
 pub(crate) struct SharedStorage {
     pub(super) log: Arc<LogDatabase>,
     /// How many groups have not been shut down yet.
@@ -228,7 +228,7 @@ pub(crate) struct SharedStorage {
 }
 
 impl SharedStorage {
-    /// Blocks.
+    /// Locks the data directory and opens the log database. Blocks the thread.
     fn open(settings: &GroupSettings, metrics: LogMetrics) -> Result<Arc<Self>, OpenError> {
         let directory = Directory::open(&settings.data_dir, &settings.identity)?;
         if settings.peers.is_none() {
@@ -247,14 +247,15 @@ impl SharedStorage {
         }))
     }
 
-    /// To be called when all groups are open: records that the directory is complete.
-    /// Blocks.
+    /// Records that the directory is complete. Call this once all groups are open. Blocks the
+    /// thread.
     fn mark_complete(&self) -> Result<(), DirectoryError> {
         let mut directory = lock(&self.directory);
         directory.as_mut().map_or(Ok(()), Directory::mark_complete)
     }
 
-    /// To be called when a group is shut down. The last one closes the log. Blocks.
+    /// Records that one group has shut down or failed to start. The last call closes the log and
+    /// unlocks the directory. Blocks the thread.
     pub(super) fn release(&self) -> io::Result<()> {
         if self.left.fetch_sub(1, Ordering::AcqRel) > 1 {
             return Ok(());

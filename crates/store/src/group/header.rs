@@ -1,5 +1,5 @@
-//! The header of a data directory: whom it belongs to, and how far it has been
-//! laid out.
+//! The format of a data directory's `HEADER` file, which records the node that the directory
+//! belongs to, and which of its parts must exist. `directory.rs` reads and writes the file.
 
 use std::path::{Path, PathBuf};
 
@@ -8,11 +8,11 @@ use serde::{Deserialize, Serialize};
 use super::directory::{DirectoryError, DirectoryFault, Identity, LOG, group_home};
 use crate::log::log_disk;
 
-/// Where this file is missing, RocksDB begins a new database, and a group a new
-/// state.
+/// The file that marks an existing log database or group state. If it is missing, RocksDB creates
+/// an empty database, and a group creates an empty state.
 const CURRENT: &str = "CURRENT";
 
-/// The layout of the directory; raised when it changes.
+/// The version of the directory's format. Increase it when the format changes.
 pub(crate) const FORMAT: u32 = 1;
 
 /// The content of a header file.
@@ -25,17 +25,17 @@ pub(crate) struct Header {
     checksum: String,
 }
 
-/// How far a directory has been laid out.
+/// How far a directory has been set up, and so which parts of it must exist.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Layout {
-    /// Just begun: whatever is missing is created.
+    /// The first start has not finished. Missing parts are created, but if any group exists, the
+    /// log must exist too.
     Begun,
-    /// Restored from a backup: its groups must be there, and its log is
-    /// created.
+    /// The directory was restored from a backup. Its groups must exist, and its log is created.
     Restored,
-    /// Complete: its log and all its groups must be there, and none of them is
-    /// created again.
+    /// The directory is complete. Its log and all its groups must exist, and are never created
+    /// again.
     Whole,
 }
 
@@ -49,7 +49,7 @@ impl Header {
         }
     }
 
-    /// The text of the header file.
+    /// Returns the text of the header file.
     pub(crate) fn text(&self) -> Vec<u8> {
         let mut text =
             serde_json::to_vec_pretty(self).expect("a header is strings and numbers only");
@@ -79,7 +79,8 @@ pub(crate) fn parse(path: &Path, text: &[u8]) -> Result<Header, DirectoryError> 
     }
 }
 
-/// Does not cover the layout, which is compared with the directory itself.
+/// Returns the header's checksum. It omits the layout, which [`check_layout`] compares with the
+/// directory's contents instead.
 fn checksum(format: u32, identity: &Identity) -> String {
     let covered = format!(
         "{format} {} {} {}",
@@ -88,7 +89,7 @@ fn checksum(format: u32, identity: &Identity) -> String {
     format!("{:08x}", crc32fast::hash(covered.as_bytes()))
 }
 
-/// Refuses a directory that lacks something its header says it has.
+/// Fails if the directory lacks a part that must exist according to its `header`.
 pub(crate) fn check_layout(path: &Path, header: &Header) -> Result<(), DirectoryError> {
     let log = path.join(LOG).join(CURRENT);
     let groups = (0..header.identity.groups).map(|group| group_home(path, group).join(CURRENT));
@@ -101,8 +102,7 @@ pub(crate) fn check_layout(path: &Path, header: &Header) -> Result<(), Directory
     let missing = match header.layout {
         Layout::Whole => log_and_end().or_else(|| groups.into_iter().find(gone)),
         Layout::Restored => groups.into_iter().find(gone),
-        // The log is laid out before the groups, so where a group exists the
-        // log must too.
+        // The log is created before the groups, so it must exist if any group does.
         Layout::Begun if groups.iter().all(gone) => None,
         Layout::Begun => log_and_end(),
     };

@@ -1,7 +1,7 @@
-//! Bounds the bytes of the writes that a group holds.
+//! Limits the memory that a group's writes occupy. Every proposal is admitted here first.
 //!
-//! A node has neither a queue nor a limit in front of its groups, so nothing else holds back
-//! callers who are faster than the disk.
+//! A node has no queue or concurrency limit in front of its groups, so nothing else stops callers
+//! that write faster than the disk.
 
 use std::sync::{
     Arc,
@@ -13,22 +13,24 @@ use ferry_base::command::Command;
 
 use crate::types::ProposeError;
 
-/// A group takes no further write while it holds this many bytes of them. Up to 32 MiB are the
-/// end of its log, which stays in memory (`log_store.rs`).
+/// A group refuses new writes while its writes occupy at least this many bytes. Up to 32 MiB of
+/// that may be recent log entries, which stay in memory (`log_store.rs`).
 const HELD_MAX: usize = 256 << 20;
 
-/// The bytes of the writes that a group holds.
+/// The total size of the writes that a group has in memory, in bytes.
 #[derive(Default)]
 pub(crate) struct HeldWrites(Arc<AtomicUsize>);
 
-/// A write that counts until nothing refers to it any more. Its caller may have left long before.
+/// A write's bytes, which are included in `sum` until the last reference to them is dropped. That
+/// may be long after the caller has left.
 struct Held {
     bytes: Bytes,
     sum: Arc<AtomicUsize>,
 }
 
 impl HeldWrites {
-    /// Counts a command, unless too much is held already.
+    /// Returns a copy of `command` whose size is included in the total until all its clones are
+    /// dropped. Refuses the command if the total has reached `HELD_MAX`.
     pub(crate) fn admit(&self, command: &Command) -> Result<Command, ProposeError> {
         if self.0.load(Ordering::Relaxed) >= HELD_MAX {
             return Err(ProposeError::Refused(

@@ -1,9 +1,10 @@
-//! Who belongs to a group, and how that is changed.
+//! Reports and changes the members of a group, and transfers its leadership. The services in
+//! `cluster/` use this.
 //!
-//! A change is made by the group's leader, whichever node was asked. It is a log entry like
-//! any other, so it survives whatever a write survives. A node is added as a learner, which
-//! does not count towards a majority, and becomes a voter only when it has caught up. So a
-//! group never waits for a new node to load its state.
+//! The group's leader makes each change, whichever node was asked. A change is a log entry, so it
+//! is as durable as a write. A node is added as a learner, which does not count towards a majority,
+//! and can be promoted to a voter only once it has caught up. So a group never waits for a new node
+//! to load its state.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -31,7 +32,7 @@ use crate::{
 };
 
 impl Group {
-    /// Has the group's leader make a change, wherever it is.
+    /// Has the group's leader make `change`, whether that is this node or another.
     pub(crate) async fn change(&self, change: Change) -> Result<(), Status> {
         if let Err(error) = self.route()?.leader_watch().leader() {
             return Err(Status::unavailable(format!(
@@ -47,8 +48,9 @@ impl Group {
         }
     }
 
-    /// Makes a change as the group's leader. The caller may leave meanwhile: a change of
-    /// voters may be two log entries, and the second has to follow the first.
+    /// Makes `change` as the group's leader. It runs in a task of its own, so that it finishes even
+    /// if the caller leaves: a change of voters may take two log entries, and must not stop after
+    /// the first.
     pub(crate) async fn change_here(&self, change: Change) -> Result<(), Status> {
         let group = self.clone();
         let made = tokio::spawn(async move { group.carry_out(change).await });
@@ -56,12 +58,14 @@ impl Group {
     }
 
     async fn carry_out(&self, change: Change) -> Result<(), Status> {
-        // openraft lets the steps of concurrent changes interleave. Each would then be checked
-        // against other members than it changes, and might report what another has undone.
+        // Make one change at a time. openraft lets the steps of concurrent changes interleave, so a
+        // change could be checked against outdated members, or report a result that another change
+        // has undone.
         let within = self.route()?.peers().request_timeout();
         let turn = tokio::time::timeout(within, self.0.changing.lock()).await;
         let _turn = turn.map_err(|_| in_progress())?;
-        // openraft changes no members before a new leader has committed an entry of its own.
+        // openraft refuses membership changes until a new leader has committed a log entry of its
+        // own.
         let is_established = |now: &RaftMetrics<Types>| {
             let committed_by = now.cluster_committed.map(|id| id.leader_id);
             !leads(now) || committed_by == Some(now.vote.leader_id)
@@ -82,8 +86,8 @@ impl Group {
     async fn add(&self, Learner { node, address }: Learner) -> Result<(), Status> {
         let membership = self.membership();
         if membership.is_joint {
-            // openraft would complete that change with this one, and keep the nodes it
-            // removes.
+            // Finish the half-done change of voters first. openraft would finish it as part of this
+            // addition, but would keep the nodes that it should remove.
             self.change_members(ChangeMembers::ReplaceAllVoters(membership.voters))
                 .await?;
         }
@@ -111,7 +115,7 @@ impl Group {
         let is_learning = match membership.role(node) {
             MemberRole::NonMember => return Err(not_a_member(node)),
             MemberRole::Voter if !membership.is_joint => return Ok(()),
-            // The change was begun, but not completed.
+            // An earlier promotion of this node stopped halfway, so only finish it.
             MemberRole::Voter => false,
             MemberRole::Learner | MemberRole::OutgoingVoter => true,
         };
@@ -135,8 +139,8 @@ impl Group {
                 self.require_majority(&left, &format!("node {node} cannot be removed"))
                     .await?;
                 if node == self.identity().node {
-                    // A leader that removes itself leaves the group without one until the
-                    // next election.
+                    // Transfer leadership first, and let the new leader remove this node. A leader
+                    // that removes itself leaves the group leaderless until the next election.
                     let offered = self.transfer_leadership().await;
                     if let Leader::Remote(leader, address) = self.route()?.leader() {
                         let change = Change::Remove(node);
@@ -166,9 +170,8 @@ impl Group {
             )));
         }
         let raft = self.raft();
-        // From the start of a transfer until another node leads, openraft takes no writes.
-        // So leadership is not offered to the node that has it, nor to one that does not
-        // answer.
+        // openraft accepts no writes from the start of a transfer until another node leads. So
+        // never start a transfer to this node itself, or to a node that does not answer.
         let is_here = |now: &RaftMetrics<Types>| leads(now) && now.id == node;
         if is_here(&raft.metrics().borrow_watched()) {
             return Ok(());
@@ -194,8 +197,9 @@ impl Group {
         }
     }
 
-    /// Sends a heartbeat, and returns the first of `nodes` to answer it or a later one. An earlier
-    /// answer says nothing about a node that has just stopped.
+    /// Sends a heartbeat, and returns the first of `nodes` to answer it or a later heartbeat.
+    /// Returns `None` if none does so `within` that time. Earlier answers are ignored, since the
+    /// node may just have stopped.
     async fn first_to_answer(&self, nodes: &[u64], within: Duration) -> Option<u64> {
         let asked = InstantOf::<Types>::now();
         let first = move |now: &RaftMetrics<Types>| {
@@ -208,14 +212,14 @@ impl Group {
         first(&heard.await.ok()?)
     }
 
-    /// Offers leadership to a voter until another node leads. Returns the new leader, which
-    /// may be a third node.
+    /// Offers leadership to the voter `node` repeatedly, until another node leads. Returns the new
+    /// leader, which may be a third node, or `None` after `timeout`.
     async fn offer_leadership(&self, node: u64, timeout: Duration) -> Result<Option<u64>, Status> {
         let again = self.route()?.leader_watch().timing().heartbeat * 2;
         let raft = self.raft();
         let offering = async {
             loop {
-                // A voter that still lacked a log entry did not take the last offer.
+                // Repeat the offer, since a voter declines it while it still lacks a log entry.
                 let offered = raft.trigger().transfer_leader(node).await;
                 offered.map_err(stopped)?;
                 let led = raft.wait(Some(again));
@@ -232,15 +236,15 @@ impl Group {
         given.unwrap_or(Ok(None))
     }
 
-    /// Ends this leader's term after `node` did not take over. openraft never takes an offer
-    /// of leadership back, and a leader that has made one takes no writes and sends no
-    /// heartbeats. Only an election gives the group a leader again.
+    /// Ends this leader's term after `node` failed to take over, which forces an election. openraft
+    /// never cancels a transfer, so this leader would otherwise accept no writes and send no
+    /// heartbeats.
     async fn end_term(&self, node: u64) -> Result<(), Status> {
         end_term(self.raft(), node).await.map_err(stopped)
     }
 
-    /// Hands leadership to another voter, if this node has it. Returns the voter that was
-    /// offered it last, if none took over.
+    /// Transfers leadership to another voter, if this node is the leader. If voters were offered it
+    /// but none took over, returns the last of them.
     pub(crate) async fn transfer_leadership(&self) -> Option<u64> {
         let timing = self.leader_watch()?.timing();
         let mut targets =
@@ -267,21 +271,22 @@ impl Group {
         offered
     }
 
-    /// Waits until this node has applied what its log has now. Callers that wrote through
-    /// this node have their answers then, even if it no longer leads.
+    /// Waits, for at most `timeout`, until this node has applied all entries that its log holds at
+    /// the time of the call. Callers that wrote through this node then have their answers, even if
+    /// it is no longer the leader.
     pub(crate) async fn catch_up(&self, timeout: Duration) {
         let had = self.raft().metrics().borrow_watched().last_log_index;
         let wait = self.raft().wait(Some(timeout));
         let is_applied = |now: &RaftMetrics<Types>| {
-            // The log may be shorter by now: a leader replaces entries that nobody
-            // committed.
+            // The log may have become shorter, since a new leader replaces uncommitted entries.
             now.last_applied.map(|id| id.index) >= had.min(now.last_log_index)
         };
-        // After a timeout nobody can say what becomes of the rest.
+        // After a timeout, the outcome of the remaining writes stays unknown.
         wait.metrics(is_applied, "its log is applied").await.ok();
     }
 
-    /// Waits until a node lacks only a few log entries.
+    /// Waits until `node` lacks at most `CAUGHT_UP_ENTRIES` log entries. Fails after the request
+    /// timeout.
     async fn lacks_little(&self, node: u64) -> Result<(), Status> {
         if self
             .shows(|now| lag(now, node) <= CAUGHT_UP_ENTRIES)
@@ -296,8 +301,9 @@ impl Group {
         )))
     }
 
-    /// Waits until a node has confirmed some of the log. One that still waits for a snapshot cannot,
-    /// and as a voter it would hold up every write until then.
+    /// Waits until `node` has caught up and acknowledged at least one log entry. A node that is
+    /// still waiting for a snapshot cannot do so, and as a voter it could block every write until
+    /// then.
     async fn has_snapshot(&self, node: u64) -> Result<(), Status> {
         if self.shows(|now| has_caught_up(now, node)).await? {
             return Ok(());
@@ -308,7 +314,7 @@ impl Group {
         )))
     }
 
-    /// Whether the group's metrics come to show this, within the time that a request may take.
+    /// Waits until the group's metrics satisfy `what`. Returns `false` after the request timeout.
     async fn shows(
         &self,
         what: impl Fn(&RaftMetrics<Types>) -> bool + Send,
@@ -318,8 +324,9 @@ impl Group {
         Ok(wait.metrics(what, "a member caught up").await.is_ok())
     }
 
-    /// Checks that a majority of these voters answers and has nearly all of the log. Without one a
-    /// group commits nothing, and could not even take the change back.
+    /// Checks that a majority of `voters` is responsive and has caught up. Otherwise the group
+    /// could commit nothing after the change, not even a change that reverts it. The error's
+    /// message begins with `refused`.
     async fn require_majority(&self, voters: &BTreeSet<u64>, refused: &str) -> Result<(), Status> {
         let lately = self.route()?.leader_watch().timing().election_max;
         let answering = |now: &RaftMetrics<Types>| {
@@ -329,7 +336,7 @@ impl Group {
             };
             voters.iter().filter(carries).count()
         };
-        // A leader that was elected a moment ago has not heard from all of them yet.
+        // Wait, since a newly elected leader has not heard from all voters yet.
         let wait = self.raft().wait(Some(lately));
         let carried = wait.metrics(
             |now| 2 * answering(now) > voters.len(),
@@ -346,9 +353,10 @@ impl Group {
         )))
     }
 
-    /// Changes the members. A node that loses its vote by this is no longer a member.
+    /// Applies `change` to the membership. A removed voter leaves the group, and does not become a
+    /// learner.
     async fn change_members(&self, change: ChangeMembers<u64, BasicNode>) -> Result<(), Status> {
-        // A change that was begun before is completed first.
+        // Wait until any earlier change is committed.
         let wait = self
             .raft()
             .wait(Some(self.route()?.peers().request_timeout()));
@@ -381,20 +389,21 @@ impl Group {
         })
     }
 
-    /// Waits until this node has applied all that is committed now, and returns the last of it.
+    /// Waits until this node has applied everything that was committed before the call, and returns
+    /// the id of the last such log entry.
     pub(crate) async fn committed(&self) -> Result<LogId, ReadError> {
         let route = self.leader_route().ok_or(ReadError::NoLeader)?;
         route.linearize().await
     }
 
-    /// Whether the members that this node knows come from a later log entry than `entry`.
+    /// Returns whether this node's current membership comes from a later log entry than `entry`.
     pub(crate) fn members_changed_after(&self, entry: &LogId) -> bool {
         let metrics = self.raft().metrics();
         metrics.borrow_watched().membership_config.log_id().as_ref() > Some(entry)
     }
 
-    /// Whether this node leads with a majority, although another leader has committed `entry`
-    /// and this node has not applied it.
+    /// Returns whether this node leads with a majority, but has not applied `entry`, which another
+    /// leader committed. The node then leads a group that has split off from that leader's.
     pub(crate) fn leads_without(&self, entry: &LogId) -> bool {
         let node = self.identity().node;
         let leader = self.leader_watch().and_then(|watch| watch.leader().ok());
@@ -404,17 +413,18 @@ impl Group {
             && applied.is_none_or(|id| id.index < entry.index || id < *entry)
     }
 
-    /// The log entry that a read must see, which only the leader can tell.
+    /// Returns the log entry that a linearizable read must wait for. Fails unless this node is the
+    /// leader, and a majority confirms that.
     pub(crate) async fn read_index(&self) -> Result<LogId, ReadError> {
         let route = self.leader_route().ok_or(ReadError::NoLeader)?;
         route.read_index(route.peers().request_timeout()).await
     }
 
-    /// The state of the group as this node sees it.
+    /// Returns the group's status as this node sees it.
     pub(crate) fn status(&self, group: u32) -> GroupStatus {
-        // Both read the metrics too, so they come before the metrics are borrowed. If one
-        // thread held them twice, a writer in between would wait for its first borrow, and
-        // its second borrow for the writer.
+        // Call these two before borrowing the metrics, since they borrow the metrics too. A nested
+        // borrow can deadlock: a writer waits for the first borrow, and the second waits for the
+        // writer.
         let led_by = self.leader_watch().map(|watch| watch.leader().ok());
         let obstacle = self.obstacle().unwrap_or_default();
         let metrics = self.raft().metrics();
@@ -438,7 +448,7 @@ impl Group {
         }
     }
 
-    /// The group's members as this node knows them.
+    /// Returns the group's members as this node knows them.
     pub(crate) fn members(&self) -> Vec<Member> {
         let metrics = self.raft().metrics();
         let now = metrics.borrow_watched();

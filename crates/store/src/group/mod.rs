@@ -1,7 +1,8 @@
-//! One Raft group: start, propose, read, shut down.
+//! One Raft group: starts it, proposes writes, serves reads and shuts it down. [`Groups`] holds all
+//! groups of a node.
 //!
-//! Its public interface is in ferry's own terms; openraft stays behind it. What a
-//! node's groups have in common is in [`crate::group::groups`].
+//! The public interface uses only ferry's own types, and hides openraft. A group's *Raft core*, or
+//! just *core*, is the openraft task that runs the protocol.
 
 pub mod backup;
 mod directory;
@@ -61,14 +62,14 @@ pub use groups::Groups;
 pub use read_consistency::ReadConsistency;
 pub use settings::{GroupSettings, OpenError};
 
-/// How long a shutdown waits until what was committed is applied.
+/// How long a shutdown waits for committed log entries to be applied.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long a standalone node may take to lead its group: one election, on a
-/// machine that may have stood still.
+/// How long a standalone node may take to become the leader of its group. That takes only one
+/// election, but the machine may be paused meanwhile.
 const LEAD_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// An open Raft group. Clones are handles to the same one.
+/// An open Raft group. Clones are handles to the same group.
 #[derive(Clone)]
 pub struct Group(Arc<Shared>);
 
@@ -84,20 +85,21 @@ struct Shared {
     raft: Raft<Types, StateMachine>,
     identity: Identity,
     proposals: Proposals,
-    /// The way to a leader on another node; only in a cluster.
+    /// Forwards requests to the leader. `None` on a standalone node.
     route: Option<LeaderRoute>,
     fence: Fence,
     divergence: Divergence,
     /// Held while this node, as the leader, changes the members.
     changing: tokio::sync::Mutex<()>,
-    /// The write sessions that this node has admitted although they were far ahead of its clock.
+    /// The write sessions that this node has admitted although their ids were far ahead of its
+    /// clock. See `write_ids.rs`.
     future_sessions: Mutex<HashSet<u128>>,
     state: Arc<StateStore>,
     storage: Arc<SharedStorage>,
     closing: Mutex<Option<Closing>>,
 }
 
-/// What is needed only once, to close the group.
+/// The resources that [`Group::shutdown`] consumes.
 struct Closing {
     machine_gone: oneshot::Receiver<()>,
     reclaiming: JoinHandle<()>,
@@ -105,8 +107,8 @@ struct Closing {
 }
 
 impl Group {
-    /// Opens one of a node's groups. On a standalone node, returns when it leads
-    /// and has applied everything that its log had before.
+    /// Opens one of a node's groups. On a standalone node, returns once the node leads the group
+    /// and has applied all that its log held.
     pub(super) async fn launch(
         number: u32,
         settings: Arc<GroupSettings>,
@@ -158,11 +160,11 @@ impl Group {
         })))
     }
 
-    /// Proposes a command that carries `entries` callers' entries: here, or at the
-    /// node that leads the group.
+    /// Proposes `command`, which holds `entries` entries of callers. If another node leads the
+    /// group, forwards the command to that node.
     ///
-    /// The command is sent now, not when the future is first polled. Dropping the
-    /// future does not take it back.
+    /// The command is sent at once, not when the future is first polled. Dropping the future does
+    /// not cancel it.
     pub fn propose(
         &self,
         command: Command,
@@ -180,7 +182,7 @@ impl Group {
         let (group, route) = (self.clone(), route.clone());
         tokio::spawn(async move {
             let here = |command| group.propose_here(command, entries);
-            // The caller may have left since it was proposed; then nobody needs the answer.
+            // Sending fails only if the caller has left, and so needs no answer.
             answer
                 .send(route.propose(command, entries, here).await)
                 .ok();
@@ -188,7 +190,8 @@ impl Group {
         Either::Right(Either::Right(wait_for(answered)))
     }
 
-    /// Whether it must refuse pre-votes that openraft would grant.
+    /// Returns whether this node must refuse pre-votes that openraft would grant. See
+    /// [`LeaderWatch::upholds_waived_lease`].
     pub(crate) fn upholds_waived_lease(&self) -> bool {
         self.0
             .route
@@ -196,30 +199,31 @@ impl Group {
             .is_some_and(|route| route.leader_watch().upholds_waived_lease())
     }
 
-    /// Proposes at this node what another one has sent it as the leader.
+    /// Proposes a command that another node has forwarded to this one as the leader.
     pub(super) async fn propose_for_peer(&self, command: &Command, entries: u32) -> Answer {
-        // The other node counts it only until the answer, which may come before our disk has it.
+        // Count the command's memory here too. The sender counts it only until the answer, which
+        // may be sent before this node's disk has the command.
         let command = self.0.proposals.held.admit(command)?;
         self.propose_here(command, entries).await
     }
 
-    /// Proposes at this node, whether it leads or not. If it leads and loses its majority, the
-    /// caller is answered while the majority is gone, and not only when it is back.
+    /// Proposes `command` at this node, whether or not it leads. If the node leads and then loses
+    /// its majority, the caller gets an unknown outcome, instead of waiting for the majority to
+    /// return.
     fn propose_here(
         &self,
         command: Command,
         entries: u32,
     ) -> impl Future<Output = Answer> + Send + 'static + use<> {
-        // This comes before the proposal enters, since the callers may be released in
-        // between.
+        // Subscribe before submitting, so that a release of the callers in between is not missed.
         let released = self.leader_watch().map(LeaderWatch::callers_released);
         leader_loss::unless_released(released, wait_for(self.submit(command, entries)))
     }
 
     fn submit(&self, command: Command, entries: u32) -> oneshot::Receiver<Answer> {
         let (answer, answered) = oneshot::channel();
-        // Once in the log, a command that this version does not know would stop
-        // every replica for good.
+        // Refuse a command that this version does not know. Once in the log, it would stop every
+        // replica permanently.
         let refused = match command.kind() {
             Err(foreign @ CommandError::Foreign { .. }) => Some(foreign.to_string()),
             _ => command.expansion().oversized.map(|why| why.to_string()),
@@ -228,8 +232,8 @@ impl Group {
             Some(why) => {
                 answer.send(Err(ProposeError::Refused(why.into()))).ok();
             }
-            // openraft refuses it as well once its lease is over, but this says
-            // why.
+            // openraft would refuse the command too once the leader's lease has expired, but this
+            // error gives the reason.
             _ if self.leader_watch().is_some_and(LeaderWatch::leader_lost) => {
                 answer
                     .send(Err(ProposeError::Refused(NO_LEADER.into())))
@@ -244,16 +248,15 @@ impl Group {
         answered
     }
 
-    /// Waits until this node has applied every write that any node acknowledged
-    /// before now. What is read after that is not stale.
+    /// Waits until this node has applied every write that any node acknowledged before the call. A
+    /// read after that is linearizable.
     ///
     /// # Errors
-    /// If no leader of the group is known, or it cannot prove within two election
-    /// timeouts that it still leads.
+    /// If no leader is known, or if this node was removed. Also if the leader cannot confirm its
+    /// leadership, or this node cannot apply the writes, within two election timeouts each.
     pub async fn linearize(&self) -> Result<(), ReadError> {
         match &self.0.route {
-            // A standalone node leads while it is open, and answers a write after
-            // applying it.
+            // A standalone node is always the leader, and applies a write before it answers.
             None => Ok(()),
             Some(route) => route.linearize().await.map(drop),
         }
@@ -275,7 +278,7 @@ impl Group {
         self.0.route.as_ref()
     }
 
-    /// The node whose group this is.
+    /// Returns the identity of the node that this group runs on.
     pub(super) fn identity(&self) -> &Identity {
         &self.0.identity
     }
@@ -284,13 +287,13 @@ impl Group {
         &self.0.state
     }
 
-    /// What this node has applied.
+    /// Returns a view of the state that this node has applied.
     #[must_use]
     pub fn view(&self) -> View {
         View::new(Arc::clone(&self.0.state))
     }
 
-    /// The applied sessions.
+    /// Returns a view of the sessions that this node has applied.
     #[must_use]
     pub fn sessions(&self) -> Sessions {
         self.view().sessions()
@@ -300,15 +303,16 @@ impl Group {
         self.0.route.as_ref().map(LeaderRoute::leader_watch)
     }
 
-    /// Whether the group takes writes: it runs, and this node leads it or, in a
-    /// cluster, is in touch with the leader.
+    /// Returns whether the group accepts writes at this node. [`Self::obstacle`] gives the reason
+    /// if it does not.
     #[must_use]
     pub fn is_ready(&self) -> bool {
         self.obstacle().is_none()
     }
 
-    /// Why the group takes no writes at this node, phrased to follow the group's
-    /// name; `None` while it takes them.
+    /// Returns why the group accepts no writes at this node, phrased to follow the group's name.
+    /// Returns `None` if the group is running, has replayed its log, and has a working leader: this
+    /// node, or one that this node is in contact with.
     #[must_use]
     pub fn obstacle(&self) -> Option<String> {
         if let Some(why) = self.0.divergence.found() {
@@ -329,20 +333,20 @@ impl Group {
         }
     }
 
-    /// Proposals handed to the core since the group was opened.
+    /// Returns the number of proposals submitted to the Raft core since the group was opened.
     #[must_use]
     pub fn proposals(&self) -> u64 {
         self.0.proposals.metrics.write_requests.get()
     }
 
-    /// Entries that were proposed although their caller had already left, since
-    /// the group was opened.
+    /// Returns how many entries were proposed after their caller had left, since the group was
+    /// opened.
     #[must_use]
     pub fn ghosts(&self) -> u64 {
         self.0.proposals.metrics.ghosts.get()
     }
 
-    /// Waits until the log was purged for the first time; returns up to where.
+    /// Waits until some of the log has been purged, and returns the last purged index.
     #[cfg(test)]
     pub(super) async fn wait_until_purged(&self) -> u64 {
         let timeout = Some(SHUTDOWN_TIMEOUT);
@@ -354,24 +358,24 @@ impl Group {
         now.purged.map_or(0, |id| id.index)
     }
 
-    /// Where the applied state is kept.
+    /// Returns the store of the applied state.
     #[cfg(test)]
     pub(super) fn store(&self) -> Arc<StateStore> {
         Arc::clone(&self.0.state)
     }
 
-    /// The log of all groups.
+    /// Returns the log database, which all groups share.
     #[cfg(test)]
     pub(super) fn log(&self) -> &crate::log::LogDatabase {
         &self.0.storage.log
     }
 
-    /// Stops the group and makes its state durable. The last of a node's groups closes the
-    /// directory, so that it can be opened again at once. A second call does nothing.
+    /// Stops the group and makes its state durable. The last of a node's groups also closes the
+    /// data directory, so that it can be reopened at once. A second call does nothing.
     ///
     /// # Errors
-    /// If the state cannot be flushed or a database stays in use; nothing that
-    /// was acknowledged is lost even then, since the log has it.
+    /// If the state cannot be flushed or a database stays in use. Even then no acknowledged write
+    /// is lost, since the log has it.
     pub async fn shutdown(&self) -> io::Result<()> {
         let closing = lock(&self.0.closing).take();
         let Some(Closing {
@@ -387,9 +391,10 @@ impl Group {
             watch.end().await;
         }
         self.end_core().await;
-        // A snapshot of a large state takes minutes, and can as well be made after the next start.
+        // Abort any snapshot in progress. It can take minutes for a large state, and can just as
+        // well be made after the next start.
         self.0.state.is_closing.store(true, Ordering::Relaxed);
-        // What was committed is still being applied; openraft drops the machine after that.
+        // openraft drops the state machine once it has finished applying the committed entries.
         tokio::time::timeout(SHUTDOWN_TIMEOUT, machine_gone)
             .await
             .ok();
@@ -406,7 +411,8 @@ impl Group {
     }
 }
 
-/// The status of a write with an id whose answer is a conflict: its session has expired.
+/// Returns the status for a write whose write session has expired. The state machine reports that
+/// as `Applied::Conflict` for a command that has a write id.
 pub fn expired() -> Status {
     Status::unknown(
         "the write is older than the store remembers, so an earlier attempt may have been \
@@ -414,7 +420,7 @@ pub fn expired() -> Status {
     )
 }
 
-/// A running group.
+/// The parts of a running group, as [`start`] returns them.
 struct Started {
     raft: Raft<Types, StateMachine>,
     proposals: Proposals,
@@ -426,7 +432,7 @@ struct Started {
     reclaiming: JoinHandle<()>,
 }
 
-/// Starts a group on the runtime that it will run on.
+/// Starts a group. Call this on the runtime that the group is to run on.
 async fn start(
     number: u32,
     settings: &Arc<GroupSettings>,
@@ -456,7 +462,7 @@ async fn start(
     let config = config.validate();
     let config = Arc::new(config.map_err(|error| settings.raft_error(&error))?);
     let node = settings.identity.node;
-    // A standalone node calls nobody, but openraft wants a network all the same.
+    // A standalone node has no peers, but openraft requires a network anyway.
     let peers = settings.peers.clone();
     let peers = peers.unwrap_or_else(|| {
         Peers::none(
@@ -475,8 +481,8 @@ async fn start(
         LeaderWatch::start(raft, peers, settings.timing, number, fence.clone(), metrics)
     });
     if settings.peers.is_none() {
-        // A node of a cluster does not wait here: it may take long until a
-        // majority is up, and without this node there may be none.
+        // Only a standalone node waits for leadership here. In a cluster, a majority may take long
+        // to come up, and may need this node to finish starting first.
         if let Err(reason) = lead_alone(&raft, node).await {
             raft.shutdown().await.ok();
             return Err(settings.raft_error(&reason));
@@ -498,12 +504,12 @@ async fn start(
     })
 }
 
-/// Makes a standalone node the only member of its group, and waits until it leads
-/// and has applied what its log had before.
+/// Makes a standalone node the only member of its group. Then waits until the node leads, and has
+/// applied all that its log held.
 async fn lead_alone(raft: &Raft<Types, StateMachine>, node: u64) -> Result<(), String> {
     let members = BTreeMap::from([(node, BasicNode::default())]);
     match raft.initialize(members).await {
-        // "Not allowed" means that this was done before.
+        // `NotAllowed` means that an earlier start has initialized the group.
         Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {}
         Err(error) => return Err(error.to_string()),
     }

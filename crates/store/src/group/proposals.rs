@@ -1,11 +1,10 @@
-//! How proposals reach the core: all at once, or one at a time.
+//! Submits a group's proposals to its Raft core, either pipelined or one at a time.
 //!
-//! openraft 0.9 waits in its core for the sync of each append. Whatever the
-//! concurrency, it makes one proposal durable at a time. Callers stand in an
-//! unbounded line, first in, first out, and an entry is proposed even if its
-//! caller has left. On top of openraft 0.10, [`Pipeline::Serial`] behaves
-//! exactly like that. It is the baseline to compare with, and an honest model
-//! of any upstream that works this way.
+//! [`Pipeline::Serial`] reproduces openraft 0.9 on top of openraft 0.10. The core of 0.9 waits for
+//! the sync of each append, so it makes one proposal durable at a time, whatever the concurrency.
+//! Callers wait in an unbounded FIFO queue, and an entry is proposed even if its caller has left.
+//! This mode is the baseline for comparisons, and a faithful model of any upstream that works this
+//! way.
 
 use std::sync::Arc;
 
@@ -25,14 +24,14 @@ use crate::{
     types::{Answer, ProposeError, Reply, Types},
 };
 
-/// One proposal on its way to the core.
+/// A proposal that has not reached the Raft core yet.
 pub(crate) struct Proposal {
     pub(crate) command: Command,
     pub(crate) entries: u32,
     pub(crate) answer: oneshot::Sender<Answer>,
 }
 
-/// The way into the core.
+/// Submits proposals to one group's Raft core.
 pub(crate) struct Proposals {
     raft: Raft<Types, StateMachine>,
     pub(crate) metrics: Arc<RaftMetrics>,
@@ -42,7 +41,7 @@ pub(crate) struct Proposals {
 }
 
 impl Proposals {
-    /// Must be called within a runtime, whose tasks then serve the line.
+    /// Creates the submitter. Must be called within a tokio runtime, on which it spawns its tasks.
     pub(crate) fn start(
         raft: Raft<Types, StateMachine>,
         metrics: Arc<RaftMetrics>,
@@ -63,16 +62,15 @@ impl Proposals {
         }
     }
 
-    /// Whether waiting proposals share a sync.
+    /// Returns whether waiting proposals share a sync.
     pub(crate) const fn is_pipelined(&self) -> bool {
         self.serial.is_none()
     }
 
-    /// Puts a proposal at the end of the line, and returns at once.
+    /// Queues `proposal`, and returns at once.
     pub(crate) fn submit(&self, proposal: Proposal) {
-        // A core that has ended drops whatever it is sent, which leaves the
-        // outcome in doubt. If that is found before sending, it is certain that
-        // the proposal reaches no log.
+        // A stopped core drops whatever it is sent, which would be reported as an unknown outcome.
+        // Checking first allows a definite refusal: the proposal has reached no log.
         if self.raft.metrics().borrow_watched().running_state.is_err() {
             return refuse(proposal.answer);
         }
@@ -86,26 +84,27 @@ impl Proposals {
         }
     }
 
-    /// Hands a proposal to the core without waiting for it.
+    /// Sends `proposal` to the core, without waiting for its result.
     fn hand_over(&self, proposal: Proposal) {
         let metrics = Arc::clone(&self.metrics);
         let reply = Reply::new(proposal.answer, proposal.entries, metrics);
         let raft = self.raft.clone();
         let mut sending = Box::pin(unconstrained(async move {
-            // An error means that the reply was dropped, and so has answered.
+            // On an error, `reply` has been dropped, which has already answered the caller.
             raft.client_write_ff(proposal.command, Some(reply))
                 .await
                 .ok();
         }));
-        // One poll is enough unless the core's queue, of tens of thousands, is
-        // full. Then a task waits for room: the caller may leave, but the
-        // proposal may not.
+        // One poll is enough unless the core's queue, which holds tens of thousands of messages, is
+        // full. In that case a task waits for room, since the proposal must be sent even if its
+        // caller leaves.
         if sending.as_mut().now_or_never().is_none() {
             self.runtime.spawn(sending);
         }
     }
 }
 
+/// Submits each waiting proposal only after the previous one is committed or has failed.
 async fn one_at_a_time(
     raft: Raft<Types, StateMachine>,
     mut waiting: mpsc::UnboundedReceiver<Proposal>,
@@ -120,16 +119,16 @@ async fn one_at_a_time(
             .await
             .is_err()
         {
-            // The core has stopped for good: none of those behind it was
-            // proposed.
+            // The core has stopped permanently. The proposals still in the queue never reached it,
+            // so refuse them.
             waiting.close();
             while let Some(proposal) = waiting.recv().await {
                 refuse(proposal.answer);
             }
             return;
         }
-        // Either way the core is done with it: it is committed, or was answered
-        // otherwise.
+        // An error means that the proposal was answered without being committed. Either way, the
+        // next one can be submitted.
         is_committed.await.ok();
     }
 }

@@ -1,32 +1,32 @@
-//! How fresh a read has to be, as its caller chooses.
+//! The consistency level of a read, which its caller chooses in the metadata. The services in
+//! `meta/` apply it.
 //!
-//! By default a read sees every write that any node acknowledged before it.
-//! That costs a question to the leader, which asks a majority whether it still
-//! leads. A caller that can do with less says so in its metadata. The node that
-//! it asked then answers at once, from what it has itself.
+//! By default a read is linearizable: it sees every write that any node acknowledged before it.
+//! That costs a request to the leader, which has a majority confirm that it still leads. With
+//! `ferry-read: stale`, the node answers at once from its local state.
 
 use futures_util::future::join_all;
 use tonic::{Request, Status};
 
 use super::Group;
 
-/// The metadata by which a caller says how fresh a read has to be.
+/// The metadata key with which a caller chooses the consistency level.
 const FERRY_READ: &str = "ferry-read";
 
-/// How fresh a read has to be.
+/// How up to date a read has to be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadConsistency {
-    /// It sees every write that was acknowledged before it.
+    /// The read sees every write that was acknowledged before it began.
     Linearizable,
-    /// It sees what this node has applied, without asking another one.
+    /// The read sees what this node has applied. No other node is asked.
     Stale,
 }
 
 impl ReadConsistency {
-    /// Reads what the caller asks for in its metadata.
+    /// Returns the level that the metadata of `request` asks for. The default is `Linearizable`.
     ///
     /// # Errors
-    /// INVALID_ARGUMENT if this version does not know the value.
+    /// INVALID_ARGUMENT if the value is neither `linearizable` nor `stale`.
     pub fn of_request<T>(request: &Request<T>) -> Result<Self, Status> {
         let wish = request.metadata().get(FERRY_READ);
         match wish.map(|wish| wish.as_encoded_bytes()) {
@@ -40,10 +40,10 @@ impl ReadConsistency {
         }
     }
 
-    /// Waits until a read of these groups is as fresh as it has to be.
+    /// Waits until `groups` can be read at this consistency level.
     ///
     /// # Errors
-    /// UNAVAILABLE if that is not possible now; nothing was read then.
+    /// UNAVAILABLE if a group cannot guarantee a linearizable read at the moment.
     pub async fn wait_for(self, groups: &[Group]) -> Result<(), Status> {
         if self == Self::Stale {
             return Ok(());

@@ -1,8 +1,9 @@
-//! Frees the space of deleted data once a group's writes have calmed down.
+//! Frees the disk space of deleted data while a group has few writes. Each group runs one
+//! [`Reclaimer`] as a background task.
 //!
-//! Compactions and snapshots are otherwise driven by new writes, and a tombstone weighs next to
-//! nothing. Deleted data would stay in three places: the state's tables, where listings read it,
-//! the log, and the last snapshot.
+//! Compactions and snapshots are otherwise triggered by the volume of new writes, and a deletion
+//! adds only a few bytes. So deleted data would stay in three places: the log, the last snapshot,
+//! and the state's table files, where listings have to read past it.
 
 use std::{
     fs, io,
@@ -20,20 +21,24 @@ use crate::{
 };
 
 const CHECK_EVERY: Duration = Duration::from_secs(5);
-/// A group is quiet if it changed fewer records than this since the last check.
+/// Space is reclaimed only if fewer records than this have changed since the last check.
 const QUIET_CHANGES: u64 = 5_000;
-/// A log or a snapshot is left alone until it exceeds its due by this many bytes.
+/// How many bytes the log or the snapshot may exceed its size threshold by before it is purged or
+/// replaced.
 const SLACK_BYTES: u64 = 4 << 20;
 
-/// What is known from one check to the next.
+/// The task that frees one group's disk space, with the state that it keeps between checks.
 pub(super) struct Reclaimer {
     raft: Raft<Types, StateMachine>,
     log: LogStore,
     state: Arc<StateStore>,
-    /// The state's count of changes at the last check.
+    /// The state database's sequence number, which counts its changes, at the last check.
     changes: u64,
-    /// The ends of the snapshot and of the purged log when the log was last compacted.
+    /// The last log ids of the snapshot and of the purged log, as of the last compaction of the
+    /// log.
     compacted: [Option<LogId>; 2],
+    /// Whether the last attempt to compact the state lacked disk space. Avoids repeating the
+    /// warning.
     lacks_room: bool,
 }
 
@@ -53,7 +58,7 @@ impl Reclaimer {
         }
     }
 
-    /// Runs until the group stops.
+    /// Checks every `CHECK_EVERY`, until the group stops.
     pub(super) async fn run(mut self) {
         while self.raft.metrics().borrow_watched().running_state.is_ok() {
             tokio::time::sleep(CHECK_EVERY).await;
@@ -74,7 +79,9 @@ impl Reclaimer {
         }
     }
 
-    /// Takes the steps that are due, and returns up to where the log should be purged. Blocks.
+    /// If the group is quiet, compacts the state and the log where that is due, and sets
+    /// `wants_snapshot` if the snapshot is outdated. Returns the log id up to which the log should
+    /// be purged, if any. Blocks the thread.
     fn check(&mut self) -> io::Result<Option<LogId>> {
         let dead_bytes = self.state.dead_bytes.check();
         let changes = self.state.database.get()?.latest_sequence_number();
@@ -90,12 +97,14 @@ impl Reclaimer {
         let live = self.state.snapshot_bytes();
         let since = self.state.bytes_since_snapshot.load(Ordering::Relaxed);
         let file = fs::metadata(self.state.snapshot_path()).map_or(0, |file| file.len());
-        // A new snapshot then frees at least twice what it writes.
+        // A new snapshot writes about `live` bytes, and frees the old file and the log since then.
+        // Ask for one only if it frees more than twice what it writes.
         let is_outdated = file + since > 2 * live + SLACK_BYTES;
         self.state
             .wants_snapshot
             .store(is_outdated, Ordering::Relaxed);
-        // The entries that openraft keeps for late followers: sending the snapshot is cheaper.
+        // openraft keeps some log entries from before the snapshot, for lagging followers. Purge
+        // them if they are larger than the state, since sending the snapshot is then cheaper.
         let kept = self.log.stored_bytes()?.saturating_sub(since);
         Ok(snapshot.filter(|_| kept > live + SLACK_BYTES))
     }
@@ -103,11 +112,12 @@ impl Reclaimer {
     fn compact_state(&mut self, dead_bytes: u64) -> io::Result<()> {
         let tables = self.state.tables()?;
         if tables.tombstones == 0 {
-            // RocksDB's own compactions have freed it.
+            // RocksDB's own compactions have already freed the deleted data.
             self.state.dead_bytes.on_freed(dead_bytes);
             return Ok(());
         }
-        // A read from before the deletions would keep all that they deleted.
+        // Skip the compaction while an old read is running: its RocksDB snapshot may predate the
+        // deletions, and would keep the deleted data alive.
         if !tables.are_worth_rewriting(dead_bytes)
             || self.state.has_reader_older_than(CHECK_EVERY)?
         {

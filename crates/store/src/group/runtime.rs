@@ -1,16 +1,15 @@
-//! The threads that a group's core runs on: shared ones, or its own.
+//! The tokio runtime that a group runs on: the shared one, or one of its own.
 //!
-//! A group's core, its state machine's task and its timers are a handful of
-//! tasks. On one runtime they compete with those of every other group, and with
-//! the calls. On a runtime of its own a group has one thread to itself. Which
-//! is better depends on the number of processor cores, so it is a setting.
+//! A group's Raft core, state machine and timers are a handful of tasks. On the shared runtime,
+//! they compete with the tasks of other groups and with gRPC calls. On its own runtime, a group has
+//! one thread to itself. The better choice depends on the number of CPU cores, so it is a setting.
 
 use std::{future::Future, io};
 
 use ferry_base::store_settings::Runtime;
 use tokio::{runtime, task::JoinHandle};
 
-/// The threads of one group, if it has its own.
+/// A group's own runtime, or `None` if it uses the shared one.
 pub(super) struct GroupRuntime(Option<runtime::Runtime>);
 
 impl GroupRuntime {
@@ -26,8 +25,7 @@ impl GroupRuntime {
         Ok(Self(Some(own)))
     }
 
-    /// Runs a task on the group's own threads or, if it has none, on the
-    /// caller's runtime.
+    /// Spawns `task` on the group's own runtime or, if it has none, on the current one.
     pub(super) fn spawn<F>(&self, task: F) -> JoinHandle<F::Output>
     where
         F: Future<Output: Send> + Send + 'static,
@@ -41,8 +39,8 @@ impl GroupRuntime {
 
 impl Drop for GroupRuntime {
     fn drop(&mut self) {
-        // Dropping a runtime waits for its threads, and this may be dropped on
-        // a thread that must not wait.
+        // Dropping a runtime blocks until its threads end, but this may be dropped on a thread that
+        // must not block.
         if let Some(own) = self.0.take() {
             own.shutdown_background();
         }

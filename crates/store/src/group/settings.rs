@@ -1,5 +1,4 @@
-//! The settings with which a node's groups are opened, and the errors when they
-//! do not open.
+//! The settings that `Groups::open` takes, and the errors that it returns.
 
 use std::{io, path::PathBuf};
 
@@ -13,11 +12,11 @@ use crate::{
     network::Peers,
 };
 
-/// The smallest write buffer of the log, in bytes.
+/// The minimum size of a write buffer of the log database, in bytes.
 const LOG_BUFFER_LEAST: usize = 1 << 20;
 
-/// A standalone node purges its log after this many bytes. Most entries then leave while they are
-/// in the write buffer, and are never written to a table or compacted.
+/// A standalone node purges its log after at most this many bytes. Most log entries are then
+/// deleted while still in the write buffer, and are never written to a table file or compacted.
 const STANDALONE_LOG_BYTES: u64 = BUFFER_BYTES as u64 / 4;
 
 /// The settings with which the groups of a node are opened.
@@ -25,25 +24,25 @@ const STANDALONE_LOG_BYTES: u64 = BUFFER_BYTES as u64 / 4;
 pub struct GroupSettings {
     /// The directory for the log, the states and the snapshots.
     pub data_dir: PathBuf,
-    /// How many proposals of a group may be under way at once.
+    /// Whether a group's proposals are pipelined, or made one at a time.
     pub pipeline: Pipeline,
-    /// Which threads the groups' cores run on.
+    /// Whether the groups share the caller's tokio runtime, or each has its own.
     pub runtime: Runtime,
     /// The node that the directory belongs to, and how many groups it holds.
     pub identity: Identity,
-    /// A group's snapshot is due when the log since the last one weighs this
-    /// many bytes, or as many as the state if that is more. A standalone node
-    /// copies nothing for a snapshot, and makes one after 16 MiB at the latest.
+    /// The size of the log since a group's last snapshot, in bytes, at which the next snapshot is
+    /// due. In a cluster, the log must also be as large as the state. A standalone node's snapshots
+    /// copy no data, so it makes one after at most 16 MiB.
     pub log_bytes_max: u64,
-    /// How fast the loss of a leader is noticed.
+    /// The heartbeat interval and the election timeouts.
     pub timing: Timing,
     /// The other nodes of the cluster; `None` for a standalone node.
     pub peers: Option<Peers>,
 }
 
 impl GroupSettings {
-    /// Settings of a standalone node with one group: pipelined, on the caller's
-    /// runtime, node 1 of the cluster `ferry`, a snapshot for every GiB of log.
+    /// Returns the default settings of a standalone node: node 1 of the cluster `ferry`, with one
+    /// pipelined group on the caller's runtime, and a `log_bytes_max` of 1 GiB.
     #[must_use]
     pub fn new(data_dir: impl Into<PathBuf>) -> Self {
         Self {
@@ -57,7 +56,8 @@ impl GroupSettings {
         }
     }
 
-    /// The least weight of log that makes a snapshot due.
+    /// Returns the minimum size of the log since the last snapshot, in bytes, at which the next one
+    /// is due.
     pub(super) fn snapshot_log_bytes(&self) -> u64 {
         match self.peers {
             Some(_) => self.log_bytes_max,
@@ -65,8 +65,8 @@ impl GroupSettings {
         }
     }
 
-    /// The size of the log's write buffers: they hold no more log than is kept
-    /// anyway.
+    /// Returns the size of each write buffer of the log database. It follows `log_bytes_max`,
+    /// within limits, since a buffer need not hold more log than is kept.
     pub(super) fn log_buffer_bytes(&self) -> usize {
         let kept = usize::try_from(self.log_bytes_max).unwrap_or(usize::MAX);
         kept.clamp(LOG_BUFFER_LEAST, BUFFER_BYTES)
@@ -87,10 +87,10 @@ impl GroupSettings {
     }
 }
 
-/// Why a group does not open.
+/// Why a node's groups could not be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// Its directory cannot be used.
+    /// The data directory cannot be used.
     #[error(transparent)]
     Directory(#[from] DirectoryError),
     /// The settings ask for no group, or for too many.
@@ -99,7 +99,7 @@ pub enum OpenError {
         /// How many were asked for.
         groups: u32,
     },
-    /// Its metrics are already registered.
+    /// The groups' metrics are already in the registry.
     #[error("metrics: {0}; open each node's groups with a registry of their own")]
     Metrics(#[from] prometheus::Error),
     /// The directory belongs to a node of a cluster, but was to be opened by a
@@ -125,7 +125,7 @@ pub enum OpenError {
         /// What is wrong with it.
         source: io::Error,
     },
-    /// The log was purged further than the state reaches.
+    /// The log has been purged beyond the last entry that the state has applied.
     #[error(
         "data directory {path}: the log begins after entry {purged}, but the state ends at \
          {applied}; {RESTORE}"
@@ -143,14 +143,15 @@ pub enum OpenError {
     Raft {
         /// The directory.
         path: PathBuf,
-        /// What openraft says.
+        /// openraft's error message.
         reason: String,
     },
 }
 
 impl OpenError {
-    /// Says that the disk of the data directory `path` is full, if that is the cause. RocksDB and
-    /// openraft pass the system's error on only as text, and with a remedy that may be wrong.
+    /// Replaces this error with a clear one if its cause is a full disk under the data directory
+    /// `path`. Searches the message, because RocksDB and openraft pass the system's error on only
+    /// as text. The original message may also give the wrong advice.
     pub(super) fn or_full_disk(self, path: PathBuf) -> Self {
         let message = self.to_string();
         let mut causes = [Errno::NOSPC, Errno::DQUOT].into_iter().map(|errno| {

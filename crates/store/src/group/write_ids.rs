@@ -1,8 +1,10 @@
-//! Decides which write ids a group uses, and warns about the others.
+//! Decides whether a group uses the [`WriteId`] of a call, and logs a warning if it does not. The
+//! id lets the group apply a retried write only once (see `state/write_sessions.rs`).
 //!
-//! A write whose id is ignored may be applied twice, so ids from a clock that is far ahead are used
-//! too, but only for a few sessions. Such sessions never become the oldest. If they filled the
-//! table, its horizon would move into the future, and keep out all new sessions.
+//! A write whose id is ignored may be applied twice. So ids from a clock that is far ahead are used
+//! too, but only for a limited number of these *future sessions*. The table of sessions evicts the
+//! oldest first, so future sessions stay in it. If they filled it, its horizon would move into the
+//! future, and all new sessions would be refused as expired.
 
 use std::{sync::Mutex, time::Duration};
 
@@ -17,11 +19,11 @@ use tokio::time::Instant;
 
 use super::Group;
 
-/// How many sessions from the future a node admits to a group: 1/32 of the table, since all
-/// members may do so at once.
+/// The most future sessions that a node admits to a group. This is only 1/32 of the table, since
+/// all members may admit that many at once.
 const FUTURE_SESSIONS_MAX: usize = 512;
 
-/// The least time between two warnings of one kind, for all groups together.
+/// The minimum interval between two warnings of the same kind, across all groups.
 const WARN_EVERY: Duration = Duration::from_secs(60);
 
 static UNSUPPORTED: Warning = Warning::new(
@@ -63,7 +65,8 @@ impl Warning {
 }
 
 impl Group {
-    /// The id that a call with these `headers` gives its write, if this group can use it.
+    /// Returns the write id in a call's `headers`. Returns `None` if there is none, or if this
+    /// group cannot use it; the latter is logged.
     pub fn write_id(&self, headers: &HeaderMap) -> Option<WriteId> {
         let text = headers.get(WRITE_ID)?.as_bytes();
         if !self.takes_write_ids() {
@@ -86,20 +89,25 @@ impl Group {
         Some(id)
     }
 
-    /// Whether all members know commands with an id. They do if one has been applied.
+    /// Returns whether all members support commands with a write id. That is so if all have
+    /// confirmed it, or if such a command has already been applied.
     fn takes_write_ids(&self) -> bool {
         let route = self.0.route.as_ref();
         route.is_none_or(|route| route.agreement.is_reached())
             || !self.0.state.write_sessions().is_empty()
     }
 
+    /// Returns whether to use `id`, which is far ahead of this node's clock. It is used if its
+    /// session was admitted before, if it repeats an applied write, or if there is room for another
+    /// future session.
     fn admit_from_future(&self, id: &WriteId, now_micros: u64) -> bool {
         let mut admitted = lock(&self.0.future_sessions);
         let table = self.0.state.write_sessions();
         if admitted.contains(&id.session) || table.is_superseded(id) {
             return true;
         }
-        // The table lacks the writes in flight, and `admitted` those from before a restart.
+        // Check both counts: the table lacks sessions whose first write is in flight, and
+        // `admitted` lacks those from before a restart.
         let has_room = admitted.len() < FUTURE_SESSIONS_MAX
             && !table.has_sessions_from(now_micros, FUTURE_SESSIONS_MAX);
         if has_room {

@@ -1,4 +1,5 @@
-//! Whether this node and the other members share their syncs among proposals.
+//! Reports which members of the cluster are *pipelined*: their waiting proposals share one sync of
+//! the log, instead of being synced one at a time. `ferry init` asks for this.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -10,13 +11,14 @@ use tonic::{Response, metadata::MetadataValue};
 use super::Groups;
 use crate::network::{Peers, Traffic};
 
-/// The metadata in which a greeted node says whether it is pipelined. Older nodes send none.
+/// The metadata key in a `Greet` reply that says whether the node is pipelined. Older nodes omit
+/// it.
 const KEY: &str = "ferry-pipelined";
-/// How long a member may take to answer. `ferry init` waits longer than this for all of them.
+/// How long a member may take to answer. `ferry init` waits longer than this for the whole result.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Groups {
-    /// Whether waiting proposals share a sync at this node.
+    /// Returns whether this node is pipelined, so that waiting proposals share a sync.
     #[doc(hidden)]
     #[must_use]
     pub fn is_pipelined(&self) -> bool {
@@ -25,9 +27,9 @@ impl Groups {
             .all(|group| group.0.proposals.is_pipelined())
     }
 
-    /// Whether waiting proposals share a sync at each member, learners included; `None` for one
-    /// that does not say. It is empty while this node is not ready, since its list of members may
-    /// then be out of date.
+    /// Asks every member, including learners and this node, whether it is pipelined. An item is
+    /// `None` if that member did not answer or is too old to say. Returns an empty list while this
+    /// node of a cluster is not ready, since its list of members may be out of date.
     #[doc(hidden)]
     pub async fn pipelined_members(&self) -> Vec<Option<bool>> {
         let Some(route) = self.at(0).leader_route() else {
@@ -55,7 +57,8 @@ impl Groups {
         answers
     }
 
-    /// This node's answer to a greeting, which says whether it is pipelined.
+    /// Wraps the `reply` to a `Greet` call, and adds metadata that says whether this node is
+    /// pipelined.
     pub(crate) fn with_pipeline<T>(&self, reply: T) -> Response<T> {
         let value = if self.is_pipelined() { "true" } else { "false" };
         let mut greeting = Response::new(reply);
