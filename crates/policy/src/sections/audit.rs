@@ -1,4 +1,5 @@
-//! The `audit` key: what may differ between a batched read and a single one.
+//! Declares and reads a rule's `audit` setting, for `method.rs`. The setting turns audits on, and
+//! says how the answer to a batched read may differ from the unbatched answer.
 
 use ferry_layers::wire::rules::Audit;
 
@@ -14,7 +15,8 @@ pub(super) static AUDIT: Keys = Keys::new(&[
         .help("By how much floats may differ, relative to the largest in their list."),
 ]);
 
-/// What may differ under `audit: true`.
+/// Returns the settings that `audit: true` stands for: no ignored fields, and the default
+/// tolerance.
 pub fn default_audit() -> Audit {
     Audit {
         ignore: Vec::new(),
@@ -22,7 +24,8 @@ pub fn default_audit() -> Audit {
     }
 }
 
-/// Reads the key of a `method`, which needs calls that `may_be_repeated`.
+/// Reads `audit` of a `method`. Returns `None` if audits are off. An audit repeats calls, so it is
+/// an error unless the method's calls `may_be_repeated`.
 pub(super) fn read(
     method: &Section<'_>,
     may_be_repeated: bool,

@@ -1,4 +1,5 @@
-//! The `tls` section for a service that ferry calls: an upstream or a collector.
+//! Declares, reads and checks the `tls` section for a server that ferry calls. `upstream.rs` uses
+//! it for the upstream, and `traces.rs` for the trace collector.
 
 use std::path::Path;
 
@@ -28,7 +29,7 @@ pub(super) static CLIENT_TLS: Keys = Keys::new(&[
 #[derive(Debug, Default)]
 pub(super) struct ClientTlsFile {
     path: String,
-    /// Its place in the file, if it is there.
+    /// The section's position in the file, or `None` if it is absent.
     pub(super) at: Option<Position>,
     ca: Option<At<String>>,
     cert: Option<At<String>>,
@@ -37,13 +38,13 @@ pub(super) struct ClientTlsFile {
 }
 
 impl ClientTlsFile {
-    /// Whether it says which name a server has to prove.
+    /// Returns whether the section sets `server_name`.
     pub(super) fn names_server(&self) -> bool {
         self.server_name.is_some()
     }
 }
 
-/// Reads the `tls` section of `of`; all fields are empty if it has none.
+/// Reads the `tls` section within the section `of`. All fields are empty if there is none.
 pub(super) fn read(of: &Section<'_>, found: &mut Found) -> ClientTlsFile {
     let Some(tls) = of.section("tls", found) else {
         return ClientTlsFile::default();
@@ -63,7 +64,7 @@ pub(super) fn read(of: &Section<'_>, found: &mut Found) -> ClientTlsFile {
     }
 }
 
-/// Checks the section. The files that it names are relative to the policy's `folder`.
+/// Checks the section, and resolves the paths in it against the policy's `folder`.
 pub(super) fn check(file: ClientTlsFile, folder: &Path, found: &mut Found) -> ClientFiles {
     let path = |text: At<String>| folder.join(text.value);
     if let Some(name) = &file.server_name

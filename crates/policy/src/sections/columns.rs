@@ -1,4 +1,5 @@
-//! The `columns` key of a method and of its reply: where a message has its rows.
+//! Declares and reads `columns` and `reply.columns`, for `method.rs` and `reply.rs`. These settings
+//! say where the rows are in a message that stores its data by column.
 
 use crate::yaml::{At, Found, Keys, Position, Section, Takes::*, key};
 
@@ -47,10 +48,10 @@ static VALUES_OF: Keys = Keys::new(&[
         .help("The size of one value in a field of bytes."),
 ]);
 
-/// `columns`, of a request or a reply.
+/// The `columns` section of a rule or of its `reply`, as written in the file.
 #[derive(Clone, Debug)]
 pub(crate) struct ColumnsFile {
-    /// Its name in faults.
+    /// The section's path in the policy, for error messages.
     pub(crate) path: String,
     pub(crate) at: Position,
     pub(crate) count: Vec<At<String>>,
@@ -60,7 +61,7 @@ pub(crate) struct ColumnsFile {
     pub(crate) indexes: Vec<At<String>>,
 }
 
-/// One of `columns.values`.
+/// One item of `columns.values`.
 #[derive(Clone, Debug)]
 pub(crate) struct ValuesFile {
     pub(crate) field: At<String>,
@@ -68,7 +69,8 @@ pub(crate) struct ValuesFile {
     pub(crate) bits: Option<u64>,
 }
 
-/// Reads `columns` of a method or of its reply, which have different keys.
+/// Reads the `columns` section of `holder`, which is a rule or its `reply`. Only a rule's section
+/// has `valid` and `largest`, and only a reply's has `indexes`.
 pub(super) fn read(holder: &Section<'_>, found: &mut Found) -> Option<ColumnsFile> {
     let columns = holder.section("columns", found)?;
     let has = |name: &str| columns.keys.names().any(|key| key == name);

@@ -1,5 +1,5 @@
-//! The `connections` section of an upstream: how many connections there may be to one address,
-//! whether they are pinged, and the proxy that they go through.
+//! Declares and reads `upstream.connections`: how many connections each address gets, when they are
+//! replaced, and whether they are pinged. Also reads `upstream.proxy`. Used by `upstream.rs`.
 
 use std::{fmt, time::Duration};
 
@@ -8,8 +8,8 @@ use ferry_base::transport::EgressProxy;
 use crate::yaml::{Found, Keys, Section, Takes::*, key, show_duration};
 
 pub(super) static CONNECTIONS: Keys = Keys::new(&[
-    // A connection takes as many calls at once as the upstream allows, which is mostly a hundred
-    // or more.
+    // Few connections are needed, since most upstreams allow a hundred or more concurrent calls on
+    // each.
     key("max", Count(1_024))
         .default("64")
         .example("8")
@@ -37,35 +37,38 @@ pub(super) static CONNECTIONS: Keys = Keys::new(&[
     ),
 ]);
 
-/// The bounds of the connections to one address of an upstream.
+/// The settings of the connections to one address of an upstream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Connections {
-    /// The most connections.
+    /// The maximum number of connections.
     pub max: usize,
-    /// A connection is pinged over HTTP/2 this long after its last answer, and closed if it
-    /// does not answer for as long again.
+    /// The time from a connection's last answer to an HTTP/2 PING. The connection is closed if it
+    /// then stays silent for the same time again.
     ///
-    /// `None` by default, because a server that did not ask for pings may close a connection
-    /// over them. A connection in use is then closed after 30 s of silence in spite of probes.
+    /// `None` by default, because a server may close a connection that sends it unexpected pings.
+    /// ferry then probes a connection that is in use, and closes it after 30 s of silence.
     pub keep_alive: Option<Duration>,
 }
 
-/// The most connections to one address that are made only for a balancer to spread.
+/// The maximum number of connections to one address that ferry opens only so that a load balancer
+/// can spread them over replicas.
 const MAX_SPREAD: usize = 16;
 
-/// What [`Connections`] has no field for.
+/// The settings of `upstream.connections` that have no field in [`Connections`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pooling {
-    /// The least number of connections that are kept open and share the calls.
+    /// The minimum number of connections that are kept open and share the calls.
     pub min: usize,
-    /// The most connections that share the calls, if as many clients keep them busy.
+    /// The maximum number of connections that share the calls. ferry opens one for each client, up
+    /// to this number.
     pub spread: usize,
-    /// A connection is replaced after this time.
+    /// The age at which a connection is replaced, or `None` for no limit.
     pub max_age: Option<Duration>,
 }
 
 impl Pooling {
-    /// Whether each client keeps one connection for its calls outside shared batches.
+    /// Returns whether each client is pinned to one connection for its calls outside shared
+    /// batches.
     #[doc(hidden)]
     #[must_use]
     pub const fn pins_clients(&self) -> bool {
@@ -83,7 +86,8 @@ impl Default for Pooling {
     }
 }
 
-/// Reads the rest of the `section` that has these `bounds`. Without `min`, it `may_spread`.
+/// Reads `min` and `max_age` from `section`, whose other settings are in `bounds`. If `may_spread`
+/// is true and `min` is not set, clients are spread over up to [`MAX_SPREAD`] connections.
 pub(super) fn pooling(
     section: &Section<'_>,
     bounds: Connections,
@@ -130,7 +134,7 @@ pub(super) fn read(section: &Section<'_>, found: &mut Found) -> Connections {
     }
 }
 
-/// Reads `upstream.proxy`. Its faults do not repeat the value, which may hold a password.
+/// Reads `upstream.proxy`. Error messages do not quote the value, which may contain a password.
 pub(super) fn proxy(upstream: &Section<'_>, found: &mut Found) -> Option<EgressProxy> {
     let text = upstream.text("proxy", found)?;
     let proxy = match &*text.value {

@@ -1,4 +1,5 @@
-//! The `upstream.embedded` section, and the keys that a node file shares with it.
+//! Declares and reads the `upstream.embedded` section, for `upstream.rs`. `node.rs` reuses some of
+//! its settings for a node file.
 
 use std::num::NonZeroU32;
 
@@ -7,10 +8,10 @@ use ferry_base::store_settings::{GROUPS_MAX, Pipeline, Runtime};
 use super::Upstream;
 use crate::yaml::{Found, Key, Keys, Section, Takes::*, key, names};
 
-/// How a group proposes, by the names in a policy or node file.
+/// The values of `pipeline`, by their names in a policy or a node file.
 pub(super) const PIPELINES: [(&str, Pipeline); 2] =
     [("full", Pipeline::Full), ("serial", Pipeline::Serial)];
-/// The threads that the groups run on, by the same kind of names.
+/// The values of `runtime`, by their names in a policy or a node file.
 pub(super) const RUNTIMES: [(&str, Runtime); 2] = [
     ("shared", Runtime::Shared),
     ("dedicated", Runtime::Dedicated),
@@ -47,7 +48,7 @@ pub(super) const PIPELINE: Key = key("pipeline", OneOf(&names(&PIPELINES)))
         "How many proposals a group has under way at once: as many as fit (full), or one (serial).",
     );
 
-/// With less than the lower bound, ferry would do little but make snapshots.
+/// Below the minimum of 1 MiB, ferry would spend most of its time making snapshots.
 pub(super) const LOG_MAX: Key = key("log_max", Size("1MiB", "1024GiB"))
     .default("1GiB")
     .example("8MiB")
@@ -80,7 +81,7 @@ pub(super) fn read(section: &Section<'_>, found: &mut Found) -> Option<Upstream>
     })
 }
 
-/// Reads how many Raft groups share the keys.
+/// Reads `groups`, the number of Raft groups over which the keys are spread.
 pub(super) fn groups(section: &Section<'_>, found: &mut Found) -> NonZeroU32 {
     NonZeroU32::new(section.count("groups", found)).expect("a count is 1 to GROUPS_MAX")
 }

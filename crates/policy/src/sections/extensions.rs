@@ -1,5 +1,5 @@
-//! Settings of a whole policy that have no field in [`Policy`]. All of its fields are public, so
-//! another one would break programs that construct it or match on it.
+//! Holds the settings of a policy that have no field in [`Policy`]. All fields of that struct are
+//! public, so adding one would break programs that construct it or match on it.
 
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
 
@@ -13,31 +13,34 @@ use super::{
 };
 use crate::yaml::units;
 
-/// They travel in the policy's `idempotent` and `metadata`, whose fields are private. A program may
-/// replace either, so each has a copy.
+/// The settings that have no field in [`Policy`].
+///
+/// They are stored in private fields of the policy's `idempotent` and `metadata`. A program may
+/// replace either of those two, so each holds a copy.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Extensions {
     /// The defaults of the policy's `version`.
     pub(crate) defaults: Defaults,
     pub(crate) upstream: UpstreamSpec,
-    /// By the path of each method under `methods`.
+    /// The further settings of each rule, by its method's path.
     pub(crate) methods: BTreeMap<String, MethodKeys>,
-    /// By the same paths.
+    /// How each rule relates to the upstream's descriptors, by its method's path.
     pub(crate) standings: BTreeMap<String, Standing>,
     pub(crate) limited: Vec<Limited>,
-    /// The paths of the `limited` entries that have `while_enforced`.
+    /// The paths of the `limited` items that have `while_enforced`.
     pub(crate) limited_while_enforced: Vec<String>,
-    /// The paths of such entries whose methods have no rule, so that they never apply.
+    /// The paths of the `limited` items that have `while_enforced` but no rule, and so never apply.
     pub(crate) limited_in_vain: Vec<String>,
-    /// The paths of the other entries whose rules are not enforced in the file.
+    /// The paths of the `limited` items without `while_enforced` whose method has a rule that the
+    /// file does not enforce.
     pub(crate) limited_beyond_mode: Vec<String>,
     /// `guards.max_connection_age`.
     pub(crate) max_connection_age: Option<Duration>,
     /// `guards.keep_alive`.
     pub(crate) client_keep_alive: Option<Duration>,
-    /// The file has `upstream.batch_timeout`.
+    /// Whether the file sets `upstream.batch_timeout`.
     pub(super) has_batch_timeout: bool,
-    /// The file has no `health`.
+    /// Whether the file omits `health`.
     pub(crate) lacks_health: bool,
     /// `shed.message`.
     pub(crate) shed_message: Option<String>,
@@ -46,11 +49,11 @@ pub(crate) struct Extensions {
     pub(crate) reflection: Reflection,
 }
 
-/// The settings of a method that have no field in [`Method`](super::Method) or its plan.
+/// The settings of a rule that have no field in [`Method`](super::Method) or in its plan.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct MethodKeys {
     pub(crate) kind: KindSettings,
-    /// The type of its reply, if it has `audit`.
+    /// The type of the method's reply, if the rule has `audit`.
     pub(crate) audited: Option<MessageDescriptor>,
 }
 
@@ -58,9 +61,10 @@ pub(crate) struct MethodKeys {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct UpstreamSpec {
-    /// A lost connection is UNAVAILABLE also for methods that ferry must not repeat.
+    /// Whether a lost connection gives UNAVAILABLE for all methods, including those that are not
+    /// idempotent.
     pub reports_lost: bool,
-    /// The rest of `upstream.connections`.
+    /// The settings of `upstream.connections` that have no field in `Connections`.
     pub pooling: Pooling,
     /// `metadata.drop_from_replies`.
     pub dropped: Vec<String>,
@@ -72,24 +76,25 @@ pub struct UpstreamSpec {
     pub group_commit: bool,
     /// `upstream.limit.proxies`.
     pub proxies: Option<std::num::NonZeroU32>,
-    /// `upstream.health_checks` is false.
+    /// Whether `upstream.health_checks` is false.
     pub skips_health_checks: bool,
     /// `upstream.compression`.
     pub compression: Compression,
     /// `upstream.http1`.
     pub http1: bool,
-    /// `upstream.proxy`, unless that is `environment` and the environment names none.
+    /// `upstream.proxy`. Also `None` if that is `environment` and the environment names no proxy.
     pub proxy: Option<EgressProxy>,
-    /// The paths of `upstream.broadcast`.
+    /// The paths of the methods under `upstream.broadcast`.
     pub broadcast: Vec<String>,
     /// `upstream.validate`.
     pub validate: Option<Layout>,
-    /// Methods merge from their first call, and go on whatever their replies show.
+    /// Whether methods merge from their first call, and keep merging whatever their replies show.
     pub always_merges: bool,
 }
 
 impl Extensions {
-    /// What this value of [`Policy::batch_timeout`] means. A program may have set that field.
+    /// Returns the timeout that applies if [`Policy::batch_timeout`] has this `value`. A value
+    /// other than the default counts as explicit, since a program may have set the field.
     pub(crate) fn timeout(&self, value: Duration) -> Timeout {
         let default = UPSTREAM.key("batch_timeout").default_by(units::duration);
         if self.has_batch_timeout || value != default {
@@ -103,6 +108,8 @@ impl Extensions {
 }
 
 impl Policy {
+    /// Returns the policy's extensions. Uses the copy in `idempotent` if that was made for this
+    /// policy, and otherwise the copy in `metadata`.
     pub(crate) fn extensions(&self) -> &Extensions {
         match &self.idempotent.extensions {
             Some((text, own)) if Arc::ptr_eq(text, &self.text) => own,
@@ -110,7 +117,9 @@ impl Policy {
         }
     }
 
-    /// Notes the `text` that it was made of, by which it tells its own extensions from others'.
+    /// Records the `text` from which the policy was loaded, and copies the extensions into
+    /// `idempotent`. The copy is tagged with the `Arc` of that text, so that an `idempotent` taken
+    /// from another policy can be detected.
     pub(crate) fn made_of(mut self, text: &str) -> Self {
         self.text = text.into();
         let own = Arc::new(self.metadata.extensions.clone());
@@ -118,7 +127,7 @@ impl Policy {
         self
     }
 
-    /// Disables the tests and breakers that keep calls from merging.
+    /// Disables the run-time tests and the breakers that can keep calls from merging.
     #[doc(hidden)]
     pub fn always_merging(mut self) -> Self {
         self.metadata.extensions = self.extensions().clone();
@@ -141,13 +150,13 @@ impl Policy {
         self
     }
 
-    /// `descriptors: reflection`.
+    /// Returns the settings and the state of `descriptors: reflection`.
     #[doc(hidden)]
     pub fn reflection(&self) -> &Reflection {
         &self.extensions().reflection
     }
 
-    /// The files and folders under `descriptors`.
+    /// Returns the files and folders under `descriptors`.
     #[doc(hidden)]
     pub fn descriptor_files(&self) -> &[PathBuf] {
         &self.extensions().descriptors

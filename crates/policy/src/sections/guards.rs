@@ -1,7 +1,8 @@
-//! The `guards` section: what clients may use of a listener.
+//! Declares and reads the `guards` section, which limits the resources that clients may use on a
+//! listener. The proxy's listeners enforce it.
 //!
-//! A well-behaved client comes near none of the bounds. Together they keep any other client from
-//! taking what others need.
+//! A well-behaved client stays far below every limit. Together the limits keep a misbehaving client
+//! from starving the others.
 
 use std::time::Duration;
 
@@ -28,7 +29,7 @@ pub(super) static GUARDS: Keys = Keys::new(&[
         .default("100000")
         .example("500000")
         .help("The most calls that all connections of a listener may have open together."),
-    // Less would leave no room for the headers that every gRPC call has.
+    // Less than 1 KiB would not hold the headers that every gRPC call has.
     key("max_header_bytes", Size("1KiB", "1MiB"))
         .default("16KiB")
         .example("8KiB")
@@ -84,62 +85,63 @@ pub(super) static GUARDS: Keys = Keys::new(&[
         ),
 ]);
 
-/// How many connections may still be open after they were asked to leave. Most of them are
-/// gone in a moment.
+/// The maximum number of connections that may still be closing after they were evicted to make room
+/// for new ones. Most of them close within a moment.
 const LEAVING: usize = 512;
 
-/// The bounds; the defaults hold where the policy does not say otherwise.
+/// The limits of the `guards` section, with defaults filled in.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Guards {
-    /// Connections open at once on one listener. Past it, the one that has been idle longest
-    /// makes room, if any is idle. See [`Guards::most_open`].
+    /// The maximum number of open connections on one listener. At the limit, a new connection
+    /// evicts the one that has been idle longest, if any is idle. See [`Guards::most_open`].
     pub max_connections: usize,
-    /// Streams open at once on one connection.
+    /// The maximum number of open streams on one connection.
     pub max_streams: u32,
-    /// Streams open at once on one listener. Past it, a connection that has more than its
-    /// share is refused further ones. It also bounds the room that connections keep for
-    /// streams that have ended.
+    /// The maximum number of open streams on one listener. Above it, new streams are refused on
+    /// connections that have more than their share. It also bounds the unused slots that
+    /// connections keep for streams that have ended.
     pub max_streams_total: usize,
-    /// Most bytes that the headers of a call may have, as HTTP/2 counts them.
+    /// The maximum size of a call's headers in bytes, as HTTP/2 counts them.
     pub max_header_bytes: u32,
-    /// Most headers that a call may have.
+    /// The maximum number of headers in a call.
     pub max_headers: usize,
-    /// Bytes that one listener holds of calls whose message has not come whole, and of ferry's
-    /// own answers that have not been read. Past it, a connection that has more than its share
-    /// is refused.
+    /// The maximum number of bytes that one listener holds for incomplete request messages, and for
+    /// ferry's own answers that clients have not read. Above it, calls are refused on connections
+    /// that have more than their share.
     pub max_unfinished_bytes: usize,
-    /// Frames a second that carry nothing, beyond those that the client's calls pay for.
+    /// The control frames, such as PINGs, that a connection may send per second. Its calls and
+    /// replies earn it more.
     pub max_control_frames: u32,
-    /// Calls a second that may be reset as soon as they are made, beyond one for each call
-    /// that is left alone.
+    /// The calls per second that a connection may reset right after making them. Each call that it
+    /// does not reset earns it one more.
     pub max_resets: u32,
-    /// How long a client may take for its TLS handshake, and as long again to show that it
-    /// speaks HTTP/2.
+    /// The time that a client has for its TLS handshake, and again to start HTTP/2.
     pub handshake_timeout: Duration,
-    /// How long a frame or a header block that has begun may take to come whole.
+    /// The time in which a frame or a header block must be complete, once it has begun.
     pub frame_timeout: Duration,
-    /// How long a message that ferry itself reads may take, counted from the call's headers.
+    /// The time in which a message that ferry itself reads must arrive, counted from the call's
+    /// headers.
     pub message_timeout: Duration,
     /// How long a connection may stay open without a call.
     pub idle_timeout: Duration,
 }
 
 impl Guards {
-    /// Most connections that can be open on a listener, including those that were asked to
-    /// make room for others and have not left yet.
+    /// Returns the maximum number of connections that can be open on a listener. That is
+    /// `max_connections`, plus the evicted connections that are still closing.
     #[must_use]
     pub fn most_open(&self) -> usize {
         let leaving = self.max_connections.min(LEAVING);
         self.max_connections.saturating_add(leaving)
     }
 
-    /// The highest `max_connections` with which no more than `most` are ever open.
+    /// Returns the highest `max_connections` for which [`Guards::most_open`] is at most `most`.
     #[doc(hidden)]
     pub fn connections_of(most: usize) -> usize {
         (most / 2).max(most.saturating_sub(LEAVING))
     }
 
-    /// How often a connection is checked for anything that has taken too long.
+    /// Returns the interval at which a connection is checked for expired timeouts.
     #[doc(hidden)]
     pub fn check_interval(&self) -> Duration {
         let least = self.frame_timeout.min(self.idle_timeout) / 2;
@@ -170,7 +172,7 @@ pub(super) fn read(guards: &Section<'_>, found: &mut Found) -> Guards {
     }
 }
 
-/// The guards in words, for `ferry check`.
+/// Describes the guards for `ferry check`.
 pub(crate) fn describe(guards: &Guards) -> String {
     let Guards {
         max_connections,

@@ -1,27 +1,31 @@
-//! The forwarded methods that may be called twice.
+//! Checks `upstream.idempotent`, the list of forwarded methods that are safe to call twice.
 //!
-//! If the connection is lost under a call, nobody knows whether the call took effect. Clients
-//! repeat a call that ends as UNAVAILABLE, so only calls of these methods may end that way.
-//! They are reads, writes that do no harm when they are made twice, and streams that listen, such
-//! as etcd's watches, which would end for good on any other status.
+//! If the connection is lost during a call, the call may or may not have taken effect. Clients
+//! retry a call that ends as UNAVAILABLE, so the list limits that status to the methods on it. They
+//! are reads, writes that do no harm when repeated, and listening streams such as etcd's watches,
+//! which any other status would end for good.
+//!
+//! From version 2 on, a policy without the list gives UNAVAILABLE for all methods.
 
 use std::{fmt, sync::Arc};
 
 use super::Extensions;
 use crate::yaml::{At, Found};
 
-/// Services that every gRPC client knows and that change nothing.
+/// Standard gRPC services that change nothing, and so are always idempotent.
 const READS: [&str; 3] = [
     "/grpc.health.v1.Health/",
     "/grpc.reflection.v1.ServerReflection/",
     "/grpc.reflection.v1alpha.ServerReflection/",
 ];
 
-/// The paths of methods, and of whole services, which end in `/`.
+/// The methods that are safe to call twice. Holds the paths of methods, and of whole services,
+/// which end in `/`.
 #[derive(Clone, Default, Eq)]
 pub struct Idempotent {
     paths: Arc<[String]>,
-    /// The text of the policy that it was read from, and that policy's extensions.
+    /// The text of the policy from which this list was read, and a copy of that policy's
+    /// extensions.
     pub(super) extensions: Option<(Arc<str>, Arc<Extensions>)>,
 }
 
@@ -31,7 +35,7 @@ impl PartialEq for Idempotent {
     }
 }
 
-/// Leaves the text out, which may have secrets.
+/// Omits the policy's text, which may contain secrets.
 impl fmt::Debug for Idempotent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Idempotent").field(&self.paths).finish()
@@ -39,7 +43,7 @@ impl fmt::Debug for Idempotent {
 }
 
 impl Idempotent {
-    /// Whether calls of this path may be made twice.
+    /// Returns whether the method with this `path` is safe to call twice.
     #[must_use]
     pub fn has(&self, path: &str) -> bool {
         self.all().any(|known| match known.ends_with('/') {
@@ -54,7 +58,7 @@ impl Idempotent {
             .chain(self.paths.iter().map(String::as_str))
     }
 
-    /// The methods and services that the policy names, as it writes them.
+    /// Returns the methods and services that the policy lists, in the policy's notation.
     pub(crate) fn named(&self) -> impl Iterator<Item = String> {
         self.paths.iter().map(|path| match path.ends_with('/') {
             true => format!("{}*", &path[1..]),

@@ -1,4 +1,5 @@
-//! The `upstream.limit` section: how many batches may be in flight.
+//! Declares and reads `upstream.limit`: the algorithm and the bounds of the concurrency limit. Used
+//! by `upstream.rs`.
 
 use std::num::NonZeroU32;
 
@@ -11,8 +12,8 @@ use crate::yaml::{
     key, names,
 };
 
-/// No upstream gains from more batches in flight, and far more of them would exhaust the
-/// memory.
+/// The range of `min` and `max`. No upstream gains from more batches in flight, and far more would
+/// exhaust ferry's memory.
 const BATCHES: Takes = Count(65_536);
 
 const ALGORITHMS: [(&str, Algorithm); Algorithm::ALL.len()] = {
@@ -47,7 +48,8 @@ pub(super) static LIMIT: Keys = Keys::new(&[
         ),
 ]);
 
-/// Reads the `limit` section; `None` if it is invalid.
+/// Reads the `limit` section, and stores its `proxies` in `spec`. Returns `None` if the bounds are
+/// invalid.
 pub(super) fn read(
     upstream: &Section<'_>,
     spec: &mut UpstreamSpec,

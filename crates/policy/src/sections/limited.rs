@@ -1,4 +1,5 @@
-//! The `limited` key: unary methods whose forwarded calls wait for the limit.
+//! Declares and reads the `limited` list: unary methods whose calls are forwarded unchanged, but
+//! wait for a permit of the concurrency limit. Used by `policy.rs`.
 
 use ferry_layers::batch::{KindSettings, QueueSettings};
 
@@ -33,22 +34,23 @@ static LIMITED_QUEUE: Keys = Keys::new(&[MAX_WAIT, MAX_BYTES]);
 /// A method whose forwarded calls wait in the queue for a permit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Limited {
-    /// `/package.Service/Method`.
+    /// The method's path: `/package.Service/Method`.
     pub path: String,
-    /// The bounds of what waits.
+    /// How many bytes of calls may wait, and for how long.
     pub queue: QueueSettings,
-    /// `serial` is stored as `cheap_entries`: both make the limit start low.
+    /// The method's scheduling settings. `serial` is stored as `cheap_entries`, since both make the
+    /// limit start low.
     pub kind: KindSettings,
 }
 
-/// An item of the list, as it is written.
+/// An item of `limited`, as written in the file.
 #[derive(Debug)]
 pub(crate) struct LimitedFile {
     pub(crate) limited: At<Limited>,
     pub(crate) while_enforced: bool,
 }
 
-/// Reads the list.
+/// Reads `limited` from the `top` level of a policy.
 pub(super) fn read(
     top: &Section<'_>,
     defaults: super::Defaults,

@@ -1,4 +1,5 @@
-//! The addresses that ferry listens on, for calls and for the admin pages.
+//! Declares, reads and checks `listen` and `admin`: the addresses on which ferry accepts calls and
+//! serves its admin pages. `policy.rs` reads them, and the loader checks them.
 
 use std::{
     fmt,
@@ -90,18 +91,18 @@ pub(crate) enum AdminFile {
 /// Addresses from the command line, which override those of a policy file.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct AddressOverrides {
-    /// Replaces everything that `listen` names.
+    /// Replaces all listeners under `listen`.
     pub listen: Option<SocketAddr>,
     /// Replaces `admin`.
     pub admin: Option<SocketAddr>,
 }
 
-/// Where calls arrive.
+/// A listener for calls.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listen {
-    /// The socket.
+    /// The TCP address or the Unix socket.
     pub address: ListenAddress,
-    /// The files for its TLS; `None` for unencrypted connections.
+    /// The listener's TLS files, or `None` for unencrypted connections.
     pub tls: Option<ServerFiles>,
 }
 
@@ -115,7 +116,8 @@ impl From<SocketAddr> for Listen {
 }
 
 impl Listen {
-    /// Whether calls to `endpoint` would arrive at this listener, as far as the address tells.
+    /// Returns whether calls to `endpoint` would arrive at this listener. Host names other than
+    /// `localhost` are not resolved, and never match.
     pub(super) fn is_at(&self, endpoint: &str) -> bool {
         let address = match &self.address {
             ListenAddress::Unix(path) => {
@@ -144,8 +146,9 @@ impl Listen {
     }
 }
 
-/// Whether two sockets exclude each other: they have the same address, or one of them listens
-/// on all addresses. All of IPv6 include those of IPv4.
+/// Returns whether two listeners would conflict: they have the same port, other than 0, and either
+/// the same IP address or a wildcard address that covers the other. The IPv6 wildcard also covers
+/// IPv4.
 fn overlap(one: SocketAddr, other: SocketAddr) -> bool {
     let has = |all: SocketAddr, one: SocketAddr| {
         all.ip().is_unspecified() && (all.is_ipv6() || one.is_ipv4())
@@ -193,7 +196,7 @@ fn server_tls(listen: &Section<'_>, found: &mut Found) -> Option<ServerTlsFile> 
     })
 }
 
-/// The admin address, and the file that holds its token.
+/// The admin address, and the path of the file that holds its token.
 type Admin = (Option<At<AdminFile>>, Option<At<String>>);
 
 pub(super) fn read_admin(top: &Section<'_>, found: &mut Found) -> Option<Admin> {
@@ -217,7 +220,7 @@ pub(super) fn read_admin(top: &Section<'_>, found: &mut Found) -> Option<Admin> 
     Some((address, admin.text("token_file", found)))
 }
 
-/// The address at the JSON `pointer` in the default of `key`.
+/// Returns the address at the JSON `pointer` in the default of `key`.
 fn default_address(key: &Key, pointer: &str) -> SocketAddr {
     key.default_by(|yaml| {
         let default: serde_json::Value = literal(yaml)?;
@@ -225,7 +228,7 @@ fn default_address(key: &Key, pointer: &str) -> SocketAddr {
     })
 }
 
-/// Where calls arrive: at `replacement` if it is given, else where the file says.
+/// Checks `listen`, and returns the listeners. A `replacement` address overrides those in the file.
 pub(crate) fn check(
     file: Option<Vec<ListenFile>>,
     replacement: Option<SocketAddr>,
@@ -242,8 +245,8 @@ pub(crate) fn check(
     }
 }
 
-/// A listener at `address` that replaces those of the policy. If one of them uses TLS, so does
-/// this one: another address is no permission for unencrypted calls.
+/// Returns a listener at `address` that replaces the `listed` ones. It takes the TLS files of the
+/// first that has any, since overriding the address must not turn encryption off.
 fn moved(listed: &[At<Listen>], address: SocketAddr) -> Listen {
     let mut listed = listed.iter();
     Listen {
@@ -252,7 +255,8 @@ fn moved(listed: &[At<Listen>], address: SocketAddr) -> Listen {
     }
 }
 
-/// Checks every listener; no two may overlap. Files are relative to the policy's `folder`.
+/// Checks every listener, and reports any two that overlap. Paths of TLS files are relative to the
+/// policy's `folder`.
 fn listed(listed: Vec<ListenFile>, folder: &Path, found: &mut Found) -> Vec<At<Listen>> {
     let mut listen: Vec<At<Listen>> = Vec::with_capacity(listed.len());
     for (i, one) in listed.into_iter().enumerate() {
@@ -319,7 +323,8 @@ fn files(tls: ServerTlsFile, folder: &Path) -> ServerFiles {
     }
 }
 
-/// The admin address; `Some(None)` if it is switched off, `None` if it is invalid.
+/// Checks the admin address, which `replacement` overrides. Returns `Some(None)` if it is switched
+/// off, and `None` if it is invalid or overlaps a listener.
 pub(crate) fn admin(
     file: Option<&At<AdminFile>>,
     replacement: Option<SocketAddr>,

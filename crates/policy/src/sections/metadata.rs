@@ -1,9 +1,14 @@
-//! What a call's metadata means for the batch that the call may join.
+//! Declares, reads and checks the `metadata` section, which decides how a call's headers affect
+//! batching. The proxy looks up each header in the resulting [`MetadataRules`].
 //!
-//! A batch has one set of metadata. So a key either belongs to the identity (equal in all calls
-//! of the batch), or is ignored because the upstream does not need it, or makes its call go
-//! alone. The usual per-call keys are ignored by default; otherwise ferry would batch nothing
-//! behind a service mesh.
+//! A batch has only one set of metadata. So each header is treated in one of three ways:
+//!
+//! - It is part of the identity, and must be equal in all calls of a batch.
+//! - It is ignored when calls are grouped into batches.
+//! - It keeps its call unbatched.
+//!
+//! The usual per-call headers, such as trace ids, are ignored by default. Otherwise ferry would
+//! batch nothing behind a service mesh.
 
 use ferry_base::command::WRITE_ID;
 use http::HeaderValue;
@@ -51,7 +56,7 @@ pub(super) static METADATA: Keys = Keys::new(&[
         ),
 ]);
 
-/// The `metadata` key.
+/// The `metadata` section as written in the file.
 #[derive(Debug)]
 pub(crate) struct MetadataFile {
     identity: Option<Vec<At<String>>>,
@@ -61,42 +66,43 @@ pub(crate) struct MetadataFile {
     other: OtherMetadata,
 }
 
-/// What to do with a metadata key.
+/// How a metadata key affects batching.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Classify {
-    /// Its value must be equal within a batch.
+    /// The key's value must be equal within a batch.
     Identity,
-    /// It separates no calls, and a shared batch need not carry it.
+    /// Calls that differ in the key can share a batch, which need not carry it.
     Ignore,
-    /// A call that has it goes alone.
+    /// A call that has the key is sent unbatched.
     Alone,
 }
 
-/// What to do with metadata that no rule names.
+/// How to treat a metadata key that is neither built in nor listed in the policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OtherMetadata {
-    /// The call goes alone.
+    /// The call is sent unbatched.
     Alone,
-    /// It belongs to the identity.
+    /// The key is part of the identity.
     Identity,
 }
 
-/// Keys that name one call. Two calls with the same value are a call and its retry, which a batch
-/// would both apply. They go alone unless the policy names them.
+/// Idempotency keys. Two calls with the same value are a call and its retry, and a batch would
+/// apply both. So a call with such a key is sent unbatched, unless the policy lists the key.
 const PER_CALL: [&str; 3] = [WRITE_ID, "idempotency-key", "x-idempotency-key"];
-/// Keys in which a mesh's proxies name the caller. They are part of the identity, unless the policy ignores
-/// them.
+/// The headers in which a service mesh's proxies identify the caller. They are part of the
+/// identity, unless the policy ignores them.
 const VOUCHED: [&str; 2] = ["l5d-client-id", "x-forwarded-client-cert"];
-/// In the policy's lists, this stands for the certificate of a client of a TLS listener, not
-/// for a metadata key.
+/// The name that stands for a client's TLS certificate in the policy's lists. It is not a metadata
+/// key.
 const CERTIFICATE: &str = "client_certificate";
-/// In the policy's lists, this stands for the host that a call is addressed to. A batch passes
-/// it on.
+/// The name that stands for the host to which a call is addressed, in the policy's lists. If it is
+/// part of the identity, a batch passes it on.
 const AUTHORITY: &str = ":authority";
-/// The roles of keys that the policy does not name; a name may end in `*`. Keys that a batch never
-/// carries describe the frames that the call came in, which its entry leaves behind.
-/// `accept-encoding` is added to every call by gRPC's libraries for JavaScript, and by older ones
-/// for C++ and Python.
+/// The roles of the headers that the policy does not list. A name may end in `*`.
+///
+/// Most [`Role::Dropped`] headers describe the framing of the original call, which does not apply
+/// to a batch. gRPC's libraries for JavaScript, and older ones for C++ and Python, add
+/// `accept-encoding` to every call.
 const BUILT_IN: [(&str, Role); 33] = [
     ("accept-encoding", Role::Dropped),
     ("b3", Role::Trace),
@@ -132,10 +138,10 @@ const BUILT_IN: [(&str, Role); 33] = [
     ("x-forwarded-proto", Role::Own),
     ("x-request-id", Role::Id),
 ];
-/// The headers that policies from version 2 on know in addition to `BUILT_IN`. Baggage, such as
-/// `uberctx-*`, is the application's and stays identity.
+/// The headers that are built in from policy version 2 on, in addition to `BUILT_IN`. Baggage such
+/// as `uberctx-*` is left out: it belongs to the application, and so stays part of the identity.
 const MORE_BUILT_IN: [(&str, Role); 44] = [
-    // Conventions, and Envoy's.
+    // Common conventions, and Envoy's headers.
     ("correlation-id", Role::Id),
     ("x-correlation-id", Role::Id),
     ("x-correlationid", Role::Id),
@@ -186,28 +192,31 @@ const MORE_BUILT_IN: [(&str, Role); 44] = [
     ("bigtable-client-attempt-epoch-usec", Role::Own),
 ];
 
-/// What a batch does with a metadata key. It refines [`Classify`], which cannot grow.
+/// What a batch does with a header. This refines [`Classify`], which is public and cannot gain
+/// variants.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// Its value is equal within a batch, which carries it.
+    /// The value must be equal within a batch, and the batch carries it.
     Identity,
-    /// Its value is equal within a batch, apart from members that only trace. The batch carries it.
+    /// The value must be equal within a batch, apart from members that are only for tracing. The
+    /// batch carries it.
     Baggage,
-    /// A call that has it goes alone.
+    /// A call with this header is sent unbatched.
     Alone,
-    /// No batch carries it.
+    /// No batch carries the header.
     Dropped,
-    /// Only a call that is sent unchanged carries it.
+    /// Only an unbatched call carries the header.
     Ignored,
-    /// A batch of one call carries it.
+    /// A batch of one carries the header, but a shared batch does not.
     Own,
-    /// A batch of one call carries it, and it names the call in the access log. A shared batch
-    /// carries an id of its own.
+    /// The header identifies the call in the access log, and a batch of one carries it. A shared
+    /// batch carries an id of its own.
     Id,
-    /// A shared batch carries it too, from the caller whose trace it continues.
+    /// A batch of one carries the header. A shared batch takes it from the caller whose trace it
+    /// continues.
     Trace,
-    /// A shared batch carries it too, if it is equal in all calls.
+    /// A batch carries the header if its value is equal in all calls.
     Tags,
 }
 
@@ -226,9 +235,11 @@ impl Role {
 /// The checked `metadata` section.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MetadataRules {
-    /// Each key of each call is looked up here. Callers add none, so a weak hash does no harm.
+    /// The roles of exact header names. Every header of every call is looked up here. Callers
+    /// cannot insert keys, so a fast, weak hash is safe.
     named: FxHashMap<String, Role>,
-    /// The policy's own come first.
+    /// The roles of the names that end in `*`, without the `*`. The first match wins, and the
+    /// policy's prefixes precede the built-in ones.
     prefixes: Vec<(String, Role)>,
     other: OtherMetadata,
     certificate: bool,
@@ -237,7 +248,7 @@ pub struct MetadataRules {
 }
 
 impl MetadataRules {
-    /// Makes rules from lower-case names.
+    /// Creates rules from lower-case header names.
     ///
     /// A name in `ignore` may end in `*`.
     #[must_use]
@@ -245,7 +256,8 @@ impl MetadataRules {
         Self::with_roles(identity, ignore, &[], other)
     }
 
-    /// Like `new`, with `more` built-in headers. `identity` and `ignore` take precedence over them.
+    /// Creates rules as `new` does, with `more` built-in headers. `identity` and `ignore` take
+    /// precedence over those, except that `ignore` cannot change a [`Role::Dropped`].
     fn with_roles<S: AsRef<str>>(
         identity: &[S],
         ignore: &[S],
@@ -269,7 +281,8 @@ impl MetadataRules {
         for (prefix, _) in &mut prefixes {
             prefix.pop();
         }
-        // If a name is in both lists, the first is kept, which is identity.
+        // Insert in reverse, so that a name which occurs twice keeps its first role. `identity`
+        // comes first.
         let named = named.into_iter().rev().collect();
         Self {
             prefixes,
@@ -281,16 +294,17 @@ impl MetadataRules {
         }
     }
 
-    /// What the key `name` means, given in lower case as in HTTP/2.
+    /// Returns how the header `name` affects batching. `name` must be in lower case, as in HTTP/2.
     ///
-    /// A key that the policy names as identity is identity even if it would be ignored by
-    /// default.
+    /// A header that the policy lists under `identity` is part of the identity, even if it would be
+    /// ignored by default.
     #[must_use]
     pub fn classify(&self, name: &str) -> Classify {
         self.role(name).class()
     }
 
-    /// The role of the lower-case header `name`, which is more detailed than what `classify` returns.
+    /// Returns the role of the lower-case header `name`, which is more detailed than the result of
+    /// `classify`.
     #[doc(hidden)]
     pub fn role(&self, name: &str) -> Role {
         if let Some(role) = self.named.get(name) {
@@ -305,27 +319,27 @@ impl MetadataRules {
         }
     }
 
-    /// Whether callers with different TLS certificates never share a batch.
+    /// Returns whether callers with different TLS certificates are kept in different batches.
     #[must_use]
     pub fn by_certificate(&self) -> bool {
         self.certificate
     }
 
-    /// Whether calls that are addressed to different hosts never share a batch.
+    /// Returns whether calls that are addressed to different hosts are kept in different batches.
     ///
-    /// A batch then also names the host of its calls.
+    /// A batch is then addressed to the host of its calls.
     #[must_use]
     pub fn by_authority(&self) -> bool {
         self.authority
     }
 
-    /// The keys that must be equal within a batch, sorted.
+    /// Returns the listed keys that must be equal within a batch, sorted.
     #[must_use]
     pub fn identity(&self) -> Vec<String> {
         sorted(self.names(|role| role == Role::Identity))
     }
 
-    /// The keys that are ignored, sorted; prefixes end in `*`.
+    /// Returns the keys that are ignored, sorted. Prefixes end in `*`.
     #[must_use]
     pub fn ignored(&self) -> Vec<String> {
         let prefixes = self.prefixes.iter().map(|(prefix, _)| format!("{prefix}*"));
@@ -334,7 +348,8 @@ impl MetadataRules {
         sorted(whole.filter(is_whole).chain(prefixes))
     }
 
-    /// The keys to which the policy itself gives this `role`, sorted.
+    /// Returns the keys that have this `role` because of the policy and not by a built-in rule,
+    /// sorted.
     #[doc(hidden)]
     pub fn written(&self, role: Role) -> Vec<String> {
         let prefixes = self.prefixes.iter().filter(|(_, own)| *own == role);
@@ -352,7 +367,8 @@ impl MetadataRules {
         )
     }
 
-    /// A standard idempotency key that is ignored because of this `pattern` under `ignore`.
+    /// Returns a standard idempotency key that this `pattern` under `ignore` causes to be ignored,
+    /// if there is one.
     pub(crate) fn idempotency_key_ignored_by(&self, pattern: &str) -> Option<&'static str> {
         PER_CALL
             .into_iter()
@@ -364,24 +380,26 @@ impl MetadataRules {
         named.map(|(name, _)| name.clone())
     }
 
-    /// Whether the policy lists `name` as identity, by default or in writing.
+    /// Returns whether `name` is listed as identity, explicitly or by default, as opposed to
+    /// falling under `other`.
     #[doc(hidden)]
     pub fn lists(&self, name: &str) -> bool {
         self.names(|role| role == Role::Identity)
             .any(|held| held == name)
     }
 
-    /// What happens to a call with any other key.
+    /// Returns how a key is treated that is neither built in nor listed.
     #[must_use]
     pub fn other(&self) -> OtherMetadata {
         self.other
     }
 }
 
-/// Begins the keys of baggage members that only trace.
+/// The key prefixes of baggage members that are only for tracing.
 const TRACING_MEMBERS: [&[u8]; 1] = [b"sentry-"];
 
-/// The members of these `baggage` values that are the application's, in the order of their keys.
+/// Joins the application's members of these `baggage` header values, sorted by key. Omits members
+/// that are only for tracing, and returns `None` if no others remain.
 #[doc(hidden)]
 pub fn application_baggage<'a>(
     values: impl IntoIterator<Item = &'a HeaderValue>,
@@ -396,7 +414,7 @@ pub fn application_baggage<'a>(
     value.ok().filter(|value| !value.is_empty())
 }
 
-/// Whether `name` is `pattern`, or begins with what stands before its `*`.
+/// Returns whether `name` equals `pattern`, or begins with the part of it in front of a final `*`.
 fn matches(pattern: &str, name: &str) -> bool {
     let prefix = pattern.strip_suffix('*');
     prefix.map_or(name == pattern, |prefix| name.starts_with(prefix))
@@ -437,8 +455,9 @@ pub(super) fn read(
     }
 }
 
-/// Checks the rules in `file`, which may name each key only once. `passes_authority` is whether
-/// the upstream is told which host a call is addressed to.
+/// Checks the section and builds its rules. Reports invalid names, and keys that are in two of the
+/// lists. `passes_authority` says whether the upstream receives the host to which a call is
+/// addressed.
 pub(crate) fn check(
     file: &MetadataFile,
     passes_authority: bool,
@@ -490,7 +509,8 @@ pub(crate) fn check(
         }
     }
     identity.extend(credentials.into_iter().filter(|name| is_ignored(name)));
-    // If the policy asks for it, it separates callers even where the upstream is not told.
+    // If `identity` lists `:authority`, it separates callers even if the upstream does not receive
+    // it.
     let by_authority = identity.iter().any(|name| name == AUTHORITY)
         || passes_authority && !ignore.iter().any(|name| name == AUTHORITY);
     identity.retain(|name| name != CERTIFICATE && name != AUTHORITY);

@@ -1,4 +1,5 @@
-//! One item of `methods`: how its requests merge, and which of its calls go alone.
+//! Declares and reads one rule, an item of `methods`. [`MethodFile`] is the rule as written. The
+//! loader checks it against the descriptors, and compiles it into a [`Method`].
 
 use std::{sync::Arc, time::Duration};
 
@@ -29,7 +30,7 @@ const STATES: [(&str, FieldState); 2] = [
     ("empty", FieldState::Empty),
 ];
 
-/// The keys that a read without `batched_field` may have.
+/// The settings that a read without `batched_field` may have.
 const WITHOUT_ENTRIES: [&str; 12] = [
     "selector",
     "mode",
@@ -210,14 +211,14 @@ static CONDITION: Keys = Keys::new(&[
         ),
 ]);
 
-/// What happens to the calls of a listed method.
+/// How ferry treats the calls of a listed method.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
-    /// They are batched.
+    /// Calls are batched.
     Enforce,
-    /// They are forwarded, and the batches that they would have made are counted.
+    /// Calls are forwarded, and ferry counts the batches that they would have made.
     Observe,
-    /// They are forwarded as if the method were not listed.
+    /// Calls are forwarded as if the method were not listed.
     Off,
 }
 
@@ -229,14 +230,14 @@ impl Mode {
         ("off", Self::Off),
     ];
 
-    /// The mode with this name.
+    /// Returns the mode with this name in a policy, if there is one.
     #[must_use]
     pub fn of_name(name: &str) -> Option<Self> {
         let named = Self::ALL.iter().find(|(known, _)| *known == name);
         named.map(|(_, mode)| *mode)
     }
 
-    /// Its name in a policy.
+    /// Returns the mode's name in a policy.
     #[must_use]
     pub fn name(self) -> &'static str {
         let named = Self::ALL.iter().find(|(_, mode)| *mode == self);
@@ -244,36 +245,39 @@ impl Mode {
     }
 }
 
-/// One listed method.
+/// The checked rule of one listed method.
 #[derive(Clone, Debug)]
 pub struct Method {
-    /// The path of its calls: `/package.Service/Method`.
+    /// The path that clients call: `/package.Service/Method`.
     pub path: String,
-    /// The path that its batches call: the same, or another method's.
+    /// The path to which batches are sent. It equals `path` unless the rule has `call`.
     pub target: String,
-    /// What happens to its calls.
+    /// Whether calls are batched, observed or just forwarded.
     pub mode: Mode,
-    /// How its messages are scanned and merged.
+    /// How requests are scanned and merged, and how replies are split.
     pub plan: Arc<Plan>,
-    /// The bounds of its windows.
+    /// How large a batch may be, and how long its first entry waits for others.
     pub window: WindowSettings,
-    /// The bounds of what waits for them.
+    /// How many bytes of entries may wait, and for how long.
     pub queue: QueueSettings,
-    /// The most partitions that may wait at once. Beyond that, calls go alone.
+    /// The maximum number of partitions with waiting entries. Beyond that, each call is a batch of
+    /// its own.
     pub max_partitions: usize,
-    /// The most bytes that the message of one call may have, decompressed.
+    /// The maximum size of one call's message in bytes, after decompression.
     pub max_message_bytes: usize,
-    /// The most bytes that the reply to one of its batches may have.
+    /// The maximum size of the reply to a batch, in bytes. If this is the default for a split
+    /// reply, the proxy raises it for a batch of many calls.
     pub max_reply_bytes: usize,
-    /// The paths of the methods that its calls wait for: earlier calls of these on the same
-    /// keys.
+    /// The paths of the methods under `barrier`. A call waits for earlier calls of these methods
+    /// with the same key.
     pub barrier: Vec<String>,
-    /// What happens to its batches that fail.
+    /// Whether a failed batch is retried or bisected.
     pub on_error: OnError,
 }
 
 impl Method {
-    /// Whether a batch may be sent again after an attempt that may have taken effect.
+    /// Returns whether a batch may be resent after an attempt that may have taken effect: one that
+    /// timed out, or failed with a status other than UNAVAILABLE.
     pub(crate) fn may_repeat(&self) -> bool {
         self.on_error.retry.as_ref().is_some_and(|retry| {
             let is_refusal = |code: &tonic::Code| *code == tonic::Code::Unavailable;
@@ -281,7 +285,8 @@ impl Method {
         })
     }
 
-    /// Whether its batches carry an id, by which ferry's own store applies them once.
+    /// Returns whether batches carry a write id, by which ferry's own store applies a resent batch
+    /// only once.
     #[doc(hidden)]
     pub fn has_write_ids(&self) -> bool {
         let selector = self.target.strip_prefix('/');
@@ -289,24 +294,24 @@ impl Method {
     }
 }
 
-/// One item of `methods`.
+/// One item of `methods`, as written in the file.
 #[derive(Clone, Debug)]
 pub(crate) struct MethodFile {
     pub(crate) path: String,
     pub(crate) selector: At<String>,
     pub(crate) mode: Mode,
-    /// Empty if it `merges_equal`.
+    /// Empty if `merges_equal` is true.
     pub(crate) batched_field: At<String>,
-    /// It is a read without a batch form.
+    /// Whether the method is a read without a list of entries, so that only equal calls merge.
     pub(crate) merges_equal: bool,
     pub(crate) lift: Option<LiftFile>,
     pub(crate) form: FormFile,
     pub(crate) entry_key: Vec<At<String>>,
-    /// Where the file has `sort: true`.
+    /// The position of `sort: true`, if the rule has it.
     pub(crate) sort: Option<Position>,
     pub(crate) require: Vec<At<String>>,
     pub(crate) barrier: Vec<At<String>>,
-    /// Whether a barrier needs its keys.
+    /// Whether the method has a barrier or is named by one, so that ferry needs its entries' keys.
     pub(crate) ordered: bool,
     pub(crate) kind: KindSettings,
     pub(crate) bounds: MethodBounds,
@@ -314,11 +319,11 @@ pub(crate) struct MethodFile {
     pub(crate) rejections: Rejections,
 }
 
-/// The `lift` key: the single form and where its fields go.
+/// The `lift` setting: the single form, and the entry's field for each of its fields.
 #[derive(Clone, Debug)]
 pub(crate) struct LiftFile {
     pub(crate) at: Position,
-    /// `None` for the method's own request.
+    /// The message type of the single form, or `None` for the method's own request.
     pub(crate) from: Option<At<String>>,
     pub(crate) fields: Vec<(At<String>, At<String>)>,
 }
@@ -327,7 +332,7 @@ pub(crate) struct LiftFile {
 #[derive(Clone, Debug)]
 pub(crate) struct FormFile {
     pub(crate) call: Option<At<String>>,
-    /// `lone_call: unchanged`.
+    /// Whether `lone_call` is `unchanged`, explicitly or by default.
     pub(crate) unwraps_lone: bool,
     pub(crate) wrap: Option<At<String>>,
     pub(crate) share: Vec<(At<String>, At<String>)>,
@@ -335,7 +340,7 @@ pub(crate) struct FormFile {
     pub(crate) alone_if: Vec<(At<String>, FieldState)>,
     pub(crate) keys: At<Duplicates>,
     pub(crate) max_field_bytes: Vec<(At<String>, usize)>,
-    /// Where the file says that the method is a read.
+    /// The position of `read: true`, if the rule has it.
     pub(crate) read: Option<Position>,
     pub(crate) call_id: Option<At<String>>,
     pub(crate) deduplicates: bool,
@@ -386,7 +391,7 @@ pub(super) fn read(
     })
 }
 
-/// Whether `method` is a read, and has none of the keys that speak of entries.
+/// Returns whether `method` is a read that has only settings from [`WITHOUT_ENTRIES`].
 fn merges_equal(method: &Section<'_>) -> bool {
     let mut written = METHOD
         .known
@@ -407,7 +412,7 @@ fn lift(method: &Section<'_>, found: &mut Found) -> Option<LiftFile> {
 }
 
 impl FormFile {
-    /// Reads these keys from one of `methods`.
+    /// Reads the form's settings from an item of `methods`.
     fn read(method: &Section<'_>, defaults: super::Defaults, found: &mut Found) -> Self {
         let read = method.flag("read", found);
         let deduplicates = method.flag("deduplicate", found);
@@ -437,7 +442,7 @@ impl FormFile {
     }
 }
 
-/// `on_duplicate_key`.
+/// The values of `on_duplicate_key`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Duplicates {
     Keep,

@@ -1,7 +1,8 @@
-//! The sections of a policy and of a node file: each file has the keys of its section, its shape
-//! as written, and its checked type.
+//! The sections of a policy and of a node file. Most modules here declare one section's settings,
+//! read the section as written into a type named `…File`, and define its checked type.
 //!
-//! What needs nothing but its own section, such as a number, is checked as it is read.
+//! A value that depends only on its own section, such as a number, is checked as it is read. The
+//! loader checks the rest. Errors are collected in a `Found`, so that all are reported at once.
 
 mod audit;
 mod bounds;

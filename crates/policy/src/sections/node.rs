@@ -1,13 +1,13 @@
-//! The file that `ferry node --config` reads: one node of a cluster.
+//! Declares, reads and checks the *node file*, with which `ferry node --config` configures one node
+//! of a cluster.
 //!
-//! Like a policy, it is read with all faults reported at once, each with its place. The names
-//! of certificates and token files in it are relative to the file; `data_dir` is relative to
-//! where ferry runs.
+//! As for a policy, all errors are reported at once, each with its position. The paths of
+//! certificates and token files are relative to the node file, but `data_dir` is relative to the
+//! working directory.
 //!
-//! The node's own addresses must be literal. Members may be given by name, since a pod's
-//! address does not outlive the pod. If a name leads to a stranger, the stranger gains nothing:
-//! every call says which node it is meant for, and with `tls` the certificate has to match the
-//! name.
+//! The node's own addresses must be IP addresses. Members may be given by host name, since a pod's
+//! address does not outlive the pod. A name that resolves to the wrong host is detected: every call
+//! names the node that it is meant for, and with `tls` the certificate must match the host name.
 
 use std::{
     collections::BTreeMap,
@@ -147,8 +147,8 @@ static ELECTION: Keys = Keys::new(&[
         .help("The longest election timeout; more than min."),
 ]);
 
-/// The shortest election timeout, in heartbeats, so that one can be lost now and then
-/// without an election.
+/// The minimum election timeout, in heartbeats, so that an occasional lost heartbeat does not start
+/// an election.
 const HEARTBEATS_AN_ELECTION: u32 = 3;
 const NAME_MAX: usize = 64;
 
@@ -159,35 +159,36 @@ pub struct NodeFile {
     pub cluster: String,
     /// This node's number in the cluster.
     pub node: u64,
-    /// The directory of log, state and snapshots, relative to where ferry runs.
+    /// The directory for the log, the state and snapshots, relative to the working directory.
     pub data_dir: PathBuf,
-    /// Where calls arrive.
+    /// The address on which the node accepts clients' calls.
     pub listen: SocketAddr,
-    /// Where metrics and probes are served; `None` for nowhere.
+    /// The listener for metrics, probes and backups, if there is one.
     pub admin: Option<NodeAdmin>,
-    /// Where peers and operators call.
+    /// The address on which the node accepts calls from other nodes and from `ferry cluster`.
     pub peer: SocketAddr,
     /// The certificates for connections between nodes.
     pub tls: Option<PeerTls>,
-    /// The first members, and where they listen for their peers. Empty for a node that will be
-    /// added to a cluster.
+    /// The peer addresses of the founding members, by node number. Empty for a node that joins an
+    /// existing cluster.
     pub members: BTreeMap<u64, String>,
-    /// How soon the loss of a leader is noticed.
+    /// The heartbeat interval and the election timeouts.
     pub timing: Timing,
-    /// How many Raft groups share the keys.
+    /// The number of Raft groups over which the keys are spread.
     pub groups: NonZeroU32,
     /// The threads that the groups run on.
     pub runtime: Runtime,
-    /// How a group proposes.
+    /// Whether a group has several proposals in flight, or only one.
     pub pipeline: Pipeline,
-    /// A snapshot is made when the log has this many bytes.
+    /// `snapshot_log_bytes`: the size of the log since the last snapshot at which the next one is
+    /// due. The state's size applies if that is larger.
     pub log_bytes_max: u64,
 }
 
-/// Where a node serves metrics, probes and backups of its data.
+/// The listener on which a node serves metrics, probes and backups of its data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeAdmin {
-    /// Where it listens.
+    /// The address to listen on.
     pub address: SocketAddr,
     /// The token that callers from other machines need to make a backup.
     pub token: Option<Secret>,
@@ -204,24 +205,24 @@ impl NodeFile {
     /// Reads and checks the file at `path`.
     ///
     /// # Errors
-    /// Every fault of the file at once, or the reason why it cannot be read.
+    /// Returns all errors in the file, or the reason why it cannot be read.
     pub fn read(path: &Path) -> Result<Self, Faults> {
         Self::load(&regular_file::text(path)?, path)
     }
 
-    /// Checks the file in `yaml`.
+    /// Parses and checks `yaml`, the text of a node file.
     ///
-    /// `origin` is its path: it is shown in faults, and the certificates and token files
-    /// that are named in it are relative to its folder.
+    /// `origin` is the file's path. Error messages show it, and the paths of certificates and token
+    /// files are relative to its folder.
     ///
     /// # Errors
-    /// Every fault of the file at once.
+    /// Returns all errors in the file.
     pub fn load(yaml: &str, origin: &Path) -> Result<Self, Faults> {
         Self::parse(yaml, origin, true)
     }
 
-    /// Reads the file at `path` without the admin token, whose own file may be there only while
-    /// the node runs, as systemd's credentials are.
+    /// Reads the file at `path`, but not the admin token. The token's file may exist only while the
+    /// node runs, as with systemd's credentials.
     ///
     /// # Errors
     /// As [`NodeFile::read`].
@@ -229,7 +230,7 @@ impl NodeFile {
         Self::parse(&regular_file::text(path)?, path, false)
     }
 
-    /// Whether `yaml` is meant as a node's file, and not as a policy.
+    /// Returns whether `yaml` looks like a node file and not like a policy.
     #[doc(hidden)]
     pub fn is_one(yaml: &str) -> bool {
         tree::parse(yaml).is_ok_and(|root| policy::is_node(&root))
@@ -287,7 +288,7 @@ fn check(root: &Node, folder: &Path, with_token: bool, found: &mut Found) -> Opt
     })
 }
 
-/// The cluster's name. Its characters are restricted because it is sent as metadata.
+/// Reads the cluster's name. Its characters are restricted because it is sent as gRPC metadata.
 fn cluster(top: &Section<'_>, found: &mut Found) -> Option<String> {
     let At { value, at } = top.text("cluster", found)?;
     let plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
@@ -329,7 +330,7 @@ fn members(top: &Section<'_>, own: Option<u64>, found: &mut Found) -> BTreeMap<u
     members
 }
 
-/// Whether `address` is a host, by name or IP address, with a port, and nothing else.
+/// Returns whether `address` is exactly a host name or an IP address, with a port other than 0.
 fn can_be_called(address: &str) -> bool {
     let authority = address.parse::<Authority>().ok();
     authority.is_some_and(|authority| {

@@ -1,4 +1,5 @@
-//! The `on_error` key: which failed batches are sent again, and how.
+//! Declares and reads a rule's `on_error` section, for `method.rs`. It says which failed batches
+//! are retried, bisected or resent as unbatched calls.
 
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use tonic::Code;
 
 use crate::yaml::{Found, Keys, Section, Takes::*, key, names, show_duration};
 
-/// All statuses but OK.
+/// The names of all gRPC statuses except OK.
 pub(super) const STATUSES: &[&str] = STATUS_NAMES.split_at(1).1;
 const BOUNDS: [(&str, Bound); 2] = [("max_entries", Bound::Entries), ("max_bytes", Bound::Bytes)];
 
@@ -79,8 +80,8 @@ static RETRY: Keys = Keys::new(&[
         ),
 ]);
 
-/// Statuses after which a batch may have been applied, or was never looked at. None of them
-/// means that one of its entries is at fault.
+/// Statuses that `bisect` may not list. After them, the batch may have been applied or may never
+/// have been examined, so they do not point to a bad entry.
 const NO_REJECTION: [Code; 5] = [
     Code::Cancelled,
     Code::Unknown,
@@ -92,19 +93,20 @@ const NO_REJECTION: [Code; 5] = [
 /// The checked `on_error` section.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OnError {
-    /// Statuses with which the upstream rejects a batch because of some of its entries, and
-    /// applies none of them. The halves of such a batch are tried separately.
+    /// The statuses with which the upstream rejects a batch because of some of its entries, without
+    /// applying any. ferry resends such a batch in halves.
     pub bisect: Vec<Code>,
-    /// When a batch is sent again unchanged; `None` for never.
+    /// When a failed batch is resent whole, or `None` for never.
     pub retry: Option<Retry>,
 }
 
-/// When a batch is sent again, which is allowed only if that does no harm.
+/// The `on_error.retry` section. It is allowed only if the policy declares that applying a batch
+/// twice does no harm.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Retry {
-    /// How often a batch is sent at most, including the first time.
+    /// The maximum number of attempts, including the first.
     pub attempts: u32,
-    /// The statuses after which it is sent again.
+    /// The statuses after which a batch is resent.
     pub on: Vec<Code>,
     /// The mean pause before the second attempt. It doubles with each attempt.
     pub backoff: Duration,
@@ -114,26 +116,27 @@ pub struct Retry {
 }
 
 impl OnError {
-    /// Whether a failed batch is never sent again, neither whole nor in halves.
+    /// Returns whether the rule has neither `retry` nor statuses under `bisect`.
     #[must_use]
     pub fn is_final(&self) -> bool {
         self.bisect.is_empty() && self.retry.is_none()
     }
 }
 
-/// The keys of `on_error` that [`OnError`] has no field for.
+/// The settings of `on_error` that have no field in [`OnError`].
 #[derive(Clone, Debug)]
 pub(crate) struct Rejections {
-    /// The rule has the key `on_error`, so it inherits nothing.
+    /// Whether the rule has its own `on_error`. If so, it inherits no error handling.
     pub(crate) is_written: bool,
-    /// The selectors of the rules whose error handling it has taken over.
+    /// The selectors of the rules whose error handling this rule has inherited.
     pub(crate) inherited_from: Vec<String>,
     pub(crate) is_atomic: bool,
     pub(crate) bisect_codes: Vec<i32>,
     pub(crate) unbatch_on: Vec<Unbatch>,
 }
 
-/// Reads the rules of `method`. A batch ends after `batch_timeout`, whatever they say.
+/// Reads `on_error` of a `method`. A retry's `attempt_timeout` must be shorter than
+/// `batch_timeout`.
 pub(super) fn read(
     method: &Section<'_>,
     batch_timeout: Duration,
@@ -207,7 +210,7 @@ fn retry(
     let attempts = retry.count("attempts", found);
     let backoff = retry.duration("backoff", found);
     let attempt_timeout = retry.written_duration("attempt_timeout", found);
-    // Otherwise the batch would end before it could be sent again.
+    // Otherwise the batch would time out before it could be resent.
     if let Some(attempt) = attempt_timeout.filter(|attempt| *attempt >= batch_timeout) {
         let (attempt, batch) = (show_duration(attempt), show_duration(batch_timeout));
         let what = format!("must be shorter than upstream.batch_timeout, which is {batch}");
@@ -218,7 +221,7 @@ fn retry(
                     harm; add it, or leave retry out";
         return found.add(retry.at, format!("{}: {what}", retry.path));
     }
-    // Names that are no status have been reported.
+    // Test the written list and not `on`, since invalid names have already been reported.
     if retry.node("on").is_none() || retry.is_empty("on") {
         let what = "must have at least 1 status under on; write on: [UNAVAILABLE]";
         return found.add(retry.at, format!("{}: {what}", retry.path));
@@ -236,14 +239,14 @@ fn retry(
     })
 }
 
-/// All statuses other than OK, by their names in a policy.
+/// Returns all statuses other than OK, with their names in a policy.
 pub(crate) fn codes() -> Vec<(&'static str, Code)> {
     let all = STATUS_NAMES.iter().zip(0..).skip(1);
     all.map(|(name, code)| (*name, Code::from_i32(code)))
         .collect()
 }
 
-/// The name of `code` in a policy.
+/// Returns the name of `code` in a policy.
 pub(crate) const fn name(code: Code) -> &'static str {
     STATUS_NAMES[code as usize]
 }

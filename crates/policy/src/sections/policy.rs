@@ -1,4 +1,5 @@
-//! The top level of a policy file, and the checked policy: whoever holds one can rely on all of it.
+//! Declares and reads the top level of a policy file. `File` is the policy as written. The loader
+//! turns it into a [`Policy`], all of whose values have been checked.
 
 use std::{net::SocketAddr, path::Path, sync::Arc, time::Duration};
 
@@ -66,52 +67,55 @@ pub(crate) static TOP: Keys = Keys::new(&[
 /// The whole policy, with every name resolved and every bound checked.
 #[derive(Clone, Debug)]
 pub struct Policy {
-    /// Where calls arrive; at least one.
+    /// The listeners for calls. There is at least one.
     pub listen: Vec<Listen>,
-    /// What clients may use of a listener.
+    /// The limits on what clients may use of a listener.
     pub guards: Guards,
-    /// Where metrics and probes are served, unless that is switched off.
+    /// The address for metrics and probes, or `None` under `admin: off`.
     pub admin: Option<SocketAddr>,
-    /// The token that callers from other machines need there to change anything.
+    /// The token that a request from another machine needs to change anything at the admin address.
     pub admin_token: Option<Secret>,
-    /// Where batches go.
+    /// The service or the embedded store to which batches are sent.
     pub upstream: Upstream,
-    /// The bounds of how many batches may be in flight at the upstream.
+    /// The algorithm and the bounds of the concurrency limit.
     pub limit: LimitSettings,
-    /// A batch ends after this time, unless it has an earlier deadline.
+    /// The longest that a batch may take, unless its callers' deadlines end it sooner.
+    ///
+    /// The default value is weaker if the file does not set it. In version 1 it then applies only
+    /// to a batch whose callers have no deadline, and from version 2 on it sets no timeout.
     pub batch_timeout: Duration,
-    /// Matches the text of an upstream's error that says who leads. Its first group is the
-    /// leader's address.
+    /// Matches the message of an upstream's error that names the leader. The first capture group is
+    /// the leader's address.
     pub leader_hint: Option<Regex>,
-    /// Forwarded methods that may be called twice.
+    /// The forwarded methods that are safe to call twice.
     pub idempotent: Idempotent,
     /// Who answers `grpc.health.v1`.
     pub health: Health,
-    /// What a caller is told if its call is shed.
+    /// The answer to a call that is shed.
     pub shed: ShedAnswer,
-    /// What metadata means for batching.
+    /// How a call's metadata affects batching.
     pub metadata: MetadataRules,
-    /// What is reported of single calls and batches.
+    /// What ferry reports about individual calls and batches.
     pub telemetry: Telemetry,
-    /// The listed methods, each path once.
+    /// The rules under `methods`. No two have the same path.
     pub methods: Vec<Method>,
-    /// The files that the policy was made of, as they looked then; none if it was not read from
-    /// a file.
+    /// The files from which the policy was loaded, with their state at that time. Empty if no file
+    /// was read.
     pub files: Vec<FileStamp>,
-    /// The text that it was made of.
+    /// The YAML text from which the policy was loaded.
     pub text: Arc<str>,
 }
 
-/// Who answers `grpc.health.v1` for the calls that arrive.
+/// Who answers clients' calls to `grpc.health.v1`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Health {
-    /// ferry, about itself.
+    /// ferry answers with its own health.
     Own,
-    /// The upstream: calls to its health service are forwarded like any other.
+    /// The upstream answers: calls to its health service are forwarded like any other.
     Forward,
 }
 
-/// A whole policy file.
+/// A whole policy as written in the file.
 #[derive(Debug)]
 pub(crate) struct File {
     pub(crate) listen: Option<Vec<listen::ListenFile>>,
@@ -130,8 +134,8 @@ pub(crate) struct File {
 }
 
 impl File {
-    /// Reads the shape. Whatever is missing or of the wrong type is added to `found`. Files
-    /// that the policy names are relative to `folder`.
+    /// Reads all sections from the YAML tree at `root`, and reports missing and invalid values in
+    /// `found`. The paths of files that the policy names are relative to `folder`.
     pub(crate) fn read(root: &Node, folder: &Path, found: &mut Found) -> Option<Self> {
         if is_node(root) {
             let what = "looks like a node's file, which `ferry node` reads; name a policy file";
@@ -180,7 +184,8 @@ impl File {
     }
 }
 
-/// Whether it has keys that only a node file has, and none that only a policy has.
+/// Returns whether `root` looks like a node file: it has a setting that only a node file has, and
+/// neither `upstream` nor `methods`.
 pub(super) fn is_node(root: &Node) -> bool {
     let Value::Map(entries) = &root.value else {
         return false;

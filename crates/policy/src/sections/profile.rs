@@ -1,4 +1,5 @@
-//! The `profile` key: what `ferry verify` has measured of a method.
+//! Declares and reads the `profile` setting, for `method.rs` and `limited.rs`. It holds the latency
+//! and the concurrency that `ferry verify` has measured for a method.
 
 use ferry_layers::limit::Profile;
 
@@ -33,7 +34,7 @@ static KEYS: Keys = Keys::new(&[
         .help("The standard deviation of the latency, as a fraction of it."),
 ]);
 
-/// Reads the key of an item of `methods` or `limited`.
+/// Reads `profile` of an item of `methods` or `limited`.
 pub(super) fn read(item: &Section<'_>, found: &mut Found) -> Option<Profile> {
     let profile = item.section("profile", found)?;
     let concurrency = profile.written_count("concurrency", found);

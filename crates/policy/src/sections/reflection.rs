@@ -1,22 +1,26 @@
-//! `descriptors: reflection` and `upstream.reflection_headers`.
+//! Holds a policy's settings for server reflection: `descriptors: reflection`, and
+//! `upstream.reflection_headers`, which it reads for `upstream.rs`.
 
 use http::{HeaderMap, HeaderName, HeaderValue};
 
 use crate::yaml::{Found, Section, Value};
 
-/// What a policy has to do with the upstream's server reflection.
+/// How a policy uses the upstream's server reflection.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Reflection {
-    /// Whether its descriptors come from there.
+    /// Whether the policy's descriptors come from reflection.
     pub is_used: bool,
-    /// Sent with each reflection call.
+    /// The headers that are sent with each reflection call.
     pub headers: HeaderMap,
     /// The selectors of the methods that are forwarded until the descriptors have been read.
     pub pending: Vec<String>,
 }
 
-/// Reads the headers. One with an empty value is left out, as for a variable that is not set.
-/// Errors quote neither values nor names, since a missing space makes the value a part of the name.
+/// Reads `upstream.reflection_headers`. Omits a header with an empty value, which an unset variable
+/// produces.
+///
+/// Error messages quote neither values nor names. If the space after the colon is missing, YAML
+/// reads the secret value as part of the name.
 pub(super) fn headers(upstream: &Section<'_>, found: &mut Found) -> HeaderMap {
     let mut headers = HeaderMap::new();
     let is_valid = |value: &Value| match value {

@@ -1,68 +1,73 @@
-//! What the loader takes each field of a batch's reply for.
+//! The role that the loader assigns to each field of a batch's reply, and its reason.
+//! `ferry check -v` prints them, and `ferry verify` uses them to find the fields whose role is a
+//! guess.
 
 /// One field of a batch's reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ReplyField {
-    /// Its dotted path from the reply, through the list of parts. It is empty for a message of a stream.
+    /// The field's dotted path from the reply, through the list of parts. Empty for a message of a
+    /// streamed reply.
     pub path: String,
-    /// What it is taken for.
+    /// The role that ferry assumes for the field.
     pub role: FieldRole,
-    /// How ferry knows that.
+    /// How ferry knows the role.
     pub source: RoleSource,
-    /// Whether callers get it.
+    /// Whether callers receive the field.
     pub is_passed_on: bool,
-    /// Whether the policy or a standard type says what each of its values means, and all that lies inside it.
+    /// Whether the policy or a standard type defines the meaning of all its values, and of all
+    /// fields inside it.
     pub is_accounted_for: bool,
-    /// Whether it is a write's field that neither ferry nor a caller reads, and that nothing accounts for.
+    /// Whether the field is in a write's reply, is read by neither ferry nor a caller, and is not
+    /// accounted for.
     pub is_overlooked: bool,
-    /// The path of the status whose failures its value decides, if it does.
+    /// The path of a status, if this field's value decides whether that status is a failure.
     pub decides: Option<String>,
 }
 
-/// What a field of a reply is taken for. Of several roles, the first in this list is shown.
+/// The role of a field in a batch's reply. If a field has several, the first in this list is shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum FieldRole {
     /// The status of one entry.
     Status,
-    /// A list of such statuses.
+    /// A list of the entries' statuses.
     StatusList,
     /// An error of the whole batch.
     BatchError,
-    /// It must have a certain value.
+    /// A field that must have a certain value.
     Required,
     /// The list of parts.
     Parts,
     /// Values for each row of the request.
     Columns,
-    /// Parts are matched with entries by it.
+    /// A field by which parts are matched with entries.
     Key,
     /// The request's `call_id`.
     CallId,
-    /// Old clients get their part in it.
+    /// The field in which legacy clients get their part.
     LegacyPart,
-    /// The policy says that it reports no failure.
+    /// A field that, according to the policy, reports no failure.
     NoFailure,
     /// A flag or a count that sums up the failures of entries.
     Summary,
-    /// A number of entries, which must show that all have succeeded, or agree with the parts.
+    /// A count of entries, which must show that all have succeeded, or agree with the parts.
     Count,
     /// A code or a text that belongs to the status of an entry.
     StatusDetail,
     /// Another member of the oneof that holds the caller's reply.
     Alternative,
-    /// It looks like a status, and ferry does not read it.
+    /// A field that looks like a status, but that ferry does not read.
     Suspect,
     /// An error that callers read themselves.
     ShownError,
-    /// Old clients seem to read their answer in it.
+    /// A field in which legacy clients seem to expect their answer.
     OldAnswer,
-    /// It may say that the reply lacks some parts only for now.
+    /// A field that may announce further parts, such as the token of a next page.
     More,
-    /// Callers get it, and ferry does not read it.
+    /// A field that callers receive, and that ferry does not read.
     PassedOn,
-    /// Nobody reads it.
+    /// A field that neither ferry nor a caller reads.
     Dropped,
 }
 
@@ -70,25 +75,25 @@ pub enum FieldRole {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RoleSource {
-    /// A setting says all.
+    /// A setting names the field, and defines what its values mean.
     Policy,
     /// A setting names the field, and ferry guesses from names what its values mean.
     PolicyAndName,
-    /// Its type has a standard meaning, as `google.rpc.Status` does.
+    /// The field's type has a standard meaning, as `google.rpc.Status` does.
     StandardType,
-    /// ferry guesses it from a name.
+    /// ferry guesses the role from a name.
     Name,
-    /// It follows from which fields the caller's reply has.
+    /// The role follows from which fields the caller's reply has.
     Descriptors,
 }
 
 impl RoleSource {
-    /// Whether a setting names the field.
+    /// Returns whether a setting names the field.
     pub const fn is_written(self) -> bool {
         matches!(self, Self::Policy | Self::PolicyAndName)
     }
 
-    /// Whether a name decides any of it.
+    /// Returns whether the role, or the meaning of the field's values, is guessed from names.
     pub const fn is_guess(self) -> bool {
         matches!(self, Self::PolicyAndName | Self::Name)
     }

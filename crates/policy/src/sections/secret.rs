@@ -1,4 +1,5 @@
-//! A secret that the policy refers to. It is read from a file and never shown.
+//! Reads a secret, such as the admin token or a header for the trace collector, from a file that
+//! the policy or a node file names. The secret never appears in `Debug` output or in errors.
 
 use std::{fmt, fs, path::Path, sync::Arc};
 
@@ -6,9 +7,10 @@ use http::HeaderValue;
 
 use crate::yaml::{At, Found, regular_file};
 
-/// A shorter admin token could be guessed.
+/// The minimum length of an admin token. A shorter one could be guessed.
 pub(crate) const TOKEN_CHARS: usize = 16;
-/// A token is one line. A file that is much longer must be a different one.
+/// The maximum size of a secret's file. A token is one line, so a larger file must be the wrong
+/// one.
 const MAX_BYTES: u64 = 4_096;
 
 /// Bytes that can be compared but not displayed.
@@ -16,24 +18,24 @@ const MAX_BYTES: u64 = 4_096;
 pub struct Secret(Arc<[u8]>);
 
 impl Secret {
-    /// Whether `told` equals the secret.
+    /// Returns whether `told` equals the secret.
     ///
-    /// It looks at every byte whatever it finds, so that the time it takes does not reveal how
-    /// much was right.
+    /// The comparison does not stop at the first difference, so its duration does not reveal how
+    /// many bytes were right.
     #[must_use]
     pub fn is(&self, told: &[u8]) -> bool {
         let differences = self.0.iter().zip(told).fold(0, |all, (a, b)| all | (a ^ b));
         std::hint::black_box(differences) == 0 && self.0.len() == told.len()
     }
 
-    /// The bytes, for sending them.
+    /// Returns the secret's bytes, for sending them.
     #[doc(hidden)]
     pub fn reveal(&self) -> &[u8] {
         &self.0
     }
 
-    /// Reads the secret in `file`, a path relative to `folder`. It must have at least this many
-    /// `chars`.
+    /// Reads the secret in `file`, a path relative to `folder`, and trims its whitespace. It must
+    /// have at least `chars` characters. Errors are reported under the setting `key`.
     pub(crate) fn read(
         chars: usize,
         file: &At<String>,
@@ -56,7 +58,7 @@ impl Secret {
         };
         let token = text.trim();
         if HeaderValue::from_str(token).is_err() {
-            return fault("must hold one line of visible characters".into()); // it goes into a header
+            return fault("must hold one line of visible characters".into()); // sent as a header
         }
         match token.len() < chars {
             true => fault(format!(

@@ -1,4 +1,5 @@
-//! The `shed` section.
+//! Declares and reads the `shed` section, for `policy.rs`. It sets the status, the message and the
+//! pushback with which ferry rejects a call under overload.
 
 use tonic::Code;
 
@@ -31,9 +32,9 @@ pub(super) static SHED: Keys = Keys::new(&[
 /// How a shed call is answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ShedAnswer {
-    /// RESOURCE_EXHAUSTED, or UNAVAILABLE for clients that retry only that.
+    /// The gRPC status: RESOURCE_EXHAUSTED, or UNAVAILABLE for clients that retry only that.
     pub code: Code,
-    /// Whether to tell the caller when to try again.
+    /// Whether the answer has a pushback trailer, which says when the caller may retry.
     pub pushback: bool,
 }
 

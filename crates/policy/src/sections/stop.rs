@@ -1,4 +1,5 @@
-//! Why an enforced rule is stopped, and the state that each rule keeps across reloads.
+//! The types that say why a rule is stopped, and the state that each rule keeps across reloads.
+//! `method/standing.rs` fills them in, and the rest of ferry reads them through [`Policy`].
 
 use std::{collections::BTreeSet, fmt, sync::Arc};
 
@@ -7,24 +8,27 @@ use prost_reflect::DescriptorPool;
 
 use super::{Mode, Policy};
 
-/// A rule and the upstream's descriptors disagree. Each load decides that anew.
+/// The reason why a rule is stopped: it does not fit the upstream's descriptors. Each load of the
+/// policy decides that anew.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Stop {
-    /// The fields of the caller's reply that a batch cannot supply, and that are not accepted.
+    /// The fields of the caller's reply that a batch cannot supply, and whose loss is not accepted.
     pub fields: Vec<String>,
-    /// The rule's errors under those descriptors, if they refute it.
+    /// The errors from compiling the rule against the descriptors, if there are any.
     pub errors: Vec<String>,
-    /// All fields that a batch cannot supply.
+    /// All fields that a batch cannot supply, including the accepted ones.
     pub(crate) lacks: Vec<String>,
-    /// The pairs by which `reply.fill` could supply some of them.
+    /// The pairs with which `reply.fill` could supply some of those fields: a field of the batch's
+    /// reply, and the field that it would fill.
     pub(crate) fillable: Vec<(String, String)>,
-    /// The rule fits each running release, but they disagree on what shows a failure.
+    /// Whether the rule fits each running release, but the releases report failures differently.
     pub(crate) is_disputed: bool,
 }
 
 impl Stop {
-    /// Whether the rule has errors under those descriptors, rather than fields to accept.
+    /// Returns whether the rule is *refuted*: it does not compile against the descriptors, as
+    /// opposed to losing fields that the owner could accept.
     pub const fn is_refuted(&self) -> bool {
         !self.errors.is_empty()
     }
@@ -71,7 +75,8 @@ impl fmt::Display for Stop {
     }
 }
 
-/// The names by which a rule refers to the descriptors.
+/// The names through which a rule refers to the descriptors: its `selector`, its `call` and its
+/// `lift.from`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Roots {
     pub(crate) selector: String,
@@ -83,9 +88,10 @@ pub(crate) struct Roots {
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Rivals {
-    /// The plans of the releases that show failures differently.
+    /// The plans for the releases that report failures differently.
     pub plans: Vec<Arc<Plan>>,
-    /// The fields that the plan would withhold as unknown, each by its level in the reply and its number.
+    /// The reply fields that other releases' plans know, but that the rule's plan would withhold
+    /// from callers as unknown. Each is a nesting level and a field number.
     pub(crate) unknown_fields: BTreeSet<(usize, u32)>,
 }
 
@@ -108,53 +114,57 @@ pub(crate) struct Standing {
     pub(crate) rivals: Rivals,
     /// Whether the file has `mode: enforce`. A refuted rule may have no [`Method`](super::Method).
     pub(crate) is_enforced: bool,
-    /// Whether it is stopped, and no known release tells how to convert its replies.
+    /// Whether the rule is stopped, and no known release allows ferry to convert its replies.
     pub(crate) passes_reply_whole: bool,
     /// The fields that the policy lists in `reply.lacks`.
     pub(crate) declared_lacks: Option<Vec<String>>,
-    /// The fields that callers have gone without so far. Without `reply.lacks`, these are accepted.
+    /// The reply fields that batches have lacked so far. If the rule has no `reply.lacks`, their
+    /// loss is accepted.
     pub(crate) lacks_so_far: Vec<String>,
-    /// The latest reflected descriptors that the rule fitted, with the names that it uses.
+    /// The latest reflected descriptors that the rule fitted. Renamed fields have the names that
+    /// the rule uses.
     pub(crate) fitted: Option<DescriptorPool>,
-    /// The first such descriptors, if it has `lift.from`. Legacy clients outlive that message in the service.
+    /// The first descriptors that the rule fitted, if it has `lift.from`. They keep that message
+    /// available, since legacy clients still send it after the service has removed it.
     pub(crate) with_legacy_form: Option<DescriptorPool>,
-    /// The renames that had to be undone for that, in words.
+    /// Descriptions of the renames that were undone in `fitted`.
     pub(crate) renames: Vec<String>,
-    /// The request fields that a first load took out of the rule, in words.
+    /// Descriptions of the retired request fields that a load without earlier descriptors removed
+    /// from the rule.
     pub(crate) retired: Vec<String>,
-    /// What its plan takes the fields of a batch's reply for.
+    /// The roles that the rule's plan gives the fields of a batch's reply.
     pub(crate) reply_fields: Vec<super::ReplyField>,
 }
 
 impl Policy {
-    /// Why the rule of the method at `path` may not merge, whatever its mode.
+    /// Returns why the rule of the method at `path` is stopped, if it is, whatever its mode.
     #[doc(hidden)]
     pub fn stop(&self, path: &str) -> Option<&Stop> {
         self.extensions().standings.get(path)?.stop.as_ref()
     }
 
-    /// How the running releases differ from the plan of the method at `path`.
+    /// Returns how the running releases differ from the plan of the method at `path`.
     #[doc(hidden)]
     pub fn rivals(&self, path: &str) -> Option<&Rivals> {
         Some(&self.extensions().standings.get(path)?.rivals)
     }
 
-    /// Whether the plan of the method at `path` can turn a batch's reply into the caller's. A stopped rule
-    /// needs that at a server that has only the batch method.
+    /// Returns whether the plan of the method at `path` can turn a batch's reply into the caller's
+    /// reply. Even a stopped rule needs that if the server has only the batch method.
     #[doc(hidden)]
     pub fn converts_replies(&self, path: &str) -> bool {
         let standing = self.extensions().standings.get(path);
         standing.is_none_or(|standing| !standing.passes_reply_whole)
     }
 
-    /// What the rule of the method at `path` takes the fields of a batch's reply for.
+    /// Returns the roles of the fields of a batch's reply, under the rule of the method at `path`.
     #[doc(hidden)]
     pub fn reply_fields(&self, path: &str) -> &[super::ReplyField] {
         let standing = self.extensions().standings.get(path);
         standing.map_or(&[], |standing| &standing.reply_fields)
     }
 
-    /// `reply.lacks` of the method at `path`, if that is written.
+    /// Returns `reply.lacks` of the method at `path`, if its rule has that setting.
     #[doc(hidden)]
     pub fn accepted_fields(&self, path: &str) -> Option<&[String]> {
         self.extensions()
@@ -164,7 +174,7 @@ impl Policy {
             .as_deref()
     }
 
-    /// The path of each enforced rule, with its stop if it has one.
+    /// Returns the path of each enforced rule, with the reason if it is stopped.
     #[doc(hidden)]
     pub fn enforced_rules(&self) -> impl Iterator<Item = (&str, Option<&Stop>)> {
         self.extensions()
@@ -178,13 +188,14 @@ impl Policy {
             })
     }
 
-    /// What has become of the retired request fields that the rule of the method at `path` names.
+    /// Returns descriptions of the retired request fields that were removed from the rule of the
+    /// method at `path`.
     pub(crate) fn retired(&self, path: &str) -> &[String] {
         let standing = self.extensions().standings.get(path);
         standing.map_or(&[], |standing| &standing.retired)
     }
 
-    /// The stops of all rules, by their paths.
+    /// Returns the path of each stopped rule, with the reason.
     pub(crate) fn stops(&self) -> impl Iterator<Item = (&str, &Stop)> {
         let all = self.extensions().standings.iter();
         all.filter_map(|(path, standing)| Some((&**path, standing.stop.as_ref()?)))

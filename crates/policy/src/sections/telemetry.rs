@@ -1,5 +1,5 @@
-//! The `telemetry` section: what ferry reports of single calls and batches, in addition to its
-//! metrics.
+//! Declares and reads the `telemetry` section, for `policy.rs`. It says what ferry reports about
+//! individual calls and batches, in addition to its metrics.
 
 use std::{num::NonZeroU32, path::Path, time::Duration};
 
@@ -11,7 +11,7 @@ pub(super) static TELEMETRY: Keys = Keys::new(&[
         .default("true")
         .example("false")
         .help("Whether ferry answers the ferry-explain request header."),
-    // Ten times what a healthy synced write takes on a spinning disk.
+    // The default is ten times what a healthy synced write takes on a spinning disk.
     key("slow_batch", Time("1ms", "1h"))
         .default("500ms")
         .example("100ms")
@@ -29,14 +29,14 @@ pub(super) static TELEMETRY: Keys = Keys::new(&[
 /// The checked `telemetry` section.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Telemetry {
-    /// Whether a caller that sends `ferry-explain` is told what became of its call.
+    /// Whether the reply to a call with the header `ferry-explain` says how ferry handled the call.
     pub explain: bool,
     /// A batch is listed and logged if it takes longer than this, from the arrival of its first
     /// entry to its last answer.
     pub slow_batch: Duration,
     /// One call in this many gets a line in the access log; `None` means that there is no log.
     pub access_log: Option<NonZeroU32>,
-    /// Where the spans of batches are sent; `None` for nowhere.
+    /// The collector for the spans of batches, or `None` if tracing is off.
     pub traces: Option<CollectorSettings>,
 }
 
@@ -56,7 +56,7 @@ pub(super) fn read(section: &Section<'_>, folder: &Path, found: &mut Found) -> T
     }
 }
 
-/// The section in words, for `ferry check`.
+/// Describes the section for `ferry check`.
 pub(crate) fn describe(telemetry: &Telemetry) -> String {
     let explain = match telemetry.explain {
         true => "ferry-explain is answered",

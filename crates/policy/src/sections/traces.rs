@@ -1,4 +1,5 @@
-//! The `telemetry.traces` section: where spans go, and how ferry authenticates there.
+//! Declares and reads `telemetry.traces`, for `telemetry.rs`. It names the collector that receives
+//! spans, and says how ferry authenticates there.
 //!
 //! A header with a secret, such as a token, is kept in a file of its own. Those files are
 //! watched like the policy, so a renewed token is used without a restart. A token is never sent
@@ -36,33 +37,33 @@ pub(super) static TRACES: Keys = Keys::new(&[
         .help("Give one in this many batches a span, even if none of its callers is traced."),
 ]);
 
-/// A collector that takes OTLP over gRPC, and what it is sent.
+/// The settings for exporting spans to a collector that accepts OTLP over gRPC.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CollectorSettings {
     /// `http://host:port` or `https://host:port`.
     pub endpoint: Uri,
-    /// The files that authenticate the collector, and ferry to it.
+    /// The TLS files with which ferry verifies the collector, and authenticates itself.
     pub tls: ClientFiles,
     /// Headers that are sent with every request.
     pub headers: Vec<SecretHeader>,
-    /// One in this many of the batches without a recorded caller's span gets a span as well;
-    /// `None` for none of them.
+    /// Of the batches that have no traced caller, one in this many gets a span too. With `None`,
+    /// none of them does.
     pub one_in: Option<NonZeroU32>,
 }
 
 /// A header whose value is a secret.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SecretHeader {
-    /// Its name, in lower case.
+    /// The header's name, in lower case.
     pub name: String,
-    /// The file that its value was read from.
+    /// The file from which the value was read.
     pub file: PathBuf,
     /// The value.
     pub value: Secret,
 }
 
 impl CollectorSettings {
-    /// Whether the connection uses TLS.
+    /// Returns whether the connection uses TLS.
     #[must_use]
     pub fn is_secure(&self) -> bool {
         self.endpoint.scheme_str() == Some("https")
@@ -145,7 +146,7 @@ fn header(
         let what = "must be a text header that gRPC does not set itself, such as authorization";
         return found.add(name.at, format!("{path}: {what}"));
     }
-    // How strong it has to be is up to the collector.
+    // Require only one character, since the secret's strength is the collector's concern.
     let value = Secret::read(1, file, folder, &path, found)?;
     Some(SecretHeader {
         name: lower,
@@ -154,7 +155,7 @@ fn header(
     })
 }
 
-/// The section in words, for `ferry check`. Of secrets it shows only the names.
+/// Describes the section for `ferry check`. Shows the headers' names, but not their values.
 pub(super) fn describe(traces: Option<&CollectorSettings>) -> String {
     let Some(to) = traces else {
         return "no traces".to_owned();
@@ -179,7 +180,8 @@ mod tests {
 
     use super::{super::Policy, *};
 
-    /// Loads a policy with this section, from a folder that has a token file.
+    /// Loads a policy with this `traces` section. Its folder has the files `token`, `two-lines` and
+    /// `empty`.
     fn load(traces: &str) -> Result<Policy, String> {
         let home = tempfile::tempdir().unwrap();
         fs::write(home.path().join("token"), "Bearer hush-hush\n").unwrap();

@@ -1,4 +1,6 @@
-//! The `upstream` section: where batches go, and how many at once.
+//! Declares, reads and checks the `upstream` section: the embedded store or the remote endpoints to
+//! which batches are sent, and how ferry calls them. `policy.rs` reads it, and the loader checks
+//! it.
 
 use std::{
     num::NonZeroU32,
@@ -30,11 +32,11 @@ const COMPRESSIONS: [(&str, Compression); 3] = [
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Compression {
-    /// As their calls were.
+    /// A batch is compressed if any of its calls was.
     Callers,
-    /// Always with gzip.
+    /// Every batch is compressed with gzip.
     Gzip,
-    /// They are not.
+    /// Batches are not compressed.
     #[default]
     None,
 }
@@ -148,36 +150,37 @@ pub(super) static UPSTREAM: Keys = Keys::new(&[
 ])
 .one_of(&["embedded", "endpoints"]);
 
-/// Where batches go.
+/// The destination of batches.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Upstream {
     /// Raft groups in this process.
     Embedded {
-        /// The directory of their data, relative to where ferry runs and not to the policy.
+        /// The data directory. It is relative to the working directory, and not to the policy.
         data_dir: PathBuf,
-        /// How they propose.
+        /// Whether a group has several proposals in flight, or only one.
         pipeline: Pipeline,
-        /// How many groups there are.
+        /// The number of groups.
         groups: NonZeroU32,
-        /// The threads that their cores run on.
+        /// The threads on which the groups run.
         runtime: Runtime,
-        /// When the log of a group has this many bytes, a snapshot is made and the log is
-        /// dropped.
+        /// The size of a group's log in bytes at which a snapshot is made and the log is trimmed.
+        /// The embedded store does that at 16 MiB even if this is higher.
         log_max: u64,
     },
-    /// A gRPC service elsewhere.
+    /// A remote gRPC service.
     Remote {
-        /// Its addresses; at least one.
+        /// The service's addresses. There is at least one.
         endpoints: Vec<Endpoint>,
-        /// The TLS files for endpoints of `https`.
+        /// The TLS files for `https` endpoints.
         tls: ClientFiles,
-        /// How many connections there may be, and whether they are pinged.
+        /// How many connections each address may have, and whether they are pinged.
         connections: Connections,
     },
 }
 
 impl Upstream {
-    /// What to add to its limit and its queue in descriptions, if each group has its own.
+    /// Returns the suffix for descriptions of the limit and the queue: " per group" if there are
+    /// several groups, each of which has its own, and otherwise nothing.
     pub(crate) fn each(&self) -> &'static str {
         match self {
             Self::Embedded { groups, .. } if groups.get() > 1 => " per group",
@@ -185,8 +188,8 @@ impl Upstream {
         }
     }
 
-    /// Whether it is told which host its callers addressed. An upstream that proves its name by
-    /// TLS is addressed by that name instead.
+    /// Returns whether any endpoint receives the `:authority` that callers used. A TLS endpoint
+    /// does not: calls to it use the endpoint's own authority.
     pub(crate) fn is_told_authority(&self) -> bool {
         match self {
             Self::Embedded { .. } => false,
@@ -195,13 +198,13 @@ impl Upstream {
     }
 }
 
-/// The `upstream` key.
+/// The `upstream` section as written in the file.
 #[derive(Debug)]
 pub(crate) struct UpstreamFile {
     pub(crate) target: TargetFile,
     tls: ClientTlsFile,
     connections: Connections,
-    /// `None` if that has a fault.
+    /// `None` if the `limit` section is invalid.
     pub(crate) limit: Option<LimitSettings>,
     pub(crate) batch_timeout: Duration,
     pub(crate) leader_hint: Option<At<String>>,
@@ -209,10 +212,10 @@ pub(crate) struct UpstreamFile {
     pub(crate) broadcast: Vec<At<String>>,
 }
 
-/// Where batches go.
+/// The destination of batches, as written in the file.
 #[derive(Debug)]
 pub(crate) enum TargetFile {
-    /// Checked already; `None` if that found a fault.
+    /// The `embedded` section, which is checked as it is read. `None` if it is invalid.
     Embedded(Option<Upstream>),
     Endpoints(Vec<At<String>>),
 }
@@ -271,7 +274,8 @@ pub(super) fn read(
     let section = upstream.part("connections", found);
     let bounds = connections::read(&section, found);
     let defaults = extensions.defaults;
-    // The members of a cluster with a leader have an address each.
+    // With `leader_hint`, each address is one member of a cluster, so there are no replicas behind
+    // it to spread connections over.
     let may_spread = defaults.spreads_connections && upstream.node("leader_hint").is_none();
     extensions.upstream.pooling = connections::pooling(&section, bounds, may_spread, found);
     extensions.upstream.skips_health_checks = !upstream.flag("health_checks", found);
@@ -304,7 +308,8 @@ fn compression(upstream: &Section<'_>, defaults: Defaults, found: &mut Found) ->
     }
 }
 
-/// Checks where batches go; `None` if that is invalid.
+/// Checks the endpoints and their TLS settings, and returns the upstream. Returns `None` if an
+/// endpoint or the `embedded` section is invalid.
 pub(crate) fn check(
     file: UpstreamFile,
     listen: &[At<Listen>],
@@ -350,7 +355,8 @@ pub(crate) fn check(
     }
 }
 
-/// Checks the expression that finds the leader among the endpoints.
+/// Checks and compiles `upstream.leader_hint`, the regular expression that finds the leader's
+/// address in an error.
 pub(crate) fn leader_hint(
     text: &At<String>,
     target: &TargetFile,
@@ -360,7 +366,7 @@ pub(crate) fn leader_hint(
     if matches!(target, TargetFile::Embedded { .. }) {
         return fault("has no meaning beside embedded, which knows its leader; leave it out");
     }
-    // A YAML block ends in a line break, which is not meant to be part of the status.
+    // A YAML block scalar ends in a line break, which is not meant as part of the pattern.
     match Regex::new(text.value.trim_end_matches('\n')) {
         Ok(hint) if hint.captures_len() < 2 => {
             fault("must have a group in parentheses, which is the leader's HOST:PORT; add one")
@@ -393,7 +399,7 @@ fn endpoint(
             path => Some(Endpoint::Unix(path.into())),
         };
     }
-    // Before the next check, which would quote a part of a password.
+    // This must precede the next check, whose message could quote part of a password.
     if value.contains(['@', '?']) {
         return fault("must have nothing but host and port");
     }
@@ -419,8 +425,8 @@ fn endpoint(
     Some(Endpoint::Url(uri))
 }
 
-/// Puts `endpoints` in the place of the upstream that the file at `root` names, so that they are
-/// checked like its own.
+/// Replaces `upstream.endpoints` and `upstream.embedded` in the YAML tree at `root` with
+/// `endpoints`, so that they are checked as if the file listed them.
 pub(crate) fn replace_endpoints(root: &mut Node, endpoints: &[String]) {
     let at = root.at;
     let Value::Map(top) = &mut root.value else {

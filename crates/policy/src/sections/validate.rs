@@ -1,11 +1,12 @@
-//! The values of `upstream.validate`.
+//! The values of `upstream.validate`, which selects the RobustMQ encoding against which ferry
+//! checks sessions and subscriptions.
 
 /// How a range of RobustMQ's versions encodes sessions and subscriptions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Layout {
-    /// Since v0.3.4.
+    /// The layout from v0.3.4 on.
     WithTenant,
-    /// Before v0.3.4.
+    /// The layout before v0.3.4.
     WithoutTenant,
 }
 
@@ -17,7 +18,7 @@ impl Layout {
         ("off", None),
     ];
 
-    /// The versions that are known to have it.
+    /// Returns the RobustMQ versions that are known to use this layout, for messages.
     pub const fn versions(self) -> &'static str {
         match self {
             Self::WithTenant => "RobustMQ v0.3.4 to v0.4.11",

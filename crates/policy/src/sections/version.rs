@@ -1,4 +1,5 @@
-//! The `version` key. Versions have the same keys and differ only in this table of defaults.
+//! Declares and reads `version`, for policies and node files. All versions of a policy have the
+//! same settings, and differ only in the [`Defaults`] that apply.
 
 use crate::yaml::{Found, Key, Section, Takes::Version, Value, key};
 
@@ -10,24 +11,27 @@ pub(super) const VERSION: Key = key("version", Version(NEWEST))
     .example("2")
     .help("Which defaults apply. Write 2 in a new policy.");
 
-/// What applies where a policy does not set a key.
+/// The defaults that depend on a policy's version. Each is false in version 1, and true from
+/// version 2 on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Defaults {
-    /// `queue.max_wait`: a call waits as long as its caller does.
+    /// Without `queue.max_wait`, a call waits as long as its caller does.
     pub waits_for_caller: bool,
-    /// `upstream.batch_timeout`: a call without a deadline gets none.
+    /// Without `upstream.batch_timeout`, ferry sets no timeout for calls that have no deadline.
     pub invents_no_deadline: bool,
-    /// `upstream.idempotent`: a lost connection is UNAVAILABLE.
+    /// Without `upstream.idempotent`, a lost connection gives UNAVAILABLE for all methods.
     pub reports_lost_as_unavailable: bool,
-    /// `lone_call`: it is `unchanged`.
+    /// `lone_call` defaults to `unchanged`.
     pub keeps_lone_calls: bool,
-    /// `window.close`: a written `linger` makes it `fixed`.
+    /// `window.close` defaults to `fixed` if `linger` is set.
     pub obeys_linger: bool,
-    /// `upstream.connections`: busy clients get several to an address.
+    /// Without `upstream.connections.min`, clients are spread over several connections to each
+    /// address.
     pub spreads_connections: bool,
-    /// `upstream.compression`: it is `callers`.
+    /// `upstream.compression` defaults to `callers`.
     pub keeps_compression: bool,
-    /// `metadata`: more per-call headers keep no calls apart.
+    /// More tracing and request id headers are built in, so that calls which differ in them can
+    /// merge.
     pub knows_more_headers: bool,
 }
 
@@ -46,7 +50,8 @@ impl Defaults {
         }
     }
 
-    /// What the newest version would change, unless these are its defaults.
+    /// Describes version 1 and what the newest version would change. Returns `None` if these are
+    /// the newest defaults.
     pub(crate) fn outlook(self) -> Option<&'static str> {
         (self != Self::of(NEWEST)).then_some(
             "1. Where keys are not set, version 2 would shed no call that has time left, invent no \
@@ -56,7 +61,8 @@ impl Defaults {
     }
 }
 
-/// Reads the version of a file of which this ferry knows those up to `newest`.
+/// Reads `version`, and returns its defaults. `newest` is the highest version that ferry knows for
+/// this kind of file.
 pub(super) fn read(top: &Section<'_>, newest: u64, found: &mut Found) -> Option<Defaults> {
     let known = if newest == 1 { "1" } else { "1 or 2" };
     let what = match &top.node("version")?.value {
