@@ -1,5 +1,5 @@
-//! The embedded Raft groups: durable and pipelined, on a single node or replicated in a
-//! cluster.
+//! ferry's Raft store: durable, pipelined Raft groups, on a standalone node or replicated in a
+//! cluster. A write takes this path:
 //!
 //! ```text
 //! propose ─► proposals ─► openraft core ─► log_store ─► log_writer   one sync for all that queued
@@ -7,9 +7,9 @@
 //!                              └─► state_machine ─► apply ─► state   one write batch, no write-ahead log
 //!                                                     └─► answer
 //! ```
-//! In a cluster, `member` starts a node, `founding` forms the cluster once, `network` carries
-//! what its nodes say to each other, and `membership` and `cluster` carry out what an operator
-//! asks for. No type of openraft is visible outside this crate.
+//! In a cluster, `member` starts a node, `founding` forms the cluster once, and `network` carries
+//! the calls between nodes. `cluster` and `membership` carry out an operator's commands. No type of
+//! openraft is visible outside this crate.
 //!
 //! This crate is a part of `ferry`, and has no stable interface of its own.
 

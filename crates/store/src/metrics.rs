@@ -1,5 +1,5 @@
-//! The metric handles of one Raft group, and of the log that all groups of a
-//! node share. They are registered once and kept.
+//! The store's Prometheus metrics: those of each Raft group, and those of the log and the disk,
+//! which a node's groups share. `Groups::open` registers them once, and keeps their handles.
 
 use std::{
     path::Path,
@@ -27,7 +27,7 @@ const ROLES: [ServerState; 5] = [
     ServerState::Shutdown,
 ];
 
-/// A role's name in metrics and in `ferry cluster status`.
+/// Returns a role's name, as the metrics and `ferry cluster status` show it.
 pub(crate) const fn role_name(role: ServerState) -> &'static str {
     match role {
         ServerState::Leader => "leader",
@@ -51,8 +51,8 @@ pub(crate) fn register_disk(registry: &Registry, data_dir: &Path) -> prometheus:
     gauge(names::DISK_SIZE, |path| Some(Space::of(path).ok()?.total))
 }
 
-/// Handles of the metrics that a node's log writer records. One sync serves all
-/// groups, so these have no group.
+/// The metrics that a node's log writer records. They have no `group` label, since one sync serves
+/// all groups.
 pub struct LogMetrics {
     pub(crate) sync_seconds: Histogram,
     pub(crate) proposals_per_sync: Histogram,
@@ -78,7 +78,7 @@ impl LogMetrics {
     }
 }
 
-/// Handles of the metrics that a group records.
+/// The metrics that one Raft group records.
 pub struct RaftMetrics {
     pub(crate) write_requests: IntCounter,
     pub(crate) write_success: IntCounter,
@@ -88,7 +88,7 @@ pub struct RaftMetrics {
     pub(crate) apply_seconds: Histogram,
     has_leader: IntGauge,
     leader: Gauge,
-    /// The last node that was seen to lead, also while none does.
+    /// The last node that was seen to lead. It is kept while there is no leader.
     last_leader: Mutex<Option<u64>>,
     leader_changes: IntCounter,
     voters: IntGauge,
@@ -142,7 +142,7 @@ impl RaftMetrics {
         })
     }
 
-    /// Records this node's role, and the node that leads with a majority.
+    /// Records this node's role, and the leader if one is backed by a majority.
     pub(crate) fn set_leadership(&self, role: ServerState, leader: Option<u64>) {
         self.has_leader.set(i64::from(leader.is_some()));
         self.leader.set(leader.unwrap_or(0) as f64);
@@ -183,7 +183,8 @@ impl RaftMetrics {
     }
 }
 
-/// Buckets from 50 µs to 26 s: from an idle local sync to a stalled disk.
+/// Returns histogram buckets from 50 µs to 26 s, which cover everything from a sync on an idle
+/// local disk to a stalled disk.
 fn seconds() -> prometheus::Result<Vec<f64>> {
     exponential_buckets(50e-6, 2.0, 20)
 }

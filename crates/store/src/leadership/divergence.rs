@@ -1,8 +1,9 @@
-//! Stops a node whose leader lacks an entry that the node has committed.
+//! Stops a group at this node if its leader lacks a log entry that this node has committed.
+//! `cluster/server.rs` checks every append and snapshot here.
 //!
-//! Raft rules that out, unless a member forgets what it had acknowledged, as when an old copy of its
-//! directory is put back. openraft trusts the leader then, and would join the two histories. This
-//! node may hold the only copy of acknowledged writes, so it keeps its data and follows nobody.
+//! Raft rules this out unless a member forgets what it has acknowledged, as when an old copy of its
+//! data directory is put back. openraft would trust the leader, and mix the two histories. This
+//! node may hold the only copy of acknowledged writes, so it keeps its data and follows no leader.
 
 use std::{
     cmp::Ordering,
@@ -17,12 +18,14 @@ use crate::{
     types::{LogId, Types, Vote},
 };
 
-/// Compares what leaders send with what one group has committed. Clones share the verdict.
+/// Compares the log ids that leaders send with what one group has committed. Clones share the
+/// result.
 #[derive(Clone)]
 pub(crate) struct Divergence {
     group: u32,
     log: LogStore,
-    /// The log's own record of what is committed is not synced, so a crash can set it back.
+    /// The last applied log id at startup, as a lower bound on what is committed. The log's own
+    /// commit index is not synced, so a crash can set it back.
     applied_at_start: Option<LogId>,
     found: Arc<OnceLock<String>>,
 }
@@ -37,27 +40,29 @@ impl Divergence {
         }
     }
 
-    /// Why the group has stopped serving, phrased to follow its name.
+    /// Returns why the group has stopped serving, phrased to follow its name. Returns `None` if no
+    /// divergence was found.
     pub(crate) fn found(&self) -> Option<&str> {
         self.found.get().map(String::as_str)
     }
 
-    /// Refuses an append that contradicts a committed entry, and all appends after it.
+    /// Refuses an append that contradicts a committed log entry, and every append after that.
     pub(crate) fn admit_append(&self, append: &AppendEntriesRequest<Types>) -> Result<(), Status> {
         let named = append.prev_log_id.into_iter().chain(append.leader_commit);
         let sent = append.entries.iter().map(|entry| entry.log_id);
         self.admit(&append.vote, named.chain(sent))
     }
 
-    /// Refuses any message of a `leader` whose log `entries` contradict a committed entry, and all
-    /// messages after it.
+    /// Checks the log ids (`entries`) in a message from `leader`. If one of them contradicts a
+    /// committed log entry, refuses this message and all later ones.
     pub(crate) fn admit(
         &self,
         leader: &Vote,
         entries: impl IntoIterator<Item = LogId>,
     ) -> Result<(), Status> {
         let (committed, own) = self.log.committed_under();
-        // A deposed leader may lack committed entries. openraft refuses it by its vote.
+        // Skip the check for a deposed leader. It may rightly lack committed entries, and openraft
+        // rejects it for its outdated vote.
         let is_current = own.is_none_or(|own| leader.leader_id >= own.leader_id);
         if is_current
             && let Some(committed) = committed.max(self.applied_at_start)
@@ -87,7 +92,8 @@ impl Divergence {
     }
 }
 
-/// Whether one log can hold both entries: its leader ids never decrease.
+/// Returns whether one log can hold both entries. Leader ids never decrease along a log, so index 5
+/// from term 3 cannot be in the same log as index 9 from term 2.
 fn fit_one_log(one: LogId, other: LogId) -> bool {
     match one.index.cmp(&other.index) {
         Ordering::Less => one.leader_id <= other.leader_id,

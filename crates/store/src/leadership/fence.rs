@@ -1,13 +1,16 @@
-//! Keeps a node that is added to a group from acting on an earlier life of its number.
+//! Makes it safe to add a node under a number that an earlier member of the group had.
+//! `cluster/server.rs` sets and checks the fence.
 //!
-//! openraft forbids reusing a node id, for two reasons. An empty node replays every old
-//! membership, and stands for election in those that list it. And a node that missed the removal
-//! still counts it as a voter, and would get the vote of a node that has forgotten everything.
+//! openraft forbids reusing a node id, for two reasons. First, an empty node replays every old
+//! membership, and stands for election in those that list its id. Second, a node that missed the
+//! removal still counts that id as a voter, and could get the vote of a node that has forgotten
+//! everything.
 //!
-//! So `ferry cluster add` gives the node a *fence*: a committed log entry at which it was not a
-//! member. Until its own log reaches that entry, the node behaves as if it already did. It stands
-//! for no election, votes for no candidate that lacks the entry, and follows no earlier leader.
-//! From then on Raft's own rules say the same. No node that could win an election is refused.
+//! So `ferry cluster add` gives the node a *fence*: a committed log entry at which the node was not
+//! a member. Until its own log reaches that entry, the node starts no election, votes for no
+//! candidate that lacks the entry, and follows no leader older than the entry's. After that, Raft's
+//! own rules refuse such candidates and leaders. The fence never refuses a node that could win an
+//! election.
 
 use std::{
     fs, io,
@@ -25,22 +28,23 @@ use crate::{
     types::{LogId, Types, Vote},
 };
 
-/// The file in a group's directory: a checksummed log id, or empty for [`FenceAt::Unknown`].
+/// The fence's file in a group's directory. It holds a checksummed log id, or is empty for
+/// [`FenceAt::Unknown`].
 const FILE: &str = "FENCE";
 
-/// Where a group's fence stands. A greater value replaces a smaller one.
+/// The position of a group's fence. The variants are ordered so that `max` picks the later fence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum FenceAt {
-    /// The node is one of the group's first members.
+    /// No fence: the node is one of the group's initial members.
     Nowhere,
-    /// A node of protocol 2 or earlier added this one, and named no entry. The first commit index
-    /// that a leader sends takes its place.
+    /// A node of protocol 2 or earlier added this one, and sent no fence. The first commit index
+    /// that a leader sends becomes the fence.
     Unknown,
     Entry(LogId),
 }
 
 impl FenceAt {
-    /// Reads the fence of the group in the directory `home`. Blocks.
+    /// Reads the fence of the group whose directory is `home`. Blocks the thread.
     pub(crate) fn read(home: &Path) -> io::Result<Self> {
         let path = home.join(FILE);
         match fs::read(&path) {
@@ -66,7 +70,7 @@ impl FenceAt {
         }
     }
 
-    /// Whether a log that ends at `last` has the fence behind it.
+    /// Returns whether a log that ends at `last` has reached the fence.
     pub(crate) fn is_passed_by(self, last: Option<LogId>) -> bool {
         match self {
             Self::Nowhere => true,
@@ -76,7 +80,7 @@ impl FenceAt {
     }
 }
 
-/// One group's fence. Clones are handles to the same one.
+/// One group's fence. Clones are handles to the same fence.
 #[derive(Clone)]
 pub(crate) struct Fence(Arc<Shared>);
 
@@ -89,8 +93,8 @@ struct Shared {
 }
 
 impl Fence {
-    /// Enforces a stored fence. `raft` must have been started with elections disabled, unless its
-    /// log had passed the fence.
+    /// Starts enforcing the stored fence `at`. Unless its log has already reached the fence, `raft`
+    /// must have been started with elections disabled.
     pub(crate) fn start(raft: Raft<Types, StateMachine>, home: PathBuf, at: FenceAt) -> Self {
         let fence = Self(Arc::new(Shared {
             raft,
@@ -102,7 +106,8 @@ impl Fence {
         fence
     }
 
-    /// Moves the fence durably to where `to` says, given where it is.
+    /// Moves the fence to the position that `to` computes from the current one, and stores it
+    /// durably. If the fence moves, elections are disabled until the log has reached it.
     pub(crate) async fn shift(&self, to: impl FnOnce(FenceAt) -> FenceAt) -> Result<(), Status> {
         let _moving = self.0.moving.lock().await;
         let from = self.at();
@@ -140,13 +145,14 @@ impl Fence {
         *lock(&self.0.at)
     }
 
-    /// Whether this node's log has passed the fence, so that its membership is of this life.
+    /// Returns whether this node's log has reached the fence. Until then, its membership may be an
+    /// old one that lists an earlier node with the same number.
     pub(crate) fn is_passed(&self) -> bool {
         let last = self.0.raft.data_metrics().borrow_watched().last_log;
         self.at().is_passed_by(last)
     }
 
-    /// The entry that this node's log has yet to reach.
+    /// Returns the fence's log entry, if it is known and this node's log has not reached it yet.
     fn ahead(&self) -> Option<LogId> {
         match self.at() {
             FenceAt::Entry(id) if !self.is_passed() => Some(id),
@@ -154,7 +160,8 @@ impl Fence {
         }
     }
 
-    /// Refuses a candidate whose log, which ends at `last`, lacks the fence.
+    /// Refuses a candidate whose log ends (`last`) before the fence, while this node's log has not
+    /// reached the fence either.
     pub(crate) fn admit_candidate(&self, vote: &Vote, last: Option<LogId>) -> Result<(), Status> {
         match self.ahead() {
             Some(id) if last < Some(id) => Err(self.outdated(vote)),
@@ -162,7 +169,9 @@ impl Fence {
         }
     }
 
-    /// Refuses a leader from before the fence. `committed` is the commit index that it sent.
+    /// Refuses a leader that is older than the fence's log entry, while this node's log has not
+    /// reached that entry. If the fence is unknown, the leader's commit index `committed` becomes
+    /// the fence.
     pub(crate) async fn admit_leader(
         &self,
         vote: &Vote,

@@ -1,10 +1,10 @@
-//! The loss of a leader: no majority answers it, its disk hangs, or this node no longer hears it.
+//! Decides when a leader is *lost*: no majority answers it, its disk hangs, or this node no longer
+//! hears from it. `leader_watch.rs` reports each of its polls here.
 //!
-//! openraft goes on naming such a leader until another node stands for election. Callers
-//! that wait for its answer would wait until it is in touch again, which may be never.
-//! So the callers that wait for this node as the leader are released, all at once and
-//! with an unknown outcome, since what they wrote may be in another node's log. New
-//! calls to a leader that is lost are refused at once.
+//! openraft keeps naming a lost leader until another node starts an election, so callers could wait
+//! for ever. Instead, new calls for a lost leader are refused at once. Callers that are already
+//! waiting for this node as the leader are *released* after a grace period: they all get an unknown
+//! outcome, since their writes may be in another node's log.
 
 use std::{future::Future, time::Duration};
 
@@ -13,24 +13,23 @@ use tokio::sync::watch;
 use super::leader_watch::{LeaderError, POLLS};
 use crate::types::{Answer, ProposeError};
 
-/// After this many polls since this node last led, the callers that wait for it as the
-/// leader are released. It is one and a half times the longest election timeout.
+/// The grace period: how many polls after this node last led its waiting callers are released. This
+/// is 1.5 times the longest election timeout, or about 3 s by default.
 const GRACE_POLLS: u32 = POLLS * 3 / 2;
 
-/// What the polls of a leader watch have found.
+/// The state of one group's leader, as derived from the leader watch's polls.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct LeaderLoss {
-    /// The node that openraft names as the leader, but that leads nobody as far as this
-    /// node can tell.
+    /// The node that openraft names as the leader, if that leader is lost.
     lost_leader: Option<u64>,
-    /// The leader that seemed lost in the last poll alone. After a pause of this node, its first
-    /// poll finds every node silent, and only the next one finds those that really are.
+    /// The leader that seemed lost in the last poll. It takes two polls in a row to count as lost,
+    /// because the first poll after a pause of this node finds every node silent.
     suspected: Option<u64>,
-    /// Polls since this node was last seen to lead, while callers may be waiting for it.
-    /// It counts polls, not time, because a standstill of this node would use up all the
-    /// time at once.
+    /// The number of polls since this node was last seen to lead, or `None` if no callers can be
+    /// waiting for it. Counts polls instead of time, so that a pause of this node does not use up
+    /// the grace period.
     polls_since_led: Option<u32>,
-    /// How often the waiting callers were released.
+    /// How many times the waiting callers have been released.
     releases: u64,
 }
 
@@ -39,13 +38,13 @@ impl LeaderLoss {
         self.lost_leader
     }
 
-    /// How often the waiting callers were released.
+    /// Returns how many times the waiting callers have been released.
     pub(super) const fn releases(&self) -> u64 {
         self.releases
     }
 
-    /// Takes in one more poll of `node`, which found this `leader`. Returns whether
-    /// anything changed for callers that wait or arrive.
+    /// Records one poll, which found `leader`. `node` is this node's number. Returns whether the
+    /// lost leader has changed or the waiting callers were released.
     pub(super) fn observe(
         &mut self,
         node: u64,
@@ -53,7 +52,8 @@ impl LeaderLoss {
         election_max: Duration,
     ) -> bool {
         let silent = match leader {
-            // A leader that was elected a moment ago was acknowledged by its voters.
+            // A newly elected leader also reports `NoMajority` until its first heartbeat is
+            // answered. Its silence is short, so it is not lost.
             Err(LeaderError::NoMajority(silence)) if *silence > election_max => Some(node),
             Err(LeaderError::Stalled(_)) => Some(node),
             Err(LeaderError::Silent(leader, silence)) if *silence > election_max => Some(*leader),
@@ -67,9 +67,8 @@ impl LeaderLoss {
             Ok(leader) if *leader == node => Some(0),
             _ => self.polls_since_led.map(|polls| polls + 1),
         };
-        // Until then callers go on waiting: the next leader mostly has what was proposed
-        // here, and settles it, and a majority whose disks stall for a while answers
-        // after that.
+        // Callers keep waiting during the grace period. The next leader usually has their proposals
+        // and decides them, and a majority whose disks stalled briefly still answers.
         let ends = self
             .polls_since_led
             .is_some_and(|polls| polls > GRACE_POLLS);
@@ -81,22 +80,23 @@ impl LeaderLoss {
     }
 }
 
-/// Resolves when callers that wait from now on for this node as the leader are released.
+/// Returns a future that resolves at the next release of the callers that wait for this node as the
+/// leader.
 pub(super) fn released(
     loss: &watch::Sender<LeaderLoss>,
 ) -> impl Future<Output = ()> + Send + 'static + use<> {
     let mut loss = loss.subscribe();
     let before = loss.borrow().releases;
     async move {
-        // If the leader watch is gone the group has stopped, and answers its callers itself.
+        // If the leader watch is gone, the group has stopped and answers its callers directly.
         if loss.wait_for(|now| now.releases != before).await.is_err() {
             std::future::pending().await
         }
     }
 }
 
-/// The answer to a write that this node proposed, or an unknown outcome once its
-/// callers are `released`. A standalone node leads for good, and passes `None`.
+/// Waits for the answer to a write that this node proposed, but returns an unknown outcome if
+/// `released` resolves first. A standalone node never loses its leadership, and passes `None`.
 pub(crate) async fn unless_released(
     released: Option<impl Future<Output = ()>>,
     answered: impl Future<Output = Answer>,
@@ -120,8 +120,8 @@ mod tests {
     const ELECTION_MAX: Duration = Duration::from_secs(2);
     const LONG: Duration = Duration::from_secs(3);
 
-    /// What each of these polls tells node 1: which leader it has lost, and how
-    /// often waiting callers were released.
+    /// Feeds the results in `found` to node 1. Returns the lost leader and the number of releases
+    /// after each poll.
     fn polls(found: &[Result<u64, LeaderError>]) -> Vec<(Option<u64>, u64)> {
         let mut loss = LeaderLoss::default();
         let polls = found.iter().map(|leader| {

@@ -1,9 +1,9 @@
-//! The way from a node that does not lead a group to the one that does.
+//! Forwards writes, read-index requests and membership changes to a group's leader. In a cluster,
+//! each `Group` has one [`LeaderRoute`].
 //!
-//! A caller never learns who leads. Whichever node it asks has the request carried
-//! out, or reports what is known of its outcome. One hop is enough: a node that is
-//! asked as the leader, but does not lead, says so before it appends anything. That is
-//! *Refused*, and safe to try again.
+//! Clients never learn which node leads. Any node has their request carried out, or reports what is
+//! known of its outcome. A request is forwarded only one hop: a node that receives it but no longer
+//! leads answers `Refused` before it appends anything, so the sender can safely retry.
 
 use std::{
     sync::{
@@ -35,14 +35,13 @@ use crate::{
     types::{Answer, LogId, ProposeError, Types},
 };
 
-/// How many nodes a write is sent to, one after another, while each turns out not to
-/// lead.
+/// The most attempts for one write. A refused write is retried at the node that leads by then.
 const ATTEMPTS_MAX: usize = 3;
 
-/// Why a write is refused while nobody leads.
+/// The reason for refusing a write while the group has no leader.
 pub(crate) const NO_LEADER: &str = "the Raft group has no leader";
 
-/// Why a removed node refuses a linearizable read.
+/// The reason why a removed node refuses a linearizable read.
 const REMOVED: &str = "this node was removed from the cluster, so call another";
 
 /// Why a linearizable read cannot be served now.
@@ -62,30 +61,29 @@ pub enum ReadError {
     Unconfirmed(String),
 }
 
-/// Who leads a group, as this node sees it.
+/// The leader of a group, as this node sees it.
 #[derive(Debug)]
 pub(crate) enum Leader {
     /// This node.
     Local,
-    /// Another node, at its address.
+    /// Another node, with its number and address.
     Remote(u64, String),
-    /// No node that is known.
+    /// No leader is known.
     Unknown,
 }
 
-/// Waits until this node has recovered: until it has applied what its log had when it
-/// first heard from a leader what is committed, and all that was committed by then.
+/// Waits until this node has recovered after a start. It has recovered once the entries that its
+/// log held when it first heard a leader's commit index are committed, and it has applied
+/// everything that was committed by then.
 ///
-/// `Raft::wait_for_recovery` waits for a moment at which the whole log, as it is then,
-/// is committed. Under load every append adds to the log, and that moment need not
-/// come.
+/// `Raft::wait_for_recovery` is not used, because it waits for a moment at which the whole log is
+/// committed. Under load the log keeps growing, so that moment may never come.
 async fn recover(raft: &Raft<Types, StateMachine>) -> Result<(), WaitError> {
     let wait = raft.wait(None);
     let heard = wait.metrics(|now| now.cluster_committed.is_some(), "a leader is heard");
     let had = heard.await?.last_log_index;
     let is_covered = |now: &RaftMetrics<Types>| {
-        // The log may be shorter by now: a leader replaces entries that nobody
-        // committed.
+        // The log may have become shorter, since a new leader replaces uncommitted entries.
         now.cluster_committed.map(|id| id.index) >= had.min(now.last_log_index)
     };
     let covered = wait
@@ -96,7 +94,7 @@ async fn recover(raft: &Raft<Types, StateMachine>) -> Result<(), WaitError> {
     Ok(())
 }
 
-/// One group's way to its leader.
+/// Sends one group's requests to its leader.
 #[derive(Clone)]
 pub(crate) struct LeaderRoute {
     peers: Peers,
@@ -108,7 +106,7 @@ pub(crate) struct LeaderRoute {
 }
 
 impl LeaderRoute {
-    /// Must be called within a runtime.
+    /// Creates the route, and spawns its background tasks. Must be called within a tokio runtime.
     pub(crate) fn new(
         peers: Peers,
         raft: Raft<Types, StateMachine>,
@@ -131,7 +129,7 @@ impl LeaderRoute {
         }
     }
 
-    /// Whether this node has applied what the log had when the group was opened.
+    /// Returns whether this node has replayed its log since the start. See [`recover`].
     pub(crate) fn has_recovered(&self) -> bool {
         self.recovered.load(Ordering::Relaxed)
     }
@@ -164,10 +162,16 @@ impl LeaderRoute {
         matches!(self.leader(), Leader::Local)
     }
 
-    /// Like [`Self::leader`], for callers: a leader that is lost counts as unknown.
-    /// A call to it would only wait until it fails. So does one that this node knows from its
-    /// log alone: a copy of a node's directory must not write to the cluster that it is from. (A
-    /// leader that was just elected has committed nothing yet, either, but takes writes.)
+    /// Returns the leader to send callers' requests to. Unlike [`Self::leader`], returns `Unknown`
+    /// in two more cases:
+    ///
+    /// - The leader is lost, so a call to it would only wait and then fail.
+    /// - The leader is another node that this one knows only from its stored log, and has not heard
+    ///   from. A node that runs on a copy of a data directory must not write to the original
+    ///   cluster.
+    ///
+    /// The second case does not apply to this node as the leader: just after its election it knows
+    /// no commit index either, but accepts writes.
     fn live_leader(&self) -> Leader {
         let is_heard = || {
             let metrics = self.raft.metrics();
@@ -180,7 +184,8 @@ impl LeaderRoute {
         }
     }
 
-    /// Proposes at the leader, wherever it is; `here` proposes at this node.
+    /// Proposes `command` at the leader, and retries if it is refused. Calls `here` if this node is
+    /// the leader.
     pub(crate) async fn propose<F>(
         &self,
         command: Command,
@@ -196,8 +201,8 @@ impl LeaderRoute {
             let answer = match self.live_leader() {
                 Leader::Unknown => return Err(refused),
                 Leader::Local => here(command.clone()).await,
-                // That node refused a moment ago; asking it again at once helps
-                // nobody.
+                // The same remote node has just refused the write, so an immediate retry would fail
+                // too.
                 Leader::Remote(node, _) if before == Some(node) => return Err(refused),
                 Leader::Remote(node, address) => {
                     before = Some(node);
@@ -213,7 +218,7 @@ impl LeaderRoute {
     }
 
     async fn send(&self, node: u64, address: &str, command: &Command, entries: u32) -> Answer {
-        // The status' own text names addresses, which must not reach callers.
+        // Drop the status's message. It contains addresses, which must not reach callers.
         let refused = |_: &Status| {
             ProposeError::Refused("the Raft group's leader cannot be reached from this node".into())
         };
@@ -249,10 +254,11 @@ impl LeaderRoute {
         }
     }
 
-    /// Waits until this node has applied every write that any node acknowledged before
-    /// now. Returns a committed log entry that none of them comes after.
+    /// Waits until this node has applied every write that any node acknowledged before the call.
+    /// Returns a committed log entry that is at or after all of those writes.
     pub(crate) async fn linearize(&self) -> Result<LogId, ReadError> {
-        // A removed node gets no more of the log, so its reads would wait until they time out.
+        // A removed node receives no more log entries, so fail its reads instead of letting them
+        // time out.
         tokio::select! {
             biased;
             () = self.leader_watch.removed() => Err(ReadError::Unconfirmed(REMOVED.into())),
@@ -280,10 +286,10 @@ impl LeaderRoute {
         }
     }
 
-    /// The log entry that a read at this moment must see; an error unless this node
-    /// leads and still reaches a majority.
+    /// Returns the log entry that a read starting now must wait for. Fails unless this node is the
+    /// leader, and a majority confirms that within `timeout`.
     pub(crate) async fn read_index(&self, timeout: Duration) -> Result<LogId, ReadError> {
-        // With an age of zero, only acknowledgements of heartbeats sent after this call count.
+        // A maximum age of zero accepts only answers to heartbeats that are sent after this call.
         let asked = LinearizerOption::new(Some(Duration::ZERO), true).with_wait_timeout(timeout);
         match tokio::time::timeout(timeout, self.raft.get_read_log_id(asked)).await {
             Ok(Ok((at, _))) => Ok(*at.log_id()),
@@ -334,7 +340,7 @@ impl LeaderRoute {
         }
     }
 
-    /// Asks the leader, on another node, to change the group's members.
+    /// Forwards a membership `change` to the leader, which is `node` at `address`.
     pub(crate) async fn change(
         &self,
         node: u64,

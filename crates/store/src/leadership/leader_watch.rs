@@ -1,15 +1,15 @@
-//! Whether a group has a leader with a majority behind it, as far as this node can
-//! tell.
+//! Tracks whether a group has a leader that is backed by a majority, as far as this node can tell.
+//! Readiness, the routing of requests and the leader metrics rely on it.
 //!
-//! openraft goes on naming a leader until another node stands for election, even if
-//! the leader is dead or cut off. Here a leader counts only while it is in touch: for
-//! itself, while a majority has acknowledged it lately; for the other members, while
-//! they have heard from it lately. "Lately" means within the longest election timeout,
-//! after which another node would stand. And a leader that no longer applies what is
-//! committed, because its disk hangs, answers no callers, so it gives up the lead.
+//! openraft keeps naming a leader until another node starts an election, even if that leader is
+//! dead or cut off. Here a leader is valid only while it is *in touch*. On the leader, that means
+//! that a majority has acknowledged it recently. On the other members, it means that they have
+//! heard from it recently. "Recently" is the longest election timeout, after which another node
+//! would start an election. A leader that stops applying committed entries, because its disk hangs,
+//! answers no callers, and so resigns.
 //!
-//! Asking is cheap and never waits. What only the core can tell is looked up a few
-//! times within that timeout, and kept for callers that ask in between.
+//! Queries are cheap and never wait. A background task polls the Raft core several times per
+//! election timeout, and caches what only the core knows.
 
 mod crash;
 mod removal;
@@ -45,14 +45,15 @@ use crate::{
     types::{LogId, Types},
 };
 
-/// How often the core is asked within the longest election timeout.
+/// How many times the Raft core is polled within the longest election timeout.
 pub(super) const POLLS: u32 = 8;
-/// A leader that has applied nothing of what is committed for this many times the longest
-/// election timeout makes way for another.
+/// How long a node may make no progress with pending log entries before it is considered stalled,
+/// in multiples of the longest election timeout. A leader that applies nothing for that long is
+/// lost (see `leader_loss.rs`), unless it is the only voter.
 const STALLED: u32 = 2;
 
-/// Why a group takes no writes at this node now. Each message continues a sentence
-/// that begins with the group's name.
+/// Why a group currently accepts no writes at this node. Each message is phrased to follow the
+/// group's name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum LeaderError {
     #[error("has stopped: {0}")]
@@ -95,24 +96,25 @@ struct Shared {
     peers: Peers,
     timing: Timing,
     began: Instant,
-    /// When this node last heard from the node that it takes for the leader.
+    /// When this node last heard from its leader or, if it leads, when it was elected.
     heard: Mutex<Option<Heard>>,
-    /// For how long this node has applied nothing of what is committed …
+    /// How long this node has had committed log entries waiting, without applying any.
     stall: Mutex<Duration>,
-    /// … and nothing of its log was committed.
+    /// How long this node's log has had uncommitted entries, without any being committed.
     uncommitted: Mutex<Duration>,
-    /// The leader that a call from here did not reach, and since when.
+    /// The leader that this node's calls cannot reach, and since when.
     uncalled: Mutex<Option<(u64, Instant)>>,
     loss: watch::Sender<LeaderLoss>,
-    /// Whether a member has reported this node's removal, and no leader was heard since.
+    /// Whether a member has reported this node's removal, and no leader has been heard since.
     is_removed: watch::Sender<bool>,
     upholds_waived_lease: AtomicBool,
-    /// Whether the group is about to stop. Held while its core is asked.
+    /// Whether the group is about to stop. The lock is held during each request to the Raft core.
     has_ended: tokio::sync::Mutex<bool>,
 }
 
 impl LeaderWatch {
-    /// Watches until the group stops. Must be called within a runtime.
+    /// Spawns the tasks that watch the leader until the group stops. Must be called within a tokio
+    /// runtime.
     pub(crate) fn start(
         raft: Raft<Types, StateMachine>,
         peers: Peers,
@@ -141,8 +143,8 @@ impl LeaderWatch {
         leader_watch
     }
 
-    /// Stops watching. Call it before the group is stopped: openraft logs an error if a core is
-    /// asked that has ended.
+    /// Stops watching. Call this before stopping the group, since openraft logs an error for a
+    /// request to a core that has stopped.
     pub(crate) async fn end(&self) {
         *self.0.has_ended.lock().await = true;
     }
@@ -151,21 +153,22 @@ impl LeaderWatch {
         self.0.timing
     }
 
-    /// Whether the node that openraft names as the leader is lost. Costs next to
-    /// nothing while none is.
+    /// Returns whether the node that openraft names as the leader is lost (see `leader_loss.rs`).
+    /// This is very cheap while no leader is lost.
     pub(crate) fn leader_lost(&self) -> bool {
         let lost_leader = self.0.loss.borrow().lost_leader();
         lost_leader.is_some()
             && lost_leader == self.0.raft.metrics().borrow_watched().current_leader
     }
 
-    /// Resolves once a caller that begins now to wait for this node as the leader
-    /// would wait in vain.
+    /// Returns a future that resolves when callers should stop waiting for this node as the leader.
+    /// Only releases after this call resolve it.
     pub(crate) fn callers_released(&self) -> impl Future<Output = ()> + Send + 'static + use<> {
         leader_loss::released(&self.0.loss)
     }
 
-    /// The node that leads the group with a majority behind it.
+    /// Returns the node that leads the group with a majority, or the reason why this node knows of
+    /// none.
     pub(crate) fn leader(&self) -> Result<u64, LeaderError> {
         match self.leader_in_touch() {
             Err(stopped @ LeaderError::Stopped(_)) => Err(stopped),
@@ -174,7 +177,8 @@ impl LeaderWatch {
         }
     }
 
-    /// The node that leads the group, judged only by this node's own log and the heartbeats.
+    /// Returns the leader, judged only by this node's log and the heartbeats. Unlike
+    /// [`Self::leader`], it ignores reports that this node was removed.
     fn leader_in_touch(&self) -> Result<u64, LeaderError> {
         let metrics = self.0.raft.metrics();
         let now = metrics.borrow_watched();
@@ -202,7 +206,8 @@ impl LeaderWatch {
             true => now.last_quorum_acked.map(|acked| acked.into_inner()),
             false => heard,
         };
-        // A leader that nobody has acknowledged yet counts from its election.
+        // For a leader that no majority has acknowledged yet, measure the silence from its
+        // election.
         let since = last.or(heard);
         let silence = since.map_or_else(|| self.0.began.elapsed(), |since| since.elapsed());
         if last.is_some() && silence <= self.0.timing.election_max {
@@ -215,12 +220,16 @@ impl LeaderWatch {
         })
     }
 
-    /// Why the group serves no callers at this node; `None` while it does.
+    /// Returns why the group cannot serve callers at this node, or `None` if it can.
     ///
-    /// A leader may be heard by a majority and yet commit nothing, because too many members lack
-    /// most of the log. It still leads: nobody else would do better. And a follower may hear its
-    /// leader and yet get none of the log, as while it waits for a snapshot. Reads wait there in
-    /// vain, and no other node should be stopped meanwhile.
+    /// Besides the errors of [`Self::leader`], this reports three cases in which the leader stays
+    /// valid:
+    ///
+    /// - This node receives the leader's heartbeats, but its own calls do not reach the leader.
+    /// - This node leads, but commits nothing, because too many members lack most of the log.
+    ///   Another leader would do no better.
+    /// - This node follows, but applies nothing, as while it waits for a snapshot. Reads would time
+    ///   out here, and no other node should be stopped meanwhile.
     pub(crate) fn obstacle(&self) -> Option<String> {
         let leader = match self.leader() {
             Err(error) => return Some(error.to_string()),
@@ -250,8 +259,9 @@ impl LeaderWatch {
         })
     }
 
-    /// A call from here did not reach the leader, `node` at `address`. It is greeted until it
-    /// answers: callers may leave a node that is not ready, and then nobody else would find out.
+    /// Records that a call did not reach the leader, `node` at `address`. Then sends it `Greet`
+    /// calls until it answers or no longer leads. Clients may avoid a node that is not ready, so
+    /// their calls cannot be relied on to detect the recovery.
     pub(crate) fn on_uncalled(&self, node: u64, address: &str) {
         let mut uncalled = lock(&self.0.uncalled);
         if uncalled.is_some() {
@@ -273,11 +283,14 @@ impl LeaderWatch {
         lock(&self.0.heard)
     }
 
+    /// Polls the Raft core until the group stops. Updates the cached state and the metrics, logs
+    /// changes, and resigns if this node is a lost leader.
     async fn run(self, group: u32, metrics: Arc<RaftMetrics>) {
         let election_max = self.0.timing.election_max;
         let mut polls = tokio::time::interval(election_max / POLLS);
         polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        // After a start, the nodes first have to find each other.
+        // Delay the first warning about a missing leader, since the nodes first have to find each
+        // other.
         let mut led = Instant::now() + 2 * election_max;
         let mut last_leader = None;
         let (mut lost, mut releases) = (false, 0);
@@ -288,7 +301,7 @@ impl LeaderWatch {
             polls.tick().await;
             let raft = &self.0.raft;
             let has_ended = self.0.has_ended.lock().await;
-            // A core can also end by itself, as on a full disk.
+            // The core can also stop on a fatal error, such as a full disk.
             if *has_ended || raft.metrics().borrow_watched().running_state.is_err() {
                 break;
             }
@@ -306,7 +319,8 @@ impl LeaderWatch {
             metrics.set_leadership(role, leader.as_ref().ok().copied());
             self.record_members(&metrics, &leader);
             let node = *self.0.raft.node_id();
-            // A removed node, too, must stop sending writes to a leader that it no longer hears.
+            // Ignore a removal here: a removed node must also stop sending writes to a leader that
+            // it no longer hears.
             let in_touch = self.leader_in_touch();
             self.0
                 .loss
@@ -331,8 +345,8 @@ impl LeaderWatch {
                     (led, lost) = (Instant::now(), false);
                     interrupted.finish(&self.0.raft, election_max);
                 }
-                // A short time without a leader is an ordinary election, and needs no
-                // warning.
+                // Warn only after an election timeout. A shorter time without a leader is an
+                // ordinary election.
                 Err(why) if !lost && led.elapsed() > election_max => {
                     tracing::warn!(
                         group,
@@ -364,7 +378,7 @@ impl LeaderWatch {
     }
 
     fn record_members(&self, metrics: &RaftMetrics, leader: &Result<u64, LeaderError>) {
-        // The members that such a node knows are out of date.
+        // A node that is not a member has an outdated list of members.
         if matches!(leader, Err(LeaderError::Removed | LeaderError::NotMember)) {
             metrics.set_members(0, 0);
             return;
@@ -376,7 +390,8 @@ impl LeaderWatch {
         metrics.set_members(voters, members.nodes().count() - voters);
     }
 
-    /// Looks whether this node applies what is committed, and whether its log is committed.
+    /// Updates how long this node has applied nothing, and how long its log has had nothing
+    /// committed.
     fn observe(&self, stall: &mut Stall, uncommitted: &mut Stall) {
         let metrics = self.0.raft.metrics();
         let now = metrics.borrow_watched();
@@ -387,8 +402,8 @@ impl LeaderWatch {
         *lock(&self.0.uncommitted) = uncommitted.observe(committed, now.last_log_index, at);
     }
 
-    /// Why the last attempt to connect to a node failed, to follow a sentence about it; empty if
-    /// it did not.
+    /// Returns why the last attempt to connect to `node` failed, as a suffix for a log message.
+    /// Returns an empty string if it did not fail.
     fn unreached(&self, node: u64) -> String {
         let address = {
             let metrics = self.0.raft.metrics();
@@ -402,8 +417,11 @@ impl LeaderWatch {
         })
     }
 
-    /// Gives up the lead. Nodes that hear this leader, but whose answers reach it too late,
-    /// would never replace it. A vote for the smallest number stands in nobody else's way.
+    /// Gives up leadership. Followers that hear this leader, but whose answers reach it too late,
+    /// would otherwise never replace it.
+    ///
+    /// The term is ended by a vote for the other voter with the smallest number. Within a term,
+    /// openraft orders votes by node number, so that vote blocks no other candidate.
     fn resign(&self) {
         let raft = self.0.raft.clone();
         let other = {
@@ -413,12 +431,13 @@ impl LeaderWatch {
             voters.find(|voter| *voter != now.id)
         };
         if let Some(other) = other {
-            // Not awaited: it takes a sync of the disk, and the watch has to go on.
+            // Do not wait for this. It takes a disk sync, and the polling must continue.
             tokio::spawn(async move { end_term(&raft, other).await.ok() });
         }
     }
 
-    /// The other members, with what this node sees of each; empty if it does not lead.
+    /// Returns what this leader knows of each other member. The map is empty if this node does not
+    /// lead.
     fn heard_here(&self) -> BTreeMap<u64, Seen> {
         let metrics = self.0.raft.metrics();
         let now = metrics.borrow_watched();
@@ -435,7 +454,8 @@ impl LeaderWatch {
             let seen = Seen {
                 is_responsive: is_responsive(&now, *node, lately),
                 has: index(matched.copied().flatten()),
-                // A learner may still wait for its first snapshot, however long that takes.
+                // No log entry is due from a learner, which may wait any length of time for its
+                // first snapshot.
                 due: index(now.cluster_committed).filter(|_| voters.contains(node)),
             };
             (*node, seen)
@@ -444,7 +464,7 @@ impl LeaderWatch {
     }
 }
 
-/// To whole milliseconds, for messages.
+/// Rounds `span` down to whole milliseconds, for messages.
 fn rounded(span: Duration) -> Duration {
     Duration::from_millis(u64::try_from(span.as_millis()).unwrap_or(u64::MAX))
 }

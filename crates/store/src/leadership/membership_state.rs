@@ -1,5 +1,6 @@
-//! What openraft reports of a group's members: who belongs to it, who answers,
-//! and whether a change of them was left half done.
+//! Reads the state of a group's members from openraft's metrics: their roles, whether they answer,
+//! and how far they lag. Also finishes interrupted membership changes, and ends a leader's term.
+//! `group/membership.rs` and the leader watch use this.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -15,22 +16,22 @@ use crate::{
     types::{LogId, Types, Vote},
 };
 
-/// A learner may become a voter when it lacks at most this many log entries: a
-/// fraction of a second's worth.
+/// A node has caught up if it lacks at most this many log entries, which take a fraction of a
+/// second to replicate. Only then may it become a voter or be offered leadership.
 pub(crate) const CAUGHT_UP_ENTRIES: u64 = 1_000;
 
-/// How a node belongs to a group.
+/// A node's role in a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MemberRole {
     Voter,
-    /// A voter until a change that has begun is complete.
+    /// A voter that an unfinished membership change is removing.
     OutgoingVoter,
     Learner,
     NonMember,
 }
 
-/// The members of a group. In the middle of a change, those it will have
-/// afterwards.
+/// The members of a group. During a change of voters (`is_joint`), `voters` is the set after the
+/// change, and `outgoing` holds the voters that it removes.
 pub(crate) struct MembershipState {
     pub(crate) voters: BTreeSet<u64>,
     outgoing: BTreeSet<u64>,
@@ -66,15 +67,17 @@ impl MembershipState {
     }
 }
 
-/// A change of voters whose leader was lost between its two log entries. The
-/// group then has two sets of voters and needs a majority of both, and nobody
+/// Detects a change of voters whose leader was lost between the change's two log entries. The group
+/// then stays in a joint configuration, which needs a majority of both sets of voters, and no node
 /// completes the change.
+///
+/// Holds the log id of the joint configuration, and when this leader first saw it committed.
 #[derive(Default)]
 pub(super) struct InterruptedChange(Option<(Option<LogId>, Instant)>);
 
 impl InterruptedChange {
-    /// As the leader, completes a change that has stood half done for longer
-    /// than `election_max`: nobody is working on it any more.
+    /// If this node leads, completes a change that has been half done for longer than
+    /// `election_max`. No request is still working on it by then.
     pub(super) fn finish(&mut self, raft: &Raft<Types, StateMachine>, election_max: Duration) {
         let metrics = raft.metrics();
         let now = metrics.borrow_watched();
@@ -111,7 +114,8 @@ pub(crate) fn leads(now: &RaftMetrics<Types>) -> bool {
     now.state == ServerState::Leader && now.current_leader == Some(now.id)
 }
 
-/// Ends this node's term, if it leads, by a vote for `node`. Then the group elects a leader.
+/// Ends this node's term if it is the leader, by voting for `node` in the next term. The group then
+/// elects a new leader.
 pub(crate) async fn end_term(
     raft: &Raft<Types, StateMachine>,
     node: u64,
@@ -125,47 +129,47 @@ pub(crate) async fn end_term(
         }
         now.vote
     };
-    // This is the request that `node` would send.
+    // Build the vote request that `node` would send after a leadership transfer.
     let mut request = VoteRequest::<Types>::new(Vote::new(own.leader_id.term + 1, node), last_log);
     request.leadership_transfer_from = Some(own);
     raft.vote(request).await.map(|_| ())
 }
 
-/// Whether the current members are committed.
+/// Returns whether the current membership is committed.
 pub(crate) fn is_committed(now: &RaftMetrics<Types>) -> bool {
     now.membership_config.log_id() == now.committed_membership_config.log_id()
 }
 
-/// Whether a candidate whose log ends at `last` has missed its own removal.
+/// Returns whether the candidate `node`, whose log ends at `last`, was removed and has missed the
+/// log entry that says so.
 pub(crate) fn was_removed(now: &RaftMetrics<Types>, node: u64, last: Option<LogId>) -> bool {
     let members = &now.membership_config;
     is_committed(now) && members.membership().get_node(&node).is_none() && last < *members.log_id()
 }
 
-/// The refusal of a removed node's call. Its text is part of the protocol, since older nodes send
-/// nothing else that distinguishes it.
+/// Returns the error for a call from a removed node. Its text is part of the protocol, since older
+/// nodes send nothing else that identifies this error.
 pub(crate) fn removal(node: u64) -> Status {
     Status::failed_precondition(format!(
         "node {node} was removed from this cluster; stop it, or add it again with `ferry cluster add`"
     ))
 }
 
-/// Whether `status` is the [`removal`] of `node`.
+/// Returns whether `status` is the [`removal`] error for `node`.
 pub(super) fn is_removal(status: &Status, node: u64) -> bool {
     let removal = removal(node);
     status.code() == removal.code() && status.message() == removal.message()
 }
 
-/// Whether a node is this leader, or has answered it within the time `lately`.
+/// Returns whether `node` is this leader, or has answered it within the last `lately`.
 pub(crate) fn is_responsive(now: &RaftMetrics<Types>, node: u64, lately: Duration) -> bool {
     let heard = now.heartbeat.as_ref().and_then(|all| all.get(&node));
     let heard = heard.copied().flatten();
     node == now.id || heard.is_some_and(|heard| heard.into_inner().elapsed() <= lately)
 }
 
-/// The other voters that answer and have all log entries or nearly all, the most
-/// complete first. `None` if this node does not lead the group, or is the only
-/// voter.
+/// Returns the other voters that are responsive and have caught up, with the smallest lag first.
+/// Returns `None` if this node does not lead the group, or is the only voter.
 pub(crate) fn transfer_targets(now: &RaftMetrics<Types>, lately: Duration) -> Option<Vec<u64>> {
     let mut voters = MembershipState::of(now).voters;
     voters.remove(&now.id);
@@ -178,15 +182,16 @@ pub(crate) fn transfer_targets(now: &RaftMetrics<Types>, lately: Duration) -> Op
     Some(targets)
 }
 
-/// Whether a node has all log entries or nearly all. One that has confirmed none may still wait for
-/// a snapshot, however short the log is.
+/// Returns whether `node` lacks at most [`CAUGHT_UP_ENTRIES`] log entries, and has acknowledged at
+/// least one. A node that has acknowledged none may still be waiting for a snapshot, however short
+/// the log is.
 pub(crate) fn has_caught_up(now: &RaftMetrics<Types>, node: u64) -> bool {
     let replication = now.replication.as_ref();
     let has_any = replication.is_some_and(|all| matches!(all.get(&node), Some(Some(_))));
     has_any && lag(now, node) <= CAUGHT_UP_ENTRIES
 }
 
-/// How many log entries a node lacks, as far as this leader knows.
+/// Returns how many log entries `node` lacks, as far as this leader knows.
 pub(crate) fn lag(now: &RaftMetrics<Types>, node: u64) -> u64 {
     let matched = now.replication.as_ref().and_then(|all| all.get(&node));
     let matched = matched.copied().flatten().map_or(0, |id| id.index + 1);

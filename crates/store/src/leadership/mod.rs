@@ -1,4 +1,6 @@
-//! Whether a group has a leader, the route to it, and whether the members answer it.
+//! Leadership in a cluster, on top of openraft: detects a lost leader and silent members, forwards
+//! requests to the leader, and refuses outdated or diverged leaders. `group/` and `cluster/` use
+//! this.
 
 mod divergence;
 mod fence;

@@ -1,11 +1,12 @@
-//! Members that do not answer their leader. One of three may be gone for weeks, and
-//! nobody notices until the second one fails.
+//! Detects *silent* members, which do not answer their leader. The leader watch logs and counts
+//! them. Otherwise one node of three could be down for weeks, unnoticed until a second one fails.
 //!
-//! A member may answer heartbeats and yet get none of the log, as where a network loses
-//! large packets. It counts as silent, too.
+//! A voter that answers heartbeats but receives no log entries is silent too. That happens on a
+//! network that drops large packets.
 //!
-//! When a leader was just elected, or a member just added, the leader cannot have heard
-//! from the member yet. So a member is reported only after it has had its time.
+//! A leader cannot have heard from a member just after its own election, or just after the member
+//! was added. So a member is reported only after it has been observed for the longest election
+//! timeout.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -13,44 +14,45 @@ use tokio::time::Instant;
 
 use super::stall::Stall;
 
-/// How long a member that answers may take none of the log, in longest election timeouts.
+/// How long a responsive member may accept no log entries before it is silent, in multiples of the
+/// longest election timeout.
 const STALLED: u32 = 2;
 
-/// What a leader sees of a member.
+/// What a leader knows of one member at one poll.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Seen {
-    /// Whether it has answered lately.
+    /// Whether the member has answered within the longest election timeout.
     pub(super) is_responsive: bool,
-    /// The last log entry that it has …
+    /// The index of the last log entry that the member has.
     pub(super) has: Option<u64>,
-    /// … and the last that it should have.
+    /// The index of the last log entry that the member should have. `None` for a learner.
     pub(super) due: Option<u64>,
 }
 
-/// Something that the log should say about a member.
+/// A change in a member's state, to be logged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum MemberEvent {
     Silent(u64),
     Recovered(u64),
 }
 
-/// The other members of a group, as its leader hears them; empty if this node does not
-/// lead.
+/// The state of each other member, as the leader sees it. Empty if this node does not lead.
 #[derive(Default)]
 pub(super) struct SilentMembers(BTreeMap<u64, Heard>);
 
 struct Heard {
-    /// When it was looked for first.
+    /// When this leader began to observe the member.
     since: Instant,
     is_silent: bool,
-    /// Whether it had answered lately at the last poll. After this node itself stood
-    /// still, its first poll finds every member silent.
+    /// Whether the member was responsive at the last poll. It takes two polls in a row to count as
+    /// silent, because the first poll after a pause of this node finds every member silent.
     was_responsive: bool,
     log: Stall,
 }
 
 impl SilentMembers {
-    /// Takes in `members`, as they were seen within `election_max`. Returns what is new.
+    /// Records one poll of `members`. Returns an event for each member that has become silent or
+    /// has recovered.
     pub(super) fn observe(
         &mut self,
         members: &BTreeMap<u64, Seen>,
@@ -79,7 +81,7 @@ impl SilentMembers {
         events.collect()
     }
 
-    /// How many members are silent.
+    /// Returns how many members are silent.
     pub(super) fn count(&self) -> usize {
         self.0.values().filter(|heard| heard.is_silent).count()
     }
@@ -107,14 +109,14 @@ mod tests {
                 silent_members.observe(&members, begun + Duration::from_secs(second), ELECTION_MAX);
             (events, silent_members.count())
         };
-        // The leader is new, and has heard nobody yet.
+        // The leader is new, and has not heard from any member yet.
         assert_eq!(observe(0, &[(2, false), (3, false)]), (vec![], 0));
         assert_eq!(observe(1, &[(2, true), (3, false)]), (vec![], 0));
         assert_eq!(
             observe(3, &[(2, true), (3, false)]),
             (vec![MemberEvent::Silent(3)], 1)
         );
-        // Node 4 is new as well, and has its time.
+        // Node 4 was just added, so it is not reported yet.
         let added = [(2, true), (3, false), (4, false)];
         assert_eq!(observe(4, &added), (vec![], 1));
         assert_eq!(
@@ -128,7 +130,7 @@ mod tests {
             "it may be this node that stood still"
         );
         assert_eq!(observe(7, &silent), (vec![MemberEvent::Silent(2)], 1));
-        // This node no longer leads, so it misses nobody.
+        // This node no longer leads, so no member counts as silent.
         assert_eq!(observe(8, &[]), (vec![], 0));
     }
 

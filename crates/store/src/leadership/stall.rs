@@ -1,25 +1,25 @@
-//! Whether a group stands still although it has something to do.
+//! Measures how long a group has made no progress although log entries are waiting.
+//! `leader_watch.rs` and `silent_members.rs` use this for failures that heartbeats do not show.
 //!
-//! Callers are answered once the leader has applied their writes. If the leader's disk hangs, the
-//! other nodes go on committing and hear its heartbeats, so none of them would take its place. And
-//! if too few members take the log, all of them are well by their heartbeats, and nothing is
-//! committed.
+//! If the leader's disk hangs, it applies no writes and so answers no callers. But the other nodes
+//! keep committing and receiving its heartbeats, so none of them would replace it. Similarly, if
+//! too few members accept log entries, nothing is committed although all answer their heartbeats.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// What is known of one step of the log's entries.
+/// Tracks the progress of log entries through one stage: being replicated, committed or applied.
 #[derive(Debug, Default)]
 pub(super) struct Stall {
     done: Option<u64>,
-    /// Since when nothing was done although something was due.
+    /// Since when entries have been waiting without any progress.
     since: Option<Instant>,
 }
 
 impl Stall {
-    /// Takes in the indexes up to which entries are `done` and `due`. Returns for how long nothing
-    /// was done of what was due.
+    /// Records that the stage has processed the entries up to index `done`, out of those up to
+    /// `due`. Returns how long `done` has been behind `due` without changing.
     pub(super) fn observe(
         &mut self,
         done: Option<u64>,

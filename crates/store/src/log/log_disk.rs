@@ -1,5 +1,5 @@
-//! The log database on disk: how it is opened, and how its content is read, with a
-//! clear error where it is damaged.
+//! Opens the log database, and reads log entries and hard state from it for `log_store.rs`. Damaged
+//! or missing data is reported with an error that names it.
 
 use std::{
     fs, io,
@@ -18,12 +18,12 @@ use crate::{
     types::{Entry, LogId},
 };
 
-/// The size of the log database's write buffers, in bytes. They are large because a
-/// log is written once, read rarely and deleted by whole files, and large buffers make
-/// few and large files.
+/// The maximum size of each write buffer of the log database, in bytes. Large buffers produce few,
+/// large files, which suits a log: it is written once, rarely read, and deleted a whole file at a
+/// time.
 pub(crate) const BUFFER_BYTES: usize = 64 << 20;
 
-/// Opens the log database, with write buffers of `buffer_bytes`. Blocks.
+/// Opens the log database, with write buffers of `buffer_bytes`. Blocks the thread.
 pub(crate) fn open(path: &Path, buffer_bytes: usize) -> io::Result<Database> {
     if let Some(warning) = durability_warning(std::env::consts::OS) {
         tracing::warn!("{warning}");
@@ -32,7 +32,7 @@ pub(crate) fn open(path: &Path, buffer_bytes: usize) -> io::Result<Database> {
     Database::open(&options(buffer_bytes), path).map_err(database::io_error(path))
 }
 
-/// A warning if a sync of the log may leave data in the drive's cache on this `os`.
+/// Returns a warning if, on this `os`, a sync of the log may leave data in the drive's cache.
 ///
 /// RocksDB uses `F_FULLFSYNC` only if it was compiled with `HAVE_FULLFSYNC`. librocksdb-sys does not
 /// define that, and a linked library does not report it.
@@ -43,25 +43,25 @@ fn durability_warning(os: &str) -> Option<&'static str> {
     )
 }
 
-/// Options of the log database, with write buffers of `buffer_bytes`.
+/// Returns the options of the log database, with write buffers of `buffer_bytes`.
 pub(crate) fn options(buffer_bytes: usize) -> Options {
     let mut options = database::options();
     options.set_write_buffer_size(buffer_bytes);
     options.set_max_total_wal_size(4 * buffer_bytes as u64);
-    // What was acknowledged must not be rolled back. Damage in the middle is therefore
-    // refused, where RocksDB's default would silently end the log there. Only a record
-    // that a crash tore at the very end is dropped, since it was never acknowledged.
+    // Acknowledged writes must never be rolled back. So refuse damage in the middle of the
+    // write-ahead log, where RocksDB's default would silently truncate it. Drop only a record that
+    // a crash tore at the very end, since that was never acknowledged.
     options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
     options
 }
 
-/// Names the files that hold the end of the log at `path`, and the votes, if none of
-/// them is there. RocksDB always keeps at least one. If all are gone it begins
-/// another, and says nothing of what was in them. They are called `*.log` like files
-/// of log messages, which people tend to leave out when they copy a directory.
+/// Returns the pattern `*.log` under `path` if the log database has no write-ahead file. These
+/// files hold the newest log entries and the votes, and RocksDB always keeps at least one. If all
+/// are gone, it silently starts a new one. People tend to skip them when they copy a directory,
+/// since they are named like message logs.
 pub(crate) fn missing_wal(path: &Path) -> Option<PathBuf> {
     let is_end = |entry: io::Result<fs::DirEntry>| {
-        // An error here comes up again, and is reported, when the database is opened.
+        // Ignore errors here. Opening the database will meet them again, and report them.
         entry.map_or(true, |entry| {
             entry.path().extension().is_some_and(|kind| kind == "log")
         })
@@ -70,7 +70,7 @@ pub(crate) fn missing_wal(path: &Path) -> Option<PathBuf> {
     (!is_there).then(|| path.join("*.log"))
 }
 
-/// The error that says what is damaged, where, and what to do about it.
+/// Returns an error that says what is damaged, in which database, and what to do about it.
 fn corrupt(path: &Path, what: &str, fault: &Corrupt) -> io::Error {
     database::invalid_data(format!(
         "log database {}: {what} {}",
@@ -79,7 +79,8 @@ fn corrupt(path: &Path, what: &str, fault: &Corrupt) -> io::Error {
     ))
 }
 
-/// Reads what a group remembers besides its entries; `None` if it was never stored.
+/// Reads one value of a group's hard state, and decodes it with `read`. Returns `None` if it was
+/// never stored.
 pub(crate) fn read_hard_state<T>(
     db: &DB,
     group: u32,
@@ -99,7 +100,7 @@ pub(crate) fn read_hard_state<T>(
         .transpose()
 }
 
-/// The log id of the first or the last entry of a group's log.
+/// Returns the log id of the first or the last entry of a group's log, depending on `from`.
 pub(crate) fn edge_log_id(
     db: &DB,
     group: u32,
@@ -114,10 +115,10 @@ pub(crate) fn edge_log_id(
     parse_entry(db, &key, value.into_vec()).map(|entry| Some(entry.log_id))
 }
 
-/// A range of a group's entries as they were at one moment.
+/// A consistent view of a range of a group's log entries in the database.
 ///
-/// It is an iterator and not a RocksDB snapshot: a purge deletes whole files, whatever snapshots
-/// there are, but an iterator keeps its files.
+/// It holds an iterator instead of a RocksDB snapshot. A purge deletes whole files regardless of
+/// snapshots, but an iterator keeps its files alive.
 pub(crate) struct StoredEntries<'a> {
     db: &'a DB,
     records: DBRawIterator<'a>,
@@ -126,7 +127,7 @@ pub(crate) struct StoredEntries<'a> {
 }
 
 impl<'a> StoredEntries<'a> {
-    /// Fixes the moment. Reads no entry yet.
+    /// Creates a view of `range` as it is at this moment. Reads no entry yet.
     pub(crate) fn now(db: &'a DB, group: u32, range: Range<u64>) -> Self {
         let mut options = ReadOptions::default();
         options.set_iterate_range(keys::entry(group, range.start)..keys::entry(group, range.end));
@@ -138,7 +139,8 @@ impl<'a> StoredEntries<'a> {
         }
     }
 
-    /// Reads entries from the front, of at most `max_bytes` together; at least one.
+    /// Reads entries from the start of the range, up to `max_bytes` in total but at least one.
+    /// Fails if an entry is missing.
     pub(crate) fn read(mut self, max_bytes: usize) -> io::Result<Vec<Entry>> {
         let (mut entries, mut bytes, mut expected) = (Vec::new(), 0, self.range.start);
         self.records.seek_to_first();
@@ -194,7 +196,7 @@ mod tests {
             codec::write_entry(&key, &Entry { log_id, payload }, &mut value);
             db.put(key, &value).unwrap();
         }
-        // Files of level 0 are never deleted.
+        // Move the entries out of level 0, whose files `delete_file_in_range` never deletes.
         db.compact_range(None::<&[u8]>, None::<&[u8]>);
         let begun = StoredEntries::now(&db, 0, 0..10);
         let purged = db.delete_file_in_range(keys::entry(0, 0), keys::entry(0, 10));

@@ -1,8 +1,15 @@
-//! Tells a torn end of the log's write-ahead files from damage, before RocksDB opens them.
+//! Checks the log database's write-ahead files before RocksDB opens them, and distinguishes a
+//! *torn* end from damage. `log_disk::open` calls this.
 //!
-//! RocksDB cannot: it takes a wrong length for the end of a file, and drops what follows. A power
-//! failure only leaves writes out that were never synced, and only as missing sectors or a short
-//! file. Anything else is damage, and so is a gap in front of a write that was synced.
+//! RocksDB cannot distinguish them: it takes a record with a wrong length for the end of the file,
+//! and drops everything after it. A power failure loses only writes that were never synced, and
+//! shows only as zeroed sectors or a short file. That is a torn end, and is cut off. Anything else
+//! is damage, and so is a bad record in or before a write that is known to have been synced.
+//!
+//! A write is known to have been synced if another write follows it, and it is too large to hold
+//! only commit indexes, which are the only changes written without a sync. For example, a bad write
+//! begins at byte 1000 with sequence number 50, and the next valid one at byte 1400 with number 52.
+//! Two unsynced changes take at most 2 × 63 bytes, not 400, so the file is damaged.
 
 use std::{
     fs::{self, OpenOptions},
@@ -12,26 +19,29 @@ use std::{
 
 use crate::disk::{RESTORE, database};
 
-/// A file is a series of blocks of this many bytes, and no record crosses their bounds.
+/// A write-ahead file consists of blocks of this many bytes. No record crosses a block boundary.
 const BLOCK: usize = 32 << 10;
 /// A record begins with a checksum (4 bytes), a length (2) and a type (1).
 const HEADER: usize = 7;
-/// The types of records: a whole write, or its first, a middle or its last part.
+/// The record types: a whole write, or the first, a middle or the last fragment of a write.
 const FULL: u8 = 1;
 const FIRST: u8 = 2;
 const MIDDLE: u8 = 3;
 const LAST: u8 = 4;
-/// A write begins with the sequence number of its first change (8 bytes) and their count (4).
+/// A write begins with the sequence number of its first change (8 bytes) and the number of its
+/// changes (4).
 const WRITE_HEADER: usize = 12;
-/// The most bytes for each change of a write that is not synced. Those hold only commit indexes.
+/// The most bytes that an unsynced write takes per change, including headers. Such writes hold only
+/// commit indexes.
 const UNSYNCED_CHANGE: u64 = 63;
-/// What a disk writes at once, in bytes.
+/// The size of a disk sector, the unit that a disk writes atomically, in bytes.
 const SECTOR: usize = 512;
 
-/// Checks the write-ahead files of the database at `path`, and cuts off a torn end. Blocks.
+/// Checks the write-ahead files of the database at `path`, and cuts off any torn end. Blocks the
+/// thread.
 ///
 /// # Errors
-/// If one is damaged. Nothing is changed then.
+/// If a file is damaged. No file is changed in that case.
 pub(super) fn recover(path: &Path) -> io::Result<()> {
     let (mut torn, mut next) = (Vec::new(), None);
     for file in files(path)?.into_iter().rev() {
@@ -63,7 +73,7 @@ pub(super) fn recover(path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// The write-ahead files, oldest first.
+/// Returns the paths of the write-ahead files, oldest first.
 fn files(path: &Path) -> io::Result<Vec<PathBuf>> {
     let mut numbered = Vec::new();
     let entries = match fs::read_dir(path) {
@@ -84,13 +94,14 @@ fn files(path: &Path) -> io::Result<Vec<PathBuf>> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Condition {
     Whole,
-    /// It is whole up to this offset, and the rest may never have been synced.
+    /// The file is intact up to this offset. The rest may never have been synced.
     Torn(usize),
     /// The record at this offset is damaged.
     Damaged(usize),
 }
 
-/// The condition of a `file`. `next` is the first sequence number of the files after it.
+/// Classifies the contents of a write-ahead `file`. `next` is the first sequence number in the
+/// later files, if they have one.
 fn condition(file: &[u8], next: Option<u64>) -> Condition {
     let Intact { end, bad, sequence } = intact(file);
     if end == file.len() {
@@ -101,12 +112,14 @@ fn condition(file: &[u8], next: Option<u64>) -> Condition {
     writes.extend(later);
     let is_last = writes.len() == 1;
     writes.extend(next.map(|next| (file.len(), next)));
-    // A write begins only after the one before it has been synced, if that needs a sync.
+    // A write begins only after the previous one has finished its sync, if it needs one. So the
+    // bytes between two writes were synced if they are too many for unsynced changes.
     let was_synced = writes.windows(2).any(|pair| {
         let ((from, first), (to, after)) = (pair[0], pair[1]);
         let padding = 2 * HEADER * (to / BLOCK - from / BLOCK);
         let unsynced = after.saturating_sub(first).saturating_mul(UNSYNCED_CHANGE);
-        // The first number of a file whose first write is lost is unknown.
+        // If the file's first write is bad, its sequence number and so the number of changes are
+        // unknown. Allow one sector.
         let unsynced = if first == 0 { SECTOR as u64 } else { unsynced };
         (to - from).saturating_sub(padding) as u64 > unsynced
     });
@@ -116,12 +129,12 @@ fn condition(file: &[u8], next: Option<u64>) -> Condition {
     }
 }
 
-/// The start of a file that holds whole writes.
+/// The longest prefix of a file that consists of complete, valid writes.
 struct Intact {
     end: usize,
-    /// Where the first record after it is wrong or missing.
+    /// The offset of the first invalid or missing record, at or after `end`.
     bad: usize,
-    /// The sequence number of the write after it; 0 if it is empty.
+    /// The sequence number of the first write after the prefix, or 0 if the prefix is empty.
     sequence: u64,
 }
 
@@ -150,14 +163,14 @@ fn intact(file: &[u8]) -> Intact {
     }
 }
 
-/// The checksum, length and type of the record `at` an offset.
+/// Returns the checksum, length and type in the header of the record at offset `at`.
 fn header(file: &[u8], at: usize) -> Option<(u32, usize, u8)> {
     let &[a, b, c, d, low, high, kind] = file.get(at..)?.first_chunk::<HEADER>()?;
     let len = usize::from(u16::from_le_bytes([low, high]));
     Some((u32::from_le_bytes([a, b, c, d]), len, kind))
 }
 
-/// The type and content of the record `at` an offset, if it is right.
+/// Returns the type and content of the record at offset `at`, or `None` if it is not valid.
 fn record(file: &[u8], at: usize) -> Option<(u8, &[u8])> {
     let (sum, len, kind) = header(file, at)?;
     let fits = (FULL..=LAST).contains(&kind) && at % BLOCK + HEADER + len <= BLOCK;
@@ -165,20 +178,20 @@ fn record(file: &[u8], at: usize) -> Option<(u8, &[u8])> {
     (fits && checksum(covered) == sum).then_some((kind, &covered[1..]))
 }
 
-/// RocksDB's masked CRC-32C of a record's type and content.
+/// Returns RocksDB's masked CRC-32C of a record's type and content.
 fn checksum(covered: &[u8]) -> u32 {
     let sum = crc32c::crc32c(covered);
     sum.rotate_right(15).wrapping_add(0xa282_ead8)
 }
 
-/// The sequence number of the write that begins `at` an offset, if one does and it comes `after`
-/// that number.
+/// Returns the sequence number of the write that begins at offset `at`. Returns `None` if no valid
+/// write begins there, or if its number is not greater than `after`.
 fn write_at(file: &[u8], at: usize, after: u64) -> Option<u64> {
     let (_, len, FULL | FIRST) = header(file, at)? else {
         return None;
     };
     let first = u64::from_le_bytes(*file.get(at + HEADER..)?.first_chunk()?);
-    // This spares most offsets the checksum.
+    // Check first that the number is plausible, which avoids computing a checksum at most offsets.
     let ahead = if after == 0 {
         1 << 48
     } else {
@@ -188,7 +201,8 @@ fn write_at(file: &[u8], at: usize, after: u64) -> Option<u64> {
     (is_likely && record(file, at).is_some()).then_some(first)
 }
 
-/// Whether a sector of the record at `bad` is zeros, from the record's start on.
+/// Returns whether any sector that the record at `bad` overlaps is all zeros. In the first sector,
+/// only the bytes from `bad` on are checked.
 fn lacks_sector(file: &[u8], bad: usize) -> bool {
     let len = header(file, bad).map_or(0, |(_, len, _)| len);
     let end = file.len().min(bad + HEADER + len);
@@ -199,7 +213,8 @@ fn lacks_sector(file: &[u8], bad: usize) -> bool {
     })
 }
 
-/// Whether the file ends within the record at `bad`, and not just its length is wrong.
+/// Returns whether the file ends within the record at `bad`. If the rest of the file matches the
+/// record's checksum, the record is complete and only its length is damaged.
 fn is_cut(file: &[u8], bad: usize) -> bool {
     header(file, bad).is_none_or(|(sum, len, _)| {
         bad + HEADER + len > file.len() && checksum(&file[bad + HEADER - 1..]) != sum

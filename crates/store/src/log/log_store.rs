@@ -1,9 +1,10 @@
-//! One group's log, as openraft sees it.
+//! Implements openraft's log storage for one group, on top of the log database that all groups
+//! share.
 //!
-//! Positions and recent entries are in memory, under one lock that is never held
-//! during anything slow. Everything durable is left to the writer thread. So an append
-//! returns at once, its entries can be read at once, and openraft goes on to the next
-//! append while the sync runs. This pipelining is where the throughput comes from.
+//! The log's positions and recent entries are in memory, under one lock that is never held during
+//! slow work. The writer thread (`log_writer.rs`) does all writes to disk. So an append returns at
+//! once, its entries can be read at once, and openraft can start the next append while the sync
+//! runs. The store's throughput comes from this pipelining.
 
 use std::{
     fmt::Debug,
@@ -36,9 +37,10 @@ use crate::{
     types::{Entry, LogId, Types, Vote},
 };
 
-/// Most bytes of recent entries kept in memory, for each group.
+/// The most bytes of recent log entries that each group keeps in memory. Entries that are not in
+/// the database yet are kept even beyond this.
 const TAIL_BYTES: usize = 32 << 20;
-/// Most bytes of entries that are read at once.
+/// The most bytes of log entries in one limited read, unless a single entry is larger.
 const READ_BYTES: usize = 2 << 20;
 
 /// The log database and its writer, which all groups of a node share.
@@ -61,13 +63,13 @@ pub(crate) struct GroupLog {
     state: Mutex<State>,
 }
 
-/// Positions of a log and its recent entries.
+/// A log's positions, vote and recent entries.
 #[derive(Default)]
 pub(crate) struct State {
     pub(crate) tail: LogTail,
     vote: Option<Vote>,
     purged: Option<LogId>,
-    /// Index of the oldest entry, or of the next one if there is none.
+    /// The index of the oldest entry, or of the next entry if the log is empty.
     first: u64,
     last: Option<LogId>,
     committed: Option<LogId>,
@@ -89,8 +91,8 @@ impl GroupLog {
 }
 
 impl LogDatabase {
-    /// Opens the database, with write buffers of `buffer_bytes`, and starts its
-    /// writer. Blocks.
+    /// Opens the database with write buffers of `buffer_bytes`, and starts its writer thread.
+    /// Blocks the calling thread.
     pub(crate) fn open(
         path: &Path,
         buffer_bytes: usize,
@@ -101,7 +103,7 @@ impl LogDatabase {
         Ok(Arc::new(Self { database, writer }))
     }
 
-    /// Opens one group's log, and reads its positions. Blocks.
+    /// Opens one group's log, and reads its positions. Blocks the thread.
     pub(crate) fn group(
         self: &Arc<Self>,
         group: u32,
@@ -131,7 +133,7 @@ impl LogDatabase {
         })
     }
 
-    /// Has the disk hang until the returned sender is dropped.
+    /// Simulates a hung disk until the returned sender is dropped.
     #[cfg(test)]
     pub(crate) fn hang(&self) -> std::sync::mpsc::Sender<()> {
         let (hung, until) = std::sync::mpsc::channel();
@@ -139,7 +141,7 @@ impl LogDatabase {
         hung
     }
 
-    /// Writes what is queued, then closes the database. Blocks.
+    /// Writes all queued requests, and then closes the database. Blocks the thread.
     pub(crate) fn close(&self) -> io::Result<()> {
         self.writer.stop();
         self.database.close()
@@ -147,8 +149,8 @@ impl LogDatabase {
 }
 
 impl LogStore {
-    /// Approximate size of this group's entries on disk, in bytes. What is only in the
-    /// write-ahead log is not counted.
+    /// Returns the approximate size of this group's log entries on disk, in bytes. Excludes entries
+    /// that are only in the write-ahead log.
     pub(crate) fn stored_bytes(&self) -> io::Result<u64> {
         let group = self.log.group;
         let (from, to) = (keys::entry(group, 0), keys::entry(group, u64::MAX));
@@ -162,8 +164,8 @@ impl LogStore {
             .sum())
     }
 
-    /// Frees the space of the purged entries, in files that a purge could not delete whole and in
-    /// the write-ahead log. Blocks.
+    /// Frees the space that purged entries still take: in the write-ahead log, and in files that
+    /// the purge could not delete whole. Blocks the thread.
     pub(crate) fn compact_purged(&self) -> io::Result<()> {
         let database = &self.shared.database;
         let db = database.get()?;
@@ -176,24 +178,25 @@ impl LogStore {
         database.compact(Some(&from[..]..&to[..]))
     }
 
-    /// The entry up to which this log was purged.
+    /// Returns the id of the last purged log entry.
     pub(crate) fn purged(&self) -> Option<LogId> {
         self.log.lock().purged
     }
 
-    /// The last entry that is known to be committed, and the vote as of the same moment.
+    /// Returns the last log entry that is known to be committed, and the vote, both read at the
+    /// same moment.
     pub(crate) fn committed_under(&self) -> (Option<LogId>, Option<Vote>) {
         let state = self.log.lock();
         (state.committed.max(state.purged), state.vote)
     }
 
-    /// The last entry of this log, which may have been purged.
+    /// Returns the id of the log's last entry, which may have been purged.
     pub(crate) fn last(&self) -> Option<LogId> {
         self.log.lock().last
     }
 
-    /// Reads the entries of `start..end` that exist, as of one moment. With `max_bytes`, it reads
-    /// only some from the front; at least one if any exists.
+    /// Reads the entries of `start..end` that exist, as of one moment. With `max_bytes`, it may
+    /// return only the first few, but returns at least one if any exists.
     fn read(&self, start: u64, end: u64, max_bytes: Option<usize>) -> io::Result<Vec<Entry>> {
         let (mut recent, limit) = (Vec::new(), max_bytes.unwrap_or(usize::MAX));
         let db;
@@ -208,9 +211,8 @@ impl LogStore {
             if start >= tail {
                 return Ok(recent);
             }
-            // The moment is fixed under the lock. Entries that are purged or
-            // truncated a moment later would otherwise be missing from it, and a
-            // missing entry ends a group.
+            // Create the view while holding the lock. Otherwise a concurrent purge or truncation
+            // could remove entries from it, and a missing entry stops the group.
             db = self.shared.database.get()?;
             StoredEntries::now(&db, self.log.group, start..tail)
         };
@@ -239,8 +241,8 @@ impl RaftLogReader<Types> for LogStore {
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        // In pieces, so that catching up after a restart does not bring the whole log
-        // into memory.
+        // Read in pieces, so that replaying after a restart does not load the whole log into
+        // memory.
         let (store, (start, end)) = (self.clone(), bounds(&range));
         let pieces = stream::try_unfold(start, move |start| {
             let piece = store.read(start, end, Some(READ_BYTES)).map(|entries| {
@@ -347,8 +349,8 @@ impl RaftLogStorage<Types> for LogStore {
         let (log, from) = (Arc::clone(&self.log), index.map_or(0, |index| index + 1));
         self.write_durably(|done| WriteRequest::Truncate(log, from, end, done))
             .await?;
-        // Meanwhile appends that were queued earlier have marked void entries as
-        // written.
+        // Truncate the tail again. Appends that were queued earlier may have completed meanwhile,
+        // and marked the truncated indexes as written.
         self.log.lock().tail.truncate_after(index);
         Ok(())
     }

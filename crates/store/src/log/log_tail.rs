@@ -1,8 +1,8 @@
-//! The end of one group's log, in memory.
+//! The in-memory cache of the newest entries of one group's log, for `log_store.rs`.
 //!
-//! Apply and replication read back what was appended a moment ago, so the last
-//! entries stay here, up to a bound in bytes. An entry leaves only once it is
-//! in the database: until then this is the only place that has it.
+//! Applying and replication read entries just after they were appended, so the newest ones stay
+//! here, up to a limit in bytes. An entry is evicted only once it is in the database, since until
+//! then it can be read only from here.
 
 use std::collections::VecDeque;
 
@@ -10,16 +10,16 @@ use openraft::EntryPayload;
 
 use crate::types::Entry;
 
-/// What an entry weighs besides its payload, in bytes.
+/// The approximate size of a log entry in memory without its payload, in bytes.
 const ENTRY_OVERHEAD: usize = 96;
 
-/// The last entries of a log, contiguous.
+/// The newest entries of a log, with consecutive indexes.
 #[derive(Debug, Default)]
 pub(crate) struct LogTail {
     entries: VecDeque<Entry>,
     bytes: usize,
     max_bytes: usize,
-    /// The last index that is in the database.
+    /// The index of the last entry that is in the database.
     written: Option<u64>,
 }
 
@@ -31,20 +31,19 @@ impl LogTail {
         }
     }
 
-    /// Index of the oldest entry held.
+    /// Returns the index of the oldest cached entry.
     pub(crate) fn first(&self) -> Option<u64> {
         self.entries.front().map(|entry| entry.log_id.index)
     }
 
-    /// Adds the entry that follows all others.
+    /// Appends `entry`. If it does not directly follow the cached entries, they are dropped.
     pub(crate) fn push(&mut self, entry: Entry) {
         let follows = self
             .entries
             .back()
             .is_none_or(|last| last.log_id.index.checked_add(1) == Some(entry.log_id.index));
         if !follows {
-            // This happens only after a snapshot has replaced the log up to
-            // here.
+            // A gap occurs only after a snapshot has replaced the log up to this entry.
             self.entries.clear();
             self.bytes = 0;
         }
@@ -53,8 +52,8 @@ impl LogTail {
         self.evict();
     }
 
-    /// Copies the entries from index `start` that are before `end`, of at most
-    /// `max_bytes` together; at least one. `start` must not be before
+    /// Appends the cached entries of `start..end` to `into`, up to `max_bytes` in total. If `into`
+    /// is empty, the first entry is copied whatever its size. `start` must not be less than
     /// [`LogTail::first`].
     pub(crate) fn copy(&self, start: u64, end: u64, max_bytes: usize, into: &mut Vec<Entry>) {
         let Some(first) = self.first() else { return };
@@ -75,8 +74,8 @@ impl LogTail {
         self.evict();
     }
 
-    /// Forgets the entries after `index`; with `None`, all of them. Entries
-    /// that are appended in their place are not in the database yet.
+    /// Drops the entries after `index`, or all entries for `None`. Entries that are later appended
+    /// in their place are treated as not yet written.
     pub(crate) fn truncate_after(&mut self, index: Option<u64>) {
         while self
             .entries
@@ -88,7 +87,7 @@ impl LogTail {
         self.written = self.written.min(index);
     }
 
-    /// Forgets the entries up to `index`.
+    /// Drops the entries up to and including `index`.
     pub(crate) fn purge(&mut self, index: u64) {
         while self.first().is_some_and(|first| first <= index) {
             self.bytes -= self.entries.pop_front().as_ref().map_or(0, weight);
@@ -103,7 +102,7 @@ impl LogTail {
     }
 }
 
-/// Approximate size of an entry in memory, in bytes.
+/// Returns the approximate size of `entry` in memory, in bytes.
 pub(crate) fn weight(entry: &Entry) -> usize {
     ENTRY_OVERHEAD
         + match &entry.payload {

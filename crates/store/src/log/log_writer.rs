@@ -1,12 +1,13 @@
-//! The one thread that writes the log database, for all groups.
+//! The single thread that writes the log database, for all groups. `log_store.rs` sends it
+//! requests.
 //!
-//! A sync costs the same for one entry as for four hundred. So the thread takes
-//! whatever has queued up while the last sync ran, writes it with one sync, and
-//! then answers all of it. There is only one queue: a vote or a truncation that
-//! comes after an append is written after it, even in the same write.
+//! A sync costs about the same for one log entry as for four hundred. So the thread works in
+//! *rounds* (group commit): it takes all requests that queued up during the last sync, writes them
+//! with one sync, and then answers them all. There is only one queue, so a vote or a truncation
+//! that follows an append is written after it, even within one round.
 //!
-//! After a failed write nothing is written any more. What reached the disk is
-//! unknown then, and a later sync that succeeds would not prove otherwise.
+//! After a failed write, the thread writes nothing more. It is then unknown what reached the disk,
+//! and a later successful sync would not settle that.
 
 use std::{
     io,
@@ -29,42 +30,42 @@ use crate::{
     types::{Entry, LogId, Types, Vote},
 };
 
-/// Most payload bytes of one write. Bounds its memory, and how long its first
-/// append waits.
+/// A round takes no further request once its log entries have this many bytes. This limits its
+/// memory, and how long its first append waits.
 const ROUND_BYTES: usize = 32 << 20;
 
-/// Something to write. Requests are carried out in the order of the queue.
+/// A request to the writer thread. Requests are carried out in the order of the queue.
 pub(crate) enum WriteRequest {
-    /// Entries, and whom to tell when they are durable.
+    /// Appends log entries, and invokes `callback` when they are durable or have failed.
     Append {
-        /// The group they belong to.
+        /// The log of the group that the entries belong to.
         log: Arc<GroupLog>,
-        /// The entries, contiguous.
+        /// The entries, with consecutive indexes.
         entries: Vec<Entry>,
         /// openraft's callback.
         callback: IOFlushed<Types>,
-        /// When they were handed over.
+        /// When the append was queued.
         since: Instant,
     },
-    /// A group's vote.
+    /// Saves a group's vote.
     Vote(Arc<GroupLog>, Vote, Done),
-    /// Entries `from..=to` are void.
+    /// Deletes the entries from the first index to the second, inclusive.
     Truncate(Arc<GroupLog>, u64, u64, Done),
-    /// Entries up to this one are no longer needed.
+    /// Deletes the entries up to and including this one.
     Purge(Arc<GroupLog>, LogId),
-    /// Entries up to this one are committed. Never a reason to sync.
+    /// Records that the entries up to this one are committed. This never causes a sync.
     Committed(Arc<GroupLog>, LogId),
-    /// Nothing, until the sender is dropped: a disk that hangs.
+    /// Blocks the thread until the sender is dropped, to simulate a hung disk.
     #[cfg(test)]
     Hang(mpsc::Receiver<()>),
-    /// The end of the queue.
+    /// Ends the thread after the current round.
     Stop,
 }
 
-/// Receives the result when a request is durable or has failed.
+/// The channel for a request's result, which is sent once the request is durable or has failed.
 pub(crate) type Done = oneshot::Sender<io::Result<()>>;
 
-/// The queue to the writer thread.
+/// A handle to the writer thread and its queue.
 pub(crate) struct LogWriter {
     requests: mpsc::Sender<WriteRequest>,
     thread: Mutex<Option<JoinHandle<()>>>,
@@ -90,7 +91,7 @@ impl LogWriter {
             .map_err(|_| io::Error::other("the log is closed: the Raft group was shut down"))
     }
 
-    /// Lets the thread finish its queue and end. Blocks until it has.
+    /// Stops the thread once it has finished its queue. Blocks until it has ended.
     pub(crate) fn stop(&self) {
         let thread = lock(&self.thread).take();
         if let Some(thread) = thread {
@@ -101,8 +102,8 @@ impl LogWriter {
 }
 
 impl Drop for LogWriter {
-    /// A detached thread would close the database while the process exits, and RocksDB aborts if
-    /// its globals are gone by then.
+    /// Joins the thread. A detached thread could close the database while the process exits, and
+    /// RocksDB aborts if its globals are already destroyed.
     fn drop(&mut self) {
         self.stop();
     }
@@ -133,7 +134,7 @@ fn write_queued(queue: &mpsc::Receiver<WriteRequest>, database: &Database, metri
     }
 }
 
-/// What one synced write holds, and the callers that wait for it.
+/// The requests that are combined into one write, and the callers that wait for it.
 #[derive(Default)]
 struct Round {
     batch: WriteBatch,
@@ -165,7 +166,7 @@ impl Round {
                 self.durable = true;
             }
             WriteRequest::Truncate(log, from, to, done) => {
-                // One by one, the last first: there are few, and a range tombstone
+                // Delete the entries one by one, newest first. There are few, and a range tombstone
                 // would slow down every later read.
                 for index in (from..=to).rev() {
                     self.batch.delete(keys::entry(log.group, index));
@@ -180,8 +181,7 @@ impl Round {
                 self.batch
                     .delete_range(keys::entry(log.group, 0), keys::entry(log.group, end));
                 self.purged.push((log.group, upto.index));
-                // Safety does not need this sync: it lets the files be deleted at
-                // once.
+                // Safety does not require this sync, but it allows the files to be deleted at once.
                 self.durable = true;
             }
             WriteRequest::Committed(log, id) => {
@@ -242,7 +242,7 @@ impl Round {
             crash_point::reached(crash_point::PURGE_WRITTEN);
         }
         for (group, upto) in &self.purged {
-            // A file that is left behind only costs space, until compaction.
+            // A file that is left behind only takes space until the next compaction.
             let (from, to) = (keys::entry(*group, 0), keys::entry(*group, *upto));
             if let Err(error) = db.delete_file_in_range(from, to) {
                 tracing::warn!(%error, group, "the files of a purged log cannot be removed yet");
@@ -333,8 +333,8 @@ mod tests {
             durable.blocking_recv().expect("every request is answered")
         };
         save(1).unwrap();
-        // The database goes away and comes back: what happened in between is
-        // unknown.
+        // Make one write fail, and then reopen the database. The writer must still refuse, since it
+        // cannot know what reached the disk.
         database.close().unwrap();
         save(2).unwrap_err();
         database

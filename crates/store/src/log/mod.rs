@@ -1,4 +1,5 @@
-//! The Raft log: as openraft sees it, its end in memory, and the one thread that writes it.
+//! The Raft log of a node's groups: openraft's storage interface, the cache of recent entries, the
+//! writer thread, and the checks after a crash.
 
 pub(crate) mod log_disk;
 mod log_recovery;

@@ -1,8 +1,13 @@
-//! Listings of everything, as streams.
+//! Streams *listings*: reads of a whole table, such as all sessions. `MetaService::list` starts
+//! them.
 //!
-//! As many run at once as a node can bear. Each is no faster than its caller
-//! reads, and ends when its caller stops reading: a caller that reads nothing,
-//! or next to nothing, must not keep all others from their listings.
+//! Only a few listings run at once, and each runs no faster than its caller reads. So a listing is
+//! aborted if its caller reads nothing or too slowly. Otherwise that caller could keep others from
+//! starting theirs.
+//!
+//! A listing has a *wait budget*, which starts at 60 s, grows with each record, and is used up by
+//! waiting for the caller. A small record adds about 100 ms. So a caller that reads one such record
+//! per second loses 0.9 s on each, and is aborted once the budget is gone.
 
 use std::{
     io,
@@ -25,27 +30,26 @@ use tonic::Status;
 
 use crate::state::View;
 
-/// How many listings of everything may run at once. Each holds a thread and a
-/// snapshot of the database for as long as its caller takes to read it.
+/// The most listings that may run at once. Each holds a thread and a snapshot of the database for
+/// as long as its caller takes to read it.
 pub(super) const LISTINGS_MAX: usize = 4;
-/// How long a new listing waits for one of those to end.
+/// How long a new listing waits for a running one to end, if the maximum is reached.
 pub(super) const LISTING_WAIT: Duration = Duration::from_secs(10);
-/// How long a listing waits for its caller to take one more record.
+/// The longest that a listing waits for room for one record. This is also its initial wait budget.
 pub(super) const LISTING_STALL: Duration = Duration::from_secs(60);
-/// How much longer a listing waits for its caller in all, for each record that
-/// was taken and for each byte of it. A caller that takes ten records a second,
-/// or about 64 KiB of large ones, may go on for ever.
+/// How much each record adds to the wait budget, plus `LISTING_BYTE` for each of its bytes. A
+/// caller that reads ten records a second, or about 64 KiB a second of large ones, never runs out.
 const LISTING_RECORD: Duration = Duration::from_millis(100);
 const LISTING_BYTE: Duration = Duration::from_micros(16);
-/// How many bytes a listing reads ahead of its caller. A record may be larger than that, and
-/// is then the only one; a small one counts as `RECORD_MIN`.
+/// How many bytes a listing may read ahead of its caller. A larger record is buffered alone, and a
+/// small one counts as `RECORD_MIN` bytes.
 const LISTING_AHEAD: u32 = 1 << 20;
 const RECORD_MIN: u32 = 4 << 10;
 
 /// A stream of replies.
 pub(super) type Listing<R> = Pin<Box<dyn Stream<Item = Result<R, Status>> + Send>>;
 
-/// The listings that are running. Clones share them.
+/// Limits the number of running listings. Clones share the limit.
 #[derive(Clone)]
 pub(super) struct Listings(Arc<Semaphore>);
 
@@ -54,15 +58,16 @@ impl Listings {
         Self(Arc::new(Semaphore::new(LISTINGS_MAX)))
     }
 
-    /// Streams what `each` shows of every view, one view after another.
+    /// Starts a listing, which streams the records that `each` produces from every view, one view
+    /// after another. Fails with RESOURCE_EXHAUSTED if no slot becomes free in time.
     pub(super) async fn begin<R, F>(&self, views: Vec<View>, each: F) -> Result<Listing<R>, Status>
     where
         R: Message + 'static,
         F: Fn(&View, &mut dyn FnMut(R) -> ControlFlow<()>) -> io::Result<u64> + Send + 'static,
     {
         let place = self.place().await?;
-        // Unbounded, since each record in it takes room. What ended the listing takes none, so
-        // that a caller that reads nothing yet can still be told.
+        // The channel is unbounded, since the `room` semaphore limits the records in it. A final
+        // error takes no room, so it can be queued even if the caller is not reading.
         let (reply, mut replies) = mpsc::unbounded_channel();
         let room = Arc::new(Semaphore::new(LISTING_AHEAD as usize));
         let runtime = Handle::current();
@@ -118,11 +123,12 @@ enum End {
     Told(Status),
 }
 
-/// A record on its way to the caller, with the room that it takes until then.
+/// A queued record, with the permit for its share of the read-ahead limit.
 type Ahead<R> = (Result<R, Status>, Option<OwnedSemaphorePermit>);
 
-/// Hands on a record as soon as the caller has made room for it by taking
-/// earlier ones. `wait_budget` is how long the listing may still wait in all.
+/// Queues `record` for the caller, blocking until the read-ahead limit has room for it. Adds the
+/// record's allowance to `wait_budget`, and subtracts the time waited. Fails if the wait times out
+/// or the caller has left.
 fn offer<R: Message>(
     reply: &mpsc::UnboundedSender<Ahead<R>>,
     room: &Arc<Semaphore>,
@@ -137,7 +143,7 @@ fn offer<R: Message>(
         Ok(taken) => Some(taken),
         Err(_) => runtime.block_on(async {
             let (begin, longest) = (Instant::now(), LISTING_STALL.min(*wait_budget));
-            // A caller that leaves makes room, too.
+            // If the caller leaves, the queued records are dropped, which also ends this wait.
             let taken = timeout(longest, Arc::clone(room).acquire_many_owned(takes)).await;
             *wait_budget = wait_budget.saturating_sub(begin.elapsed());
             taken.ok()?.ok()

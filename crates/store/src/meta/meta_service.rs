@@ -1,4 +1,5 @@
-//! RobustMQ's service for consumer offsets, keys and values.
+//! Implements RobustMQ's gRPC service for consumer offsets and the key-value table, on
+//! `MetaService`.
 
 use ferry_base::proto::meta::{
     DeleteReply, DeleteRequest, ExistsReply, ExistsRequest, GetOffsetDataReply,
@@ -69,7 +70,7 @@ impl MetaServiceService for MetaService {
         Ok(Response::new(reply))
     }
 
-    /// Answers that the node is there. Heartbeats never reach Raft.
+    /// Answers at once, to show that the node is up. These heartbeats never reach Raft.
     async fn heartbeat(
         &self,
         _: Request<HeartbeatRequest>,

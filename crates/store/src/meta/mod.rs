@@ -1,19 +1,18 @@
-//! The gRPC services of a node, served by tonic: for calls that come straight to its
-//! groups, and for calls that are too rare to batch.
+//! The store's gRPC services, served by tonic. They handle the calls that ferry does not batch:
+//! those that go directly to a node's groups, and those that are too rare to batch.
 //!
-//! Each family of records has a file: `sessions`, `subscriptions`, `offsets`,
-//! `values`. It says what the family's writes consist of, and how it is read. `mqtt`
-//! and `meta_service` are the two services that RobustMQ made of them, and `listing`
-//! streams what is too much for one reply.
+//! Each *family* of records has a module that defines its writes and reads: `sessions`,
+//! `subscriptions`, `offsets` and `values`. `mqtt` and `meta_service` implement RobustMQ's two
+//! services on top of them, and `listing` streams results that are too large for one reply.
 //!
-//! Writes are checked first: what cannot be applied never reaches the log. Reads are
-//! answered from what this node has applied, once that includes every write that was
-//! acknowledged before. A caller that does not need that much says so with the
-//! metadata `ferry-read: stale`. Reads get at the state in two places only:
-//! `MetaService::view_of` and `MetaService::views`.
+//! Writes are validated first, so that an invalid one never reaches the log. Reads are answered
+//! from this node's state, once that includes every write that was acknowledged before the read. A
+//! caller can skip this wait with the metadata `ferry-read: stale`. Reads access the state only
+//! through `MetaService::view_of` and `MetaService::views`.
 //!
-//! Every record has a key that decides its Raft group. A write to several groups is
-//! applied one group at a time; a read of everything asks all of them.
+//! Every record has a key that determines its Raft group. A write that spans several groups is
+//! proposed to each of them separately, so it is not atomic. A read of a whole table reads all
+//! groups.
 
 mod listing;
 mod meta_service;
@@ -43,20 +42,20 @@ use crate::{
     state::View,
 };
 
-/// Most bytes of records in one unary reply: what gRPC clients accept by default,
-/// less what the encoding adds.
+/// The most bytes of records in one unary reply: the 4 MiB that gRPC clients accept by default,
+/// less a margin for the encoding.
 const REPLY_MAX: usize = 3 << 20;
-/// What a record counts at least: until the reply is encoded, its strings take about as much
-/// memory, however short they are.
+/// The minimum size that a record is counted as, in bytes. Until the reply is encoded, its strings
+/// take about this much memory, however short they are.
 const RECORD_MIN: usize = 64;
 
-/// How many reads may run at once, for all callers. What a read has found, up to a
-/// whole reply, is in memory until its caller's connection has a turn, and is counted
-/// only then.
+/// The most reads that may run at once, across all callers. This limits the memory of results that
+/// wait for their caller's connection to be polled. Each can be as large as a whole reply, and
+/// counts towards `max_unfinished_bytes` only after that.
 const READS_MAX: usize = 64;
 static READS: Semaphore = Semaphore::const_new(READS_MAX);
 
-/// The services over a node's Raft groups.
+/// Implements the store's gRPC services on a node's Raft groups.
 #[derive(Clone)]
 pub struct MetaService {
     groups: Groups,
@@ -64,7 +63,7 @@ pub struct MetaService {
 }
 
 impl MetaService {
-    /// Serves `groups`.
+    /// Creates the services for `groups`.
     #[must_use]
     pub fn new(groups: Groups) -> Self {
         Self {
@@ -73,28 +72,27 @@ impl MetaService {
         }
     }
 
-    /// The groups that it serves.
+    /// Returns the groups that it serves.
     pub const fn groups(&self) -> &Groups {
         &self.groups
     }
 
-    /// A view of the group that this key decides, once it is as fresh as `consistency` asks
-    /// for.
+    /// Returns a view of the group that holds `key`, once that group can be read at `consistency`.
     async fn view_of(&self, consistency: ReadConsistency, key: &[&[u8]]) -> Result<View, Status> {
         let group = self.groups.of(key);
         consistency.wait_for(std::slice::from_ref(group)).await?;
         Ok(group.view())
     }
 
-    /// Views of all groups, likewise.
+    /// Returns views of all groups, once they can all be read at `consistency`.
     async fn views(&self, consistency: ReadConsistency) -> Result<Vec<View>, Status> {
         let groups = self.groups.all();
         consistency.wait_for(groups).await?;
         Ok(groups.iter().map(Group::view).collect())
     }
 
-    /// Applies a write, one group at a time. Returns whether it took effect: it does
-    /// not if it expects an offset that is not the stored one.
+    /// Validates a write, splits it by group, and proposes the parts concurrently. Returns whether
+    /// it took effect, which it does not if an expected offset differs from the stored one.
     async fn write<W: Write>(&self, request: Request<W>) -> Result<bool, Status> {
         let (metadata, _, request) = request.into_parts();
         let raws = write::checked(request)?;
@@ -115,7 +113,8 @@ impl MetaService {
         let mut proposals = Vec::new();
         for (group, part) in parts {
             let entries = part.len();
-            // A conditional write has an answer of its own, which sessions do not keep.
+            // A conditional write gets no write id. Write sessions do not store whether its
+            // condition held, so they could not answer a retry.
             let id = self.groups.at(group).write_id(metadata.as_ref());
             let header = Command::header_with(W::KIND, id.filter(|_| !is_whole).as_ref());
             let command = write::command(&header, &W::of(part))?;
@@ -138,8 +137,8 @@ impl MetaService {
         }
     }
 
-    /// Streams what `each` shows of every group, no faster than the caller reads. The
-    /// groups follow one another, each as of the moment at which its turn begins.
+    /// Streams the records that `each` produces from every group, no faster than the caller reads.
+    /// The groups are read one after another, each as of the moment when its turn begins.
     async fn list<R, F>(&self, consistency: ReadConsistency, each: F) -> Result<Listing<R>, Status>
     where
         R: prost::Message + 'static,
@@ -150,7 +149,7 @@ impl MetaService {
     }
 }
 
-/// Runs `read` on a thread that may wait for the disk.
+/// Runs `read` on a blocking thread, once fewer than `READS_MAX` reads are running.
 async fn blocking<T: Send + 'static>(
     read: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> Result<T, Status> {
@@ -162,8 +161,8 @@ async fn blocking<T: Send + 'static>(
     found.map_err(|error| Status::unavailable(error.to_string()))
 }
 
-/// Makes one answer of the outcomes of all groups. UNAVAILABLE says that nothing was
-/// applied, so it is given only if that is true of every part.
+/// Combines the outcomes of a write's parts into one answer. UNAVAILABLE promises that nothing was
+/// applied, so it is returned only if that is true of every part.
 fn together(outcomes: Vec<Result<bool, Status>>) -> Result<bool, Status> {
     let parts = outcomes.len();
     let took_effect = outcomes.iter().all(|outcome| matches!(outcome, Ok(true)));
@@ -181,7 +180,7 @@ fn together(outcomes: Vec<Result<bool, Status>>) -> Result<bool, Status> {
     }
 }
 
-/// How many bytes a unary reply still has room for.
+/// The bytes that are still free in a unary reply.
 struct Room(usize);
 
 impl Room {
@@ -189,7 +188,7 @@ impl Room {
         Self(REPLY_MAX)
     }
 
-    /// Takes room for a record of this many bytes; `false` if it does not fit.
+    /// Reserves room for a record of `bytes`. Returns `false` if it does not fit.
     fn take(&mut self, bytes: usize) -> bool {
         match self.0.checked_sub(bytes.max(RECORD_MIN)) {
             Some(left) => {
@@ -201,7 +200,7 @@ impl Room {
     }
 }
 
-/// The error for a request whose answer does not fit in a reply.
+/// Returns the error for a read whose result does not fit in one reply.
 fn too_much(what: &str, remedy: &str) -> Status {
     Status::out_of_range(format!(
         "{what} are larger than {REPLY_MAX} bytes, the most that one reply may hold (each counts \

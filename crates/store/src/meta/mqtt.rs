@@ -1,4 +1,4 @@
-//! RobustMQ's service for sessions and subscriptions.
+//! Implements RobustMQ's gRPC service for MQTT sessions and subscriptions, on `MetaService`.
 
 use ferry_base::proto::mqtt::{
     CreateSessionReply, CreateSessionRequest, DeleteSessionReply, DeleteSessionRequest,

@@ -1,5 +1,5 @@
-//! How far consumer groups have come. All offsets of a consumer group are in
-//! one Raft group, so that what a call expects of them is judged in one place.
+//! The writes and reads of consumer offsets, for `meta_service.rs`. All offsets of a consumer group
+//! are in one Raft group, so that a call's expected offsets can be checked atomically.
 
 use std::ops::ControlFlow;
 
@@ -53,7 +53,7 @@ impl Write for SaveOffsetDataRequest {
     }
 }
 
-/// The offsets of one consumer group.
+/// Returns the offsets of one consumer group. Fails if they do not fit in one reply.
 pub(super) async fn of_group(
     service: &MetaService,
     consistency: ReadConsistency,

@@ -1,4 +1,4 @@
-//! Sessions, by client id.
+//! The writes and reads of MQTT sessions, for `mqtt.rs`. A session's key is its client id.
 
 use bytes::Bytes;
 use ferry_base::{
@@ -72,7 +72,7 @@ impl Write for DeleteSessionRequest {
     }
 }
 
-/// The session of one client, or all sessions if `client_id` is empty.
+/// Streams the session of one client, or all sessions if `client_id` is empty.
 pub(super) async fn list(
     service: &MetaService,
     consistency: ReadConsistency,

@@ -1,5 +1,5 @@
-//! Subscriptions, by client id and path. Those of one client are in one Raft
-//! group.
+//! The writes and reads of MQTT subscriptions, for `mqtt.rs`. A subscription's key is its client id
+//! and path. All subscriptions of one client are in one Raft group.
 
 use bytes::Bytes;
 use ferry_base::{
@@ -90,7 +90,7 @@ impl Write for DeleteSubscribeRequest {
     }
 }
 
-/// Every subscription of every client.
+/// Streams every subscription of every client.
 pub(super) async fn list(
     service: &MetaService,
     consistency: ReadConsistency,

@@ -1,4 +1,4 @@
-//! A plain table of keys and values.
+//! The writes and reads of the key-value table, for `meta_service.rs`.
 
 use std::ops::ControlFlow;
 
@@ -72,7 +72,7 @@ impl Write for DeleteRequest {
     }
 }
 
-/// The value of one key, if it has one.
+/// Returns the value of `key`, if it has one.
 pub(super) async fn of_key(
     service: &MetaService,
     consistency: ReadConsistency,
@@ -84,7 +84,8 @@ pub(super) async fn of_key(
     Ok(found.map(|value| String::from_utf8_lossy(&value).into_owned()))
 }
 
-/// The values of all keys that begin with `prefix`, in the order of the keys.
+/// Returns the values of all keys that begin with `prefix`, in the order of the keys. Fails if they
+/// do not fit in one reply.
 pub(super) async fn with_prefix(
     service: &MetaService,
     consistency: ReadConsistency,
@@ -108,7 +109,7 @@ pub(super) async fn with_prefix(
                 return Ok(None);
             }
         }
-        // Each group's values are in order, but the groups are not.
+        // Keys are sorted within each group, but not across groups.
         found.sort_unstable();
         let values = found.into_iter().map(|(_, value)| value).collect();
         Ok(Some(GetPrefixReply { values }))

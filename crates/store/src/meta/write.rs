@@ -1,41 +1,42 @@
-//! What the writes of all families have in common: a single and a batch form,
-//! checks that name the field at fault, and a command that holds the batch form.
+//! The parts of a write that all families of records share, for `MetaService::write`. A request has
+//! a single form or a batch form. Its entries are validated, with errors that name the invalid
+//! field, and are then encoded as a command in the batch form.
 
 use bytes::{BufMut as _, BytesMut};
 use ferry_base::command::{Command, Kind, NAME_MAX};
 use prost::Message;
 use tonic::Status;
 
-/// The request of a write.
+/// The request message of a write method.
 pub(super) trait Write: Message + Sized {
-    /// One entry.
+    /// The type of one entry.
     type Raw: Send;
-    /// Its kind in the log.
+    /// The kind of command that it becomes in the log.
     const KIND: Kind;
     /// The name of the field that holds the entries of the batch form.
     const BATCHED: &'static str;
 
-    /// The entry of the single form, if the request has that form, and the
-    /// entries of the batch form.
+    /// Splits the request into the entry of the single form, if it uses that form, and the entries
+    /// of the batch form.
     fn forms(self) -> (Option<Self::Raw>, Vec<Self::Raw>);
 
-    /// A request in the batch form.
+    /// Builds a request in the batch form.
     fn of(raws: Vec<Self::Raw>) -> Self;
 
-    /// Checks an entry. The error begins with the name of the field at fault.
+    /// Validates an entry. The error begins with the name of the invalid field.
     fn check(raw: &Self::Raw) -> Result<(), String>;
 
-    /// The fields that decide the entry's group, in the order of
-    /// [`Kind::group_key`].
+    /// Returns the fields that determine the entry's group, in the order of [`Kind::group_key`].
     fn key(raw: &Self::Raw) -> Vec<&[u8]>;
 
-    /// Whether the entry takes effect only if all entries of its call do.
+    /// Returns whether the entry has a precondition. All entries of its call are then applied
+    /// together or not at all.
     fn is_conditional(_raw: &Self::Raw) -> bool {
         false
     }
 }
 
-/// Checks a request, and returns its entries, which may then be proposed.
+/// Validates a request, and returns its entries, which may then be proposed.
 pub(super) fn checked<W: Write>(request: W) -> Result<Vec<W::Raw>, Status> {
     let batched = W::BATCHED;
     match request.forms() {
@@ -60,8 +61,8 @@ pub(super) fn checked<W: Write>(request: W) -> Result<Vec<W::Raw>, Status> {
     }
 }
 
-/// The command that asks for `message`, which is written once, behind the
-/// command's header.
+/// Builds a command from `header` and `message`. The message is encoded directly after the header,
+/// which avoids a copy.
 pub(super) fn command(header: &[u8], message: &impl Message) -> Result<Command, Status> {
     let mut encoded = BytesMut::with_capacity(header.len() + message.encoded_len());
     encoded.put_slice(header);
@@ -71,7 +72,7 @@ pub(super) fn command(header: &[u8], message: &impl Message) -> Result<Command, 
     Ok(Command::from_encoded(encoded.freeze()))
 }
 
-/// Checks a name that must not be empty.
+/// Checks that `name` is neither empty nor longer than `NAME_MAX` bytes.
 pub(super) fn named(field: &str, name: &str, what: &str) -> Result<(), String> {
     match name.len() {
         0 => Err(format!("{field}: is empty; must name the {what}")),
@@ -79,7 +80,7 @@ pub(super) fn named(field: &str, name: &str, what: &str) -> Result<(), String> {
     }
 }
 
-/// Checks a name that may be empty.
+/// Checks that `name`, which may be empty, is at most `NAME_MAX` bytes long.
 pub(super) fn bounded(field: &str, name: &str) -> Result<(), String> {
     match name.len() {
         len if len > NAME_MAX => Err(format!("{field}: {len} bytes; must be at most {NAME_MAX}")),
@@ -87,7 +88,7 @@ pub(super) fn bounded(field: &str, name: &str) -> Result<(), String> {
     }
 }
 
-/// Checks content that must not be empty.
+/// Checks that `content` is not empty.
 pub(super) fn filled(field: &str, content: &[u8], what: &str) -> Result<(), String> {
     match content.is_empty() {
         true => Err(format!("{field}: is empty; must hold the encoded {what}")),

@@ -1,8 +1,9 @@
-//! Finds out that this node was removed from its group.
+//! Detects that this node was removed from its group. This is one of the [`LeaderWatch`]'s tasks.
 //!
-//! A leader just stops calling a node that it has removed, often before that node has the log entry.
-//! So a node that misses heartbeats asks the members that it knows. The question is a pre-vote: it
-//! changes nothing, and older nodes also refuse that of a removed node with the reason.
+//! A leader simply stops calling a node that it has removed, often before that node has received
+//! the log entry with its removal. So a node that misses heartbeats asks the members that it knows.
+//! It asks with a pre-vote, because that changes no state, and because older versions also answer a
+//! removed node's pre-vote with the removal error.
 
 use std::future::ready;
 
@@ -25,7 +26,8 @@ impl LeaderWatch {
         is_removed.wait_for(|is_removed| *is_removed).await.ok();
     }
 
-    /// Runs until the group stops.
+    /// Asks the members whenever this node misses heartbeats, and updates `is_removed`. Runs until
+    /// the group stops.
     pub(super) async fn detect_removal(self, group: u32) -> Option<()> {
         let timing = self.0.timing;
         let suspicious = MISSED_HEARTBEATS * timing.heartbeat;
@@ -39,23 +41,26 @@ impl LeaderWatch {
             } else if self.ask_members(group).await && self.contact().await? == contact {
                 tracing::warn!(group, "the Raft group {}", LeaderError::Removed);
                 self.0.is_removed.send_replace(true);
-                // A leader calls again once the node is added again.
+                // The removal holds until a leader calls again, which happens if the node is added
+                // back.
                 while self.contact().await? == contact {
                     sleep(timing.heartbeat).await;
                 }
                 self.0.is_removed.send_replace(false);
             } else {
-                // The questions get rarer during a long outage.
+                // The pause grows with the silence, up to the shortest election timeout.
                 sleep(silence.min(timing.election_min)).await;
             }
         }
     }
 
-    /// Whether any member reports that this node was removed.
+    /// Returns whether any member reports that this node was removed.
     async fn ask_members(&self, group: u32) -> bool {
         let now = self.0.raft.metrics().borrow_watched().clone();
         let members = &now.membership_config;
-        // Only a later membership than this counts, so a lagging node cannot disown a new member.
+        // Send the log id of the membership that lists this node. A member reports a removal only
+        // if its own membership is later, so a lagging member cannot mistake a new node for a
+        // removed one.
         let member_at = members
             .membership()
             .get_node(&now.id)
