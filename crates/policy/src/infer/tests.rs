@@ -1,4 +1,4 @@
-//! How drafts are printed, and what they say of replies.
+//! Tests how `ferry init` prints its draft rules, and which `reply` settings and advice it drafts.
 
 use super::*;
 use crate::sections::Policy;
@@ -21,7 +21,8 @@ impl Service {
         Self { home, descriptors }
     }
 
-    /// A write with both forms, and these fields in its `reply` and in a `Part`.
+    /// Returns a service with one write, whose request has both the single and the batch form.
+    /// `reply` declares the fields of its reply, and `part` those of the message `Part`.
     fn legacy(reply: &str, part: &str) -> Self {
         let types = format!(
             "message In {{ Seat seat = 1; repeated Seat seats = 2; string request_id = 3; }}
@@ -57,7 +58,8 @@ fn the_released_functions_agree_with_the_drafts() {
     }
 }
 
-/// A reworded comment fails this until `remarks.rs` lists it.
+/// Rewording a comment that `ferry init` prints fails this test until `remarks.rs` lists the new
+/// wording.
 #[test]
 fn comments_expire_as_they_are_printed() {
     let service = Service::legacy("repeated Part parts = 1;", "int32 price = 1;");

@@ -1,4 +1,5 @@
-//! Runs calls through a policy's plan and a model of a server, with decoded messages on both sides.
+//! A test harness that merges calls with a policy's plan, passes each batch to a mock server, and
+//! splits the reply. Tests write calls and replies in protobuf's text format.
 
 use std::{path::Path, sync::LazyLock};
 
@@ -23,7 +24,7 @@ static POOL: LazyLock<DescriptorPool> = LazyLock::new(|| {
     pool
 });
 
-/// What a caller gets.
+/// The outcome of one call.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Answer {
     Reply(DynamicMessage),
@@ -33,7 +34,8 @@ pub(crate) enum Answer {
     Bisected,
 }
 
-/// One method of a policy.
+/// One rule of a policy, with the descriptors of the callers' method (`own`) and of the batch
+/// method (`target`).
 pub(crate) struct Batched {
     pub(super) method: Method,
     pub(super) trust: Trust,
@@ -50,13 +52,15 @@ pub(crate) fn policy(method: &str) -> Result<Policy, crate::yaml::Faults> {
 }
 
 impl Batched {
-    /// The method that has these `keys` in a policy.
+    /// Loads a rule for `store.proto`. `keys` holds its settings, as a YAML flow map without the
+    /// braces.
     pub(super) fn of(keys: &str) -> Self {
         let policy = policy(keys).unwrap_or_else(|faults| panic!("{faults}"));
         Self::new(policy.methods[0].clone())
     }
 
-    /// The rule with these `keys` for a service in package `t`, or the policy's errors.
+    /// Loads the rule with the settings `keys`, or returns the policy's errors. `proto` declares
+    /// the service and its messages, which are put into package `t`.
     pub(super) fn of_proto(proto: &str, keys: &str) -> Result<Self, String> {
         let folder = tempfile::tempdir().unwrap();
         let proto = format!("syntax = 'proto3'; package t; {proto}");
@@ -70,13 +74,14 @@ impl Batched {
         Ok(Self::in_pool(policy.methods[0].clone(), &pool))
     }
 
-    /// The answers to `calls` that share one batch, which gets this `reply`.
+    /// Merges `calls` into one batch, and returns each caller's answer if the server sends `reply`.
     pub(super) fn split(&self, calls: &[&str], reply: &str) -> Vec<Answer> {
         let pieces = Vec::from_iter(calls.iter().map(|call| self.piece(call).unwrap()));
         self.one(&Vec::from_iter(&pieces), &mut |_| vec![reply.to_owned()])
     }
 
-    /// Like `split`, for `calls` of a form that the method's request does not have.
+    /// Works like `split`, but takes encoded `calls`. These can have a form that the method's
+    /// request type cannot express.
     pub(super) fn split_encoded(&self, calls: &[&[u8]], reply: &str) -> Vec<Answer> {
         let piece = |call: &&[u8]| match self.method.plan.scan(&Bytes::copy_from_slice(call)) {
             Ok(Scan::Merge(piece)) => piece,
@@ -104,7 +109,7 @@ impl Batched {
         }
     }
 
-    /// The reply of the callers' own method that `text` stands for.
+    /// Parses `text` as a reply of the callers' own method.
     pub(super) fn reply(&self, text: &str) -> Answer {
         Answer::Reply(DynamicMessage::parse_text_format(self.own.output(), text).unwrap())
     }
@@ -113,7 +118,7 @@ impl Batched {
         DynamicMessage::parse_text_format(self.own.input(), text).unwrap()
     }
 
-    /// The piece of a call; `None` if it goes alone.
+    /// Scans `call` and returns its piece, or `None` if the call cannot merge.
     pub(super) fn piece(&self, call: &str) -> Option<Piece> {
         let message = self.request(call).encode_to_vec().into();
         match self.method.plan.scan(&message).unwrap() {
@@ -122,8 +127,11 @@ impl Batched {
         }
     }
 
-    /// The answers to `calls`, which are cut into batches as a window would. `server` returns the
-    /// messages of its reply to one batch.
+    /// Groups `calls` into batches as a window would, and returns each call's answer. A batch holds
+    /// calls of one partition that have no match key in common. A call that cannot merge gets
+    /// `Answer::Alone`.
+    ///
+    /// `server` takes a batch's request, and returns the messages of the reply.
     pub(super) fn answers(
         &self,
         calls: &[String],
@@ -186,7 +194,7 @@ impl Batched {
     }
 }
 
-/// The value at a dotted `path` of `message`.
+/// Returns the value at the dotted `path` in `message`.
 pub(crate) fn at(message: &DynamicMessage, path: &str) -> Value {
     let root = Value::Message(message.clone());
     path.split('.').fold(root, |value, name| {
@@ -195,7 +203,7 @@ pub(crate) fn at(message: &DynamicMessage, path: &str) -> Value {
     })
 }
 
-/// The messages of the list at `path`.
+/// Returns the elements of the repeated message field at `path`.
 pub(crate) fn messages(message: &DynamicMessage, path: &str) -> Vec<DynamicMessage> {
     let list = at(message, path);
     let list = list.as_list().unwrap().iter();

@@ -1,5 +1,6 @@
-//! A policy that says nothing about order: positions are verified by the fields that entries and
-//! parts have in common, and a right reply never fails for them.
+//! Tests rules without `reply.match`. ferry then checks the order of the parts by the fields that
+//! entries and parts have in common. That check must not fail a correct reply whose keys the server
+//! assigned or normalized.
 
 use ferry_layers::wire::rules::{Fields, Trust};
 
@@ -16,7 +17,8 @@ fn put(more: &str) -> Batched {
     ))
 }
 
-/// Single calls have shown that all fields are `keys`, or that all hold results.
+/// Returns the `Put` rule as if single calls had shown that all guessed fields are keys
+/// (`are_keys`), or else that they all hold results.
 fn tested(are_keys: bool) -> Batched {
     let mut batched = put("");
     let all = Fields::from_iter(0..batched.method.plan.guessed_fields().len());
@@ -29,7 +31,8 @@ fn tested(are_keys: bool) -> Batched {
     batched
 }
 
-/// Which of the `parts` of one reply each of `calls` gets; `None` for an error.
+/// Answers the batch of `calls` with `parts`, and returns the index of the part that each call
+/// gets, or `None` if it gets no part.
 fn parts_of(batched: &Batched, calls: &[&str], parts: &[&str]) -> Vec<Option<usize>> {
     let calls: Vec<_> = calls.iter().map(|call| (*call).to_owned()).collect();
     let reply = parts.iter().map(|part| format!("records {{ {part} }}"));
@@ -53,7 +56,8 @@ fn keys_that_the_server_assigns_or_normalises_leave_positions_alone() {
             ["name: 'a' body: '1'", "name: 'a' body: '2'"],
             ["name: 'a' id: 1", "name: 'a' id: 2"],
         ),
-        // The bodies prove the order, although an assigned id is another entry's.
+        // The bodies prove the order, although the id assigned to the first entry equals the id
+        // that the second entry sent.
         (
             ["id: 5 body: 'x'", "id: 1 body: 'y'"],
             ["id: 1 body: 'x'", "id: 2 body: 'y'"],

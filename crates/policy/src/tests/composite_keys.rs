@@ -1,4 +1,5 @@
-//! Keys of several fields that an entry and its part share.
+//! Tests keys that consist of several fields: how `ferry init` infers them, and how they match
+//! parts to entries.
 
 use bytes::Bytes;
 use ferry_layers::wire::{Parts, Scan};

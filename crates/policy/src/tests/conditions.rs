@@ -1,4 +1,5 @@
-//! `unbatchable_if` with `is: empty` on fields outside the entries, in each form of a request.
+//! Tests `unbatchable_if` with `is: empty` on fields outside the entries, in each form of a
+//! request.
 
 use std::fs;
 
@@ -24,7 +25,8 @@ const LIFTED: &str = "selector: store.Store/Put, call: store.Store/Set, batched_
 const WAIT: &[u8] = &[2 << 3, 1];
 const NO_WAIT: &[u8] = &[2 << 3, 0];
 
-/// A policy with one method of these `keys`, whose calls are unbatched if `field` is empty.
+/// Builds a policy whose only rule has the settings `keys`, and leaves calls unbatched if `field`
+/// is empty. Returns the folder with its .proto file, its source and its text.
 fn unbatched_without(field: &str, keys: &str) -> (tempfile::TempDir, Source, String) {
     let folder = tempfile::tempdir().unwrap();
     fs::write(folder.path().join("store.proto"), PROTO).unwrap();
@@ -57,7 +59,8 @@ fn merges(method: &Method, records: &[&[u8]]) -> bool {
     }
 }
 
-/// Checks that `method` merges a request with `entries` only if its last `wait` is true.
+/// Asserts that `method` merges a request with `entries` only if the last occurrence of `wait` is
+/// true.
 fn assert_needs_wait(method: &Method, entries: &[u8]) {
     assert!(merges(method, &[entries, WAIT]));
     assert!(merges(method, &[NO_WAIT, entries, WAIT]));

@@ -1,4 +1,5 @@
-//! Compiled files of protobuf's editions, which say in features what proto2 says in its syntax.
+//! Tests descriptor sets that use protobuf editions. Editions declare required fields and groups
+//! through features, where proto2 has keywords.
 
 use std::fs;
 
@@ -22,7 +23,8 @@ fn num(number: u32, value: u64) -> Vec<u8> {
     record
 }
 
-/// A field with its name, number, label and type, and a feature with its value.
+/// Encodes a field's descriptor as a record of its message's descriptor. `of` names the field's
+/// message type, and is empty for a scalar. `feature` holds a feature's field number and its value.
 fn field(name: &str, [number, label, kind]: [u64; 3], of: &str, feature: [u64; 2]) -> Vec<u8> {
     let of = match of {
         "" => Vec::new(),
@@ -33,8 +35,8 @@ fn field(name: &str, [number, label, kind]: [u64; 3], of: &str, feature: [u64; 2
     len(2, [len(1, name), kind.concat()].concat())
 }
 
-/// What protoc writes for a service of this `edition` whose messages are groups, unless their
-/// field says otherwise:
+/// Returns the descriptor set that protoc writes for the following file of `edition`. Message
+/// fields are encoded as groups, unless a field overrides that feature.
 ///
 /// ```proto
 /// option features.message_encoding = DELIMITED;

@@ -1,4 +1,5 @@
-//! Ids, errors, lists of failures and page tokens at every level of an envelope.
+//! Tests call ids, errors, lists of failures and page tokens at every level of an envelope, which
+//! is a request or reply that nests its list inside other messages.
 
 use bytes::BytesMut;
 use ferry_layers::wire::{
@@ -25,7 +26,8 @@ fn batched(method: &str, reply: &str) -> Batched {
     Batched::new(policy.methods[0].clone())
 }
 
-/// What the callers for `a` and `b` get if their batch is answered with these `messages`.
+/// Returns the answers to the calls for `a` and `b` if the server replies to their shared batch
+/// with `messages`.
 fn answers(batched: &Batched, messages: &[&str]) -> Vec<Answer> {
     let calls = ["a", "b"].map(|id| match batched.method.plan.wrap() {
         Some(_) => format!("id: '{id}'"),

@@ -1,9 +1,8 @@
-//! Every kind of fault, with its place and its wording.
+//! Tests the errors for invalid policies: their line, column and wording.
 
 use super::*;
 
-/// The text to replace in the sound policy, its replacement, and the line that must be
-/// reported.
+/// Each case has the text to replace in `SOUND`, its replacement, and the expected error.
 const CASES: &[(&str, &str, &str)] = &[
     (
         "batch_timeout: 10s",
@@ -424,7 +423,7 @@ const CASES: &[(&str, &str, &str)] = &[
     ),
 ];
 
-/// Keys and values that this version of the format does not have.
+/// Values that ferry does not support, in the format of `CASES`. Each must cause exactly one error.
 const LATER: &[(&str, &str, &str)] = &[
     (
         "endpoints: [http://127.0.0.1:1228]",

@@ -1,9 +1,11 @@
-//! Each field of a batch's reply has a role, and `check -v` shows where that comes from.
+//! Tests the role that each field of a batch's reply gets, the source that `ferry check -v` shows
+//! for it, and the warnings about guessed success values.
 
 use super::batches::Batched;
 use crate::{Policy, describe};
 
-/// The policy of a write with these `reply` keys, whose batch reply and parts have these fields.
+/// Loads a policy for a write. `in_reply` and `in_part` declare the fields of the batch's reply and
+/// of a part, and `reply` holds the rule's `reply` settings.
 pub(super) fn policy(in_reply: &str, in_part: &str, reply: &str) -> Result<Policy, String> {
     let folder = tempfile::tempdir().unwrap();
     let proto = format!(
@@ -20,7 +22,8 @@ pub(super) fn policy(in_reply: &str, in_part: &str, reply: &str) -> Result<Polic
     Policy::load(&yaml, &folder.path().join("policy.yaml")).map_err(|faults| faults.to_string())
 }
 
-/// The table of `check -v`, with its columns separated by a bar.
+/// Returns the rows of the field table that `ferry check -v` prints, with ` | ` between the
+/// columns.
 fn table(policy: &Policy) -> Vec<String> {
     let text = describe(policy);
     let rows = text
@@ -106,7 +109,8 @@ fn a_named_status_is_a_guess_until_its_successes_are_written() {
     }
 }
 
-/// The warnings about guessed successes, for a rule with these `keys` and parts with these `fields`.
+/// Returns the warnings that advise listing the success values under `ok`. `fields` declares
+/// further fields of a part, and `keys` holds the rule's settings.
 fn guessed_successes(fields: &str, keys: &str) -> Vec<String> {
     let proto = format!(
         "service S {{ rpc Put(Row) returns (Row); rpc PutAll(Rows) returns (Reply); }}

@@ -1,5 +1,5 @@
-//! Requests that are wrapped for another method, and replies that are split: which policies
-//! load, which are refused, and how a plan is described.
+//! Tests rules that wrap requests for another method or split replies: which of them load, which
+//! are rejected, and how `describe` explains them.
 
 use std::fs;
 
@@ -28,7 +28,8 @@ fn a_barrier_that_makes_no_sense_is_refused_by_its_place() {
     let policy = policy.unwrap_or_else(|faults| panic!("{faults}"));
     assert_eq!(policy.methods[0].barrier, [format!("/{other}")]);
     assert!(describe(&policy).contains(&format!("earlier calls of {other} on the same key")));
-    // A forwarded call has no place in the order, and waits for nobody.
+    // Calls are forwarded in the modes `observe` and `off`, so the barrier neither delays them nor
+    // waits for them.
     let other_off = with(other, "entry_key: [client_id]").replacen(
         "Session\n    mode: enforce",
         "Session\n    mode: observe",
@@ -156,14 +157,15 @@ message Sorted { repeated Result results = 1; Shelves shelves = 2; }
 message Shelves { repeated int32 numbers = 1; }
 "#;
 
-/// The policy for a method of `PROTO` with these keys.
+/// Loads a policy whose only rule is for `method` of `PROTO`, with the settings `keys`.
 fn shop(method: &str, keys: &str) -> Result<Policy, String> {
     let folder = tempfile::tempdir().expect("a temporary directory can be made");
     fs::write(folder.path().join("shop.proto"), PROTO).expect("it is writable");
     load_shop(&folder, method, keys)
 }
 
-/// The policy for a method of the `shop.proto` in `folder`, with these keys.
+/// Loads a policy whose only rule is for `method` of the `shop.proto` in `folder`, with the
+/// settings `keys`.
 fn load_shop(folder: &TempDir, method: &str, keys: &str) -> Result<Policy, String> {
     let yaml = format!(
         "version: 1\nupstream: {{endpoints: [http://127.0.0.1:1]}}\ndescriptors: [shop.proto]\n\
@@ -243,7 +245,7 @@ fn the_codes_of_a_services_own_enum_are_not_taken_for_grpcs() {
                Fault code = 1; string message = 2;";
     let policy = with_status(own).expect("it has a code");
     let status = &policy.methods[0].plan.rules().statuses[0];
-    // 14 is UNAVAILABLE, on which clients call again.
+    // As a gRPC code, 14 would be UNAVAILABLE, which clients retry.
     assert_eq!(
         (&status.mapped[..], status.otherwise),
         (&[(1, 5)][..], Some(2))
@@ -251,7 +253,7 @@ fn the_codes_of_a_services_own_enum_are_not_taken_for_grpcs() {
     assert_eq!(status.ok, [0]);
 }
 
-/// A policy in which an entry's status is a message with these `fields`.
+/// Loads a policy whose `status_field` is a message with the given `fields`.
 fn with_status(fields: &str) -> Result<Policy, String> {
     let folder = tempfile::tempdir().expect("a temporary directory can be made");
     let proto = PROTO
@@ -281,7 +283,7 @@ fn a_reply_with_a_list_is_copied_to_every_caller_only_where_the_policy_says_so()
         }
     }
     policy("Count", "").expect("one value for all is all that there is");
-    // The part of a split reply that is not split is copied to everyone.
+    // The fields outside `subresponse_field` are also copied to every caller.
     let own = |rest: &str| {
         policy(
             "Sort",
@@ -307,11 +309,11 @@ fn what_is_said_of_a_whole_batch_is_named() {
         "by position, and everything else unchanged; about the whole batch, not one call: shelves;";
     let own = ", reply: {subresponse_field: results, replicate: true}";
     assert!(told("Sort", own).contains(split));
-    // What is beside the parts of another method's reply may say which of them failed.
+    // Fields that no caller gets are named, because they may say which entries failed.
     let parts = ", call: shop.Orders/PlaceAll, reply: {subresponse_field: receipts, \
                  fill: {stamp: stamp}, require: [{field: done, is: true}]}";
     assert!(told("Place", parts).contains("shelf, text: no caller gets this;"));
-    // So are the lists that a request has beside its entries.
+    // A request's other lists are named too, because they may hold one value per entry.
     let notes = "notes is a list and is written once for the whole batch; if it has a value for \
                  each entry, add unbatchable_if: [{field: notes, is: present}]";
     let (replicate, rule) = (

@@ -1,4 +1,5 @@
-//! A guessed error field fails no call that succeeded, and hides no failure.
+//! Tests the error fields that ferry guesses from their names. A guess must neither fail a call
+//! that succeeded nor hide a failure.
 
 use super::{
     batches::{Answer, Batched},
@@ -8,7 +9,7 @@ use super::{
 const UNKNOWN: Answer = Answer::Status(2);
 const BOTH: &str = "results {id: 'a'} results {id: 'b'}";
 const B_FAILED: &str = "results {id: 'a'} results {id: 'b' error: 'full'}";
-/// Each says that one entry failed.
+/// Different ways for a reply to report that one of its two entries failed.
 const SUMMARIES: [&str; 7] = [
     "has_errors: true",
     "error_count: 1",
@@ -38,7 +39,8 @@ fn own(method: &str) -> Batched {
     batched(&format!("selector: guessed.Post/{method}"), "")
 }
 
-/// What the callers for `a` and `b` get if their shared batch has this `reply`.
+/// Returns the answers to the calls for `a` and `b` if the server sends `reply` for their shared
+/// batch.
 fn answers(batched: &Batched, reply: &str) -> Vec<Answer> {
     let calls = ["a", "b"].map(|id| match batched.method.plan.wrap() {
         Some(_) => format!("id: '{id}'"),

@@ -1,8 +1,8 @@
-//! Malicious files are refused before they cost anything.
+//! Tests that the loader rejects malicious policy files with bounded time, memory and output.
 
 use super::*;
 
-/// The refusal of `yaml`. Its length has to be bounded too.
+/// Returns the errors for `yaml` as text. Asserts that it is rejected with fewer than 300 errors.
 fn refused(yaml: &str) -> String {
     let faults = load(yaml).expect_err("must be refused");
     assert!(
@@ -84,7 +84,7 @@ fn a_long_value_is_shown_shortened() {
 #[test]
 #[ignore = "slow"]
 fn a_fault_that_is_not_shown_takes_no_time_either() {
-    // If each of these names were compared with each of the methods, this would take many minutes.
+    // Comparing each unknown name with each method, to suggest a spelling, would take many minutes.
     let methods: String = (0..2_000)
         .map(|i| format!("- {{selector: {i:060}/M, batched_field: f}}\n"))
         .collect();

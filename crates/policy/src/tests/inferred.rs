@@ -1,4 +1,4 @@
-//! What is inferred from services of many styles, and what is not.
+//! Tests which rules `ferry init` infers for services of many styles, and which methods it skips.
 
 use super::*;
 
@@ -10,7 +10,8 @@ const TYPES: &str = "
     message Users { repeated User users = 1; }
     message OneUser { User user = 1; }";
 
-/// What is inferred for a service with these `methods` and further `types`.
+/// Infers the rules for a service with the given `methods`, whose messages are in `TYPES` and
+/// `types`. Panics if the inferred rules do not load.
 pub(super) fn inferred(methods: &str, types: &str, enforce: bool) -> Inferred {
     let home = tempfile::tempdir().unwrap();
     let file = home.path().join("s.proto");
@@ -26,7 +27,8 @@ pub(super) fn inferred(methods: &str, types: &str, enforce: bool) -> Inferred {
     inferred
 }
 
-/// The keys of the item for the service's first method, on one line.
+/// Returns the settings of the first inferred rule on one line, without its selector and comments.
+/// If the service's first method is skipped, returns the reason as an error.
 pub(super) fn first(methods: &str, types: &str) -> Result<String, String> {
     let inferred = inferred(methods, types, true);
     let name = methods["rpc ".len()..].split('(').next().unwrap();
@@ -71,7 +73,8 @@ fn twins_and_lists_of_many_shapes_are_found_with_their_keys() {
              subresponse_field: users match: {key: {id: id}, inferred: true} wrap: user",
         ),
         (
-            // The service may choose the id, so the loader's check by position stays.
+            // The service may assign the id, so the rule gets no `match` and the parts match by
+            // position.
             "rpc AddUser(User) returns (User); rpc AddManyUsers(Users) returns (Users);",
             "",
             "batched_field: users entry_key: [id] sort: true reply: subresponse_field: users",

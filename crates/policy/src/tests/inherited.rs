@@ -1,4 +1,4 @@
-//! The rule of a batch method takes over the error handling of a rule that calls it.
+//! Tests when a batch method's rule inherits bisection from a single method's rule that calls it.
 
 use tonic::Code;
 
@@ -7,7 +7,9 @@ use crate::{describe::warnings, sections::Policy};
 
 const BISECTS: &str = "on_error: {atomic: true, bisect: [INVALID_ARGUMENT], retry: {on: [UNAVAILABLE], idempotent: true}}";
 
-/// A policy for both methods. `option` is a further field of the batch request.
+/// Loads a policy with a rule for the batch method and then one for the single method, which
+/// bisects. `option` declares a further field of the batch request. `of_single` and `of_batch` add
+/// settings to the rules.
 fn both(option: &str, of_single: &str, of_batch: &str) -> Policy {
     let proto = format!(
         "syntax = 'proto3'; package s;

@@ -1,4 +1,5 @@
-//! Requests that have both a list and the fields of one entry: what `init` drafts, and how they merge.
+//! Tests request types that have both a list and the fields of one entry: which rule `ferry init`
+//! drafts for them, and how the two forms merge.
 
 use bytes::{Bytes, BytesMut};
 use ferry_layers::wire::{Form, Parts, Piece, Plan, Reason, Scan};
@@ -9,7 +10,8 @@ const SEAT: &str = "message Seat { string seat_id = 1; int32 row = 2; string gue
 const SPREAD: &str =
     "string seat_id = 1; int32 row = 2; string guest = 3; repeated Seat seats = 9;";
 
-/// The rule for a method with these fields in its request and its reply; empty if it has none.
+/// Returns the rule that `ferry init` drafts for `method`, or an empty string if it drafts none.
+/// `request` and `reply` declare the fields of the method's messages.
 fn drafted(method: &str, request: &str, reply: &str, enforce: bool) -> String {
     let types = format!("{SEAT} message In {{ {request} }} message Out {{ {reply} }}");
     inferred(&format!("rpc {method}(In) returns (Out);"), &types, enforce)
@@ -118,7 +120,8 @@ fn a_guessed_lift_demotes_no_list() {
     assert!(drafted("SaveRows", request, "", false).contains("lift:"));
 }
 
-/// A plan that lifts field 1 to the list in field 2, both of this `kind`.
+/// Returns a plan that lifts field 1 into the list in field 2, both of type `kind`. `from` is the
+/// `lift.from` setting. If it is empty, field 1 belongs to the batch request itself.
 fn plan(kind: &str, from: &str) -> std::sync::Arc<Plan> {
     let own = if from.is_empty() {
         format!("{kind} id = 1;")

@@ -1,4 +1,5 @@
-//! Policies that load, and what they result in.
+//! Tests valid policies, including the shipped ones: their settings, defaults, plans and
+//! descriptions.
 
 use std::{env, fs, time::Duration};
 
@@ -127,7 +128,7 @@ fn a_message_that_is_taken_finds_room_among_what_waits() {
 
 #[test]
 fn by_every_ready_policy_calls_still_batch_behind_a_mesh_and_only_with_their_own() {
-    // Asked of cargo at run time, because the test may have been built in another checkout.
+    // Prefer the run-time value, because the test may have been built in another checkout.
     let built_in = |_| env!("CARGO_MANIFEST_DIR").to_owned();
     let checkout = env::var("CARGO_MANIFEST_DIR").unwrap_or_else(built_in);
     let folder = Path::new(&checkout).join("../../policies");
@@ -139,8 +140,8 @@ fn by_every_ready_policy_calls_still_batch_behind_a_mesh_and_only_with_their_own
         }
         policies += 1;
         let rules = Policy::read(&path).expect("it is sound").metadata;
-        // Added by Istio's proxy (Envoy), by tracers in it and in clients, by Linkerd's, and by
-        // gRPC itself.
+        // Headers added by Istio's proxy (Envoy), by Linkerd's proxy, by tracers, and by gRPC
+        // itself.
         for name in [
             "x-request-id",
             "x-envoy-attempt-count",
@@ -182,7 +183,8 @@ fn by_every_ready_policy_calls_still_batch_behind_a_mesh_and_only_with_their_own
         ] {
             assert_eq!(rules.classify(name), Classify::Identity, "{name}, {path:?}");
         }
-        // An upstream may decide by the caller's address.
+        // These headers must not be ignored: the upstream's answer may depend on the caller's
+        // address or tenant.
         for name in ["x-forwarded-for", "x-tenant"] {
             assert_ne!(rules.classify(name), Classify::Ignore, "{name}, {path:?}");
         }

@@ -1,4 +1,5 @@
-//! What the loader promises: what loads, and what is refused, with which place and wording.
+//! The policy crate's unit tests. This file has the valid policy that many of them modify, and the
+//! helpers that load it.
 
 mod batches;
 mod clues;
@@ -39,7 +40,7 @@ use std::path::Path;
 
 use super::*;
 
-/// A valid policy, whose lines the tests replace.
+/// A valid policy. Tests change it in one place with `with`.
 const SOUND: &str = "\
 version: 1
 listen:
@@ -73,7 +74,7 @@ fn load(yaml: &str) -> Result<Policy, Faults> {
     Policy::load(yaml, Path::new("test.yaml"))
 }
 
-/// `SOUND`, with its single occurrence of `from` replaced by `to`.
+/// Returns `SOUND` with `from` replaced by `to`. Panics unless `from` occurs exactly once.
 fn with(from: &str, to: &str) -> String {
     assert_eq!(
         SOUND.matches(from).count(),
@@ -83,7 +84,7 @@ fn with(from: &str, to: &str) -> String {
     SOUND.replace(from, to)
 }
 
-/// The faults of `yaml`, as they are displayed.
+/// Returns the lines of the error message for `yaml`. Panics if the policy loads.
 fn faults(yaml: &str) -> Vec<String> {
     let faults = load(yaml).expect_err("must be refused");
     faults.to_string().lines().map(str::to_owned).collect()

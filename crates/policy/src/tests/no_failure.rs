@@ -1,4 +1,6 @@
-//! The settings by which an owner says which fields report failures, and the warning where none does.
+//! Tests the settings that declare which reply fields report failures, such as `no_failure`,
+//! `errors` and `counts`. Also tests the warning about a write's reply field that neither ferry nor
+//! a caller reads.
 
 use super::{
     batches::{Answer, Batched},
@@ -10,7 +12,8 @@ use crate::warnings;
 const CALLS: [&str; 2] = ["id: 'a'", "id: 'b'"];
 const PARTS: &str = "subresponse_field: results, match: position, unwrap: row";
 
-/// A write whose parts have these further fields, and whose reply has these.
+/// Loads the rule for a write. `in_part` and `in_reply` declare further fields of a part and of the
+/// batch's reply, and `keys` adds `reply` settings.
 fn rule(in_part: &str, in_reply: &str, keys: &str) -> Result<Batched, String> {
     let proto = format!(
         "service S {{ rpc Put(Row) returns (Row); rpc PutAll(Rows) returns (Reply); }}
@@ -25,7 +28,8 @@ fn rule(in_part: &str, in_reply: &str, keys: &str) -> Result<Batched, String> {
     Batched::of_proto(&proto, &keys)
 }
 
-/// Whether each of two calls succeeds, if their parts and the reply have these further values.
+/// Returns whether each of the two `CALLS` succeeds. `first` and `second` set further fields in
+/// their parts, and `outer` in the batch's reply.
 fn successes(rule: &Batched, [first, second, outer]: [&str; 3]) -> Vec<bool> {
     let reply =
         format!("results {{row {{id: 'a'}} {first}}} results {{row {{id: 'b'}} {second}}} {outer}");

@@ -1,4 +1,5 @@
-//! Lists of numbers, call ids and columns in a map: a batched call gets what a single one does.
+//! Property tests for lists of numbers, call ids and columns in a map. Each batched call must get
+//! the reply that a direct call would get.
 
 use proptest::{
     collection::{btree_set, vec},

@@ -1,4 +1,4 @@
-//! `reply.legacy`: old clients read their part in a singular field.
+//! Tests `reply.legacy`, which returns a legacy client's part in a singular field of the reply.
 
 use ferry_layers::wire::rules::OldReply;
 
@@ -10,7 +10,8 @@ const BY_POSITION: &str = "legacy: result, match: position";
 const BY_KEY: &str = "legacy: result, match: {key: {.: id}}";
 const OLD: [&str; 2] = ["id: 'a'", "id: 'b'"];
 
-/// The rule with these `keys` and `reply` keys, for a reply with these `fields`.
+/// Loads a rule with the settings `keys`, and with the settings `reply` in its `reply` section.
+/// `fields` declares the fields of the reply message.
 fn rule(fields: &str, keys: &str, reply: &str) -> Result<Batched, String> {
     let proto = format!(
         "service S {{ rpc Put(Request) returns (Reply); }}
