@@ -2,7 +2,8 @@
 //! part per entry. `roles.rs` reports them to `ferry init` and `ferry verify`.
 //!
 //! Matching by position is then unsafe. If one entry has no part and the next has two, the batch
-//! still has two parts for two entries, and the first caller gets a part of the second.
+//! still has two parts for two entries, and the first caller gets a part that belongs to the
+//! second.
 
 use ferry_layers::wire::{Plan, rules::Matching};
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};

@@ -81,8 +81,8 @@ fn is_same_key(own: &Name, part: &FieldDescriptor) -> bool {
 }
 
 /// Returns whether `one` is the key of a nested record, and so does not correspond to the key
-/// `other`. That holds if a top-level field in `own` has the same name, or if the message of
-/// `other` also has a nested record of that type.
+/// `other`. A nested field is such a key if a top-level field in `own` has the same name, or if the
+/// message of `other` also has a nested record of that type.
 fn is_foreign((path, one): &Located, own: &[FieldDescriptor], other: &FieldDescriptor) -> bool {
     let record = Kind::Message(one.parent_message().clone());
     let is_apart = one.parent_message() != other.parent_message()

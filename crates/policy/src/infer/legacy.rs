@@ -228,9 +228,11 @@ fn is_singular_of(field: &FieldDescriptor, list: &FieldDescriptor) -> bool {
         && (is_record || name(field).likeness(&name(list)) == Likeness::Same)
 }
 
-/// Returns whether `fields` make up a whole `element`, or did before it gained fields. In the
-/// second case they must be its leading fields, and more than half of them. They must not be only
-/// scopes or lack the payload, since they would then be defaults for the list.
+/// Returns whether `fields` make up a whole `element`, or did before the element gained fields.
+///
+/// In the second case, they must be the element's leading fields, and outnumber the newer ones.
+/// They must also include a field that is not a scope, and a bytes payload if the element has one.
+/// Otherwise they are probably defaults for the list.
 fn make_entry(fields: &[FieldDescriptor], element: &MessageDescriptor) -> bool {
     let all = Vec::from_iter(element.fields());
     let (old, new) = all.split_at(fields.len());

@@ -1,4 +1,4 @@
-//! Removes the comments of `ferry init` that no longer hold from a user's policy, for
+//! Removes stale comments that `ferry init` wrote into a user's policy. Used by
 //! `ferry verify --write`.
 //!
 //! A comment is recognized as ferry's only by a wording that some release has written. Users' files
@@ -65,8 +65,7 @@ pub fn without_stale_remarks(text: &str, policy: &Policy, verified: &[&str]) -> 
                 .map_while(|line| line.trim().strip_prefix('#'))
                 .map(str::trim),
         );
-        // A comment belongs to the rule that starts right below it, or else to the rule that it is
-        // in.
+        // A comment belongs to the rule that starts right below it, or else to the enclosing rule.
         let next_line = (place + comments.len() + 1) as u64;
         let start = starts.iter().rfind(|(line, _)| *line <= next_line);
         let selector = start.map(|(_, selector)| &**selector);

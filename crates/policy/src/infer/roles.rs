@@ -382,12 +382,14 @@ fn without_role(
     let (rules, words) = (plan.rules(), name(field));
     let is_summary = rules.summaries.iter().any(|it| it.error.name == path);
     let is_read_status = rules.errors.iter().any(|it| is_within(&path, &it.name));
-    // If a write's reply has no parts, callers take it for their own result. But its status may be
-    // about just one entry, and its version that of a record which all entries have changed.
+    // If a write's reply has no parts, each caller takes the whole reply for its own result. But a
+    // status in that reply may be about just one entry, and a version may reflect the writes of all
+    // entries.
     let is_result = !rules.read && plan.reply().split.is_none() && reaches_callers(&path, plan);
     let is_new_version = is_result && words.may_be_new_version();
-    // A code or a text is part of a status if ferry reads an error from this reply, since the two
-    // may be sibling fields. The same holds if callers receive it beside their own result.
+    // A code or a text counts as part of a status in two cases: ferry reads an error from this
+    // reply, of which the field may be a sibling, or callers receive the field beside their own
+    // result.
     let is_known = !rules.errors.is_empty() || reaches_callers(&path, plan) && !is_result;
     let completes_status = is_known && is_of_status(field);
     // A list of missing keys is not needed, since a read that gets no part is resent unbatched.

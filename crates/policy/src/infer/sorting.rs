@@ -88,8 +88,8 @@ fn first_value(entries: &Entries) -> Option<Vec<String>> {
 
 /// Returns the names of the `fields` that identify a record. `subject` is the method's name.
 ///
-/// Sorting by a value that writes change would reorder the writes to one row. So a name or another
-/// record's id qualifies only at the start of the message, after any scopes.
+/// Sorting by a value that writes change would reorder the writes to one row. So a `name` field or
+/// another record's id qualifies only at the start of the message, after any scopes.
 fn row_key(fields: &[FieldDescriptor], subject: &Name) -> Option<Vec<String>> {
     let named = |key: &str| {
         let key = Name::of(key);
