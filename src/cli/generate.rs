@@ -1,5 +1,5 @@
-//! `ferry completions` and `ferry man`: completion scripts and manual pages, generated
-//! from the flags themselves so that they cannot go out of date.
+//! `ferry completions` and `ferry man`: print completion scripts and manual pages. Both are
+//! generated from the flags' definitions, so they cannot go out of date.
 
 use std::{io, process::ExitCode};
 
@@ -24,20 +24,20 @@ pub(super) struct Man {
 }
 
 impl Completions {
-    /// Prints the shell's script.
+    /// Prints the completion script for the shell.
     ///
     /// # Errors
-    /// If stdout cannot be written to.
+    /// Fails if writing to stdout fails.
     pub(super) fn run(self) -> Result<ExitCode> {
         print(&script(self.shell))
     }
 }
 
 impl Man {
-    /// Prints the page as roff, for `man -l -` or a packager.
+    /// Prints the manual page as roff, for `man -l -` or for packaging.
     ///
     /// # Errors
-    /// If there is no such command, or stdout cannot be written to.
+    /// Fails if there is no such command, or if writing to stdout fails.
     pub(super) fn run(self) -> Result<ExitCode> {
         let mut command = super::command();
         command.build();
@@ -72,7 +72,7 @@ fn print(bytes: &[u8]) -> Result<ExitCode> {
 mod tests {
     use super::*;
 
-    /// Each command and its own flags.
+    /// Adds `command` and all its subcommands to `into`, each with its own long flags.
     fn flags(command: &Command, into: &mut Vec<(Command, Vec<String>)>) {
         let own = command.get_arguments().filter_map(|arg| arg.get_long());
         let own = own.map(|long| long.to_owned()).collect();

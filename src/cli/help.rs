@@ -1,8 +1,9 @@
-//! The example at the end of each command's `--help`.
+//! Adds an example to the end of each subcommand's `--help`.
 
 use clap::Command;
 
-/// A command shows the first of these that calls it.
+/// The example command lines. A command's help shows the first one that invokes that command or one
+/// of its subcommands.
 const EXAMPLES: &[&str] = &[
     "ferry proxy --policy policy.yaml",
     "ferry init --upstream http://127.0.0.1:50051 --write",

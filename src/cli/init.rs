@@ -1,4 +1,8 @@
-//! `ferry init`: writes a first policy for a service, from its descriptors.
+//! `ferry init`: writes a first policy for a service.
+//!
+//! A known service gets a preset. For any other, `ferry_policy` infers rules from the service's
+//! descriptors, which come from files or server reflection. With `--gateway` or `--sidecar`, the
+//! command instead derives a policy from an existing one.
 
 mod advice;
 mod commits;
@@ -31,10 +35,11 @@ use super::{
     tls_hint,
 };
 
-/// The upstream of a policy for which none was named.
+/// The upstream address that is used when `--upstream` is absent.
 const PLACEHOLDER: &str = "http://127.0.0.1:50051";
 
-/// The flags that say what a policy which exists says itself.
+/// The flags that apply only to drafting a new policy. They conflict with `--gateway` and
+/// `--sidecar`, which start from an existing policy.
 const FOR_A_FIRST_POLICY: [&str; 13] = [
     "write",
     "policy",
@@ -54,27 +59,30 @@ const FOR_A_FIRST_POLICY: [&str; 13] = [
 /// The flags of `ferry init`.
 #[derive(Debug, clap::Args)]
 pub(super) struct Init {
-    /// The service, such as http://127.0.0.1:50051. ferry calls only its server reflection, and not
-    /// even that with --descriptors
+    /// The service's address, such as http://127.0.0.1:50051. ferry calls only its server
+    /// reflection, and nothing with --descriptors. If the service is ferry's own store, ferry also
+    /// asks how it commits
     #[arg(long, value_name = "URL", required_unless_present_any = ["descriptors", "preset", "gateway"])]
     upstream: Option<String>,
-    /// A .proto file, a descriptor set, or a folder; repeat it for several. All services in a folder are read,
-    /// unless files are named too: then it is only searched for their imports
+    /// A .proto file, a descriptor set, or a folder; repeat it for several. If only folders are
+    /// named, ferry reads all services in them. Otherwise, folders are only searched for imports
     #[arg(long, value_name = "PATH", num_args = 1..)]
     descriptors: Vec<PathBuf>,
-    /// Write the shipped policy or the recipe for this service, without calling it. Only `cluster`
-    /// asks --upstream whether it is ferry's own store
+    /// Write the shipped policy or recipe of this name, without calling the service. The exception
+    /// is `cluster`, which checks that --upstream is ferry's own store
     #[arg(long, value_name = "NAME", conflicts_with = "save_descriptors")]
     #[arg(value_parser = PossibleValuesParser::new(PRESETS.iter().map(|it| it.name)))]
     preset: Option<String>,
-    /// Write the policy of a gateway that merges the batches of sidecars, from the policy that a single
-    /// ferry would have
+    /// Write the policy for a gateway that merges the batches of sidecars. POLICY is the policy
+    /// that a single ferry would use
     #[arg(long, value_name = "POLICY", conflicts_with_all = FOR_A_FIRST_POLICY)]
     gateway: Option<PathBuf>,
-    /// Write the policy of those sidecars, from the same file. --upstream names the gateway
+    /// Write the policy for the sidecars of such a gateway, from the same POLICY. --upstream names
+    /// the gateway
     #[arg(long, value_name = "POLICY", conflicts_with_all = FOR_A_FIRST_POLICY, conflicts_with = "gateway")]
     sidecar: Option<PathBuf>,
-    /// Write the methods switched on, except those in doubt. By default they are only observed
+    /// Write the rules in enforce mode, except those that need your review. By default, all are in
+    /// observe mode
     #[arg(long)]
     enforce: bool,
     /// Write policy.yaml and samples.jsonl, instead of printing the policy. No file is overwritten
@@ -83,14 +91,15 @@ pub(super) struct Init {
     /// Like --write, but write the policy to this file
     #[arg(long, value_name = "FILE")]
     policy: Option<PathBuf>,
-    /// With --write, also merge the calls of clients that already use a batch method, as a printed policy does
+    /// With --write, also merge the calls of clients that already use a batch method. A printed
+    /// policy always does
     #[arg(long)]
     batch_methods: bool,
     /// Draft samples for `ferry verify` into this file, unless it exists
     #[arg(long, value_name = "FILE")]
     samples: Option<PathBuf>,
-    /// Send this header with the reflection calls; repeat it for several. The policy takes its value
-    /// from a variable
+    /// Send this header with the reflection calls; repeat it for several. The policy reads the
+    /// header's value from an environment variable
     #[arg(long, short = 'H', value_name = "NAME:VALUE", value_parser = service::header)]
     header: Vec<Header>,
     /// Write the reflected descriptors to this file, and have the policy use it instead of reflection
@@ -102,7 +111,7 @@ pub(super) struct Init {
     /// A client certificate for the upstream
     #[arg(long, value_name = "FILE", requires = "key")]
     cert: Option<PathBuf>,
-    /// Its private key
+    /// The private key of --cert
     #[arg(long, value_name = "FILE", requires = "cert")]
     key: Option<PathBuf>,
     /// The name in the upstream's certificate, if it is not the URL's host
@@ -175,7 +184,8 @@ impl Init {
                 let is_wanted = |name: &str| is_served(name) && preset.has(name) == is_its;
                 Drafts::of(&described, enforce, is_wanted)
             };
-            // A preset may leave a method of its own service out on purpose, so those are only observed.
+            // A preset may omit a method of its own services on purpose. Add such a method only if
+            // the preset never mentions it, and only in observe mode.
             let mut added = infer(false, true);
             added.retain(|selector| !preset.knows(selector));
             let foreign = infer(self.enforce && !preset.is_recipe(), false);
@@ -228,7 +238,9 @@ impl Init {
         })
     }
 
-    /// How the upstream commits, if it is ferry's own store. Fails if that store's preset was asked for, and it is not.
+    /// Returns how the upstream commits if it is ferry's own store, and otherwise `None`. Fails if
+    /// `--preset` names that store's preset, but `--upstream` is some other server or does not
+    /// answer.
     async fn own_store(
         &self,
         bare: &Policy,
@@ -256,7 +268,8 @@ impl Init {
         Ok(Some(Commits::ask(&client, headers).await))
     }
 
-    /// The descriptors and the services of the upstream of the `bare` policy.
+    /// Queries the upstream of the `bare` policy by reflection, and returns its descriptor set and
+    /// the names of its services. An error includes advice.
     async fn reflect(
         &self,
         bare: &Policy,
@@ -280,7 +293,8 @@ impl Init {
         bail!("{endpoint}: {error}. {cure}")
     }
 
-    /// The `tls` line of the upstream, if it needs one.
+    /// Returns the `tls` line for the policy's `upstream` section, or an empty string if no TLS
+    /// flag is given.
     fn tls(&self) -> Result<String> {
         let mut keys = Vec::new();
         for (key, file) in [("ca", &self.ca), ("cert", &self.cert), ("key", &self.key)] {
@@ -299,7 +313,9 @@ impl Init {
         })
     }
 
-    /// The lines for the headers. Their values may be secret, so each comes from a variable.
+    /// Returns the `reflection_headers` lines for the `--header` flags. The values may be secret,
+    /// so the policy reads each from an environment variable. Prints a note that names the
+    /// variable.
     fn reflection_headers(&self) -> String {
         let mut lines = String::new();
         for name in service::headers(&self.header).keys() {
@@ -319,7 +335,7 @@ impl Init {
         }
     }
 
-    /// What the policy leaves out, and what the user should check.
+    /// Returns the lines that tell the user which methods the policy omits, and what to check.
     fn report(&self, inferred: &Drafts) -> Vec<String> {
         let mut skipped: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for (selector, why) in &inferred.skipped {
@@ -363,7 +379,9 @@ impl Init {
         lines
     }
 
-    /// `file` as the policy names it. Its paths are relative to its own folder, which only `--write` knows.
+    /// Returns the path of `file`, quoted for the policy. A policy resolves relative paths against
+    /// its own folder, so the path is made absolute unless `--write` puts the policy in the working
+    /// directory.
     fn path_in_policy(&self, file: &Path) -> Result<String> {
         if self.write && self.files().policy().parent() == Some(Path::new("")) {
             return Ok(quoted(&file.display().to_string()));
@@ -373,6 +391,8 @@ impl Init {
     }
 }
 
+/// Returns the report's lines for the rules that were withheld because their batch method may
+/// replace a whole list. Each rule is shown for the user to check and paste.
 fn unpaired(inferred: &Drafts) -> Vec<String> {
     let mut lines = Vec::new();
     for rule in &inferred.unpaired {

@@ -1,7 +1,7 @@
-//! Keeps log filters working that name modules as `ferry::raft`, although their code is in other
-//! crates and logs under those crates' names.
+//! Translates log filters that name modules by their paths in the facade, such as `ferry::raft`.
+//! Those modules live in other crates, and so log under other targets.
 
-/// Each module that logs: its name below `ferry::` in filters, and its log target.
+/// For each module that logs, its name after `ferry::` in a filter, and its actual log target.
 #[rustfmt::skip]
 const TARGETS: &[(&str, &str)] = &[
     ("accept::connection", "ferry_proxy::accept::connection"),
@@ -42,7 +42,8 @@ const TARGETS: &[(&str, &str)] = &[
     ("upstream::leader", "ferry_proxy::upstream::leader"),
 ];
 
-/// `filter`, and a directive for each target that one of its own names.
+/// Returns `filter` with a directive appended for each target that its `ferry::` directives cover.
+/// For example, `ferry::policy=debug` gains `ferry_policy::reload=debug`.
 pub(super) fn translated(filter: &str) -> String {
     let mut named: Vec<_> = filter
         .split(',')
@@ -51,7 +52,7 @@ pub(super) fn translated(filter: &str) -> String {
             Some(directive.split_at(directive.find(['[', '=']).unwrap_or(directive.len())))
         })
         .collect();
-    // Of two directives for one target the later counts, and that must be the more specific.
+    // Of two directives for one target, the later wins, so put the more specific names last.
     named.sort_by_key(|(name, _)| name.len());
     let added = named.into_iter().flat_map(|(name, rest)| {
         let targets = TARGETS

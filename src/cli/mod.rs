@@ -1,7 +1,8 @@
-//! The command line: flags in, exit code out. Results go to stdout and everything else
-//! to stderr, so that a script can read the one and a person the other.
+//! The `ferry` command line: parses the flags, sets up logging and the runtime, and runs the
+//! subcommand. Results go to stdout for scripts to read, and everything else goes to stderr.
 //!
-//! Exit codes: 0 done; 1 failed; 2 invalid flags; 130 interrupted.
+//! The exit code is 0 for success, 1 for failure, 2 for invalid flags and 130 after an
+//! interruption.
 
 use std::{
     backtrace::{Backtrace, BacktraceStatus},
@@ -58,9 +59,9 @@ use self::no_store::{Absent as Cluster, Absent as Demo, Absent as Node, Absent a
 use self::{cluster::Cluster, demo::Demo, node::Node, snapshot::Snapshot};
 
 const FAILED: u8 = 1;
-/// The flags make no sense.
+/// The exit code for invalid flags.
 const USAGE: u8 = 2;
-/// Ended by SIGINT or SIGTERM, as shells report it.
+/// The exit code after a signal has interrupted a command. Shells report the same code for SIGINT.
 pub(crate) const INTERRUPTED: u8 = 130;
 
 const EXAMPLE: &str = "\
@@ -88,7 +89,7 @@ enum Command {
     Record(record::Record),
     /// Send sample requests unbatched and batched to a staging server, and show how the answers differ
     Verify(verify::Verify),
-    /// Ask a running ferry whether it is ready, and exit with 0 if so: a health check without a shell
+    /// Exit with 0 if a running ferry is ready: a health check that needs no shell
     Probe(probe::Probe),
     /// Validate policies and node files, and say what they do
     Check(check::Check),
@@ -122,10 +123,11 @@ pub enum Output {
     Json,
 }
 
-/// The flag that every server has.
+/// The logging flag that all server commands share.
 #[derive(Debug, clap::Args)]
 struct Logging {
-    /// How much to log: error, warn, info or debug, or a filter as in FERRY_LOG, which it replaces
+    /// How much to log: error, warn, info or debug, or a filter as in FERRY_LOG. Overrides
+    /// FERRY_LOG
     #[arg(long = "log-level", value_name = "LEVEL", value_parser = log_level)]
     filter: Option<String>,
 }
@@ -133,13 +135,14 @@ struct Logging {
 /// Parses an address to listen on.
 ///
 /// # Errors
-/// Names what is allowed.
+/// Returns a message that says which form is allowed.
 fn listen_address(text: &str) -> Result<SocketAddr, String> {
     let must = "must be IP:port, such as 127.0.0.1:1229 or [::1]:1229";
     ferry_policy::address(text).parse().map_err(|_| must.into())
 }
 
-/// An error in the flags, rather than in carrying them out.
+/// An error in the flags themselves, as opposed to a failure of the command. It leads to exit
+/// code 2.
 #[derive(Debug, thiserror::Error)]
 #[error(transparent)]
 pub struct Usage(#[from] bench::PlanError);
@@ -164,13 +167,13 @@ pub fn main() -> ExitCode {
     code
 }
 
-/// All commands and flags, each flag with its environment variable.
+/// Returns the definition of all commands and flags, with their examples and environment variables.
 fn command() -> clap::Command {
     settings::with_variables(help::with_examples(Cli::command()))
 }
 
 impl Cli {
-    /// Reads the process's arguments, and its environment for flags that are not given.
+    /// Parses the process's arguments. Flags that are not given are read from the environment.
     fn of_process() -> Result<Self, clap::Error> {
         let mut command = settings::typed_first(command(), env::args_os());
         let matches = command.clone().try_get_matches()?;
@@ -178,7 +181,7 @@ impl Cli {
         Ok(cli.remembering(&command, &matches))
     }
 
-    /// Tells a command that can print its settings where each one came from.
+    /// Stores each flag's value and source in the subcommand, if it supports `--print-config`.
     fn remembering(mut self, command: &clap::Command, matches: &ArgMatches) -> Self {
         let kept = match &mut self.command {
             Command::Proxy(proxy) => &mut proxy.settings,
@@ -197,7 +200,7 @@ impl Cli {
     /// Runs the command.
     ///
     /// # Errors
-    /// Whatever ended the command, worded so that it fits on one line.
+    /// Returns the error that ended the command.
     pub fn run(self) -> Result<ExitCode> {
         match self.command {
             Command::Proxy(proxy) => serve_logging(proxy.log.filter.clone(), proxy.run()),
@@ -224,23 +227,23 @@ impl Cli {
     }
 }
 
-/// The log filter unless FERRY_LOG sets another: everything from ferry, but only errors
-/// from the Raft core, HTTP/2 and TLS. The Raft core warns at every first start, which
-/// would bury the line that says why ferry ends. HTTP/2 and TLS warn for each
-/// connection that a hostile client closes, or on which it does not speak TLS; ferry
-/// counts those and logs a summary from time to time.
+/// The default log filter: `info`, but only errors from openraft, h2 and rustls. openraft warns at
+/// every first start, which would bury the line that says why ferry exits. h2 and rustls warn for
+/// each connection that a hostile client closes, or on which it does not speak TLS. ferry counts
+/// those events instead, and logs a periodic summary.
 const LOG: &str = "info,openraft=error,h2=error,rustls=error";
 
-/// How long ferry waits at its end for threads that are still blocked on a file. A
-/// thread that reads from a disk which is gone never returns.
+/// How long ferry waits at exit for threads that are still blocked on file IO. A read from a disk
+/// that has disappeared may never return.
 const LAST_THREADS: Duration = Duration::from_secs(1);
 
-/// Runs a server, with its log on stderr.
+/// Runs a command that has no `--log-level` flag, through `serve_logging`.
 fn serve(run: impl Future<Output = Result<ExitCode>>) -> Result<ExitCode> {
     serve_logging(None, run)
 }
 
-/// Runs a server, with its log on stderr. The log `filter` of a flag overrides FERRY_LOG.
+/// Sets up the memory limit, logging to stderr and a multi-threaded runtime, and then runs `run`.
+/// `filter` comes from `--log-level`, and overrides FERRY_LOG.
 fn serve_logging(
     filter: Option<String>,
     run: impl Future<Output = Result<ExitCode>>,
@@ -290,8 +293,8 @@ fn serve_logging(
     ended
 }
 
-/// Sends a panic to the log, so that it has the log's format and its place among the
-/// other lines.
+/// Writes a panic to the log, so that it has the log's format and stays in order with the other
+/// lines.
 fn log_panic(panicked: &PanicHookInfo<'_>) {
     let why = panicked.payload_as_str().unwrap_or("no message given");
     let at = panicked.location().map(ToString::to_string);
@@ -299,15 +302,15 @@ fn log_panic(panicked: &PanicHookInfo<'_>) {
     let backtrace = matches!(backtrace.status(), BacktraceStatus::Captured)
         .then(|| tracing::field::display(&backtrace));
     tracing::error!(at, backtrace, "ferry panicked: {why}; please report it");
-    // The process may end with this panic.
+    // Flush stderr, since this panic may end the process.
     stderr::finish();
 }
 
-/// The levels, which are the only words that may stand alone in a filter.
+/// The log levels. In a filter, a word without `=`, `[` or `::` must be one of these.
 const LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
 
-/// Parses a log filter. A word that stands alone must be a level: `EnvFilter` would
-/// take a misspelt one for a target and silence all others.
+/// Parses a log filter. A bare word must be a level, because `EnvFilter` would take a misspelt
+/// level for a target and silence all other targets.
 fn logged(told: &str) -> Result<EnvFilter, String> {
     let remedy = "write info, or warn,ferry=debug";
     let parts = || {
@@ -328,7 +331,8 @@ fn logged(told: &str) -> Result<EnvFilter, String> {
     filter.map_err(|error| format!("{told}: {error}; {remedy}"))
 }
 
-/// Parses `--log-level`. A level alone is ferry's own, and leaves its libraries quiet.
+/// Parses `--log-level` into a filter. A bare level other than `off` replaces only the `info` in
+/// `LOG`, so openraft, h2 and rustls still log only errors.
 fn log_level(text: &str) -> Result<String, String> {
     let level = text.to_ascii_lowercase().replace("warning", "warn");
     let filter = match LEVELS[1..].contains(&&*level) {
@@ -338,7 +342,7 @@ fn log_level(text: &str) -> Result<String, String> {
     logged(&filter).map(|_| filter)
 }
 
-/// An error and its causes, without those that an error's own text already contains.
+/// Formats `error` and its causes as one text. Omits a cause that the text already contains.
 fn with_causes(error: &anyhow::Error) -> String {
     let mut told = String::new();
     for cause in error.chain().map(ToString::to_string) {
@@ -351,8 +355,8 @@ fn with_causes(error: &anyhow::Error) -> String {
     told
 }
 
-/// Prints help and version as clap does, but an error in one line, since clap's usage
-/// text would bury it.
+/// Prints clap's `error` and returns the exit code. Help and version are printed as usual. A real
+/// error is cut to one line, since clap's usage text would bury it.
 fn refuse(error: &clap::Error) -> ExitCode {
     match error.kind() {
         ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => {
@@ -371,7 +375,7 @@ fn refuse(error: &clap::Error) -> ExitCode {
     }
 }
 
-/// The part of clap's error that comes before the usage text, as one line.
+/// Returns the part of clap's error message that precedes the usage text, joined into one line.
 fn one_line(refusal: &str) -> String {
     let lines = refusal.lines().map(str::trim);
     let told: Vec<_> = lines
@@ -393,8 +397,8 @@ fn print_line(line: impl Display) -> Result<()> {
     print_result(format!("{line}\n").as_bytes())
 }
 
-/// Prints a result on stdout. A reader that closes the pipe early, such as `head`, is
-/// not an error. `println!` would panic, after the command has done its work.
+/// Prints a result on stdout. Ignores a broken pipe, as when `head` exits early; `println!` would
+/// panic there, although the command has succeeded.
 fn print_result(bytes: &[u8]) -> Result<()> {
     let mut stdout = io::stdout().lock();
     let written = stdout.write_all(bytes).and_then(|()| stdout.flush());

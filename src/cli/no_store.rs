@@ -1,4 +1,5 @@
-//! The store's commands in a build without the store: they say which build has them.
+//! Stands in for the store's commands in a build without the `store` feature. Each fails with a
+//! message that says which build has the store.
 
 use std::{ffi::OsString, process::ExitCode};
 

@@ -1,5 +1,5 @@
-//! `ferry node`: runs the Raft groups without a sidecar, standalone or as one node of a
-//! cluster. Each call is its own proposal.
+//! `ferry node`: runs the store's Raft groups without the proxy, standalone or as one node of a
+//! cluster. Nothing is batched: each write is its own proposal.
 
 use std::{net::SocketAddr, path::PathBuf, process::ExitCode};
 
@@ -60,7 +60,7 @@ pub(super) struct Node {
 enum RuntimeArg {
     /// The threads that also serve calls.
     Shared,
-    /// A thread of its own for each group.
+    /// A dedicated thread for each group.
     Dedicated,
 }
 
@@ -68,7 +68,7 @@ enum RuntimeArg {
 enum PipelineArg {
     /// As many proposals at once as there are callers.
     Full,
-    /// One at a time, each waiting until it is synced to disk.
+    /// One at a time: each proposal is synced to disk before the next begins.
     Serial,
 }
 
@@ -82,14 +82,16 @@ impl Node {
             };
             let mut settings = self.settings;
             if file.is_some() {
-                // The file replaces the defaults of the other flags.
+                // The file overrides the other flags' defaults, so list only the flags that were
+                // set.
                 settings.retain(Setting::is_chosen);
             }
             let told = effective(&settings, self.config.as_deref(), &in_force)?;
             super::print_result(told.as_bytes())?;
             return Ok(ExitCode::SUCCESS);
         }
-        // A node has one listener, with the guards' default values.
+        // Raise the open-file limit for one listener with the default guards, which is what a node
+        // has.
         open_files::raise_limit(1, &Guards::default());
         if let Some(file) = file {
             return join(file).await;
@@ -120,7 +122,7 @@ impl Node {
         end(stack, Some(groups), AskedBy::Signal).await
     }
 
-    /// Describes the standalone node that the flags alone configure.
+    /// Describes the standalone node that the flags configure when there is no `--config`.
     fn alone(&self) -> String {
         let groups = match self.groups {
             1 => "1 group".to_owned(),
@@ -136,8 +138,8 @@ impl Node {
     }
 }
 
-/// Resolves when the process is asked to end. SIGHUP does not ask for that, but it
-/// would kill a process that does not listen for it.
+/// Waits for SIGINT or SIGTERM. Also receives SIGHUP and logs a warning, since an unhandled SIGHUP
+/// would kill the process.
 async fn shutdown_requested(signals: &mut Signals, hangups: &mut Signal) {
     loop {
         tokio::select! {
@@ -150,8 +152,8 @@ async fn shutdown_requested(signals: &mut Signals, hangups: &mut Signal) {
     }
 }
 
-/// Runs one node of a cluster until it is asked to end or one of its groups has stopped
-/// for good.
+/// Runs one node of a cluster until a signal arrives, one of its groups stops permanently, or the
+/// disk has no room for a snapshot that a group needs.
 async fn join(file: NodeFile) -> Result<ExitCode> {
     let metrics = Metrics::default();
     let (listen, admin) = (file.listen, file.admin.clone());
@@ -179,7 +181,8 @@ async fn join(file: NodeFile) -> Result<ExitCode> {
         fault = groups.stopped() => return Ok(end_stopped(&fault, member.shutdown()).await),
         fault = member.lacks_room() => {
             say(format_args!("error: this node is exiting: {fault}"));
-            // No signal has come yet, so the first one is no second one.
+            // No signal has arrived yet. With `Request`, the first signal does not cut the drain
+            // short.
             (code, asked_by) = (Some(ExitCode::FAILURE), AskedBy::Request);
         }
     }

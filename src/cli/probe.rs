@@ -11,7 +11,7 @@ use tokio::{
 
 const TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_REPLY_BYTES: u64 = 8 << 10;
-/// The remedy for a port that does not speak HTTP/1.1.
+/// The advice for an address that does not speak HTTP/1.1. `ferry snapshot` uses it too.
 pub(super) const WHICH_ADDRESS: &str =
     "check that this is the admin address, which ferry prints after `admin on` when it starts";
 

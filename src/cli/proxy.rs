@@ -1,4 +1,5 @@
-//! `ferry proxy`: runs the sidecar until it is asked to end.
+//! `ferry proxy`: runs the proxy until a signal or `POST /drain` ends it. `ferry node` and
+//! `ferry record` share this module's steps for announcing and draining a server.
 
 use std::{
     future::pending,
@@ -62,8 +63,8 @@ pub(super) struct Proxy {
     admin: Option<SocketAddr>,
     #[command(flatten)]
     pub(super) log: super::Logging,
-    /// Go on serving for this long after SIGTERM, for an application that stops at the same time.
-    /// /ready already fails. A second signal ends the wait
+    /// Keep serving for this long after SIGTERM, for an application that shuts down at the same
+    /// time. /ready fails during the delay. A second signal ends it early
     #[arg(long, value_name = "DURATION", default_value = "0s", value_parser = super::bench::parse_duration)]
     shutdown_delay: Duration,
     /// Print the settings that would apply and where each one comes from, and exit
@@ -76,7 +77,8 @@ pub(super) struct Proxy {
 
 impl Proxy {
     pub(super) async fn run(self) -> Result<ExitCode> {
-        // As a conflict of flags, this would silently drop a policy that a variable names.
+        // This is not declared as a clap conflict, because `typed_first` would then silently ignore
+        // a policy that is set in the environment.
         anyhow::ensure!(
             self.data_dir.is_none() || self.policy.is_none(),
             "--data-dir cannot be used with a policy file; set upstream.embedded.data_dir in that file"
@@ -154,7 +156,9 @@ impl Proxy {
     }
 }
 
-/// Says what is done with each method, once server reflection has had its time, and again when that has settled it.
+/// Prints a line about what ferry does with each method. Waits up to `REFLECTION_TIME` for server
+/// reflection first. While methods are still pending after that, prints the lines again whenever
+/// they change.
 async fn say_states(stack: &Stack) {
     const POLL: Duration = Duration::from_millis(50);
     const REFLECTION_TIME: Duration = Duration::from_secs(2);
@@ -180,7 +184,7 @@ async fn say_states(stack: &Stack) {
     }
 }
 
-/// The built-in policy, with the store in `directory` if one is given.
+/// Returns the built-in policy, with the store in `directory` if one is given.
 fn built_in(overrides: AddressOverrides, directory: Option<PathBuf>) -> Result<Policy> {
     let mut policy = Policy::embedded_with(overrides)?;
     if let Some(directory) = directory
@@ -191,7 +195,7 @@ fn built_in(overrides: AddressOverrides, directory: Option<PathBuf>) -> Result<P
     Ok(policy)
 }
 
-/// Says how to run the policy file in the working directory, which a bare `ferry proxy` ignores.
+/// Prints how to use the policy file in the working directory, which a bare `ferry proxy` ignores.
 fn note_unused_policy() {
     let unused = Source::new(POLICY.into(), AddressOverrides::default()).read();
     let address = unused.map(|policy| ferry_verify::client_address(&policy));
@@ -202,23 +206,26 @@ fn note_unused_policy() {
     ));
 }
 
-/// Who asked for a drain.
+/// The trigger of a drain, which determines how many further signals cut the drain short.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum AskedBy {
+    /// SIGINT or SIGTERM. The next signal cuts the drain short.
     Signal,
-    /// Somebody at the admin address. A container's `preStop` hook does that, and a signal follows.
+    /// `POST /drain`, or another trigger that is not a signal. Only the second signal cuts the
+    /// drain short, because a container's `preStop` hook sends this request and SIGTERM then
+    /// follows.
     Request,
 }
 
-/// Serves until the process is asked to end. SIGHUP reloads the policy, one reload at a
-/// time. A reload may take long, if a file is slow to read, but does not delay the end.
+/// Waits for a shutdown signal or a drain request. Meanwhile, each SIGHUP reloads the policy, one
+/// reload at a time. A reload that is stuck on a slow file does not delay the shutdown.
 async fn until_asked(stack: &Stack, signals: &mut Signals, hangups: &mut Signal) -> AskedBy {
     let mut reload = pin!(Fuse::terminated());
     loop {
         tokio::select! {
             () = signals.shutdown_requested() => return AskedBy::Signal,
             () = stack.drain_asked() => return AskedBy::Request,
-            // The log has the result.
+            // The reload logs its own result.
             _ = &mut reload => {}
             _ = hangups.recv(), if reload.is_terminated() => {
                 reload.set(stack.reload(ReloadCause::Signal).fuse());
@@ -227,9 +234,8 @@ async fn until_asked(stack: &Stack, signals: &mut Signals, hangups: &mut Signal)
     }
 }
 
-/// Returns the stack. If it could not be built, first closes the groups that were
-/// opened for it: groups that are only dropped log complaints, which would hide the
-/// actual error.
+/// Unwraps `stack`. If it is an error, first shuts down the `groups` that were opened for it:
+/// groups that are merely dropped log errors of their own, which would hide the real one.
 pub(super) async fn or_close(
     stack: Result<Stack, StackError>,
     groups: Option<&Groups>,
@@ -240,8 +246,8 @@ pub(super) async fn or_close(
     Ok(stack?)
 }
 
-/// Prints one line to stderr that says where ferry listens, for people and for scripts
-/// that chose port 0.
+/// Prints the addresses on which ferry listens to stderr, and reports readiness to systemd. A
+/// script that chose port 0 learns the port from this line.
 pub(super) fn announce(what: &str, stack: &Stack) {
     let admin = stack.admin_addr();
     let admin = admin.map_or_else(String::new, |admin| format!(", admin on http://{admin}"));
@@ -250,7 +256,7 @@ pub(super) fn announce(what: &str, stack: &Stack) {
     notify(NotifyState::Ready);
 }
 
-/// Reports `state` to systemd, if that has started this process as `Type=notify`.
+/// Reports `state` to systemd, if this process runs as a `Type=notify` service.
 fn notify(state: NotifyState<'_>) {
     if let Err(error) = sd_notify::notify(&[state]) {
         tracing::warn!(%error, "cannot write to NOTIFY_SOCKET");
@@ -270,29 +276,29 @@ pub(super) async fn end(
     Ok(ended)
 }
 
-/// Ends the process after one of its Raft groups has stopped for good, so that its
-/// supervisor starts it again. `closing` closes the groups.
+/// Reports that a Raft group has stopped permanently, and returns a failing exit code so that the
+/// supervisor restarts the process. `closing` shuts down the groups.
 pub(super) async fn end_stopped(
     fault: &str,
     closing: impl Future<Output = io::Result<()>>,
 ) -> ExitCode {
-    // There is no drain: no waiting call can be answered any more, and the sooner this
-    // process ends, the sooner its successor or the cluster's next leader can serve.
+    // Skip the drain, since the waiting calls cannot be answered. The sooner this process exits,
+    // the sooner its replacement or the cluster's next leader can serve.
     say(format_args!("error: a Raft group has stopped: {fault}"));
-    // The groups are still closed in order: a database that is being written to when
-    // the process ends would crash it with a signal, which hides the reason. Whatever
-    // does not close in time is recovered at the next start.
+    // Still shut the groups down cleanly. Exiting during a database write could crash the process
+    // with a signal, which would hide the real error. If the shutdown times out, the next start
+    // recovers the data.
     if let Ok(Err(error)) = tokio::time::timeout(DRAIN_TIMEOUT, closing).await {
         tracing::warn!("the Raft groups did not close cleanly: {error}");
     }
     ExitCode::FAILURE
 }
 
-/// Ends intake and finishes the calls that were accepted, until another signal says that there is
-/// no more time for it. Returns the exit code.
+/// Stops accepting calls, and waits for the accepted ones to finish. Gives up after
+/// [`DRAIN_TIMEOUT`], or on further signals as [`AskedBy`] describes. Returns the exit code.
 ///
 /// # Errors
-/// Where the process may not listen for signals.
+/// Fails if the signal handlers cannot be installed.
 pub(super) async fn drain(stack: Stack, asked_by: AskedBy) -> Result<ExitCode> {
     let mut signals = Signals::listen()?;
     notify(NotifyState::Stopping);
@@ -308,7 +314,8 @@ pub(super) async fn drain(stack: Stack, asked_by: AskedBy) -> Result<ExitCode> {
     };
     let over = async {
         tokio::select! {
-            // If this process stood still, the answers that came meanwhile are read first.
+            // Unlike a plain sleep, `answered_by` allows extra time after the process was paused,
+            // so that replies that arrived during the pause are still read.
             _ = answered_by(Instant::now() + DRAIN_TIMEOUT, pending::<()>()) => {}
             () = insisted => say("second signal: closing the remaining connections"),
         }
@@ -316,8 +323,8 @@ pub(super) async fn drain(stack: Stack, asked_by: AskedBy) -> Result<ExitCode> {
     Ok(ended(&stack.finish_until(over).await))
 }
 
-/// The exit code after a drain; also reports what the drain had to cut. Cutting a
-/// forwarded stream is no failure, since such a stream may never end by itself.
+/// Reports the connections that the drain had to cut, and returns the exit code. Only an unanswered
+/// call is a failure. Cutting a forwarded stream is not, since such a stream may never end.
 fn ended(cut: &DrainReport) -> ExitCode {
     if let Some(told) = told(cut) {
         say(told);

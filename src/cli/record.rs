@@ -1,4 +1,5 @@
-//! `ferry record`: forwards the calls of real clients, and saves a few of them as samples.
+//! `ferry record`: forwards the calls of real clients, and saves a few of them as samples for
+//! `ferry verify`.
 
 use std::{net::SocketAddr, path::Path, pin::pin, process::ExitCode, sync::Arc, time::Duration};
 
@@ -17,7 +18,7 @@ use super::{
 };
 use crate::stack::{Stack, open_files};
 
-/// How often progress is shown.
+/// The interval between progress reports.
 const NEWS_EVERY: Duration = Duration::from_millis(250);
 
 /// The flags of `ferry record`.
@@ -49,7 +50,7 @@ impl Record {
             descriptors,
             ..
         } = Described::read(source, &self.header).await?;
-        // The embedded store has no endpoints to forward to.
+        // Fail early if the policy uses the embedded store, which has no endpoint to forward to.
         service::client(&policy)?;
         let mut recorder =
             Recorder::open(self.files.samples(), &policy, &descriptors, &self.method)?;
@@ -63,7 +64,7 @@ impl Record {
             self.files.samples().display()
         ));
 
-        // A task of its own, so that a large call that is being saved does not delay the end.
+        // Drain in a separate task, so that saving a large call does not delay the shutdown.
         let mut ended = pin!(tokio::spawn(async move {
             signals.shutdown_requested().await;
             drain(stack, AskedBy::Signal).await
@@ -121,7 +122,7 @@ impl Record {
         Ok(code)
     }
 
-    /// This command once more.
+    /// Returns the command line that repeats this recording.
     fn record_command(&self) -> String {
         let mut line = self.files.command("record");
         if let Some(address) = self.listen {
@@ -135,7 +136,8 @@ impl Record {
     }
 
     fn verify_command(&self, recorder: &Recorder<'_>) -> String {
-        // Drafts may create the records of a recorded read.
+        // Allow writes even if only reads were recorded: drafted samples may create the records
+        // that those reads need.
         let mut line = self.files.command("verify") + " --allow-writes --write";
         let mut names = std::collections::BTreeSet::from_iter(recorder.withheld());
         names.extend(self.header.iter().map(|Header(name, _)| name.to_string()));

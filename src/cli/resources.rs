@@ -1,4 +1,5 @@
-//! How many threads and how much memory the process may use.
+//! Determines how many threads and how much memory the process may use, from environment variables
+//! or the system. `serve_logging` applies both before it starts the runtime.
 
 use std::{env, num::NonZeroUsize, thread::available_parallelism};
 
@@ -8,12 +9,14 @@ use ferry_proxy::memory;
 const THREADS: &str = "TOKIO_WORKER_THREADS";
 const MEMORY: &str = "FERRY_MEMORY_LIMIT";
 
-/// Each thread has its own heap, and a pod without a CPU limit sees all cores of its node.
+/// Caps the default number of threads. Each thread has its own heap, and a pod without a CPU limit
+/// sees all cores of its node.
 const MOST_THREADS_BY_DEFAULT: usize = 8;
-/// A smaller limit probably lacks its unit.
+/// The smallest memory limit that is accepted. A smaller value probably lacks its unit.
 const LEAST_MEMORY: u64 = 16 << 20;
 
-/// The number of threads that serve calls.
+/// Returns the number of worker threads: `TOKIO_WORKER_THREADS` if set, and otherwise one for each
+/// core, up to `MOST_THREADS_BY_DEFAULT`.
 pub(super) fn threads() -> Result<usize> {
     let Some(told) = env::var_os(THREADS) else {
         return Ok(
@@ -29,7 +32,8 @@ pub(super) fn threads() -> Result<usize> {
     })
 }
 
-/// Sets the memory budget: the variable's, or else the cgroup's limit.
+/// Sets the memory budget from `FERRY_MEMORY_LIMIT`, or from the cgroup's limit if the variable is
+/// unset or empty. The value `off` sets no budget.
 pub(super) fn limit_memory() -> Result<()> {
     let limit = match env::var_os(MEMORY).filter(|told| !told.is_empty()) {
         None => memory::cgroup_limit(),

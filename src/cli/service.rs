@@ -1,4 +1,5 @@
-//! How `init`, `check`, `verify` and `bench call` reach a service and learn its messages.
+//! Helpers for connecting to a service and fetching its descriptors. `init`, `check`, `record`,
+//! `verify` and `bench call` share them.
 
 use std::{path::Path, sync::Arc};
 
@@ -7,7 +8,7 @@ use ferry_policy::{AddressOverrides, Descriptors, Policy, Source, Upstream};
 use ferry_proxy::upstream::RemoteClient;
 use http::{HeaderMap, HeaderName, HeaderValue};
 
-/// One `--header`.
+/// The name and value of one `--header` flag.
 #[derive(Clone, Debug)]
 pub(super) struct Header(pub(super) HeaderName, pub(super) HeaderValue);
 
@@ -23,14 +24,14 @@ pub(super) fn headers(all: &[Header]) -> HeaderMap {
     all.iter().map(|it| (it.0.clone(), it.1.clone())).collect()
 }
 
-/// Runs a command that calls a service and keeps no log.
+/// Runs `run` on a single-threaded runtime, without setting up logging.
 pub(super) fn block_on<T>(run: impl Future<Output = Result<T>>) -> Result<T> {
     let mut runtime = tokio::runtime::Builder::new_current_thread();
     let runtime = runtime.enable_all().build();
     runtime.context("cannot start the runtime")?.block_on(run)
 }
 
-/// A client of the upstream of `policy`.
+/// Creates a client for the upstream of `policy`. Fails if the policy uses the embedded store.
 pub(super) fn client(policy: &Policy) -> Result<RemoteClient> {
     let Upstream::Remote {
         endpoints,
@@ -44,7 +45,8 @@ pub(super) fn client(policy: &Policy) -> Result<RemoteClient> {
     Ok(RemoteClient::through(proxy, endpoints, tls, connections)?)
 }
 
-/// A policy that only names `endpoint` as its upstream, with `more` keys under that.
+/// Returns a minimal policy with `endpoint` as its upstream. `more` holds extra YAML lines for the
+/// `upstream` section.
 pub(super) fn policy_for(endpoint: &str, more: &str) -> Result<Policy> {
     let endpoint = quoted(endpoint);
     let yaml =
@@ -53,12 +55,13 @@ pub(super) fn policy_for(endpoint: &str, more: &str) -> Result<Policy> {
     loaded.map_err(|all| anyhow!("{}", all.faults[0].what))
 }
 
-/// `text` as a YAML string in which nothing is expanded.
+/// Quotes `text` as a YAML string, and escapes `${` so that the loader expands no variable in it.
 pub(super) fn quoted(text: &str) -> String {
     serde_json::Value::from(text.replace("${", "$${")).to_string()
 }
 
-/// The descriptor set that the upstream of `policy` gives to a caller with `more` headers.
+/// Fetches the descriptor set of the upstream of `policy` by reflection. Sends the headers in
+/// `more` along with the policy's own reflection headers.
 pub(super) async fn reflect(policy: &Policy, more: &[Header]) -> Result<Arc<[u8]>> {
     let mut all = policy.reflection().headers.clone();
     all.extend(headers(more));
@@ -69,7 +72,8 @@ pub(super) async fn reflect(policy: &Policy, more: &[Header]) -> Result<Arc<[u8]
     }
 }
 
-/// Adds to the `error` of a `client` of this `policy` what to change, if TLS is the cause.
+/// Returns `error`, with advice added if TLS is the reason why `client` cannot reach the upstream
+/// of `policy`.
 pub(super) async fn with_cure(
     error: anyhow::Error,
     policy: &Policy,
@@ -91,7 +95,8 @@ pub(super) async fn with_cure(
     error
 }
 
-/// A policy with all of its methods, also those that wait for server reflection.
+/// A fully loaded policy, including the rules that depend on server reflection, with its source and
+/// descriptors.
 pub(super) struct Described {
     pub(super) policy: Policy,
     pub(super) source: Source,
@@ -99,7 +104,8 @@ pub(super) struct Described {
 }
 
 impl Described {
-    /// Reads `source`. Calls to server reflection carry these `headers` too.
+    /// Loads the policy from `source`. If the policy uses reflection, queries the upstream with
+    /// these extra `headers`, and loads it again with the result.
     pub(super) async fn read(mut source: Source, headers: &[Header]) -> Result<Self> {
         let mut policy = source.read()?;
         let mut reflected = None;

@@ -1,10 +1,9 @@
-//! Where a flag's value comes from: the command line, else the environment, else the
-//! default.
+//! Gives flags their environment variables, and builds the output of `--print-config`. A flag's
+//! value comes from the command line, else from the environment, else from its default.
 //!
-//! Each flag of each command has an environment variable. Its name is derived by a
-//! rule, so that no flag can be forgotten: `ferry proxy --policy` is
-//! `FERRY_PROXY_POLICY`. The command is part of the name because Kubernetes sets
-//! variables such as `FERRY_PORT` in containers if a service is called ferry. Help
+//! Every flag has a variable, whose name is derived so that none can be forgotten:
+//! `ferry proxy --policy` has `FERRY_PROXY_POLICY`. The name includes the command because
+//! Kubernetes sets variables such as `FERRY_PORT` in containers if a service is called ferry. Help
 //! texts and manual pages never show the variables' values.
 
 use std::{ffi::OsString, path::Path};
@@ -13,7 +12,7 @@ use clap::{Arg, ArgMatches, Command, builder::Resettable, parser::ValueSource};
 use ferry_policy as policy;
 use ferry_policy::Faults;
 
-/// A flag, its value and where that came from.
+/// A flag with its value and the source of that value.
 #[derive(Clone, Debug)]
 pub(super) struct Setting {
     flag: String,
@@ -23,7 +22,7 @@ pub(super) struct Setting {
 }
 
 impl Setting {
-    /// Whether it was set, on the command line or in the environment.
+    /// Returns whether the flag was set on the command line or in the environment.
     #[cfg_attr(not(feature = "store"), expect(dead_code))]
     pub(super) const fn is_chosen(&self) -> bool {
         self.is_chosen
@@ -37,7 +36,8 @@ impl std::fmt::Display for Setting {
     }
 }
 
-/// Gives each flag of `command` and its subcommands a variable, unless it has one.
+/// Gives each flag of `command` and its subcommands an environment variable, unless the flag
+/// already has one.
 pub(super) fn with_variables(command: Command) -> Command {
     below(command, "FERRY")
 }
@@ -58,10 +58,10 @@ fn below(command: Command, prefix: &str) -> Command {
     })
 }
 
-/// Takes the variables away from flags that contradict what is typed in `args`. Otherwise a
-/// variable could forbid a flag, although a flag outranks its variable.
+/// Disables the environment variable of each flag that conflicts with a flag given in `args`. The
+/// command line takes precedence, but clap would reject the combination.
 pub(super) fn typed_first(command: Command, args: impl Iterator<Item = OsString>) -> Command {
-    // It may be incomplete, or wrong; the error that follows says so.
+    // Ignore errors in this first parse; the real parse reports them.
     let read = command
         .clone()
         .ignore_errors(true)
@@ -89,7 +89,7 @@ fn without_contradicted(command: Command, matches: &ArgMatches) -> Command {
         typed.any(|typed| excludes(typed, own) || excludes(own, typed))
     });
     let contradicted: Vec<_> = contradicted.map(|arg| arg.get_id().clone()).collect();
-    // Not `mut_arg`, which moves the flag to the end.
+    // Avoid `mut_arg`, which would move the flag to the end of the list.
     command.mut_args(|arg| match contradicted.contains(arg.get_id()) {
         true => arg.env(Resettable::Reset),
         false => arg,
@@ -101,7 +101,8 @@ fn variable(prefix: &str, name: &str) -> String {
     format!("{prefix}_{name}")
 }
 
-/// The flags of `command` with their values from `matches`, in the order of its help.
+/// Returns the flags of `command` with their values from `matches`, in the order of the command's
+/// help.
 pub(super) fn settings(command: &Command, matches: &ArgMatches) -> Vec<Setting> {
     let flags = command.get_arguments().filter_map(|arg| {
         let flag = arg.get_long()?.to_owned();
@@ -134,12 +135,12 @@ pub(super) fn settings(command: &Command, matches: &ArgMatches) -> Vec<Setting> 
     flags.collect()
 }
 
-/// The text of `--print-config`: the flags and where their values come from, the keys
-/// that `file` sets with their lines, and `in_force`, the settings that result. Secrets
-/// are shown as the names of their files, never as their content.
+/// Returns the output of `--print-config`. It lists the flags with their sources, the keys that
+/// `file` sets with their line numbers, and `in_force`, the resulting settings. A secret appears
+/// only as the name of its file.
 ///
 /// # Errors
-/// If the file, which was read before, can no longer be read.
+/// Fails if `file` can no longer be read.
 pub(super) fn effective(
     settings: &[Setting],
     file: Option<&Path>,

@@ -1,15 +1,17 @@
-//! Signals by which people and supervisors ask the process to end or to reload.
+//! Handles the signals that ask the process to shut down or to reload.
 //!
-//! ferry listens for them before it opens anything. A signal that comes earlier ends
-//! the process at once, or, if ferry is a container's first process, is lost, and the
-//! supervisor waits until its grace period is over and kills. A signal that comes while
-//! ferry starts is kept and acted upon as soon as it serves; a second one ends it
-//! before that.
+//! The servers install these handlers before they open a store or serve calls. Without a handler, a
+//! signal kills the process at once. If ferry is a container's PID 1, the signal is lost instead,
+//! and the supervisor kills ferry after the grace period.
+//!
+//! A signal that arrives during startup is remembered, and takes effect once ferry serves. A second
+//! one aborts the opening of the store.
 
 use anyhow::{Context as _, Result};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// SIGINT and SIGTERM, kept from the moment this is created until they are awaited.
+/// Receives SIGINT and SIGTERM. A signal that arrives after creation is remembered until it is
+/// awaited.
 #[derive(Debug)]
 pub(super) struct Signals {
     interrupts: Signal,
@@ -17,8 +19,10 @@ pub(super) struct Signals {
 }
 
 impl Signals {
+    /// Installs the handlers for SIGINT and SIGTERM.
+    ///
     /// # Errors
-    /// Where the process may not listen for signals.
+    /// Fails if a handler cannot be installed.
     pub(super) fn listen() -> Result<Self> {
         Ok(Self {
             interrupts: signal(SignalKind::interrupt()).context("cannot listen for Ctrl-C")?,
@@ -26,7 +30,7 @@ impl Signals {
         })
     }
 
-    /// Resolves when the process is asked to end: Ctrl-C or SIGTERM.
+    /// Waits for SIGINT (Ctrl-C) or SIGTERM.
     pub(super) async fn shutdown_requested(&mut self) {
         tokio::select! {
             _ = self.interrupts.recv() => {}
@@ -35,17 +39,17 @@ impl Signals {
     }
 }
 
-/// The process was asked to end for a second time before it served.
+/// The error for a startup that a second shutdown signal has aborted.
 #[derive(Debug, thiserror::Error)]
 #[error("stopped by a second signal before it began to serve; every acknowledged write is on disk")]
 pub(super) struct Interrupted;
 
-/// Awaits `opening`, unless the process is asked to end twice meanwhile. After a crash
-/// a long log is replayed, and an operator who insists need not wait for that, since no
-/// calls are served yet. [`Signals`] that exist already receive the same signals.
+/// Awaits `opening`, unless two shutdown signals arrive first. Replaying a long log after a crash
+/// takes time, and aborting it is safe because no calls are served yet. Any existing [`Signals`]
+/// also receives these signals.
 ///
 /// # Errors
-/// [`Interrupted`], or where the process may not listen for signals.
+/// Returns [`Interrupted`] after the second signal. Also fails if the handlers cannot be installed.
 pub(super) async fn unless_interrupted_twice<T>(opening: impl Future<Output = T>) -> Result<T> {
     let mut signals = Signals::listen()?;
     let insisted = async {
@@ -58,16 +62,16 @@ pub(super) async fn unless_interrupted_twice<T>(opening: impl Future<Output = T>
     }
 }
 
-/// Requests to reload the policy: SIGHUP.
+/// Installs a handler for SIGHUP, and returns its stream.
 ///
 /// # Errors
-/// Where the process may not listen for signals.
+/// Fails if the handler cannot be installed.
 pub(super) fn hangups() -> Result<Signal> {
     signal(SignalKind::hangup()).context("cannot listen for SIGHUP")
 }
 
-/// Resolves when the process is asked to end, for commands that serve no calls. A terminal that is
-/// closed asks for it with SIGHUP, unless the command was started with `nohup`.
+/// Waits for a signal that should interrupt a command that serves no calls. Besides SIGINT and
+/// SIGTERM, that is the SIGHUP of a closed terminal, unless the command was started with `nohup`.
 pub(crate) async fn interrupted() -> Result<()> {
     let mut signals = Signals::listen()?;
     if ignores_hangups() {
@@ -82,7 +86,8 @@ pub(crate) async fn interrupted() -> Result<()> {
     Ok(())
 }
 
-/// Whether SIGHUP was ignored when the process began. Whoever listens for it ends that.
+/// Returns whether the process ignores SIGHUP, as under `nohup`. Call this before `hangups`, since
+/// installing a handler ends the ignoring.
 fn ignores_hangups() -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));

@@ -1,7 +1,7 @@
 //! `ferry snapshot`: backs up a node's data and restores it.
 //!
-//! A running node is asked through its admin address; a stopped standalone one is read
-//! from its directory. A backup gets its final name only after it is complete and was
+//! A running node sends the backup through its admin address. A stopped standalone node is read
+//! from its data directory. A backup gets its final name only after it is complete and has been
 //! read back, and an existing file is never overwritten.
 
 use std::{
@@ -33,12 +33,13 @@ use super::{
     signals::interrupted, stderr::say,
 };
 
-/// How long a connection may take.
+/// The timeout for connecting to the admin address.
 const CONNECT: Duration = Duration::from_secs(3);
-/// How long a node may send nothing: enough for a few elections, or for a slow disk.
+/// The timeout for the response, and then for each chunk of it. It allows for a few elections, or a
+/// slow disk.
 const SILENCE: Duration = Duration::from_secs(60);
 
-/// Backups.
+/// The subcommands of `ferry snapshot`.
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Snapshot {
     /// Save a node's data, including every write acknowledged so far
@@ -104,8 +105,8 @@ impl Snapshot {
         match self {
             Self::Save(save) => tokio::select! {
                 saved = save.run() => saved?,
-                // By itself, the signal would end the process at once and leave the unfinished
-                // file behind, hidden and perhaps as large as all data.
+                // Catch the signal, so that the temporary file is deleted. Otherwise the process
+                // would die and leave behind a hidden file, perhaps as large as all the data.
                 asked = interrupted() => {
                     asked?;
                     say("interrupted: nothing was saved");
@@ -129,8 +130,8 @@ impl Save {
         if to.exists() {
             bail!("{}", taken(to));
         }
-        // A temporary file beside the final name, readable by its owner alone, and
-        // deleted if this fails.
+        // Write to a temporary file in the target's folder. Only its owner can read it, and it is
+        // deleted if the backup fails.
         let folder = match to.parent() {
             Some(folder) if !folder.as_os_str().is_empty() => folder,
             _ => Path::new("."),
@@ -201,7 +202,7 @@ impl Save {
             };
             bail!("{admin}: {status}: {why}");
         }
-        // On a full disk the system does not say which one.
+        // Name the file in write errors, since the OS does not say which disk is full.
         let unwritable = || format!("{}: cannot be written", self.to.display());
         let mut file = tokio::fs::File::from_std(file);
         while let Some(frame) = timeout(SILENCE, body.frame()).await.with_context(silent)? {
@@ -256,7 +257,7 @@ impl Restore {
             (None, Some(data_dir)) => (data_dir, None),
             (None, None) => bail!("--data-dir or --config: must be given; see --help"),
         };
-        // Shown in full, since the service that will use it runs in another working
+        // Print an absolute path, since the service that will use the directory has another working
         // directory.
         let data_dir = path::absolute(&data_dir).with_context(|| {
             format!(
@@ -292,20 +293,23 @@ impl Restore {
     }
 }
 
-/// Where Linux lets a process reopen its files. macOS's `/dev/fd` would share their offsets.
+/// The directory through which Linux lets a process reopen its open files. macOS's `/dev/fd` is no
+/// substitute, because a reopened file shares the original's offset there.
 const OPEN_FILES: &str = "/proc/self/fd";
 
-/// A backup that can be read more than once.
+/// The path of a backup that can be read more than once. For a pipe, that is a temporary copy.
 struct Seekable {
     path: PathBuf,
-    /// Keeps the copy of a pipe's contents, if it has no name.
+    /// Keeps an unnamed temporary copy open.
     _unnamed: Option<File>,
-    /// Keeps the copy of a pipe's contents, if it has a name, and deletes it when dropped.
+    /// Owns a named temporary copy, and deletes it when dropped.
     _named: Option<NamedTempFile>,
 }
 
 impl Seekable {
-    /// The backup at `path`. A pipe's contents are copied to a temporary file.
+    /// Makes the backup at `path` readable more than once. If it is not a regular file, copies it
+    /// to a temporary file: on Linux in `data_dir` or its nearest existing ancestor, and elsewhere
+    /// in the system's temporary directory.
     fn of(path: PathBuf, data_dir: &Path) -> Result<Self> {
         let is_pipe = path.metadata().is_ok_and(|about| !about.is_file());
         let folder = data_dir.ancestors().find(|folder| folder.is_dir());
@@ -326,13 +330,14 @@ impl Seekable {
         if Path::new(OPEN_FILES).is_dir() {
             Self::unnamed_copy(&path, folder).with_context(|| failed(folder))
         } else {
-            // `folder` may be the data directory, which must stay empty.
+            // A named file cannot go into `folder`: that may be the data directory, which must stay
+            // empty.
             let folder = std::env::temp_dir();
             Self::named_copy(&path, &folder).with_context(|| failed(&folder))
         }
     }
 
-    /// Copies `pipe` to a file without a name, which even a killed process does not leave behind.
+    /// Copies `pipe` to an unnamed file, which is not left behind even if the process is killed.
     fn unnamed_copy(pipe: &Path, folder: &Path) -> io::Result<Self> {
         let mut copy = tempfile::tempfile_in(folder)?;
         io::copy(&mut File::open(pipe)?, &mut copy)?;
@@ -343,7 +348,7 @@ impl Seekable {
         })
     }
 
-    /// Copies `pipe` to a file with a name, for systems without [`OPEN_FILES`].
+    /// Copies `pipe` to a named temporary file, for systems without [`OPEN_FILES`].
     fn named_copy(pipe: &Path, folder: &Path) -> io::Result<Self> {
         let mut copy = NamedTempFile::new_in(folder)?;
         io::copy(&mut File::open(pipe)?, &mut copy)?;
@@ -358,8 +363,8 @@ impl Seekable {
 fn of_node(file: NodeFile, path: &Path) -> Result<(PathBuf, RestoreTarget)> {
     let own = file.members.get(&file.node).cloned();
     if own.is_none() && file.peer.ip().is_unspecified() {
-        // The restored data names this as the address at which all other nodes call
-        // this one.
+        // The restored data records this address for the other nodes to call, so it must not be a
+        // wildcard.
         bail!(
             "{}: peer.address {}: other nodes cannot call this address; list this node's own \
              address under members",

@@ -1,11 +1,10 @@
-//! Everything that a serving ferry writes to stderr: its log, and a few lines for
-//! people.
+//! All of ferry's output to stderr: the log, and the plain messages that commands print with
+//! [`say`].
 //!
-//! A dedicated thread does the writing, because a pipe whose reader has stopped blocks
-//! its writer, and that must never be a thread that answers calls. If too much is
-//! waiting, further lines are dropped, and the log says how many. `tracing-appender`
-//! would do the same, but reports a full queue on stdout at the end, which may be the
-//! same pipe.
+//! In a server, a dedicated thread does the writing. A write to a pipe blocks when its reader has
+//! stalled, and that must never happen to a thread that serves calls. If the queue is full, further
+//! lines are dropped, and the log reports how many. `tracing-appender` would do the same, but it
+//! reports a full queue on stdout at exit, which may be the same pipe.
 
 use std::{
     borrow::Cow,
@@ -29,26 +28,27 @@ use tracing_subscriber::fmt::{
     time::{FormatTime as _, SystemTime},
 };
 
-/// The most bytes that wait, about ten thousand lines. As many again may be on their
-/// way out.
+/// The most bytes in the queue, about ten thousand lines. The writing thread may hold as many
+/// again.
 const WAITING_MAX: usize = 4 << 20;
-/// How long the process waits at its end for the last lines to be written.
+/// How long the process waits at exit for the queued lines to be written.
 const LAST_LINES: Duration = Duration::from_secs(1);
 
-/// This process's queue, once it serves.
+/// The process's queue. Until [`start`] creates it, [`say`] writes directly to stderr.
 static STDERR: OnceLock<Queue> = OnceLock::new();
 static IN_JSON: AtomicBool = AtomicBool::new(false);
-/// Whether stderr is systemd's journal. A child with another stderr inherits the variable too,
-/// so it must name this very stream; see systemd.exec(5).
+/// Whether stderr is connected to systemd's journal. A child process with a different stderr also
+/// inherits `JOURNAL_STREAM`, so the variable must match stderr's device and inode; see
+/// systemd.exec(5).
 static TO_JOURNAL: LazyLock<bool> = LazyLock::new(|| {
     env::var("JOURNAL_STREAM").is_ok_and(|journal| stream_id().is_ok_and(|own| own == journal))
 });
 
-/// Starts the thread that writes to stderr from now on. The log writes its lines to the
-/// queue that this returns.
+/// Starts the thread that does all further writing to stderr, and returns the queue for the log to
+/// write to.
 ///
 /// # Errors
-/// If the system gives no thread.
+/// Fails if the thread cannot be spawned.
 pub(super) fn start() -> io::Result<&'static Queue> {
     let queue = || STDERR.get_or_init(Queue::default);
     let thread = thread::Builder::new().name("ferry-stderr".to_owned());
@@ -56,14 +56,13 @@ pub(super) fn start() -> io::Result<&'static Queue> {
     Ok(queue())
 }
 
-/// Makes the lines for people JSON objects like the log's, for a log collector that
-/// parses all of stderr.
+/// Makes [`say`] write JSON objects in the log's format, for a log collector that parses all of
+/// stderr.
 pub(super) fn use_json() {
     IN_JSON.store(true, Ordering::Relaxed);
 }
 
-/// Writes a line for people, in order with everything written before. If nobody reads
-/// stderr, that is no error.
+/// Writes a plain message to stderr, in order with all earlier output. Write errors are ignored.
 pub(super) fn say(line: impl Display) {
     let line = match IN_JSON.load(Ordering::Relaxed) {
         true => format!("{}\n", in_json(&line.to_string())),
@@ -76,13 +75,13 @@ pub(super) fn say(line: impl Display) {
     }
 }
 
-/// The device and inode of stderr.
+/// Returns stderr's `device:inode`, in the format of `JOURNAL_STREAM`.
 fn stream_id() -> io::Result<String> {
     let stream = File::from(io::stderr().as_fd().try_clone_to_owned()?).metadata()?;
     Ok(format!("{}:{}", stream.dev(), stream.ino()))
 }
 
-/// One record, in the form that the reader of stderr needs.
+/// Returns `record` with syslog priorities added if stderr is the journal, and otherwise unchanged.
 fn framed(record: &[u8]) -> Cow<'_, [u8]> {
     match *TO_JOURNAL {
         true => Cow::Owned(with_priority(&String::from_utf8_lossy(record)).into_bytes()),
@@ -109,7 +108,8 @@ fn with_priority(record: &str) -> String {
     lines.flat_map(|line| [priority, line]).collect()
 }
 
-/// The line as a JSON log line; its level comes from its first word.
+/// Converts `line` into a JSON log record. The prefix `error: ` or `warning: ` determines the
+/// level.
 fn in_json(line: &str) -> serde_json::Value {
     let (level, message) = match line.split_once(": ") {
         Some(("error", message)) => ("ERROR", message),
@@ -124,33 +124,36 @@ fn in_json(line: &str) -> serde_json::Value {
     })
 }
 
-/// Waits until everything is written, for [`LAST_LINES`] at most.
+/// Waits until all queued lines are written, or until [`LAST_LINES`] has passed.
 pub(super) fn finish() {
     if let Some(queue) = STDERR.get() {
         queue.finish(LAST_LINES);
     }
 }
 
-/// Lines that wait for the writing thread.
+/// The queue of lines for the writing thread.
 #[derive(Debug, Default)]
 pub(super) struct Queue {
     waiting: Mutex<Waiting>,
-    /// Signalled when the first line arrives, and when all are written.
+    /// Notified when a line enters an empty queue, and when the writing thread has finished a
+    /// write.
     changed: Condvar,
 }
 
 #[derive(Debug, Default)]
 struct Waiting {
     lines: Vec<u8>,
-    /// Lines dropped for want of room since the writer last took some.
+    /// The number of lines dropped because the queue was full, since the writing thread last
+    /// emptied it.
     lost: u64,
-    /// Whether the writer holds lines that are not written yet.
+    /// Whether the writing thread holds lines that it has not yet written.
     is_writing: bool,
 }
 
 impl Queue {
     fn lock(&self) -> MutexGuard<'_, Waiting> {
-        // No code that holds this lock can panic half way.
+        // Ignoring poison is safe: no code that holds this lock can panic halfway through an
+        // update.
         lock(&self.waiting)
     }
 
@@ -168,25 +171,25 @@ impl Queue {
         }
     }
 
-    /// Writes lines as they come, for ever.
+    /// Writes queued lines to `to` as they arrive. Never returns.
     fn write_to(&self, mut to: impl Write) {
         loop {
             let (lines, lost) = self.next();
             if lost > 0 {
-                // The warning lands in the queue behind the lines taken now, which is
-                // where the dropped ones are missing.
+                // The warning is queued behind the lines just taken, so it appears where the
+                // dropped lines would have been.
                 tracing::warn!(
                     lost,
                     "log lines were dropped: the reader of stderr is too slow"
                 );
             }
-            // An error means that nobody reads stderr any more, so nobody misses the
-            // lines.
+            // Ignore errors: they mean that nobody reads stderr any more.
             let _ = to.write_all(&lines);
         }
     }
 
-    /// Takes the lines that came since the last call, and waits if there are none.
+    /// Waits until the queue is not empty, and then takes all its lines and the count of dropped
+    /// ones.
     fn next(&self) -> (Vec<u8>, u64) {
         let mut waiting = self.lock();
         waiting.is_writing = false;
@@ -200,7 +203,7 @@ impl Queue {
 
     fn finish(&self, within: Duration) {
         let busy = |waiting: &mut Waiting| waiting.is_writing || !waiting.lines.is_empty();
-        // The process ends whether the lines were written or not.
+        // Ignore a timeout: the process exits whether or not the lines were written.
         let _ = self.changed.wait_timeout_while(self.lock(), within, busy);
     }
 }

@@ -1,4 +1,5 @@
-//! Says what to change when a command cannot reach a service because of TLS.
+//! Advice for a command that cannot reach a service because of TLS. `ferry init` and the helpers in
+//! `service` add it to their errors.
 
 use std::time::Duration;
 
@@ -6,12 +7,13 @@ use http::HeaderMap;
 
 use super::service;
 
-/// How long an endpoint has to show that it speaks TLS.
+/// The timeout for testing whether an `http://` endpoint actually speaks TLS.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
-/// What rustls says of a certificate that it does not accept.
+/// The text in rustls's error for a certificate that it rejects.
 const UNTRUSTED: &str = "invalid peer certificate";
 
-/// Where a command takes its TLS settings from.
+/// The source of a command's TLS settings, which determines whether the advice names flags or
+/// policy keys.
 #[derive(Clone, Copy)]
 pub(super) enum Settings {
     Flags,
@@ -27,8 +29,9 @@ impl Settings {
     }
 }
 
-/// The cure for a call to `endpoint` that failed with this `error`, if TLS is the cause. `upstream` has the
-/// further keys by which the endpoint is reached.
+/// Returns advice for a call to `endpoint` that failed with `error`, or `None` if TLS does not seem
+/// to be the cause. An `http://` endpoint is tried again with TLS to find out. `upstream` holds the
+/// extra lines of the `upstream` section for that attempt.
 pub(super) async fn cure(
     endpoint: &str,
     upstream: &str,

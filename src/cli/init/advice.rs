@@ -1,4 +1,5 @@
-//! The commands that `ferry init` suggests, with the flags that the user has given.
+//! The advice that `ferry init` prints. The commands that it suggests repeat the user's connection
+//! flags.
 
 use super::{
     Init,
@@ -9,7 +10,8 @@ use crate::cli::{
     service,
 };
 
-/// Writes the descriptors of a generated Python module, and of all that it imports.
+/// A shell command that prints the descriptor set of a generated Python module, including its
+/// imports. The module's name follows as an argument.
 const FROM_PYTHON: &str = "python3 -c 'import sys; __import__(sys.argv[1]); \
 from google.protobuf.descriptor_pb2 import FileDescriptorProto as File, FileDescriptorSet as Set; \
 walk = lambda file: {file.serialized_pb}.union(*map(walk, file.dependencies)); \
@@ -17,7 +19,7 @@ files = sorted(walk(sys.modules[sys.argv[1]].DESCRIPTOR)); \
 sys.stdout.buffer.write(Set(file=map(File.FromString, files)).SerializeToString())'";
 
 impl Init {
-    /// `ferry init` for the same server.
+    /// Returns a `ferry init` command line with the flags that reach the same server.
     fn command(&self) -> String {
         let mut line = "ferry init".to_owned();
         for (flag, value) in [
@@ -41,7 +43,7 @@ impl Init {
         line
     }
 
-    /// The ways to describe a server that has no reflection.
+    /// Returns advice on how to run `ferry init` for a server that has no reflection.
     pub(super) fn without_reflection(&self) -> String {
         let command = self.command() + " --write";
         let presets = Vec::from_iter(
@@ -64,7 +66,8 @@ impl Init {
         ].join("\n")
     }
 
-    /// What is known of a `preset`, after which the policy has so many `inferred` rules.
+    /// Returns the report's lines about `preset`. `inferred` is the number of inferred rules that
+    /// follow the preset's own.
     pub(super) fn about_preset(&self, preset: &Preset, inferred: usize) -> Vec<String> {
         let mode = match (preset.is_recipe(), self.enforce) {
             (true, _) => "in observe mode: it has not been run against its server",
@@ -83,7 +86,8 @@ impl Init {
         lines
     }
 
-    /// The command that enforces a tested `preset`, unless this one does.
+    /// Returns the command line that writes `preset` in enforce mode. Returns `None` if the preset
+    /// is untested, or if `--enforce` was already given.
     pub(super) fn enforcing(&self, preset: &Preset) -> Option<String> {
         if self.enforce || preset.tested_with().is_none() {
             return None;
@@ -93,7 +97,7 @@ impl Init {
             add_headers(&mut line, service::headers(&self.header).keys());
         }
         if self.write {
-            // Into a file of its own, since the user may have edited the one just written.
+            // Name a new file, since the user may edit the one that was just written.
             add_flag(
                 &mut line,
                 "--write --policy",

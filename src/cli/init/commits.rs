@@ -1,4 +1,5 @@
-//! Fits the preset for ferry's own store to the way its nodes commit.
+//! Asks ferry's own store how its nodes commit, so that `ferry init` can adapt the store's preset.
+//! A *pipelined* node has many proposals in flight, and a *serial* node syncs one at a time.
 
 use std::time::Duration;
 
@@ -10,30 +11,33 @@ use tokio::time::Instant;
 
 use crate::stack::pipelines::{PATH, Pipelines};
 
-/// Longer than the node waits for the other members.
+/// The timeout of the query. It is longer than the node's own wait for the other members.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// A permit is also held on the network. Beyond this round trip, a single one would leave the node idle.
+/// The longest round trip at which a limit of one suits a serial node. A batch holds its permit
+/// while it crosses the network, so a more distant node would sit idle between batches.
 const NEAR: Duration = Duration::from_millis(10);
-/// For how long round trips are measured. On a busy machine, only the quickest shows the distance.
+/// How long to keep measuring round trips. On a busy machine, only the fastest one reflects the
+/// network's latency.
 const MEASURE_FOR: Duration = Duration::from_secs(2);
 
-/// How a store commits.
+/// How a store commits, as far as the preset's settings depend on it.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Commits {
-    /// All members share their syncs.
+    /// All members are pipelined, so concurrent proposals share a disk sync.
     Pipelined,
-    /// One serial node with one group.
+    /// A single serial node with one group, which gets a limit of one.
     LoneSerial,
-    /// One serial node with one group, but too far away for one permit.
+    /// A single serial node with one group, but too distant for a limit of one.
     DistantSerial,
-    /// Any other store with a serial member. One permit would hold up a failover, or the other groups.
+    /// Any other store with a serial member. A limit of one would delay a failover, or block the
+    /// other groups.
     SomeSerial,
-    /// A member is too old to say, or did not answer.
+    /// Some member did not answer, or runs a release that does not report how it commits.
     Unknown,
 }
 
 impl Commits {
-    /// Asks the node behind `client`, which asks the other members.
+    /// Queries the node behind `client`, which in turn queries the other members.
     pub(super) async fn ask(client: &RemoteClient, headers: HeaderMap) -> Self {
         let replies = client
             .exchange(PATH, headers.clone(), Bytes::new(), TIMEOUT)
@@ -60,7 +64,8 @@ impl Commits {
         }
     }
 
-    /// The `preset` with the key that suits this store. The comments keep each key's condition.
+    /// Returns the text of `preset` with the setting that suits this store, if any. The preset's
+    /// comments, which say when each setting applies, are kept.
     pub(super) fn fit(self, preset: &str) -> String {
         match self {
             Self::Pipelined => preset.replace("  # group_commit: true\n", "  group_commit: true\n"),
@@ -69,7 +74,7 @@ impl Commits {
         }
     }
 
-    /// The line of the report that explains it.
+    /// Returns the line for the report that explains the chosen setting.
     pub(super) const fn note(self) -> &'static str {
         match self {
             Self::Pipelined => "All nodes are pipelined, so the policy sets upstream.group_commit.",
@@ -90,7 +95,8 @@ impl Commits {
     }
 }
 
-/// Whether a lone node, which has nobody to ask, answers within [`NEAR`].
+/// Returns whether the node answers a query within [`NEAR`] at least once. The node must be its
+/// store's only member, so that the time includes no call to a peer.
 async fn is_near(client: &RemoteClient, headers: &HeaderMap) -> bool {
     let until = Instant::now() + MEASURE_FOR;
     while Instant::now() < until {

@@ -1,4 +1,5 @@
-//! Prints the policy around the drafted rules, for a service that has no preset.
+//! Builds the text of a policy around the inferred rules. `ferry init` uses this for a service that
+//! has no preset.
 
 use ferry_policy::{DraftedRule, Drafts, Style};
 
@@ -12,7 +13,8 @@ const EQUAL_READS: &str = "  # These declare that they change nothing, so equal 
     # the live page forecasts a saving, and remove the others.\n";
 
 impl Init {
-    /// A printed policy explains each of its keys, and a written one is short. `upstream` has further lines for that section.
+    /// Returns the policy's text. It is short under `--write`, and otherwise has comments that
+    /// explain its settings. `upstream` holds extra lines for the `upstream` section.
     pub(super) fn policy(
         &self,
         endpoint: &str,
@@ -20,7 +22,8 @@ impl Init {
         descriptors: &str,
         drafts: &Drafts,
     ) -> String {
-        // The upstream may be another ferry.
+        // An upstream on ferry's default port may be another ferry on this machine, so listen on
+        // the next port.
         let port = if endpoint.ends_with(":1229") {
             1230
         } else {

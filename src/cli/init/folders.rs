@@ -1,4 +1,5 @@
-//! Finds the .proto files with services in folders.
+//! Finds the .proto files that declare services, when `ferry init --descriptors` names only
+//! folders.
 
 use std::{
     fs,
@@ -7,7 +8,8 @@ use std::{
 
 use anyhow::{Context as _, Result, bail};
 
-/// The .proto files below `folders` that declare a service, in the order of their names.
+/// Returns the .proto files below `folders` that declare a service, sorted by path. Fails if there
+/// is none.
 pub(super) fn service_files(folders: &[PathBuf]) -> Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     for folder in folders {

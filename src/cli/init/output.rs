@@ -1,4 +1,5 @@
-//! Prints a drafted policy or writes it, drafts its samples, and names the next command. No file is overwritten.
+//! The output of `ferry init`: prints or writes the drafted policy, drafts its samples, and
+//! suggests the next command. It never overwrites a file.
 
 use std::{fs::File, io::Write as _, path::Path, process::ExitCode, sync::Arc};
 
@@ -13,11 +14,12 @@ use crate::cli::{
     stderr::say,
 };
 
+/// A drafted policy that is ready to be printed or written.
 pub(super) struct Drafted {
     pub(super) text: String,
     pub(super) reflected: Option<Arc<[u8]>>,
     pub(super) inferred: Drafts,
-    /// What the user should know about it.
+    /// The lines that tell the user about the policy.
     pub(super) report: Vec<String>,
     pub(super) preset: Option<&'static Preset>,
 }
@@ -30,7 +32,7 @@ impl Drafted {
             .load(&self.text)?)
     }
 
-    /// The policy as it loads, and the text of its samples.
+    /// Loads the policy, and returns it with the text of its drafted samples.
     fn with_samples(&self) -> Result<(Policy, String)> {
         let policy = self.policy()?;
         let descriptors = Descriptors::of(policy.descriptor_files(), self.reflected.as_deref())
@@ -48,7 +50,7 @@ impl Init {
         }
     }
 
-    /// Fails before any work is done, if `--write` would overwrite a policy.
+    /// Fails if `--write` would overwrite an existing policy. Called before any other work.
     pub(super) fn ensure_no_policy(&self) -> Result<()> {
         let policy = self.files().policy().to_owned();
         ensure!(
@@ -68,7 +70,8 @@ impl Init {
         Ok(ExitCode::SUCCESS)
     }
 
-    /// The policy comes first, since a shell has already emptied the file that it goes to.
+    /// Prints the policy to stdout, and the report to stderr. The policy is printed before the
+    /// samples can fail, because a shell redirection has already truncated the user's policy file.
     fn print(&self, drafted: &Drafted) -> Result<()> {
         print_result(drafted.text.as_bytes())?;
         let mut samples = String::new();
@@ -137,7 +140,8 @@ impl Init {
                 line: enforcing.unwrap_or_else(|| files.proxy_command()),
             };
         }
-        // No draft can name the model or the collection of such a service.
+        // Drafted samples are of no use for a preset's service: its requests must name a real model
+        // or collection, so they have to be recorded.
         let can_verify = has_samples && drafted.preset.is_none();
         let mut line = if can_verify {
             files.command("verify") + " --allow-writes --write"
@@ -154,7 +158,7 @@ impl Init {
 
 struct NextCommand {
     line: String,
-    /// Whether clients have to call it.
+    /// Whether the command listens for clients, so that the user needs its address.
     listens: bool,
 }
 
@@ -183,11 +187,13 @@ fn todos(samples: &str) -> usize {
     samples.matches(r#", "todo": "#).count()
 }
 
+/// Returns whether some sample is not marked `todo`, so that `ferry verify` has one to send.
 fn is_runnable(samples: &str) -> bool {
     todos(samples) < samples.lines().count()
 }
 
-/// Returns a sentence about what was written.
+/// Writes `samples` to `file` unless they are empty, and returns a sentence that reports the
+/// result.
 fn save_samples(file: &Path, samples: &str) -> Result<String> {
     let name = file.display();
     if samples.is_empty() {

@@ -1,30 +1,39 @@
-//! The shipped policies and recipes, as `ferry init` writes them.
+//! The presets that are compiled into ferry, and the edits that `ferry init` makes to their text.
+//! `ferry verify` also reads them, to recognize their rules.
+//!
+//! A *recipe* is a preset that has not been run against its server. It is always written in observe
+//! mode.
 
 use ferry_policy::Descriptors;
 
 const SELECTOR: &str = "  - selector: ";
-/// The line by which a shipped policy offers what a generated one does.
+/// The comment by which a preset suggests ignoring `:authority`. `ferry init` replaces it with the
+/// setting itself.
 const AUTHORITY_OFFER: &str =
     "# Behind a proxy that routes by host, add \":authority\" to metadata.ignore.\n";
 pub(super) const AUTHORITY_COMMENT: &str =
     "# Ignoring :authority makes the upstream see its own name, as it does in a direct call.\n";
 
-/// The preset for ferry's own store. Its retries are safe only there, since only it knows write ids.
+/// The name of the preset for ferry's own store. Its retries are safe only at that store, since no
+/// other server recognizes write ids.
 pub(super) const OWN_STORE: &str = "cluster";
-/// A service that only the reflection of ferry's own store describes.
+/// A service that only ferry's own store describes by reflection, and which therefore identifies
+/// that store.
 pub(in crate::cli) const OWN_STORE_SYMBOL: &str = "ferry.raft.v1.Raft";
 
-/// The section that sends the endpoint's name upstream.
+/// The `metadata` section that makes ferry send the endpoint's name as `:authority`, instead of the
+/// caller's value.
 pub(super) const OWN_AUTHORITY: &str = "metadata: {ignore: [\":authority\"]}\n";
 
-/// Offers `upstream.limit.proxies`, which only the owner can know.
+/// A commented-out `upstream.limit.proxies`. Only the service's owner can know the right value.
 pub(super) const PROXIES_COMMENT: &str =
     "  # limit: {proxies: 1}  # if no other proxy or heavy client calls this server\n";
-/// Offers it in a preset that already has a `limit`.
+/// Replaces `PROXIES_COMMENT` in a preset that already has a `limit`.
 const ADD_PROXIES_COMMENT: &str =
     "  # Add `proxies: 1` to the limit if no other proxy or heavy client calls this server.\n";
 
-/// The text of a shipped policy, changed to do that too.
+/// Returns the preset's `text` with `:authority` added to `metadata.ignore`. A preset that lacks
+/// `AUTHORITY_OFFER` is returned unchanged.
 fn with_own_authority(text: &str) -> String {
     let Some((before, after)) = text.split_once(AUTHORITY_OFFER) else {
         return text.to_owned();
@@ -55,8 +64,8 @@ macro_rules! preset {
     };
 }
 
-/// The presets that tests/real runs in front of their own servers, and those servers. KServe's is missing, since
-/// each model differs.
+/// The presets that tests/real runs against real servers, each with those servers. KServe's preset
+/// is not listed, since every model behaves differently.
 const TESTED_WITH: [(&str, &str); 5] = [
     ("bazel-cache", "BuildGrid 0.4.4"),
     (OWN_STORE, "ferry's own store"),
@@ -65,7 +74,8 @@ const TESTED_WITH: [(&str, &str); 5] = [
     ("milvus", "Milvus Lite 3.2.2 and Milvus 2.3.5"),
 ];
 
-/// The texts of the presets that answer for their own rules where no trial can. [`OWN_STORE`] does so only at that store.
+/// Returns the texts of the presets whose rules `ferry verify` trusts where no trial can decide.
+/// [`OWN_STORE`] is included only if the upstream is that store.
 pub(in crate::cli) fn vouching(is_own_store: bool) -> Vec<&'static str> {
     let vouching = PRESETS
         .iter()
@@ -78,7 +88,7 @@ pub(in crate::cli) fn texts() -> Vec<&'static str> {
     PRESETS.iter().map(|preset| preset.text).collect()
 }
 
-/// Of two for one service, the first is the default.
+/// All presets. If two cover the same service, the first is the default.
 pub(super) static PRESETS: [Preset; 13] = [
     preset!("", "bazel-cache"),
     preset!("", "etcd"),
@@ -100,14 +110,16 @@ impl Preset {
         PRESETS.iter().find(|preset| preset.name == name)
     }
 
-    /// The one for a server with these `descriptors`, which serves what `is_served`.
-    /// Descriptors alone never choose [`OWN_STORE`].
+    /// Returns the first preset for a service that is in `descriptors` and for which `is_served`
+    /// holds. Never returns [`OWN_STORE`], since descriptors alone cannot identify that store.
     pub(super) fn find(
         descriptors: &Descriptors,
         is_served: impl Fn(&str) -> bool,
     ) -> Option<&'static Self> {
         let mut services = descriptors.own_services();
-        // ferry's own store speaks RobustMQ's protocol, and takes values that RobustMQ does not.
+        // Skip the descriptors of ferry's own store, which `OldCreateSession` marks. That store
+        // speaks RobustMQ's protocol but accepts values that RobustMQ does not, so RobustMQ's
+        // preset does not suit it.
         services.retain(|it| {
             is_served(it.full_name())
                 && it
@@ -128,24 +140,28 @@ impl Preset {
             .map(|(_, server)| *server)
     }
 
-    /// Whether it batches methods of this `service`.
+    /// Returns whether the preset has a rule for a method of `service`.
     pub(super) fn has(&self, service: &str) -> bool {
         self.text.contains(&format!("{SELECTOR}{service}/"))
     }
 
-    /// Whether it says something about the method with this `selector`, if only in a comment.
+    /// Returns whether the preset's text mentions the name of the method with this `selector`, even
+    /// in a comment.
     pub(super) fn knows(&self, selector: &str) -> bool {
         let name = selector.rsplit('/').next();
         let mut words = self.text.split(|letter: char| !letter.is_alphanumeric());
         words.any(|word| Some(word) == name)
     }
 
-    /// A recipe has not been run against its server, and ferry lacks its descriptors.
+    /// Returns whether this is a recipe. Only recipes have a `descriptors` key, because ferry has
+    /// no built-in descriptors for their services.
     pub(super) fn is_recipe(&self) -> bool {
         self.text.contains("\ndescriptors:")
     }
 
-    /// Its text, which ends with its methods. `upstream` has further lines for that section.
+    /// Returns the preset's text with the given mode, endpoint and descriptors. `upstream` holds
+    /// extra lines for the `upstream` section. The text ends with `methods`, so the caller can
+    /// append rules.
     pub(super) fn policy(
         &self,
         enforce: bool,
@@ -162,7 +178,8 @@ impl Preset {
         let mut text = with_own_authority(self.text);
         if let Some(endpoint) = endpoint {
             dropped.push("    - http://");
-            // The upstream may be another ferry.
+            // An upstream on ferry's default port may be another ferry on this machine, so move
+            // both listeners to the next port.
             if endpoint.trim_end_matches('"').ends_with(":1229") {
                 text = text
                     .replace("address: 127.0.0.1:1229", "address: 127.0.0.1:1230")

@@ -1,4 +1,5 @@
-//! `ferry init --gateway` and `--sidecar`: the policies of two tiers, from that of one.
+//! `ferry init --gateway` and `--sidecar`: derive the policies of a gateway and its sidecars from
+//! the policy of a single ferry.
 
 use std::{path::Path, process::ExitCode};
 
@@ -22,7 +23,8 @@ const SIDECAR: &str = "\
 # Paths are relative to this file.
 ";
 
-/// Prints the gateway's policy. `endpoint` replaces the upstream of `file`.
+/// Prints the gateway's policy, derived from `file`. If `endpoint` is given, it replaces the file's
+/// upstream.
 pub(super) async fn gateway(
     file: &Path,
     endpoint: Option<&str>,
