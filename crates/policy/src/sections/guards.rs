@@ -109,11 +109,11 @@ pub struct Guards {
     /// ferry's own answers that clients have not read. Above it, calls are refused on connections
     /// that have more than their share.
     pub max_unfinished_bytes: usize,
-    /// The control frames, such as PINGs, that a connection may send per second. Its calls and
-    /// replies earn it more.
+    /// The maximum number of control frames, such as PINGs, that a connection may send per second.
+    /// The connection's calls and replies raise this allowance.
     pub max_control_frames: u32,
-    /// The calls per second that a connection may reset right after making them. Each call that it
-    /// does not reset earns it one more.
+    /// The maximum number of calls per second that a connection may reset right after making them.
+    /// Each call that is not reset raises this allowance by one.
     pub max_resets: u32,
     /// The time that a client has for its TLS handshake, and again to start HTTP/2.
     pub handshake_timeout: Duration,

@@ -81,8 +81,9 @@ pub struct Policy {
     pub limit: LimitSettings,
     /// The longest that a batch may take, unless its callers' deadlines end it sooner.
     ///
-    /// The default value is weaker if the file does not set it. In version 1 it then applies only
-    /// to a batch whose callers have no deadline, and from version 2 on it sets no timeout.
+    /// If the file does not set it and it has its default value, it is not a hard limit. In version
+    /// 1, a caller's later deadline extends it. From version 2 on, only the callers' deadlines
+    /// apply.
     pub batch_timeout: Duration,
     /// Matches the message of an upstream's error that names the leader. The first capture group is
     /// the leader's address.

@@ -129,8 +129,8 @@ pub(crate) struct Standing {
     pub(crate) with_legacy_form: Option<DescriptorPool>,
     /// Descriptions of the renames that were undone in `fitted`.
     pub(crate) renames: Vec<String>,
-    /// Descriptions of the retired request fields that a load without earlier descriptors removed
-    /// from the rule.
+    /// Descriptions of the request fields that the rule names but the service has retired, and that
+    /// the loader has therefore removed from the rule. See `method/request/retired.rs`.
     pub(crate) retired: Vec<String>,
     /// The roles that the rule's plan gives the fields of a batch's reply.
     pub(crate) reply_fields: Vec<super::ReplyField>,
