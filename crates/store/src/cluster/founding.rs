@@ -6,11 +6,11 @@
 //! cluster. Then it generates the cluster's id, has each member adopt that id permanently, and only
 //! then initializes the Raft groups with their members.
 //!
-//! A second founder finds a node that already has another id, and stops there. That also stops a
-//! founder that has lost its data directory, which then has to be removed and added again. But if
-//! its configuration lists no other current member, only an incoming call from a member can stop
-//! it, and that call may arrive too late. So the founder warns about such a configuration as soon
-//! as the cluster has other members.
+//! A second founder finds a node that already has another id, and goes no further. The same check
+//! stops a founder that has lost its data directory; an operator then has to remove that node and
+//! add it again. But if the founder's configuration lists no other current member, only an incoming
+//! call from a member can stop it, and that call may arrive too late. So the founder warns about
+//! such a configuration as soon as the cluster has other members.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

@@ -219,8 +219,8 @@ impl Member {
             group.transfer_leadership().await;
             group.catch_up(self.election_max).await;
             // A Raft core that hit a fatal error may still be shutting down, and calls from peers
-            // wait for it to finish. Let it finish first: if such a wait is cancelled, openraft
-            // panics later.
+            // wait for it to finish. Let it finish before the listener stops, so that those calls
+            // get an answer.
             let core = group.raft().metrics();
             if core.borrow_watched().running_state.is_err() {
                 group.end_core().await;

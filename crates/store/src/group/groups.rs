@@ -196,8 +196,8 @@ impl Group {
     /// Stops the Raft core if it is still running, and waits until it has stopped.
     pub(crate) async fn end_core(&self) {
         let raft = self.raft().clone();
-        // openraft panics here if an earlier wait for the core's shutdown was cancelled. The core
-        // has stopped by then, so a separate task is enough to contain the panic.
+        // Wait in a separate task, so that a panic in openraft's shutdown cannot keep the caller
+        // from closing the group.
         tokio::spawn(async move { raft.shutdown().await })
             .await
             .ok();

@@ -170,8 +170,8 @@ impl Group {
             )));
         }
         let raft = self.raft();
-        // openraft accepts no writes from the start of a transfer until another node leads. So
-        // never start a transfer to this node itself, or to a node that does not answer.
+        // From the start of a transfer, openraft accepts no writes until the next election is over.
+        // So never start a transfer to this node itself, or to a node that does not answer.
         let is_here = |now: &RaftMetrics<Types>| leads(now) && now.id == node;
         if is_here(&raft.metrics().borrow_watched()) {
             return Ok(());
@@ -236,9 +236,9 @@ impl Group {
         given.unwrap_or(Ok(None))
     }
 
-    /// Ends this leader's term after `node` failed to take over, which forces an election. openraft
-    /// never cancels a transfer, so this leader would otherwise accept no writes and send no
-    /// heartbeats.
+    /// Ends this leader's term after `node` failed to take over, which forces an election. A leader
+    /// that has begun a transfer accepts no writes and sends no heartbeats for the rest of its
+    /// term.
     async fn end_term(&self, node: u64) -> Result<(), Status> {
         end_term(self.raft(), node).await.map_err(stopped)
     }

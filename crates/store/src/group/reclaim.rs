@@ -23,8 +23,8 @@ use crate::{
 const CHECK_EVERY: Duration = Duration::from_secs(5);
 /// Space is reclaimed only if fewer records than this have changed since the last check.
 const QUIET_CHANGES: u64 = 5_000;
-/// How many bytes the log or the snapshot may exceed its size threshold by before it is purged or
-/// replaced.
+/// A margin in bytes. The log is purged, or the snapshot replaced, only once it exceeds its size
+/// threshold by more than this.
 const SLACK_BYTES: u64 = 4 << 20;
 
 /// The task that frees one group's disk space, with the state that it keeps between checks.
@@ -34,7 +34,7 @@ pub(super) struct Reclaimer {
     state: Arc<StateStore>,
     /// The state database's sequence number, which counts its changes, at the last check.
     changes: u64,
-    /// The last log ids of the snapshot and of the purged log, as of the last compaction of the
+    /// The last log id in the snapshot and the last purged log id, as of the last compaction of the
     /// log.
     compacted: [Option<LogId>; 2],
     /// Whether the last attempt to compact the state lacked disk space. Avoids repeating the
