@@ -160,8 +160,8 @@ impl Fence {
         }
     }
 
-    /// Refuses a candidate whose log ends (`last`) before the fence, while this node's log has not
-    /// reached the fence either.
+    /// Refuses a candidate whose last log id, `last`, is older than the fence. Applies only while
+    /// this node's log has not reached the fence either.
     pub(crate) fn admit_candidate(&self, vote: &Vote, last: Option<LogId>) -> Result<(), Status> {
         match self.ahead() {
             Some(id) if last < Some(id) => Err(self.outdated(vote)),

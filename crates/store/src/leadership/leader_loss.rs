@@ -13,8 +13,8 @@ use tokio::sync::watch;
 use super::leader_watch::{LeaderError, POLLS};
 use crate::types::{Answer, ProposeError};
 
-/// The grace period: how many polls after this node last led its waiting callers are released. This
-/// is 1.5 times the longest election timeout, or about 3 s by default.
+/// The grace period, in polls since this node last led. Callers that still wait for it are then
+/// released. This is 1.5 times the longest election timeout, or about 3 s by default.
 const GRACE_POLLS: u32 = POLLS * 3 / 2;
 
 /// The state of one group's leader, as derived from the leader watch's polls.

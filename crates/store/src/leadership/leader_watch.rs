@@ -229,7 +229,7 @@ impl LeaderWatch {
     /// - This node leads, but commits nothing, because too many members lack most of the log.
     ///   Another leader would do no better.
     /// - This node follows, but applies nothing, as while it waits for a snapshot. Reads would time
-    ///   out here, and no other node should be stopped meanwhile.
+    ///   out here, and a rolling restart should not stop the next node meanwhile.
     pub(crate) fn obstacle(&self) -> Option<String> {
         let leader = match self.leader() {
             Err(error) => return Some(error.to_string()),

@@ -3,13 +3,13 @@
 //!
 //! RocksDB cannot distinguish them: it takes a record with a wrong length for the end of the file,
 //! and drops everything after it. A power failure loses only writes that were never synced, and
-//! shows only as zeroed sectors or a short file. That is a torn end, and is cut off. Anything else
+//! shows only as zeroed sectors or a short file. Such an end is torn, and is cut off. Anything else
 //! is damage, and so is a bad record in or before a write that is known to have been synced.
 //!
-//! A write is known to have been synced if another write follows it, and it is too large to hold
-//! only commit indexes, which are the only changes written without a sync. For example, a bad write
-//! begins at byte 1000 with sequence number 50, and the next valid one at byte 1400 with number 52.
-//! Two unsynced changes take at most 2 × 63 bytes, not 400, so the file is damaged.
+//! Only commit indexes are written without a sync. So a write is known to have been synced if it is
+//! too large to hold only those, and another write follows it. For example, a bad write begins at
+//! byte 1000 with sequence number 50, and the next valid one at byte 1400 with number 52. Two
+//! unsynced changes take at most 2 × 63 bytes, not 400, so the file is damaged.
 
 use std::{
     fs::{self, OpenOptions},

@@ -49,9 +49,9 @@ const REPLY_MAX: usize = 3 << 20;
 /// take about this much memory, however short they are.
 const RECORD_MIN: usize = 64;
 
-/// The most reads that may run at once, across all callers. This limits the memory of results that
-/// wait for their caller's connection to be polled. Each can be as large as a whole reply, and
-/// counts towards `max_unfinished_bytes` only after that.
+/// The most reads that may run at once, across all callers. This limits the memory of their
+/// results. A result can be as large as a whole reply, and counts towards `max_unfinished_bytes`
+/// only once its caller's connection has been polled.
 const READS_MAX: usize = 64;
 static READS: Semaphore = Semaphore::const_new(READS_MAX);
 
