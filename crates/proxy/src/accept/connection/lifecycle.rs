@@ -62,8 +62,8 @@ pub(super) struct Lifecycle<'a, C, S> {
     streams_opened: u64,
     /// How long the connection has had no call.
     idle_for: Duration,
-    /// While the connection is idle, its place in the queue of those that the listener evicts to
-    /// admit new ones.
+    /// While the connection is idle, its place in the eviction queue. The listener evicts idle
+    /// connections to admit new ones.
     idle: Option<Idle<'a>>,
     /// When the checks were suspended, while the connection dozes.
     dozes_since: Option<Instant>,

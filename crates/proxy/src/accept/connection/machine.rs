@@ -39,8 +39,9 @@ const UPLOADS: u32 = 8;
 /// Maximum number of streams that a client may open and reset before ferry has accepted them.
 /// Beyond that, h2 closes the connection.
 ///
-/// The value is higher than the calls that one turn is meant to read (`read_budget.rs`). That
-/// leaves the decision to `abuse.rs`, which judges resets over time.
+/// A turn stops reading after about 256 frames (`read_budget.rs`), and a call and its reset take at
+/// least two. So this limit is rarely reached, which leaves the decision to `abuse.rs`, where
+/// resets are judged over time.
 const RESETS_A_TURN: usize = 256;
 
 /// The parts of a connection that its machine uses.

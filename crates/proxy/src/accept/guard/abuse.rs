@@ -16,9 +16,9 @@
 //! once is *throttled*: it is read so slowly that emptying the bucket takes a second, which leaves
 //! the CPU to other clients. Once the bucket is empty, the connection is closed.
 //!
-//! For example, with 100 control frames allowed per second, a flood's first 100 PINGs are read at
-//! once. The next ones are read at 1,000 per second, and the connection is closed after about
-//! 1,100.
+//! For example, with 100 control frames allowed per second, a flood's first 100 PRIORITY frames are
+//! read at once. The next ones are read at 1,000 per second, and the connection is closed after
+//! about 1,100. A flood of PINGs gets about a third further, since each answer earns a token.
 
 use std::time::{Duration, Instant};
 
@@ -346,6 +346,9 @@ impl AbuseDetector {
 
     /// Charges the client for the frames in `bytes`, which it has sent. Returns the number of frame
     /// headers that were completed.
+    ///
+    /// # Errors
+    /// If the connection must be closed.
     pub(super) fn read(&mut self, mut bytes: &[u8], now: Instant) -> Result<usize, Abuse> {
         self.control.refill(now);
         self.resets.refill(now);
@@ -370,8 +373,8 @@ impl AbuseDetector {
         Ok(frames)
     }
 
-    /// Records that the malformed headers of `stream` have been reported, so that `wrote` does not
-    /// report its reset too.
+    /// Records that the malformed headers of `stream` have been reported. `wrote` then neither
+    /// reports nor charges a PROTOCOL_ERROR reset of this stream, or of an earlier one.
     pub(super) fn explain(&mut self, stream: u32) {
         self.explained = self.explained.max(stream);
     }
@@ -379,9 +382,9 @@ impl AbuseDetector {
     /// Credits the client for `bytes` that were written to it. They refill the bucket for resets
     /// too: a call that was answered was genuine, however soon its stream is reset afterwards.
     ///
-    /// Calls `on_fault` with a description for each RST_STREAM in `bytes` that the client has
-    /// provoked, unless `explain` has covered it. Except for REFUSED_STREAM, these resets are
-    /// charged like rapid resets.
+    /// Charges each RST_STREAM in `bytes` that the client has provoked like a rapid reset, and
+    /// calls `on_fault` with its description. REFUSED_STREAM is reported but not charged. A reset
+    /// that `explain` covers is ignored.
     ///
     /// # Errors
     /// If the connection must be closed.

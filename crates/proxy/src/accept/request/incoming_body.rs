@@ -31,8 +31,8 @@ use crate::{
 /// The body of a client's request, which may still be arriving.
 #[derive(Debug)]
 pub struct IncomingBody {
-    /// The bytes to yield before `rest`: a body that arrived in one frame with its headers, or
-    /// bytes that were put back.
+    /// The bytes to yield before `rest`: a body of one DATA frame that arrived together with its
+    /// headers, or bytes that were put back.
     first: Option<Bytes>,
     rest: Rest,
     requests: Arc<Requests>,
@@ -251,8 +251,8 @@ impl IncomingBody {
     }
 
     /// Returns the response to a call that is refused before its body is read. The rest of the
-    /// request is drained in the background (`upstream/late_end.rs`), so that its late frames do
-    /// not count as errors of the client.
+    /// request is drained in the background (`upstream/late_end.rs`). Otherwise h2 would reset the
+    /// stream, which costs memory, and very late frames would count as errors of the client.
     pub(super) fn refuse(self, status: Status) -> http::Response<ResponseBody> {
         if !self.is_end_stream() {
             tokio::spawn(read_late_end(self));
