@@ -244,7 +244,8 @@ impl Change {
 }
 
 /// Returns a key of the same format as `text`, so that the server finds it absent rather than
-/// invalid. `own` is the run's word, and `word` and `number` are unused values to put in.
+/// invalid. `own` is the value of `{{run}}` that `text` may contain. `word` and `number` are unused
+/// values, from which the new key is made.
 fn unknown(text: &str, own: &str, word: &str, number: &str) -> String {
     if text.contains(own) {
         return text.replace(own, word);

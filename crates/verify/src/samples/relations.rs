@@ -128,8 +128,8 @@ pub(crate) fn later_writes<'a>(
 }
 
 /// Returns up to `MAX_READS` reads among `all` that name the record of `write`, which has a fixed
-/// key and placeholders only in its scope. Words cannot identify such a record, so this compares
-/// the values of fields of the same name.
+/// key and placeholders only in its scope (see `trials/baseline.rs`). Words cannot identify such a
+/// record, so this compares the values of fields of the same name.
 pub(crate) fn reads_in_scope<'a>(write: &Sample, all: &[&'a Sample]) -> Vec<&'a Sample> {
     let own = named_values(write);
     let in_scope = |method: &str| {

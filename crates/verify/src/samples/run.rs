@@ -1,4 +1,4 @@
-//! Fills in the placeholders of samples, and puts them back into answers.
+//! Fills in the placeholders of samples, and masks their values in answers.
 //!
 //! A *run* is one set of values for the placeholders. Each pass over the samples has its own run,
 //! and so has each call of a trial, so that they do not meet each other's records. To *mask* an

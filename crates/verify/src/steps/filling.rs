@@ -12,7 +12,8 @@ use crate::{
     trials::{evidence, server::Server},
 };
 
-/// How often a call must succeed. A value for a unique column is refused only the second time.
+/// The number of times that a call must succeed. A value for a unique column is refused only the
+/// second time.
 const ATTEMPTS: usize = 2;
 
 /// Returns the most records that [`filled`] writes.

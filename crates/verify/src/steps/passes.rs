@@ -194,10 +194,10 @@ impl Passes<'_> {
         Ok(Answer::of(result, &sample.method.output()))
     }
 
-    /// Clears the doubt from `answers` that drafted reads have caused. A drafted read without
-    /// setups may find no record, which can put its whole batch in doubt. The other `calls` are
-    /// therefore sent again without those drafts, and keep their doubt only if it recurs. The
-    /// drafts' answers are still compared.
+    /// Keeps drafted reads from putting the `answers` of recordings in doubt. A drafted read
+    /// without setups may find no record, which can put its whole batch in doubt. The other `calls`
+    /// are therefore sent again without such reads, and stay in doubt only if that recurs. The
+    /// answers to the drafted reads are still compared.
     async fn excuse_drafts(
         &self,
         proxy: Option<&Proxy>,

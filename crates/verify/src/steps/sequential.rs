@@ -46,8 +46,8 @@ pub(crate) async fn settle(
     let verdict = match (apart, draft.with(selector, &merging)) {
         (Ok(apart), Ok(merged)) => {
             let rules = [&apart, &merged].map(|draft| draft.rule(selector));
-            // The earlier trials must also pass under the merging rule. One in which a call got an
-            // empty part may not.
+            // The earlier trials must also pass under the merging rule. They may not, as when a
+            // call in one of them got an empty part.
             match tried.case().judge(&merged).flaws.first() {
                 Some(flaw) => Sequences::Differ(flaw.describe()),
                 None if reorders(tried, &merged) => {

@@ -13,8 +13,8 @@ use crate::{
     trials::answers::{failure_of, has_succeeded},
 };
 
-/// Returns the samples of `session` without the refused drafts, or `None` if there are none to
-/// drop.
+/// Returns the samples of `session` without the drafted samples (here, *drafts*) that the server
+/// refuses. Returns `None` if there are none to drop.
 ///
 /// Recordings are appended to the file, so a method's drafts are the unrecorded lines above its
 /// first successful recording. If any of those drafts succeeds, the others are taken to be invalid

@@ -33,7 +33,7 @@ pub(crate) struct Tried<'a> {
     pub(super) asks_again: bool,
     pub(crate) is_preset: bool,
     /// If the trials ran both with all samples and with only the recordings, the set that was not
-    /// chosen. Only its failures count.
+    /// chosen. Its failures and varying fields still count, but its passed trials do not.
     pub(super) superseded: Option<Box<Self>>,
 }
 
