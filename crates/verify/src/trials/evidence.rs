@@ -540,8 +540,8 @@ impl Evidence {
         Ok(matches!(reply, Some(Reply::Batch(Ok(_)))))
     }
 
-    /// Sends batches of reads with other values in their other fields. If the list is only one
-    /// filter among several, the reply then has more records than the entries asked for.
+    /// Sends batches of reads in which a field outside the list has another value. If the list is
+    /// only one filter among several, the reply then has more records than the entries asked for.
     async fn selectors(&mut self, lab: &Lab<'_>, room: usize) -> Result<()> {
         for selector in Oddity::selectors_of(lab.templates[0].sample) {
             let entries = async || valid_entries(lab, 0, room.min(3), &selector).await;

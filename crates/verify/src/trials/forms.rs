@@ -76,8 +76,8 @@ impl Lab<'_> {
         kinds.swap(0, first);
         kinds.extend(unusual_calls(self));
         let unset = self.vary_fields(forms, &mut kinds);
-        // Only a write has to be seen failing. ferry resends a read that fails in its part in its
-        // own form, unless its record is absent.
+        // Only a write has to be seen failing. If a read's part reports an error other than an
+        // absent record, ferry resends that read in its original form.
         let lacks_failure = Cell::new(
             forms.has_legacy_reply()
                 && !self.is_read()

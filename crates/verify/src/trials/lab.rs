@@ -349,8 +349,8 @@ impl<'a> Lab<'a> {
             .await
     }
 
-    /// Creates a new scope for the following calls, if the keys are fixed. Call this at the start
-    /// of each trial.
+    /// Creates a new scope for the following calls, if `Baseline::is_scoped` is set. Call this at
+    /// the start of each trial.
     pub(crate) async fn renew_scope(&self) -> Result<()> {
         if self.is_scoped {
             self.common.replace(self.new_scope().await?);
@@ -362,8 +362,8 @@ impl<'a> Lab<'a> {
         self.server.set_up(&self.scope_setups, Run::fresh()).await
     }
 
-    /// Prepares `count` valid calls that share no key with another call of the first template.
-    /// Fixed keys repeat among them.
+    /// Prepares `count` valid calls to fill a batch. None has the key of a further call of the
+    /// first template. If the keys are fixed, they repeat among the fillers.
     pub(crate) async fn fillers(&self, count: usize) -> Result<Vec<Call>> {
         if !self.is_scoped {
             return self.calls(0, count, &Oddity::None).await;
@@ -372,8 +372,9 @@ impl<'a> Lab<'a> {
         Ok(distinct.into_iter().cycle().take(count).collect())
     }
 
-    /// Prepares a call that is to be sent directly, and returns the result of `step` for it. With
-    /// fixed keys, the call gets its own scope. After a `Trouble`, starts over with a new call.
+    /// Prepares a call that is to be sent directly, and returns the result of `step` for it. If
+    /// `Baseline::is_scoped` is set, the call gets its own scope. After a `Trouble`, starts over
+    /// with a new call.
     pub(crate) async fn with_call<T>(
         &self,
         template: usize,

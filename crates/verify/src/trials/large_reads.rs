@@ -48,8 +48,8 @@ impl LargeReads {
         self.0.is_empty()
     }
 
-    /// Keeps `trial`. Returns whether it differs from single calls under all those `rules` that can
-    /// split its reply, of which there must be at least one.
+    /// Keeps `trial`. Returns true if at least one of `rules` can split its reply, and the parts
+    /// differ from single calls under every rule that can.
     pub(super) fn add(&mut self, baseline: &Baseline<'_>, trial: Trial, rules: &[&Method]) -> bool {
         let mut flaw = None;
         for rule in rules {

@@ -8,7 +8,8 @@ use super::{baseline::Call, compare::Answer, lab::Lab};
 use crate::samples::{Sample, Samples, oddity::Oddity, template::Needs};
 
 impl Lab<'_> {
-    /// Returns whether a batch removes a record that it does not name, and single calls do not.
+    /// Returns whether a batch removes a record that it does not name. Returns false if calls of
+    /// the single method remove that record too.
     pub(crate) async fn batch_removes_records(&self, samples: &Samples) -> Result<bool> {
         let removes = async |is_batched| {
             let attempt = async || {
@@ -97,8 +98,8 @@ impl Lab<'_> {
         differences.retain(|difference| !difference.is_minor());
         differences.iter().any(|difference| {
             let was_own = !Needs::of(&difference.single).is_empty();
-            // A cleared field counts only if there is a single method, which can show whether any
-            // later write clears it.
+            // A cleared field counts only if the rule has a single method. Its calls can show
+            // whether every later write clears the field, batched or not.
             let is_cleared = difference.batched.is_null() && self.has_single_method();
             // A record with a fixed key has no word of its own to look for, so any difference
             // counts.
