@@ -1,7 +1,9 @@
-//! Which sessions the server has acknowledged, in one bit per session: ten million of
-//! them must not burden the machine that is being measured. Pure.
+//! Records which sessions the server has acknowledged, so that `ferry demo` can read them back
+//! afterwards. The set uses one bit per session, so that even ten million sessions do not burden
+//! the machine that is being measured.
 
-/// A set of session numbers, dense from 0.
+/// A bit set of session numbers. Its memory grows with the largest number, so the numbers should
+/// count up from 0.
 #[derive(Clone, Debug, Default)]
 pub struct Acknowledged {
     words: Vec<u64>,
@@ -9,7 +11,7 @@ pub struct Acknowledged {
 }
 
 impl Acknowledged {
-    /// Adds `number`; adding it twice counts it once.
+    /// Adds `number`, unless the set already contains it.
     pub fn insert(&mut self, number: u64) {
         let (word, bit) = place(number);
         if word >= self.words.len() {
@@ -19,18 +21,18 @@ impl Acknowledged {
         self.words[word] |= bit;
     }
 
-    /// Whether `number` was acknowledged.
+    /// Returns whether session `number` was acknowledged.
     pub fn contains(&self, number: u64) -> bool {
         let (word, bit) = place(number);
         self.words.get(word).is_some_and(|found| found & bit != 0)
     }
 
-    /// How many sessions were acknowledged.
+    /// Returns the number of acknowledged sessions.
     pub fn total(&self) -> u64 {
         self.total
     }
 
-    /// Every acknowledged number, ascending.
+    /// Returns the acknowledged numbers in ascending order.
     pub fn iter(&self) -> impl Iterator<Item = u64> + '_ {
         self.words.iter().enumerate().flat_map(|(word, &bits)| {
             (0..64)
@@ -39,8 +41,9 @@ impl Acknowledged {
         })
     }
 
-    /// At most `wanted` acknowledged numbers. They are split into equal shares and one
-    /// is drawn at random from each, so that the sample covers the whole load.
+    /// Returns a stratified random sample of at most `wanted` numbers, which covers the whole load.
+    /// For example, a sample of 100 from 10,000 numbers has one of the lowest 100, one of the next
+    /// 100, and so on.
     pub fn sample(&self, wanted: u64, mut random: impl FnMut() -> u64) -> Vec<u64> {
         let wanted = wanted.min(self.total);
         let mut picks = (0..wanted).map(|share| {
@@ -59,12 +62,14 @@ impl Acknowledged {
     }
 }
 
-/// Where share `share` of `shares` begins among `total` numbers.
+/// Splits `total` items evenly into `shares` ranges, and returns the index at which range `share`
+/// begins.
 fn share_start(total: u64, share: u64, shares: u64) -> u64 {
     let start = u128::from(total) * u128::from(share) / u128::from(shares);
     u64::try_from(start).expect("a share of a u64 fits a u64")
 }
 
+/// Returns the index of the word that holds `number`, and the mask of its bit.
 fn place(number: u64) -> (usize, u64) {
     let word = usize::try_from(number / 64).expect("a session number fits the address space");
     (word, 1 << (number % 64))

@@ -1,5 +1,6 @@
-//! Judges the answer to one call. It is a success only if its `grpc-status` is 0 *and*
-//! it brought a message; a real client would report anything else as an error. Pure.
+//! Decides from a response's headers and trailers whether a call succeeded, for the HTTP/2 client
+//! in `http2.rs`. A call succeeds only if its `grpc-status` is 0 *and* the response had a message.
+//! A real client would report anything else as an error.
 
 use std::borrow::Cow;
 
@@ -8,10 +9,10 @@ use percent_encoding::percent_decode;
 
 use super::message::FRAME_HEADER;
 
-/// How a call ended; the error is status and message.
+/// The outcome of a call. The error is a text for the report, such as `UNAVAILABLE: draining`.
 pub(super) type Verdict = Result<(), Cow<'static, str>>;
 
-/// The fields of a head or of trailers that matter.
+/// The fields of a header block that decide a call's outcome.
 #[derive(Debug, Default)]
 pub(super) struct Fields {
     http_status: Option<Cow<'static, [u8]>>,
@@ -19,21 +20,21 @@ pub(super) struct Fields {
     grpc_message: Option<Vec<u8>>,
 }
 
-/// What a head means.
+/// The meaning of a header block, according to its `:status`.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Head {
-    /// There is none: these are trailers.
+    /// There is no `:status`, so the block holds trailers.
     Absent,
-    /// Another head will follow.
+    /// A 1xx status: the final response headers are still to come.
     Interim,
-    /// The message may follow.
+    /// Status 200: the response has begun.
     Begun,
-    /// This is no answer to a gRPC call.
+    /// Any other status, so this is not a gRPC response. Holds the error text, such as `HTTP 503`.
     Foreign(String),
 }
 
 impl Fields {
-    /// Keeps a field if it matters.
+    /// Stores the field if it is `:status`, `grpc-status` or `grpc-message`.
     pub(super) fn note(&mut self, name: &[u8], value: &[u8]) {
         match name {
             b":status" => self.http_status = Some(kept(value)),
@@ -43,7 +44,7 @@ impl Fields {
         }
     }
 
-    /// What they mean as a head.
+    /// Classifies the block by its `:status`.
     pub(super) fn head(&self) -> Head {
         match self.http_status.as_deref() {
             None => Head::Absent,
@@ -53,7 +54,8 @@ impl Fields {
         }
     }
 
-    /// The verdict on a call that ended with these fields after `received` bytes.
+    /// Returns the outcome of a call whose response ended with these fields, after `received` bytes
+    /// of body.
     pub(super) fn verdict(&self, received: usize) -> Verdict {
         match self.grpc_status.as_deref() {
             Some(b"0") if received >= FRAME_HEADER => Ok(()),
@@ -63,6 +65,8 @@ impl Fields {
         }
     }
 
+    /// Returns the error text for the gRPC status `code`: its name, and the decoded `grpc-message`
+    /// if there is one.
     fn named(&self, code: &[u8]) -> String {
         let code = String::from_utf8_lossy(code);
         let name = code
@@ -77,7 +81,7 @@ impl Fields {
     }
 }
 
-/// The values of every successful answer cost no memory.
+/// Copies `value`. The two values that every successful response has need no allocation.
 fn kept(value: &[u8]) -> Cow<'static, [u8]> {
     match value {
         b"0" => Cow::Borrowed(b"0"),

@@ -1,11 +1,15 @@
-//! When an open loop's calls are due: at a rate that does not depend on the answers, as
-//! a crowd of independent clients would send them. A closed loop slows down together
-//! with the server that it measures, and so never sends the very calls that would have
-//! had to wait (coordinated omission). Here each call is due at a time of its own, and
-//! its latency counts from that time even if it is sent late.
+//! Schedules the calls of an *open loop*: a load that sends at a fixed rate whatever the responses
+//! do, as many independent clients would. A closed loop slows down with the server that it
+//! measures, and so omits the very calls that would have had to wait (coordinated omission). In an
+//! open loop, each call has a due time, and its latency counts from that time even if it is sent
+//! late.
 //!
-//! Each connection has its own pace, so that a connection that is held up delays only
-//! its own calls. Pure: takes the start and `now`, and draws from a seeded generator.
+//! Each connection has its own schedule, so that a stalled connection delays only its own calls.
+//! For example, at 1,000 sessions a second, 10 sessions per call and 2 connections, each connection
+//! sends a call every 20 ms on average. With even arrivals, the first sends at 0, 20 and 40 ms, and
+//! the second at 10, 30 and 50 ms.
+//!
+//! This module reads no clock, and its random numbers have fixed seeds.
 
 use std::{
     num::NonZeroU32,
@@ -24,37 +28,38 @@ pub enum Arrivals {
     Even,
 }
 
-/// How often an open loop sends.
+/// The rate of an open loop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct Rate {
-    /// Sessions a second, over all connections.
+    /// Sessions per second, summed over all connections.
     pub sessions_per_sec: NonZeroU32,
-    /// How the calls that carry them are spread.
+    /// How the calls are spread over time.
     pub arrivals: Arrivals,
 }
 
-/// The moments at which one connection's calls are meant to be sent.
+/// The due times of one connection's calls.
 #[derive(Debug)]
 pub(super) struct ArrivalSchedule {
     started: Instant,
-    /// Seconds from one call to the next, on average.
+    /// The mean time between two calls, in seconds.
     gap: f64,
     arrivals: Arrivals,
     random: fastrand::Rng,
-    /// Seconds from the start to the next call.
+    /// The next call's due time, in seconds since `started`.
     next: f64,
 }
 
 impl ArrivalSchedule {
-    /// The schedule of connection `line` of `lines`, whose calls carry `batch`
-    /// sessions each, from `started` on.
+    /// Creates the schedule for the connection with index `line` out of `lines` connections. It
+    /// begins at `started`, and each call carries `batch` sessions.
     pub(super) fn new(rate: Rate, batch: u32, (line, lines): (u32, u32), started: Instant) -> Self {
-        // sessions a call / (sessions a second) × connections = seconds a call
+        // (sessions per call) / (sessions per second) × connections = seconds between this
+        // connection's calls
         let each = f64::from(batch) / f64::from(rate.sessions_per_sec.get());
         let gap = each * f64::from(lines);
         let mut random = fastrand::Rng::with_seed(u64::from(line) + 1);
         let next = match rate.arrivals {
-            // The connections take turns.
+            // Stagger the connections, so that they take turns.
             Arrivals::Even => each * f64::from(line),
             Arrivals::Poisson => exponential(gap, &mut random),
         };
@@ -67,12 +72,12 @@ impl ArrivalSchedule {
         }
     }
 
-    /// When the next call is meant to be sent.
+    /// Returns the next call's due time.
     pub(super) fn next(&self) -> Instant {
         self.started + Duration::from_secs_f64(self.next)
     }
 
-    /// It has been sent, or never will be.
+    /// Moves on to the following call, once the next one has been sent or skipped.
     pub(super) fn advance(&mut self) {
         self.next += match self.arrivals {
             Arrivals::Even => self.gap,
@@ -80,7 +85,7 @@ impl ArrivalSchedule {
         };
     }
 
-    /// Skips the calls that are due before `closes` and returns how many they were.
+    /// Skips the calls that are due before `closes`, and returns their number.
     pub(super) fn pass_until(&mut self, closes: Instant) -> u64 {
         let mut passed = 0;
         while self.next() < closes {
@@ -91,8 +96,8 @@ impl ArrivalSchedule {
     }
 }
 
-/// The time to the next of independent events that are `mean` seconds apart on
-/// average: -mean × ln(u), u uniform in (0, 1].
+/// Draws the time between two events of a Poisson process whose mean interval is `mean` seconds:
+/// -mean × ln(u), with u uniform in (0, 1].
 fn exponential(mean: f64, random: &mut fastrand::Rng) -> f64 {
     -mean * (1.0 - random.f64()).ln()
 }
@@ -108,7 +113,7 @@ mod tests {
         }
     }
 
-    /// Milliseconds from the start to each of the first `calls`.
+    /// Returns the due times of the next `calls` calls, in milliseconds since `started`.
     fn moments(schedule: &mut ArrivalSchedule, started: Instant, calls: usize) -> Vec<f64> {
         let moment = |schedule: &mut ArrivalSchedule| {
             let at = schedule.next().saturating_duration_since(started);
@@ -146,8 +151,8 @@ mod tests {
         let count = gaps.len() as f64;
         let mean = gaps.iter().sum::<f64>() / count;
         assert!((mean - 1.0).abs() < 0.02, "{mean} ms");
-        // Of a Poisson process the gaps' deviation equals their mean, and a
-        // share of 1/e of them is longer than that.
+        // In a Poisson process, the standard deviation of the gaps equals their mean, and 1/e of
+        // the gaps are longer than the mean.
         let variance = gaps.iter().map(|gap| (gap - mean).powi(2)).sum::<f64>() / count;
         assert!((variance.sqrt() - 1.0).abs() < 0.03, "{variance}");
         let long = gaps.iter().filter(|gap| **gap > mean).count() as f64 / count;

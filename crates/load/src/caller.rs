@@ -1,7 +1,9 @@
-//! One caller of the load: takes sessions, sends them in a call, waits for the answer,
-//! and repeats that until the work is done. It is a plain state machine that its
-//! connection drives, so that two thousand callers are two thousand small structs and
-//! not two thousand tasks. Pure: takes `now` as an argument.
+//! The simulated callers, and the workload that they share. A [`Caller`] takes sessions from the
+//! [`Workload`], sends them in one call, waits for the response, and repeats until no work is left.
+//!
+//! A caller is a state machine that its connection drives, so two thousand callers cost two
+//! thousand small structs, not two thousand tasks. This module does no IO, and takes `now` as an
+//! argument.
 
 use std::{
     cell::RefCell,
@@ -22,32 +24,34 @@ use super::{
     tally::Tally,
 };
 
-/// The path that both generations of clients call.
+/// The method for sessions, in both the legacy form and the batch form.
 const CREATE: &str = "/meta.service.mqtt.MqttService/CreateSession";
-/// The paths that clients of etcd call.
+/// etcd's methods, for [`Form::Put`] and [`Form::Txn`].
 const PUT: &str = "/etcdserverpb.KV/Put";
 const TXN: &str = "/etcdserverpb.KV/Txn";
 
-/// What all callers of a load share; they run on one thread.
+/// The workload that all callers share. They run on one thread, so it needs no lock.
 pub(super) type SharedWorkload = Rc<RefCell<Workload>>;
 
-/// Where callers fetch their next sessions and report the last.
+/// Hands out session numbers to the callers, builds their messages, and collects their results.
 #[derive(Debug)]
 pub(super) struct Workload {
     pub(super) tally: Tally,
     messages: Messages,
-    /// What is sent in the place of sessions, if anything.
+    /// The calls to send instead of sessions, if any.
     calls: Option<Calls>,
     after_timeout: AfterTimeout,
     timeout: Duration,
     batch: u64,
+    /// The number of the next session to hand out.
     next: u64,
+    /// The total number of sessions, or `u64::MAX` if the plan has no count.
     end: u64,
     closes: Option<Instant>,
 }
 
 impl Workload {
-    /// The workload of `plan`, open from `started` on.
+    /// Creates the workload of `plan`, whose duration counts from `started`.
     pub(super) fn new(plan: &LoadPlan, started: Instant) -> Self {
         Self {
             tally: Tally::new(started),
@@ -62,6 +66,7 @@ impl Workload {
         }
     }
 
+    /// Sets what the calls carry.
     pub(super) fn of(mut self, content: &Content) -> Self {
         match content {
             Content::Sessions(values) => self.messages = self.messages.of(*values),
@@ -77,34 +82,37 @@ impl Workload {
         }
     }
 
-    /// How long a caller waits for one answer.
+    /// Returns how long a caller waits for a response.
     pub(super) fn timeout(&self) -> Duration {
         self.timeout
     }
 
-    /// When calls stop being sent, if ever.
+    /// Returns the time at which the load *closes*, after which no call starts. Returns `None` if
+    /// the plan has no duration.
     pub(super) fn closes(&self) -> Option<Instant> {
         self.closes
     }
 
-    /// Whether calls may still be sent at `now`.
+    /// Returns whether the load has not yet closed at `now`.
     pub(super) fn is_open(&self, now: Instant) -> bool {
         self.closes.is_none_or(|closes| now < closes)
     }
 
-    /// Whether no more calls will begin.
+    /// Returns whether there are no more sessions to hand out, because the count is reached or the
+    /// load has closed.
     pub(super) fn is_spent(&self, now: Instant) -> bool {
         self.unsent() == 0 || !self.is_open(now)
     }
 
-    /// Records that the sessions of `calls` calls were due but will not be sent.
+    /// Skips the sessions of `calls` calls that were due but will not be sent, and records them as
+    /// unsent.
     pub(super) fn pass_over(&mut self, calls: u64) {
         let sessions = calls.saturating_mul(self.batch).min(self.unsent());
         self.next += sessions;
         self.tally.lateness.on_unsent(sessions);
     }
 
-    /// Sessions that no caller has fetched.
+    /// Returns the number of sessions that have been neither handed out nor skipped.
     pub(super) fn unsent(&self) -> u64 {
         self.end - self.next
     }
@@ -119,7 +127,7 @@ impl Workload {
     }
 }
 
-/// The head of every call of `plan`.
+/// Returns the request headers that all calls of the load share.
 pub(super) fn request_head(plan: &LoadPlan, content: &Content) -> RequestHead {
     let (target, timeout) = (plan.target.to_string(), grpc_timeout(plan.timeout));
     let (path, headers) = match (content, plan.form) {
@@ -145,7 +153,8 @@ pub(super) fn request_head(plan: &LoadPlan, content: &Content) -> RequestHead {
     RequestHead::new(&fields)
 }
 
-/// At most eight digits, as gRPC asks: milliseconds, or else seconds.
+/// Formats a value for `grpc-timeout`, which may have at most eight digits. Uses milliseconds if
+/// they fit, and otherwise seconds.
 fn grpc_timeout(timeout: Duration) -> String {
     let millis = timeout.as_millis();
     if millis < 100_000_000 {
@@ -155,21 +164,22 @@ fn grpc_timeout(timeout: Duration) -> String {
     }
 }
 
-/// One caller.
+/// A simulated client, which has at most one call in flight.
 #[derive(Debug, Default)]
 pub(super) struct Caller {
     sessions: Range<u64>,
     stage: Stage,
 }
 
-/// How long a caller still waits for its call.
+/// The result of checking a caller's timeout.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum CallTimeout {
-    /// It waits for no answer.
+    /// The caller has no call in flight.
     NotWaiting,
-    /// It waits until this moment.
+    /// The call will time out at this instant.
     Due(Instant),
-    /// It gave up on the call: the stream must be reset, and the caller can go on.
+    /// The call has timed out. The connection must reset its stream, and the caller is free to send
+    /// again.
     Expired {
         /// The call's stream.
         stream: u32,
@@ -178,12 +188,13 @@ pub(super) enum CallTimeout {
 
 #[derive(Debug, Default)]
 enum Stage {
-    /// No sessions at hand.
+    /// The caller holds no sessions.
     #[default]
     Idle,
-    /// It holds sessions that are to be sent, perhaps again.
+    /// The caller holds sessions to send, or to resend after a timeout.
     Loaded,
-    /// The call was sent at `at` on this stream, and was due at `meant`.
+    /// A call is in flight on `stream`. Its latency counts from its due time, `meant`, and its
+    /// timeout from the time at which it was sent, `at`.
     Sent {
         meant: Instant,
         at: Instant,
@@ -192,13 +203,13 @@ enum Stage {
 }
 
 impl Caller {
-    /// Whether it holds sessions that are still to be sent.
+    /// Returns whether the caller holds sessions that it has yet to send.
     pub(super) fn is_loaded(&self) -> bool {
         matches!(self.stage, Stage::Loaded)
     }
 
-    /// Takes the next sessions unless it holds some. Returns whether there is a call to
-    /// send; if not, this caller is done.
+    /// Takes the next sessions from `workload`, unless the caller already holds some. Returns
+    /// whether there is a call to send. If not, this caller is done.
     pub(super) fn load(&mut self, workload: &mut Workload, now: Instant) -> bool {
         if self.is_loaded() {
             return workload.is_open(now);
@@ -211,8 +222,8 @@ impl Caller {
         true
     }
 
-    /// Sends the call, which was due at `meant`, through `open`, which returns its
-    /// stream.
+    /// Sends the caller's sessions in a call that was due at `meant`. `open` takes the framed
+    /// message, opens a stream for it, and returns the stream's id.
     pub(super) fn send(
         &mut self,
         workload: &mut Workload,
@@ -227,7 +238,8 @@ impl Caller {
         };
     }
 
-    /// The call at hand has ended.
+    /// Records the outcome of the call in flight, and makes the caller idle. Does nothing if no
+    /// call is in flight.
     pub(super) fn settle(&mut self, verdict: Verdict, workload: &mut Workload, now: Instant) {
         let Stage::Sent { meant, .. } = self.stage else {
             return;
@@ -246,7 +258,8 @@ impl Caller {
         self.stage = Stage::Idle;
     }
 
-    /// Gives up on the call if its time has passed.
+    /// Checks the timeout of the call in flight. If it has expired, records a timeout, and keeps
+    /// the sessions for a retry if the plan asks for that.
     pub(super) fn give_up_if_due(&mut self, workload: &mut Workload, now: Instant) -> CallTimeout {
         let Stage::Sent { at, stream, .. } = self.stage else {
             return CallTimeout::NotWaiting;

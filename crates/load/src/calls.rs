@@ -1,4 +1,5 @@
-//! What a load sends: sessions, or calls of any unary method.
+//! The content of a load: generated sessions, or calls of any unary method, as `ferry bench call`
+//! sends them.
 
 use std::{fmt, sync::Arc};
 
@@ -7,11 +8,11 @@ use super::message::Values;
 /// Calls of one unary method.
 #[derive(Clone)]
 pub struct Calls {
-    /// `/package.Service/Method`.
+    /// The method's path, as `/package.Service/Method`.
     pub path: String,
     /// The metadata of every call.
     pub headers: Vec<(String, String)>,
-    /// Encodes the message of the call with a number.
+    /// Returns the encoded request message for a call's number, without the gRPC frame header.
     pub message: Arc<dyn Fn(u64) -> Vec<u8> + Send + Sync>,
 }
 
@@ -21,12 +22,12 @@ impl fmt::Debug for Calls {
     }
 }
 
-/// What the calls of a load carry.
+/// The content of a load's calls.
 #[derive(Clone, Debug)]
 pub enum Content {
-    /// Sessions with these values, in the plan's form.
+    /// Sessions with this kind of value, in the plan's form.
     Sessions(Values),
-    /// These calls, each of which counts as one session.
+    /// Calls of any unary method. With a `batch_size` of 1, each call counts as one session.
     Calls(Calls),
 }
 

@@ -1,7 +1,9 @@
-//! One connection of the load and the callers that use it. It reads, settles the calls
-//! that were answered, sends the next ones, and writes all of that at once. All of it
-//! is one task: callers need no wakers of their own, since the bytes that arrive say
-//! whose call was answered.
+//! Drives one TCP connection of a load, and the callers that share it. `load.rs` runs each
+//! connection in a task.
+//!
+//! The task reads responses, records their outcomes, queues the callers' next calls, and sends
+//! those in one write. Callers need no wakers, because a response's stream id identifies its
+//! caller.
 
 use std::{
     collections::VecDeque,
@@ -30,25 +32,24 @@ use super::{
     timer::PreciseTimer,
 };
 
-/// Read at once; some hundreds of answers.
+/// The size of the read buffer in bytes, which holds several hundred responses.
 const READ: usize = 64 << 10;
-/// How long a new connection may take, and how long the server's first word after that.
+/// The timeout for connecting. The server then has as long again to send its first bytes.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// How often an open loop with a low rate checks whether other connections have sent
-/// the last call.
+/// The longest sleep of a connection in an open loop. At a low rate its next call may be far off,
+/// and it must notice sooner that other connections have sent the load's last call.
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
 
-/// Why a connection is no longer polled.
+/// The reason why [`Connection::run`] returned.
 #[derive(Debug)]
 pub(super) enum Ended {
-    /// All its callers are done.
+    /// All of the connection's callers are done.
     Done,
-    /// It broke, or the server closed it.
+    /// The connection failed, or the server closed it. Holds the reason.
     Lost(String),
 }
 
-/// What a connection hands on to its successor: its callers and, in an open loop, their
-/// pace.
+/// The state that survives a reconnect: a connection's callers and, in an open loop, its schedule.
 #[derive(Debug)]
 pub(super) struct Crew {
     pub(super) callers: Vec<Caller>,
@@ -62,30 +63,36 @@ pub(super) struct Connection {
     read: Box<[u8]>,
     answers: Vec<Answer>,
     callers: Vec<Caller>,
-    /// In an open loop: when calls are due, and what wakes the task then.
+    /// In an open loop: the calls' due times, and the timer that wakes the task for them.
     schedule: Option<(ArrivalSchedule, PreciseTimer)>,
-    /// When a call was last held up because no caller or stream was free, and whether
-    /// one still is.
+    /// The end of the most recent time in which no call could be sent, for lack of a connection, a
+    /// free caller or a stream. The generator is not blamed for the lateness of calls that were due
+    /// by then.
     held_until: StdInstant,
+    /// Whether a due call is waiting for a free caller or stream.
     is_holding: bool,
-    /// When a connection that was opened at the load's start was last seen without the
-    /// server's settings, and whether they are still missing.
+    /// The time at which `send_due` first saw the server's SETTINGS, or last found them missing.
+    /// Calls that were held until then count as [`Cause::Greeting`]. Always `None` after a
+    /// reconnect.
     greeted_at: Option<StdInstant>,
+    /// Whether this connection was opened at the start of the load, and is still waiting for the
+    /// server's SETTINGS.
     is_new: bool,
-    /// Callers that are ready to send.
+    /// The indices of the callers that are ready to send, in FIFO order.
     eager: VecDeque<usize>,
-    /// Callers that are not done.
+    /// The number of callers that are not done yet.
     working: usize,
+    /// Fires at the earliest timeout of a call, or when the load closes.
     timer: Pin<Box<Sleep>>,
-    /// When to give up a server that has said nothing; `None` once it has.
+    /// The timeout for the server's first bytes, or `None` once they have arrived.
     greeting: Option<Pin<Box<Sleep>>>,
 }
 
 impl Connection {
-    /// Connects to the target of `plan` for `crew`.
+    /// Connects to the target of `plan`, and takes over `crew`.
     ///
     /// # Errors
-    /// Gives the crew back with the reason.
+    /// If the connection or its timer cannot be created. Returns the crew with the error.
     pub(super) async fn connect(
         plan: &LoadPlan,
         content: &Content,
@@ -106,12 +113,11 @@ impl Connection {
             working: callers.len(),
             callers,
             schedule: None,
-            // Calls that were due before this connection existed are not the
-            // generator's fault.
+            // Do not blame the generator for calls that were due before this connection existed.
             held_until: Instant::now().into_std(),
             is_holding: false,
-            // For a connection that replaces a lost one, calls that are already due
-            // count as held up.
+            // Only a reconnect comes with a schedule. Its overdue calls count as `Cause::Waiting`,
+            // not as `Cause::Greeting`.
             greeted_at: None,
             is_new: schedule.is_none(),
             timer: Box::pin(sleep(Duration::ZERO)),
@@ -123,10 +129,10 @@ impl Connection {
         }
     }
 
-    /// Sends calls at their times, from now on.
+    /// Makes the connection part of an open loop, which sends calls according to `schedule`.
     ///
     /// # Errors
-    /// If the system has no timer; returns the crew with the error.
+    /// If the timer cannot be created. Returns the crew with the error.
     pub(super) fn at(mut self, schedule: ArrivalSchedule) -> Result<Self, (Crew, io::Error)> {
         match PreciseTimer::new() {
             Ok(timer) => {
@@ -141,7 +147,7 @@ impl Connection {
         }
     }
 
-    /// Whether it sends calls at their times.
+    /// Returns whether the connection sends on a schedule, as in an open loop.
     pub(super) fn is_paced(&self) -> bool {
         self.schedule.is_some()
     }
@@ -162,7 +168,7 @@ impl Connection {
         .await
     }
 
-    /// The crew, for the next connection.
+    /// Closes the connection, and returns its crew for the next one.
     pub(super) fn into_crew(self) -> Crew {
         Crew {
             callers: self.callers,
@@ -170,12 +176,12 @@ impl Connection {
         }
     }
 
-    /// How many calls the server lets this connection have in flight.
+    /// Returns the server's limit on concurrent streams for this connection.
     pub(super) fn stream_limit(&self) -> usize {
         self.http2.max_streams()
     }
 
-    /// How many callers share this connection.
+    /// Returns the number of callers that share this connection.
     pub(super) fn callers(&self) -> usize {
         self.callers.len()
     }
@@ -184,7 +190,7 @@ impl Connection {
         self.poll_timeouts(cx, workload);
         loop {
             self.send(workload);
-            // One write for all the calls that the last answers let out.
+            // Send all queued calls in one write.
             self.poll_write(cx)?;
             if self.working == 0 {
                 return Poll::Ready(Ok(()));
@@ -197,8 +203,9 @@ impl Connection {
         }
     }
 
-    /// Gives up a server that accepts connections and then says nothing, as one that hangs
-    /// does. It is sent no calls, so none would time out, and the load would never end.
+    /// Fails the connection if the server has sent nothing within [`CONNECT_TIMEOUT`], as happens
+    /// when it hangs. No call is sent before the server's SETTINGS, so no call would time out, and
+    /// the load would never end.
     fn poll_greeting(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Broken>> {
         let greeting = self.greeting.as_mut();
         if greeting.is_none_or(|greeting| greeting.as_mut().poll(cx).is_pending()) {
@@ -223,6 +230,7 @@ impl Connection {
         Ok(Poll::Ready(()))
     }
 
+    /// Records the outcomes in `answers`, and marks their callers as ready to send.
     fn settle(&mut self, workload: &mut Workload) {
         let now = Instant::now().into_std();
         for Answer { caller, verdict } in self.answers.drain(..) {
@@ -231,8 +239,8 @@ impl Connection {
         }
     }
 
-    /// Sends the calls of callers that are ready, as many as the server's stream limit
-    /// allows.
+    /// Queues a call for each ready caller, as far as the server's stream limit allows. In an open
+    /// loop, queues only the calls that are due.
     fn send(&mut self, workload: &mut Workload) {
         if self.schedule.is_some() {
             return self.send_due(workload);
@@ -254,15 +262,16 @@ impl Connection {
         }
     }
 
-    /// Sends the calls that are due, as long as there are free callers and the server
-    /// takes more streams.
+    /// Queues the calls that are due in an open loop, while there are free callers and the server
+    /// allows more streams.
     fn send_due(&mut self, workload: &mut Workload) {
         let Some((schedule, _)) = &mut self.schedule else {
             return;
         };
         let now = Instant::now().into_std();
         if let Some(closed) = workload.closes().filter(|closes| *closes <= now) {
-            // No timer wakes in time for a call that was due just before the end.
+            // Count overdue calls as unsent, except those due within `LATE` of the close: no timer
+            // could have woken the task in time for them.
             workload.pass_over(schedule.pass_until(closed - LATE));
         }
         if std::mem::take(&mut self.is_holding) {
@@ -301,14 +310,15 @@ impl Connection {
         self.eager.clear();
     }
 
-    /// In an open loop: ready when the next call is due or the load is over.
+    /// In an open loop, returns `Ready` when the next call is due, the load closes, or `LOOK_AGAIN`
+    /// has passed. Always returns `Pending` in a closed loop.
     fn poll_due(&mut self, cx: &mut Context<'_>, workload: &Workload) -> Result<Poll<()>, Broken> {
         let Some((schedule, timer)) = &mut self.schedule else {
             return Ok(Poll::Pending);
         };
         let now = Instant::now().into_std();
         if self.is_holding || workload.is_spent(now) && self.eager.is_empty() {
-            // Only an answer can let it go on.
+            // Nothing can happen until a call ends or the server allows more streams.
             return Ok(Poll::Pending);
         }
         let moment = schedule.next().min(now + LOOK_AGAIN);
@@ -334,9 +344,9 @@ impl Connection {
         Ok(())
     }
 
-    /// Lets callers whose timeout has passed give up, and sets the alarm for the next
-    /// one. Only the earliest timeout is kept: all calls have the same, so a later call
-    /// cannot time out before it.
+    /// Cancels the calls that have timed out, and sets the timer for the earliest remaining
+    /// timeout. New calls need not update the timer: all calls have the same timeout, so a later
+    /// call cannot expire first.
     fn poll_timeouts(&mut self, cx: &mut Context<'_>, workload: &mut Workload) {
         while self.timer.as_mut().poll(cx).is_ready() {
             let now = Instant::now().into_std();
@@ -359,7 +369,8 @@ impl Connection {
         }
     }
 
-    /// Settles every call that was still in flight when the connection was lost.
+    /// Records the responses that have already arrived, and fails all other calls in flight with
+    /// `reason`.
     fn lose(&mut self, reason: &str, workload: &mut Workload) {
         self.settle(workload);
         let now = Instant::now().into_std();

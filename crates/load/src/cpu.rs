@@ -1,11 +1,12 @@
-//! Measures how busy the calling thread was, so that a bench can say that it, and not
-//! the server, was the limit. This is read from `/proc`, since the system call would
-//! need unsafe code. If there is no such file, the bench warns that it does not know,
-//! since silence would reassure wrongly.
+//! Measures how busy the load generator's thread was, so that the report can warn if the generator,
+//! and not the server, was the bottleneck.
+//!
+//! The times come from `/proc`, since the system call would need unsafe code. If the file is
+//! missing, the report says so, because the absence of a warning would wrongly reassure the user.
 
 use std::{fs, time::Duration};
 
-/// The CPU time of the calling thread at one moment.
+/// A thread's cumulative scheduler times, or the difference between two readings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct ThreadTime {
     /// Time spent on a core.
@@ -15,12 +16,12 @@ pub(super) struct ThreadTime {
 }
 
 impl ThreadTime {
-    /// Reads it for the calling thread; `None` if the system does not provide it.
+    /// Reads the calling thread's times. Returns `None` if the system does not provide them.
     pub(super) fn now() -> Option<Self> {
         parse(&fs::read_to_string("/proc/thread-self/schedstat").ok()?)
     }
 
-    /// What passed since `earlier`.
+    /// Returns the times that have accumulated since the reading `earlier`.
     pub(super) fn since(self, earlier: Self) -> Self {
         Self {
             running: self.running.saturating_sub(earlier.running),
@@ -29,7 +30,8 @@ impl ThreadTime {
     }
 }
 
-/// The kernel writes: nanoseconds on a core, nanoseconds waiting, timeslices.
+/// Parses a `schedstat` line, whose fields are nanoseconds on a core, nanoseconds waiting for a
+/// core, and the number of timeslices.
 fn parse(line: &str) -> Option<ThreadTime> {
     let mut fields = line.split_ascii_whitespace().map(str::parse);
     let mut next = || fields.next()?.ok().map(Duration::from_nanos);
@@ -39,7 +41,8 @@ fn parse(line: &str) -> Option<ThreadTime> {
     })
 }
 
-/// The warning, if any, for a generator thread that used `spent` within `wall`.
+/// Returns a warning if the generator's thread was running or runnable for at least 90 % of the
+/// time `wall`, or if its times, `spent`, are unknown.
 pub(super) fn verdict(spent: Option<ThreadTime>, wall: Duration) -> Option<String> {
     let Some(ThreadTime { running, waiting }) = spent else {
         return Some(

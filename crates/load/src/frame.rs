@@ -1,9 +1,9 @@
-//! HTTP/2's frames as bytes (RFC 9113, section 4): headers, kinds, flags, the
-//! names of errors. Pure.
+//! Constants and helpers for reading and writing HTTP/2 frames (RFC 9113, section 4). `http2.rs`
+//! and `upload.rs` use them.
 
 use bytes::{BufMut, BytesMut};
 
-/// A frame's header: three bytes of length, type, flags, four of stream id.
+/// The length of a frame header: 3 bytes of length, 1 of type, 1 of flags, and 4 of stream id.
 pub(super) const FRAME_HEADER: usize = 9;
 
 pub(super) const DATA: u8 = 0;
@@ -16,17 +16,18 @@ pub(super) const GOAWAY: u8 = 7;
 pub(super) const WINDOW_UPDATE: u8 = 8;
 pub(super) const CONTINUATION: u8 = 9;
 
-/// Of DATA and HEADERS.
+/// A flag of DATA and HEADERS frames.
 pub(super) const END_STREAM: u8 = 0x1;
-/// Of SETTINGS and PING.
+/// A flag of SETTINGS and PING frames.
 pub(super) const ACK: u8 = 0x1;
 pub(super) const END_HEADERS: u8 = 0x4;
 pub(super) const PADDED: u8 = 0x8;
 pub(super) const PRIORITY: u8 = 0x20;
 
+/// The error code with which a client resets a stream that it no longer needs.
 pub(super) const CANCEL: u32 = 8;
 
-/// The connection cannot be used any more; this says why.
+/// A fatal error of the connection, with its description.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Broken(pub(super) String);
 
@@ -37,7 +38,7 @@ pub(super) fn put_header(to: &mut BytesMut, length: usize, kind: u8, flags: u8, 
     to.put_u32(stream);
 }
 
-/// A frame whose payload is one number.
+/// Appends a frame whose payload is one 32-bit integer, such as RST_STREAM or WINDOW_UPDATE.
 pub(super) fn put_word(to: &mut BytesMut, kind: u8, stream: u32, word: u32) {
     put_header(to, 4, kind, 0, stream);
     to.put_u32(word);
@@ -69,7 +70,7 @@ pub(super) fn malformed(what: &str) -> Broken {
     ))
 }
 
-/// The name of an error code.
+/// Returns the name of an HTTP/2 error code.
 pub(super) fn named(code: u32) -> String {
     match code {
         0..=13 => format!("{:?}", h2::Reason::from(code)),

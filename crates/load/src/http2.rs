@@ -1,10 +1,10 @@
-//! The client's side of an HTTP/2 connection, as far as unary gRPC needs it (RFC 9113):
-//! bytes in, answers and bytes out. Pure: no socket, no clock.
+//! A minimal HTTP/2 client for unary gRPC calls (RFC 9113). It has no socket and no clock:
+//! `connection.rs` feeds it the received bytes, and takes the calls' outcomes and the bytes to
+//! send.
 //!
-//! The server uses the `h2` crate; this does not, because `h2` cost 6.5 us of CPU per
-//! call here, as much as the server under test on the same machine. The requests of a
-//! load are all alike, so most of what a general client does for each of them can be
-//! done once.
+//! The load generator does not use the `h2` crate, which cost it 6.5 µs of CPU per call, as much as
+//! the server under test on the same machine. All requests of a load are alike, so most of a
+//! general client's work per request can be done only once.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -23,28 +23,31 @@ use super::{
 };
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-/// The longest frame that we accept: the default, which every server must respect.
+/// The maximum payload of a received frame, and of a sent HEADERS or CONTINUATION frame. This is
+/// HTTP/2's default, which every server supports.
 const MAX_FRAME: usize = 16_384;
-/// Longest header block that we put together.
+/// The maximum size of a received header block, both encoded and decoded.
 const MAX_BLOCK: usize = 1 << 20;
-/// Our receive window, as large as possible; it is renewed after `RENEW_AFTER` bytes.
+/// The connection's receive window, which is the largest that HTTP/2 allows. It is replenished
+/// after every `RENEW_AFTER` bytes.
 const CONNECTION_WINDOW: u32 = (1 << 31) - 1;
 const RENEW_AFTER: u32 = 1 << 29;
-/// A reply's: CreateSession's is empty.
+/// A stream's receive window. It is never replenished, so a longer reply stalls. The reply to
+/// CreateSession is an empty message.
 const STREAM_WINDOW: u32 = 1 << 20;
-/// Stream ids end here.
+/// The largest stream id. Also serves as the mask that clears the reserved bit of a 31-bit field.
 const LAST_STREAM: u32 = (1 << 31) - 1;
 
-/// One call's end.
+/// The outcome of one call.
 #[derive(Debug)]
 pub(super) struct Answer {
-    /// Whose call.
+    /// The caller's index in its connection.
     pub(super) caller: usize,
-    /// How it ended.
+    /// Success, or the error.
     pub(super) verdict: Verdict,
 }
 
-/// One connection.
+/// The protocol state of one client connection.
 #[derive(Debug)]
 pub(super) struct Http2 {
     head: RequestHead,
@@ -55,25 +58,26 @@ pub(super) struct Http2 {
     block: Option<Block>,
     outbound: BytesMut,
     streams: HashMap<u32, Stream, BuildHasherDefault<IdHasher>>,
-    /// Calls that were reset, but which the server may have answered all the same.
+    /// Streams that this client has reset. A response may still arrive on them, and is then
+    /// ignored.
     taken_back: HashSet<u32, BuildHasherDefault<IdHasher>>,
     next_stream: u32,
-    /// Whether the server's settings have come; nothing is sent before.
+    /// Whether the server's SETTINGS have arrived. No call is sent until then.
     has_settings: bool,
-    /// How many calls the server takes at once.
+    /// The server's limit on concurrent streams.
     max_streams: usize,
-    /// The messages on their way out.
+    /// The send windows, and the request messages that wait for them.
     uploads: Uploads,
-    /// Bytes received since the server's window was last renewed.
+    /// The DATA bytes received since the connection's receive window was last replenished.
     received: u32,
-    /// The server opens no more streams, and why.
+    /// The reason for closing, once the server has sent GOAWAY. No new stream may be opened then.
     closing: Option<String>,
 }
 
 #[derive(Debug)]
 struct Stream {
     caller: usize,
-    /// Bytes of the answer's message.
+    /// The bytes of the response's body received so far.
     received: usize,
 }
 
@@ -85,8 +89,8 @@ struct Block {
 }
 
 impl Http2 {
-    /// A connection that sends requests with `head`; its first bytes are in
-    /// [`Http2::outbound`].
+    /// Creates a connection whose requests all have the headers `head`. The client preface is ready
+    /// to send in [`Http2::outbound`].
     pub(super) fn new(head: RequestHead) -> Self {
         let mut outbound = BytesMut::with_capacity(64 << 10);
         outbound.put_slice(PREFACE);
@@ -118,17 +122,18 @@ impl Http2 {
         }
     }
 
-    /// The bytes to send; the caller removes what it has sent.
+    /// Returns the buffer of bytes to send. Remove bytes from it once they are written to the
+    /// socket.
     pub(super) fn outbound(&mut self) -> &mut BytesMut {
         &mut self.outbound
     }
 
-    /// How many calls the server takes at once.
+    /// Returns the server's limit on concurrent streams.
     pub(super) fn max_streams(&self) -> usize {
         self.max_streams
     }
 
-    /// Whether a call may be sent now.
+    /// Returns whether a new stream may be opened.
     pub(super) fn can_open(&self) -> bool {
         self.has_settings
             && self.closing.is_none()
@@ -136,8 +141,8 @@ impl Http2 {
             && self.next_stream < LAST_STREAM
     }
 
-    /// Sends `message` as the only message of `caller`'s call, and returns the call's
-    /// stream. Only valid if [`Http2::can_open`].
+    /// Opens a stream for `caller`, queues the request with its only `message`, and returns the
+    /// stream's id. [`Http2::can_open`] must be true.
     pub(super) fn open(&mut self, caller: usize, message: Bytes) -> u32 {
         let stream = self.next_stream;
         self.next_stream += 2;
@@ -161,7 +166,7 @@ impl Http2 {
         stream
     }
 
-    /// Takes a call back.
+    /// Cancels the call on `stream` with RST_STREAM, unless it has already ended.
     pub(super) fn reset(&mut self, stream: u32) {
         if self.streams.remove(&stream).is_some() {
             self.uploads.forget(stream);
@@ -170,10 +175,11 @@ impl Http2 {
         }
     }
 
-    /// Takes in received bytes, and adds the calls that they ended to `answers`.
+    /// Processes received bytes, and appends the outcomes of the calls that they complete to
+    /// `answers`.
     ///
     /// # Errors
-    /// The connection cannot be used any more, and calls that are still in flight are lost.
+    /// If the connection has become unusable. Any calls still in flight are lost.
     pub(super) fn receive(
         &mut self,
         bytes: &[u8],
@@ -191,7 +197,7 @@ impl Http2 {
         }
         match &self.closing {
             Some(reason) if self.streams.is_empty() => Err(Broken(reason.clone())),
-            // Only a new connection has new ones.
+            // The stream ids are used up, and only a new connection has more.
             None if self.streams.is_empty() && self.next_stream == LAST_STREAM => {
                 Err(Broken("connection lost: stream ids are exhausted".into()))
             }
@@ -199,6 +205,8 @@ impl Http2 {
         }
     }
 
+    /// Processes the complete frames at the start of `bytes`, and returns the number of bytes
+    /// consumed.
     fn frames(&mut self, bytes: &[u8], answers: &mut Vec<Answer>) -> Result<usize, Broken> {
         let mut rest = bytes;
         while let Some((mut header, after)) = rest.split_at_checked(FRAME_HEADER) {
@@ -266,7 +274,7 @@ impl Http2 {
                 Ok(())
             }
             PUSH_PROMISE => Err(malformed("unexpected PUSH_PROMISE")),
-            _ => Ok(()), // of no interest, or unknown, which must be ignored
+            _ => Ok(()), // PRIORITY, a PING ack, or an unknown type, which must be ignored
         }
     }
 
@@ -331,8 +339,7 @@ impl Http2 {
             });
             return Ok(());
         }
-        // Decoded even for a stream that we have reset, to keep the header table in
-        // step.
+        // Decode the block even if its stream was reset, to keep the HPACK table in sync.
         let mut fields = Fields::default();
         self.decoder
             .decode(bytes, MAX_BLOCK)
@@ -358,8 +365,8 @@ impl Http2 {
         Ok(())
     }
 
-    /// An answer to a call that waits for none: either the call was reset while the
-    /// answer was on its way, or this is its second answer.
+    /// Handles a header block on a stream that is not open. That is harmless if this client reset
+    /// the stream. Otherwise the server has answered a call twice, which fails the connection.
     fn stray(&mut self, stream: u32, ends: bool) -> Result<(), Broken> {
         let taken_back = match ends {
             true => self.taken_back.remove(&stream),
@@ -376,7 +383,7 @@ impl Http2 {
             return;
         };
         answers.push(Answer { caller, verdict });
-        // Answered before all of it was sent: the rest is not needed.
+        // If the response came before the whole request was sent, cancel the rest of the request.
         if self.uploads.forget(stream) {
             put_word(&mut self.outbound, RST_STREAM, stream, CANCEL);
         }
@@ -424,8 +431,9 @@ impl Http2 {
     }
 }
 
-/// Stream ids count up by two, so a multiplication spreads them as well as a hash. The
-/// product is rotated so that its better-mixed half is where the map looks.
+/// A cheap hasher for stream ids. The ids count up by two, so one multiplication spreads them well
+/// enough. The product is rotated to move its better-mixed high half into the low bits, which
+/// select the map's bucket.
 #[derive(Debug, Default)]
 struct IdHasher(u64);
 

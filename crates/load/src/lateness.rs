@@ -1,35 +1,42 @@
-//! How late an open loop's calls were sent, and why: because the load generator was
-//! busy, and thus was the limit instead of the server, or because all its callers were
-//! still waiting for answers. Pure.
+//! Counts the calls of an open loop that were sent late, by cause, and words the report's warnings
+//! about them. A call is late either because the generator was busy, which makes the generator the
+//! bottleneck, or because no caller or stream was free.
 
 use std::time::Duration;
 
 use super::{arrivals::Rate, report::milliseconds};
 
-/// A delay by the generator that is longer than this distorts what it measures.
+/// The delay above which a call that the generator sent late distorts the measurement.
 pub(super) const LATE: Duration = Duration::from_millis(1);
-/// The share of late calls, in per cent, from which they affect the 99th percentile.
+/// The percentage of late calls at which the report warns, since they then affect the 99th
+/// percentile.
 const LATE_SHARE: f64 = 1.0;
 
-/// What kept a call from leaving at its time.
+/// The reason why a call was not sent exactly at its due time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Cause {
-    /// There was a caller and a stream for it: the generator was busy.
+    /// A caller and a stream were free, so any delay is the generator's own.
     Generator,
-    /// Every caller waited for an answer, or the server took no more streams.
+    /// All of the connection's callers were waiting for responses, the server's stream limit was
+    /// reached, or the connection was being replaced.
     Waiting,
-    /// Its connection was new, and the server had not sent its settings yet.
+    /// The load had just started, and the server's SETTINGS had not arrived yet. This causes no
+    /// warning.
     Greeting,
 }
 
-/// The calls of an open loop, counted.
+/// The counts of an open loop's sent, late and unsent calls.
 #[derive(Debug, Default)]
 pub(super) struct Lateness {
     sent: u64,
+    /// The number of calls that the generator delayed by more than [`LATE`].
     late: u64,
+    /// The longest delay of the calls counted in `late`.
     latest: Duration,
+    /// The number of calls that were late because of [`Cause::Waiting`].
     held: u64,
     longest_held: Duration,
+    /// The number of sessions, not calls, that were due but never sent.
     unsent: u64,
 }
 
@@ -50,12 +57,13 @@ impl Lateness {
         }
     }
 
-    /// Records how many sessions were due but not sent when the load closed.
+    /// Records `sessions` that were due before the load closed, but were never sent.
     pub(super) fn on_unsent(&mut self, sessions: u64) {
         self.unsent += sessions;
     }
 
-    /// What the reader of the figures should know.
+    /// Returns the report's warnings about late and unsent calls. `rate` and `callers` are the
+    /// plan's settings, which the warnings quote.
     pub(super) fn warnings(&self, rate: Rate, callers: u32) -> Vec<String> {
         let rate = rate.sessions_per_sec;
         let told = |duration: Duration| milliseconds(duration.as_secs_f64() * 1_000.0);

@@ -1,4 +1,10 @@
-//! ferry's load generator, and its HTTP/2 client.
+//! ferry's load generator, with its own HTTP/2 client. `ferry bench`, `ferry demo` and the
+//! benchmarks use it.
+//!
+//! [`Load::run`] executes a [`LoadPlan`], and returns a [`Report`]. The unit of work is a
+//! *session*: a numbered client id with a value, which RobustMQ's `CreateSession` method stores.
+//! One call carries one or more sessions. A load can also call any other unary method, with
+//! [`Calls`].
 //!
 //! This crate is a part of `ferry`, and has no stable interface of its own.
 

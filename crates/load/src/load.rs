@@ -1,7 +1,10 @@
-//! Runs one load on the calling thread, in its own runtime, so that it does not
-//! silently share CPU time with a server in the same process. Each caller sends its
-//! next call when its last one is answered (closed loop) or, if a rate is given, when
-//! one is due (open loop).
+//! The load generator's entry point: opens the connections, replaces lost ones, and builds the
+//! report.
+//!
+//! A load runs on the calling thread in its own runtime, so that it does not share worker threads
+//! with a server in the same process. In a closed loop, each caller sends its next call when its
+//! previous one ends. If the plan has a rate (open loop), a free caller sends a call when one is
+//! due.
 
 use std::{cell::RefCell, io, net::SocketAddr, rc::Rc, time::Duration};
 
@@ -23,11 +26,13 @@ use super::{
     tally::Progress,
 };
 
-/// How often the progress is shown and a request to stop is noticed.
+/// The interval at which `Progress` is updated, and checked for a request to stop.
 const TICK: Duration = Duration::from_millis(20);
-/// Connections lost in a row, with no answer on any, before callers give up.
+/// A connection's callers give up after this many consecutive losses and failed reconnects. The
+/// count restarts if any call of the load succeeded while the connection was up.
 const MAX_LOST_IN_A_ROW: u32 = 8;
-/// The first pause before connecting again; doubled each time up to the last.
+/// The first pause before a reconnect. The pause doubles with each consecutive failure, up to
+/// `LAST_PAUSE`.
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const LAST_PAUSE: Duration = Duration::from_secs(1);
 
@@ -35,35 +40,35 @@ const LAST_PAUSE: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub struct Load;
 
-/// A load that could not begin.
+/// The reason why a load could not start.
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {
-    /// The thread has no runtime.
+    /// The tokio runtime could not be created.
     #[error("cannot start the load generator's runtime")]
     Runtime(#[source] io::Error),
-    /// Nobody listens.
+    /// A connection to the target, or the timer for its schedule, could not be created.
     #[error("{target}: cannot connect ({reason}); start a server there, or give another address")]
     Connect {
-        /// Where the load was to go.
+        /// The target's address.
         target: SocketAddr,
-        /// What the system said.
+        /// The operating system's error.
         reason: io::Error,
     },
 }
 
 impl Load {
-    /// Runs `plan` to its end on this thread, which must not belong to a runtime. No
-    /// call starts after the count or the duration is reached; those in flight then are
-    /// awaited, each for its timeout at most. `progress` shows the load live and can
-    /// stop it.
+    /// Runs `plan` to completion on this thread, which must not be inside a tokio runtime. No call
+    /// starts after the plan's count or duration is reached. Calls that are then in flight are
+    /// awaited until they end or time out. Another thread can watch or stop the load through
+    /// `progress`.
     ///
     /// # Errors
-    /// Only if the load cannot begin. Later errors are in the report.
+    /// Only if the load cannot start. Later errors appear in the report.
     pub fn run(plan: &LoadPlan, progress: &Progress) -> Result<Report, LoadError> {
         Self::run_with(plan, Values::Random, progress)
     }
 
-    /// [`Load::run`] with these `values`.
+    /// Runs `plan` like [`Load::run`], with this kind of session `values`.
     pub fn run_with(
         plan: &LoadPlan,
         values: Values,
@@ -72,7 +77,7 @@ impl Load {
         Self::run_of(plan, &Content::Sessions(values), progress)
     }
 
-    /// [`Load::run`] with any `content`.
+    /// Runs `plan` like [`Load::run`], with any `content`.
     pub fn run_of(
         plan: &LoadPlan,
         content: &Content,
@@ -81,7 +86,8 @@ impl Load {
         Self::run_across(plan, &[], content, progress)
     }
 
-    /// [`Load::run_of`] whose connections go to these `targets` in turn, unless there are none.
+    /// Runs `plan` like [`Load::run_of`], but assigns the connections to `targets` round-robin. If
+    /// `targets` is empty, uses the plan's target.
     #[doc(hidden)]
     pub fn run_across(
         plan: &LoadPlan,
@@ -147,7 +153,7 @@ async fn drive(
         .zip(busy)
         .map(|(now, then)| now.since(then));
 
-    // The tasks are gone, and with them all other handles.
+    // All tasks have ended, so this is the last reference to the workload.
     let Workload { mut tally, .. } = Rc::into_inner(workload)
         .expect("every connection has ended")
         .into_inner();
@@ -165,7 +171,8 @@ async fn drive(
     Ok(Report::new(plan.clone(), tally))
 }
 
-/// Shows the progress until every connection has ended or the load is stopped.
+/// Updates `progress` until every connection's task has ended. If the load is stopped, aborts the
+/// tasks.
 async fn watch(tasks: &mut JoinSet<()>, workload: &SharedWorkload, progress: &Progress) {
     let mut tick = interval(TICK);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -186,7 +193,8 @@ async fn watch(tasks: &mut JoinSet<()>, workload: &SharedWorkload, progress: &Pr
     }
 }
 
-/// Keeps one connection's callers connected until they are done.
+/// Runs one connection until its callers are done, and reconnects with exponential backoff whenever
+/// it is lost.
 async fn serve(
     plan: LoadPlan,
     content: Content,
@@ -213,7 +221,8 @@ async fn serve(
             }
             sleep(LAST_PAUSE.min(FIRST_PAUSE * 2_u32.pow(lost_in_a_row - 1))).await;
             let over = !workload.borrow().is_open(Instant::now().into_std());
-            // The first loss does not show yet whether the server is gone.
+            // Report the load as cut short only after a repeated failure. A single loss does not
+            // show that the server is gone.
             if over && lost_in_a_row > 1 {
                 cut_short(
                     &workload,
@@ -251,13 +260,15 @@ fn give_up(workload: &SharedWorkload, crew: &mut Crew, error: &str) {
     cut_short(workload, crew, &why);
 }
 
+/// Marks the load as cut short, and warns that the callers of `crew` stopped for the reason `why`.
 fn cut_short(workload: &SharedWorkload, crew: &Crew, why: &str) {
     let tally = &mut workload.borrow_mut().tally;
     tally.cut_short = true;
     tally.warn(format!("{} callers {why}", crew.callers.len()));
 }
 
-/// Counts the calls of an open loop that no caller is left to send.
+/// Records the remaining calls of `crew`'s schedule as unsent. Does nothing in a closed loop, or if
+/// the load has no duration.
 fn pass_over(workload: &SharedWorkload, crew: &mut Crew) {
     let mut workload = workload.borrow_mut();
     if let Some((schedule, closes)) = crew.schedule.as_mut().zip(workload.closes()) {
@@ -268,7 +279,7 @@ fn pass_over(workload: &SharedWorkload, crew: &mut Crew) {
 
 fn warn_of_stream_limit(connection: &Connection, workload: &SharedWorkload) {
     let (limit, callers) = (connection.stream_limit(), connection.callers());
-    // An open loop warns only if a call did have to wait.
+    // An open loop has its own warning, which appears only if a call really had to wait.
     if limit < callers && !connection.is_paced() {
         workload.borrow_mut().tally.warn(format!(
             "the server takes at most {limit} calls at once on a connection, and {callers} callers \

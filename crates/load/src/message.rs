@@ -1,9 +1,9 @@
-//! Computes the bytes of each call and each session from its number alone. So nothing
-//! needs to be kept, and any acknowledged session can still be read back and compared
-//! with what was sent.
+//! Builds the request messages that carry a load's sessions. A session's id and value are computed
+//! from its number, so nothing has to be stored in order to read an acknowledged session back and
+//! compare it with what was sent.
 //!
-//! Messages are encoded by hand rather than with prost: into one reused buffer, with
-//! exact lengths known beforehand and no intermediate message. Pure.
+//! The messages are encoded directly, without prost's structs: their exact lengths are computed
+//! first, and the bytes go into one shared buffer.
 
 use std::{io::Write, ops::Range};
 
@@ -12,18 +12,18 @@ use prost::encoding::{encode_varint, encoded_len_varint};
 
 use super::plan::{Form, LoadPlan};
 
-/// gRPC's frame in front of a message: one flag byte, four of length.
+/// The length of gRPC's message prefix: one byte for the compression flag, and four for the length.
 pub(super) const FRAME_HEADER: usize = 5;
-/// The size of a buffer that many small messages share.
+/// The size of each buffer allocation, in bytes. Many small messages share one allocation.
 const CHUNK: usize = 256 << 10;
 
-/// The tenant of sessions in RobustMQ's layout, which has it from the start.
+/// The tenant, which is the first field of a session in RobustMQ's encoding.
 const TENANT: &str = "default";
-/// What follows the client id in that layout: an expiry of an hour, no will, no creation time, a
-/// persistent session, and no connection, broker or times.
+/// The fields that follow the client id in RobustMQ's encoding: an expiry of one hour, no last
+/// will, no creation time, a persistent session, and no connection, broker or other timestamps.
 const SESSION_TAIL: &[u8] = b"\x10\x0e\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\x01\0\0\0\0";
 
-/// What the value of a session is.
+/// The kind of value that each session has.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub enum Values {
     /// Arbitrary bytes, which stop a RobustMQ server for good.
@@ -33,7 +33,8 @@ pub enum Values {
     Robustmq,
 }
 
-/// The sessions that a load sends, and that must be found again.
+/// Computes the client ids and values of a load's sessions, both to send them and to verify them
+/// afterwards.
 #[derive(Clone, Debug)]
 pub struct Sessions {
     prefix: String,
@@ -41,8 +42,8 @@ pub struct Sessions {
 }
 
 impl Sessions {
-    /// The sessions of one load: ids begin with `prefix`, values are
-    /// `value_bytes` long.
+    /// Describes sessions whose client ids begin with `prefix`, and whose values have `value_bytes`
+    /// bytes.
     pub fn new(prefix: &str, value_bytes: usize) -> Self {
         Self {
             prefix: prefix.to_owned(),
@@ -50,12 +51,13 @@ impl Sessions {
         }
     }
 
-    /// The client id of session `number`.
+    /// Returns the client id of session `number`.
     pub fn client_id(&self, number: u64) -> String {
         format!("{}{number}", self.prefix)
     }
 
-    /// The number of the session that belongs to `client_id`, if it is ours.
+    /// Returns the number of the session with this `client_id`, or `None` if no session of this
+    /// load can have that id.
     pub fn number(&self, client_id: &[u8]) -> Option<u64> {
         let digits = client_id.strip_prefix(self.prefix.as_bytes())?;
         let number = std::str::from_utf8(digits).ok()?.parse().ok()?;
@@ -63,7 +65,7 @@ impl Sessions {
         (self.client_id(number).as_bytes() == client_id).then_some(number)
     }
 
-    /// The bytes stored for session `number`.
+    /// Returns the value of session `number` in a load with random values.
     pub fn value(&self, number: u64) -> Vec<u8> {
         let mut value = BytesMut::with_capacity(self.value_bytes);
         put_value(&mut value, number, self.value_bytes);
@@ -71,7 +73,7 @@ impl Sessions {
     }
 }
 
-/// Builds the framed message of one call after another.
+/// Builds the framed request message for each call of a load.
 #[derive(Debug)]
 pub struct Messages {
     sessions: Sessions,
@@ -81,7 +83,7 @@ pub struct Messages {
 }
 
 impl Messages {
-    /// Messages as `plan` asks for them.
+    /// Creates a builder for the form and the sessions of `plan`, with random values.
     pub fn new(plan: &LoadPlan) -> Self {
         Self {
             sessions: Sessions::new(&plan.client_id_prefix, plan.value_bytes),
@@ -95,8 +97,8 @@ impl Messages {
         Self { values, ..self }
     }
 
-    /// The gRPC frame that creates the sessions `numbers`. In the single forms
-    /// the range holds one.
+    /// Returns the framed gRPC message that creates the sessions `numbers`. [`Form::Legacy`] and
+    /// [`Form::Put`] carry only the first session of the range.
     pub fn frame(&mut self, numbers: Range<u64>) -> Bytes {
         let length = match self.form {
             Form::Legacy | Form::Put => self.entry_length(numbers.start),
@@ -149,7 +151,7 @@ impl Messages {
         nested_length(id) + nested_length(self.value_length(id))
     }
 
-    /// The bytes of a session whose client id has `id` bytes.
+    /// Returns the length of a session's value, if its client id has `id` bytes.
     fn value_length(&self, id: usize) -> usize {
         match self.values {
             Values::Random => self.sessions.value_bytes,
@@ -181,8 +183,9 @@ impl Messages {
     }
 }
 
-/// SplitMix64, seeded with the session's number: it is cheap, and two sessions never
-/// share a value of 8 bytes or more by accident, so swapped answers are noticed.
+/// Appends `length` pseudo-random bytes from SplitMix64, seeded with the session's `number`. This
+/// is cheap, and values of 8 bytes or more differ between any two sessions, so a mix-up is
+/// detected.
 fn put_value(to: &mut BytesMut, number: u64, length: usize) {
     let start = to.len();
     to.resize(start + length, 0);
@@ -197,7 +200,8 @@ fn put_value(to: &mut BytesMut, number: u64, length: usize) {
     }
 }
 
-/// The length of a field that holds this many bytes, with a field number below 16.
+/// Returns the encoded size of a length-delimited field with `length` bytes of payload, and a field
+/// number below 16.
 fn nested_length(length: usize) -> usize {
     1 + encoded_len_varint(length as u64) + length
 }
@@ -246,7 +250,7 @@ mod tests {
     fn the_put_of_etcd_is_the_sessions_key_and_value() {
         let mut messages = messages(Form::Put, 200);
         let frame = messages.frame(95..96);
-        // A session of the batch form has the same two fields.
+        // `CreateSessionRaw` has the same two fields as etcd's `PutRequest`, so it can decode one.
         let put = CreateSessionRaw::decode(unframed(frame)).unwrap();
         assert_eq!(put.client_id, messages.sessions.client_id(95));
         assert_eq!(put.session, messages.sessions.value(95));
@@ -254,7 +258,7 @@ mod tests {
 
     #[test]
     fn the_transaction_of_etcd_holds_every_put_in_order() {
-        /// `TxnRequest` and `RequestOp`, as far as they are used.
+        /// The fields of etcd's `TxnRequest` that the load uses. `Op` is its `RequestOp`.
         #[derive(Clone, PartialEq, Message)]
         struct Txn {
             #[prost(message, repeated, tag = "2")]

@@ -1,6 +1,5 @@
-//! The settings of a load, checked once: the numbers of a [`LoadPlan`] that passed
-//! [`LoadPlan::checked`] fit together. Pure, so that every refusal can be tested
-//! without a socket.
+//! The settings of a load, and their validation. The command line builds a [`LoadPlan`], and calls
+//! [`LoadPlan::checked`] once. The checks do no IO, so each can be tested without a socket.
 
 use std::{fmt, net::SocketAddr, num::NonZeroU32, time::Duration};
 
@@ -8,18 +7,18 @@ use serde::{Serialize, Serializer};
 
 use super::arrivals::Rate;
 
-/// Most sessions a second that an open loop sends.
+/// The maximum rate of an open loop, in sessions per second.
 pub(super) const MAX_RATE: u32 = 10_000_000;
-/// Most callers at once; each holds one stream's state, some 300 bytes.
+/// The maximum number of callers. Each needs about 300 bytes for its stream's state.
 pub(super) const MAX_CONCURRENCY: u32 = 100_000;
-/// Most connections at once, under the usual limit of open files.
+/// The maximum number of connections, which stays below the usual limit on open files.
 pub(super) const MAX_CONNECTIONS: u32 = 900;
-/// Most entries in one call of the batch form.
+/// The maximum number of sessions in one call.
 pub(super) const MAX_BATCH: u32 = 50_000;
-/// Most bytes in one call's message; gRPC servers refuse 4 MiB by default.
+/// The maximum size of a call's message, in bytes. By default, gRPC servers reject more than 4 MiB.
 pub(super) const MAX_MESSAGE: u64 = 64 << 20;
 
-/// Which generation of client the load imitates.
+/// The form of the requests, which depends on the kind of client that the load imitates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum Form {
@@ -27,71 +26,71 @@ pub enum Form {
     Legacy,
     /// --batch-size sessions a call, as clients from v0.3.3 can send it.
     Batch,
-    /// One key a call, as clients of etcd send it (the benchmark's alone).
+    /// One key per call, with etcd's `Put`. Not available on the command line.
     #[value(skip)]
     Put,
-    /// `batch_size` keys a call, as a client of etcd that batches by hand
-    /// sends them (the benchmark's alone).
+    /// `batch_size` keys per call, with etcd's `Txn`, like a client that does its own batching. Not
+    /// available on the command line.
     #[value(skip)]
     Txn,
 }
 
-/// What a caller does after it gave up on a call.
+/// What a caller does after its call has timed out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AfterTimeout {
-    /// It goes on with a new session.
+    /// The caller continues with the next sessions.
     NextSession,
-    /// It sends the same session again, until the load ends.
+    /// The caller resends the same sessions, until they are answered or the load ends.
     SameSession,
 }
 
-/// Whether a caller tells the server how long it will wait.
+/// Whether a caller sends its timeout to the server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Deadline {
-    /// It only resets the stream when it gives up, as old clients do.
+    /// The caller keeps the timeout to itself, and only resets the stream when it expires, as old
+    /// clients do.
     Kept,
-    /// It also sends `grpc-timeout`.
+    /// The caller also sends the timeout as `grpc-timeout`.
     Announced,
 }
 
-/// One load: who calls what, how often and for how long.
+/// The settings of one load.
 #[derive(Clone, Debug, Serialize)]
 pub struct LoadPlan {
-    /// Where the calls go.
+    /// The server's address.
     pub target: SocketAddr,
-    /// Old or new form of the call.
+    /// The form of the requests.
     pub form: Form,
-    /// Sessions a call (the batch form only; 1 in the legacy form).
+    /// The number of sessions per call. Must be 1 for [`Form::Legacy`] and [`Form::Put`].
     pub batch_size: NonZeroU32,
-    /// TCP connections, among which the callers are dealt evenly.
+    /// The number of TCP connections. The callers are divided evenly among them.
     pub connections: NonZeroU32,
-    /// Callers; each has one call in flight and sends the next when answered,
-    /// or, at a rate, when one is due.
+    /// The number of callers. Each has at most one call in flight.
     pub concurrency: NonZeroU32,
-    /// If given, calls are sent at fixed times (open loop); otherwise each caller sends
-    /// its next call when its last one is answered (closed loop).
+    /// If set, calls are sent on a schedule (open loop). Otherwise each caller sends its next call
+    /// when its previous one ends (closed loop).
     pub rate: Option<Rate>,
-    /// Ends after this many sessions, if given.
+    /// If set, the load ends after this many sessions.
     pub count: Option<u64>,
-    /// Starts no call after this long, if given.
+    /// If set, no call starts after this much time.
     #[serde(rename = "duration_seconds", serialize_with = "seconds")]
     pub duration: Option<Duration>,
-    /// How long a caller waits for one answer.
+    /// How long a caller waits for a response.
     #[serde(rename = "timeout_ms", serialize_with = "milliseconds")]
     pub timeout: Duration,
-    /// What it does then.
+    /// What a caller does after a timeout.
     #[serde(rename = "retry", serialize_with = "retries")]
     pub after_timeout: AfterTimeout,
-    /// Whether the server is told.
+    /// Whether calls carry their timeout as `grpc-timeout`.
     #[serde(rename = "grpc_timeout", serialize_with = "announced")]
     pub deadline: Deadline,
-    /// Bytes of one session's value.
+    /// The length of a session's random value, in bytes.
     pub value_bytes: usize,
-    /// What every client id begins with; the session's number follows.
+    /// The prefix of every client id. The session's number follows it.
     pub client_id_prefix: String,
 }
 
-/// Why a plan is refused: the value, the bound and the remedy.
+/// An invalid setting of a plan. The message names the flag, its value, the bound and the remedy.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{flag} {value}: {bound}; {remedy}")]
 pub struct PlanError {
@@ -102,7 +101,8 @@ pub struct PlanError {
 }
 
 impl PlanError {
-    /// A refusal of `value` given to `flag`: what is allowed, and what to do.
+    /// Creates the error for a `value` given to `flag`. `bound` says what is allowed, and `remedy`
+    /// what to do.
     pub fn new(
         flag: &'static str,
         value: impl fmt::Display,
@@ -119,10 +119,10 @@ impl PlanError {
 }
 
 impl LoadPlan {
-    /// The plan itself if its numbers make sense together.
+    /// Returns the plan if its settings are within their bounds and consistent with each other.
     ///
     /// # Errors
-    /// Names the first flag that does not fit, its bound and the remedy.
+    /// Describes the first invalid setting, by its command-line flag.
     pub fn checked(self) -> Result<Self, PlanError> {
         if self.count.is_none() && self.duration.is_none() {
             return Err(PlanError::new(
@@ -248,7 +248,8 @@ impl LoadPlan {
         Ok(())
     }
 
-    /// How many callers each connection has; the first ones take the remainder.
+    /// Returns the number of callers for each connection. For example, 11 callers on 4 connections
+    /// give 3, 3, 3 and 2.
     pub fn callers_of_each_connection(&self) -> impl Iterator<Item = u32> + use<> {
         let (callers, lines) = (self.concurrency.get(), self.connections.get());
         (0..lines).map(move |line| callers / lines + u32::from(line < callers % lines))
@@ -278,7 +279,7 @@ pub(super) mod tests {
     use super::*;
     use crate::arrivals::Arrivals;
 
-    /// A small plan that every test may bend.
+    /// Returns a small valid plan, for tests to modify.
     pub(crate) fn plan(target: SocketAddr) -> LoadPlan {
         LoadPlan {
             target,

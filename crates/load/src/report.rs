@@ -1,6 +1,5 @@
-//! The result of a load: its figures, as JSON for scripts and as a table for people.
-//! Scripts depend on the JSON's keys, which are those of RobustMQ's bench, so that runs
-//! can be compared. Pure.
+//! The results of a load, as JSON for scripts and as a table for people. Scripts depend on the
+//! JSON's keys. They match those of RobustMQ's benchmark tool, so that results can be compared.
 
 use std::collections::BTreeMap;
 
@@ -12,62 +11,62 @@ use super::{acknowledged::Acknowledged, plan::LoadPlan, tally::Tally};
 /// The result of one load.
 #[derive(Clone, Debug, Serialize)]
 pub struct Report {
-    /// What was asked for.
+    /// The plan that was run.
     pub config: LoadPlan,
-    /// Sessions sent whose outcome is known: success + failed + timeout. A session that
-    /// is sent again after a timeout counts again.
+    /// The number of sessions whose call ended: `success + failed + timeout`. A session that is
+    /// resent after a timeout counts again.
     pub total: u64,
-    /// Sessions acknowledged.
+    /// The number of sessions that the server acknowledged.
     pub success: u64,
-    /// Sessions answered with an error, or lost with their connection.
+    /// The number of sessions that got an error, or were lost with their connection.
     pub failed: u64,
-    /// Sessions whose caller gave up waiting.
+    /// The number of sessions whose call timed out.
     pub timeout: u64,
-    /// From the first call to the last answer, or to an interruption.
+    /// The time from the start of the load until its last call ended, or until it was interrupted.
     pub seconds: f64,
-    /// Sessions acknowledged a second, over all of it.
+    /// Acknowledged sessions per second, over the whole load.
     pub avg_ops_per_sec: f64,
-    /// Sessions acknowledged in the best second.
+    /// Acknowledged sessions in the best second, but at least `avg_ops_per_sec`.
     pub peak_ops_per_sec: f64,
-    /// Success out of total, in per cent.
+    /// `success` as a percentage of `total`.
     pub success_rate: f64,
-    /// Of the calls that succeeded.
+    /// The latency of the successful calls.
     pub latency_ms: LatencyMs,
-    /// Sessions failed, by status and message.
+    /// The number of failed sessions for each error text.
     pub errors: BTreeMap<String, u64>,
-    /// What the reader of the figures should know.
+    /// Warnings about conditions that affect the figures.
     pub warnings: Vec<String>,
-    /// Whether callers gave up before the load ended, because there was no server any
-    /// more; a warning says so.
+    /// Whether some callers stopped early, because they could not keep a connection to the server.
+    /// `warnings` then has the details.
     #[serde(skip)]
     pub cut_short: bool,
-    /// Which sessions the server said it has.
+    /// The numbers of the sessions that the server acknowledged.
     #[serde(skip)]
     pub acknowledged: Acknowledged,
 }
 
-/// Latency of a call in milliseconds. Not a number (JSON: null) if no call succeeded,
-/// since 0 ms would look like a good result.
+/// Statistics of the calls' latency, in milliseconds. If no call succeeded, each is NaN (null in
+/// JSON), since 0 ms would look like a good result.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct LatencyMs {
     /// The fastest call.
     pub min: f64,
     /// The mean.
     pub avg: f64,
-    /// Half of the calls were at most this slow.
+    /// The median.
     pub p50: f64,
-    /// 95 % were.
+    /// The 95th percentile.
     pub p95: f64,
-    /// 99 % were.
+    /// The 99th percentile.
     pub p99: f64,
-    /// 99.9 % were.
+    /// The 99.9th percentile.
     pub p999: f64,
     /// The slowest call.
     pub max: f64,
 }
 
 impl Report {
-    /// The figures of a finished load.
+    /// Computes the report from the counters of a finished load.
     pub(super) fn new(config: LoadPlan, tally: Tally) -> Self {
         let total = tally.success + tally.failed + tally.timeout;
         Self {
@@ -92,12 +91,13 @@ impl Report {
         }
     }
 
-    /// The figures as a table, one row each.
+    /// Returns the figures of a load of sessions as a table, with one row per figure.
     pub fn table(&self) -> Table {
         self.table_of(["create-session", ""], "sessions")
     }
 
-    /// The figures as a table under this `header`, with rates in this `unit`.
+    /// Returns the figures as a table with this `header`. The rates are labelled as `unit` per
+    /// second.
     pub fn table_of(&self, header: [&str; 2], unit: &str) -> Table {
         let (mean, peak) = (format!("mean {unit}/s"), format!("peak {unit}/s"));
         let mut table = Table::new();
@@ -148,7 +148,8 @@ impl LatencyMs {
     }
 }
 
-/// A latency as people read it; a dash where there was none.
+/// Formats a latency in milliseconds for display, such as `7.00 ms` or `400 ms`. Returns a dash for
+/// NaN.
 pub fn milliseconds(value: f64) -> String {
     match value {
         none if none.is_nan() => "-".into(),

@@ -1,7 +1,9 @@
-//! The header block of every request of a load. Pure.
+//! Encodes the request headers, which are the same for every call of a load, for the HTTP/2 client
+//! in `http2.rs`.
 //!
-//! It is encoded once: the first request puts its fields into the server's table, and later ones
-//! refer to them by index, in about ten bytes. A field that does not fit is spelt out each time.
+//! Two header blocks are encoded in advance. A connection's first request inserts the fields into
+//! the server's HPACK dynamic table. Later requests refer to them by index, in about ten bytes
+//! altogether. A field that does not fit into the table is sent as a literal each time.
 
 use std::borrow::Cow;
 
@@ -12,18 +14,19 @@ use ferry_base::hpack::{
 /// `:method: POST` and `:scheme: http`, from the static table.
 const POST: [u8; 2] = [0x83, 0x86];
 
-/// The head of every request.
+/// The encoded request headers of one connection.
 #[derive(Debug)]
 pub(super) struct RequestHead {
     fields: Vec<(String, String)>,
     table_bytes: usize,
-    /// The block that fills the server's table, until it is sent.
+    /// The block that fills the server's dynamic table, or `None` once it has been sent.
     first: Option<Vec<u8>>,
+    /// The block for all later requests.
     again: Vec<u8>,
 }
 
 impl RequestHead {
-    /// A POST over plain HTTP with `fields`, in that order.
+    /// Encodes the headers of a POST request with the scheme `http`, followed by `fields` in order.
     pub(super) fn new(fields: &[(&str, &str)]) -> Self {
         let owned = |&(name, value): &(&str, &str)| (name.to_owned(), value.to_owned());
         let mut head = Self {
@@ -36,7 +39,8 @@ impl RequestHead {
         head
     }
 
-    /// The server keeps a table of `bytes` at most.
+    /// Applies the server's SETTINGS_HEADER_TABLE_SIZE. If `bytes` is below the current size, the
+    /// next request shrinks the table and fills it again.
     pub(super) fn limit_table(&mut self, bytes: u32) {
         if (bytes as usize) < self.table_bytes {
             self.table_bytes = bytes as usize;
@@ -46,14 +50,15 @@ impl RequestHead {
         }
     }
 
-    /// The block of the next request.
+    /// Returns the header block for the next request.
     pub(super) fn block(&mut self) -> Cow<'_, [u8]> {
         self.first
             .take()
             .map_or(Cow::Borrowed(&self.again), Cow::Owned)
     }
 
-    /// Encodes both blocks. The first one begins with `first`.
+    /// Encodes both blocks. The first request's block begins with the bytes in `first`, which are
+    /// empty or a table size update.
     fn encode(&mut self, mut first: Vec<u8>) {
         let mut room = self.table_bytes;
         let fits = |(name, value): &(String, String)| {
@@ -87,7 +92,8 @@ mod tests {
 
     use super::*;
 
-    /// Sends three requests, and returns the length of the last one's block.
+    /// Checks that `server` decodes three requests to `fields`, and returns the length of the
+    /// following request's block.
     fn sent(head: &mut RequestHead, server: &mut Decoder, fields: &[(&str, &str)]) -> usize {
         for _ in 0..3 {
             server.decode(&head.block(), usize::MAX).unwrap();

@@ -1,6 +1,8 @@
-//! The counters of a running load. They have one owner on one thread, so only the few
-//! values that the progress bar reads are atomic. `now` is an argument, so the
-//! arithmetic can be tested without waiting.
+//! The counters of a running load. The callers record their results in the [`Tally`], from which
+//! the report is built.
+//!
+//! The tally is used on one thread, so only the few values that [`Progress`] publishes to other
+//! threads are atomic. Methods take `now` as an argument, so that tests need not wait.
 
 use std::{
     collections::BTreeMap,
@@ -13,19 +15,20 @@ use hdrhistogram::Histogram;
 
 use super::{acknowledged::Acknowledged, lateness::Lateness};
 
-/// How many distinct errors are counted separately: a server that puts an id into each
-/// message must not fill our memory.
+/// The maximum number of distinct error texts, and also of warnings. It bounds the memory if a
+/// server puts an id into each error message.
 const MAX_ERRORS: usize = 32;
-/// Where the errors past [`MAX_ERRORS`] are counted.
+/// The key under which errors are counted once there are [`MAX_ERRORS`] distinct texts.
 const OTHER_ERRORS: &str = "others";
-/// Longest error text kept, in characters.
+/// Error texts are truncated to this many characters.
 const MAX_ERROR_TEXT: usize = 200;
-/// The longest latency that is recorded exactly, in microseconds: an hour.
+/// The upper bound of the latency histograms, in microseconds: one hour. Longer latencies are
+/// clamped.
 const MAX_LATENCY: u64 = 3_600_000_000;
 /// The length of one throughput sample.
 const SECOND: Duration = Duration::from_secs(1);
 
-/// The progress of a running load, and a way to stop it.
+/// Lets another thread watch a running load, and stop it.
 #[derive(Debug, Default)]
 pub struct Progress {
     done: AtomicU64,
@@ -36,38 +39,40 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// Sessions acknowledged so far.
+    /// Returns the number of sessions acknowledged so far.
     pub fn done(&self) -> u64 {
         self.done.load(Ordering::Relaxed)
     }
 
-    /// Sessions that failed or timed out so far.
+    /// Returns the number of sessions that have failed or timed out so far.
     pub fn not_done(&self) -> u64 {
         self.not_done.load(Ordering::Relaxed)
     }
 
-    /// Sessions acknowledged within the last whole second.
+    /// Returns the number of sessions acknowledged in the last complete second.
     pub fn last_second(&self) -> u64 {
         self.last_second.load(Ordering::Relaxed)
     }
 
-    /// The 99th percentile of the calls answered in that second.
+    /// Returns the 99th percentile latency of the calls that succeeded in the last complete second.
     pub fn last_second_p99(&self) -> Duration {
         Duration::from_micros(self.last_second_p99.load(Ordering::Relaxed))
     }
 
-    /// Ends the load at once; calls in flight are reset and not counted.
+    /// Asks the load to stop without waiting for the calls in flight. The load closes its
+    /// connections, and does not count those calls.
     pub fn stop(&self) {
         self.stop.store(true, Ordering::Relaxed);
     }
 
-    /// Whether [`Progress::stop`] was called.
+    /// Returns whether [`Progress::stop`] has been called.
     pub fn stopped(&self) -> bool {
         self.stop.load(Ordering::Relaxed)
     }
 }
 
-/// All counters, in sessions; latencies are per call, in microseconds.
+/// The results of a load so far. Counts are in sessions. Latencies are per successful call, in
+/// microseconds.
 #[derive(Debug)]
 pub(super) struct Tally {
     pub(super) success: u64,
@@ -77,18 +82,18 @@ pub(super) struct Tally {
     pub(super) errors: BTreeMap<String, u64>,
     pub(super) acknowledged: Acknowledged,
     pub(super) warnings: Vec<String>,
-    /// Whether callers gave up before the load ended, because there was no server any
-    /// more.
+    /// Whether some callers stopped early, because they could not keep a connection to the server.
     pub(super) cut_short: bool,
     pub(super) lateness: Lateness,
     started: Instant,
     last_answer: Instant,
     second: Second,
+    /// The acknowledged sessions and the 99th percentile latency of the last complete second.
     last_second: (u64, u64),
     peak: u64,
 }
 
-/// The throughput sample that is being filled.
+/// The successes of the current one-second interval.
 #[derive(Debug)]
 struct Second {
     ends: Instant,
@@ -120,8 +125,8 @@ impl Tally {
         }
     }
 
-    /// Records that the sessions `numbers` were acknowledged `latency` after they were
-    /// sent, or after they were due.
+    /// Records a successful call with the sessions `numbers`. In an open loop, `latency` counts
+    /// from the call's due time.
     pub(super) fn acknowledge(&mut self, numbers: Range<u64>, latency: Duration, now: Instant) {
         self.close_seconds(now);
         let micros = u64::try_from(latency.as_micros()).unwrap_or(MAX_LATENCY);
@@ -134,8 +139,8 @@ impl Tally {
         self.last_answer = now;
     }
 
-    /// Records that `sessions` were answered with `error`, or lost with their
-    /// connection.
+    /// Records that `sessions` sessions failed with `error`, which is the server's status or the
+    /// reason for a lost connection.
     pub(super) fn fail(&mut self, sessions: u64, error: &str, now: Instant) {
         self.failed += sessions;
         self.last_answer = now;
@@ -148,7 +153,8 @@ impl Tally {
         let key = if fits(cut, MAX_ERRORS / 2) {
             cut
         } else {
-            // Many differ only in a number, such as how long to wait.
+            // Half of the slots are used, so merge new errors that differ only in numbers, such as
+            // a retry delay.
             alike = without_numbers(cut);
             match fits(&alike, MAX_ERRORS) {
                 true => &alike,
@@ -163,27 +169,28 @@ impl Tally {
         }
     }
 
-    /// A caller gave up on `sessions`.
+    /// Records that `sessions` sessions timed out.
     pub(super) fn give_up(&mut self, sessions: u64, now: Instant) {
         self.timeout += sessions;
         self.last_answer = now;
     }
 
-    /// The load was interrupted. The time since the last answer counts too, or a server that
-    /// hung would look as fast as before.
+    /// Records that the load was interrupted at `now`. The elapsed time then extends to `now`.
+    /// Otherwise a server that hung would seem as fast as it was before it hung.
     pub(super) fn interrupt(&mut self, now: Instant) {
         self.last_answer = now;
         self.warn("interrupted: calls in flight were reset and are not counted".into());
     }
 
-    /// Notes something that the reader of the figures should know, once.
+    /// Adds a warning to the report, unless it is a duplicate or there are already [`MAX_ERRORS`]
+    /// warnings.
     pub(super) fn warn(&mut self, warning: String) {
         if !self.warnings.contains(&warning) && self.warnings.len() < MAX_ERRORS {
             self.warnings.push(warning);
         }
     }
 
-    /// Shows the state to whoever watches.
+    /// Publishes the current counts to `progress`.
     pub(super) fn show(&mut self, progress: &Progress, now: Instant) {
         self.close_seconds(now);
         let (sessions, p99) = self.last_second;
@@ -195,7 +202,7 @@ impl Tally {
             .store(self.failed + self.timeout, Ordering::Relaxed);
     }
 
-    /// Closes the throughput samples that have ended by `now`.
+    /// Completes the one-second intervals that have ended by `now`, and updates the peak.
     fn close_seconds(&mut self, now: Instant) {
         while now >= self.second.ends {
             self.peak = self.peak.max(self.second.success);
@@ -207,18 +214,20 @@ impl Tally {
         }
     }
 
-    /// From the start to the last answer (or giving up), or to an interruption.
+    /// Returns the time from the start of the load until its last call ended, or until it was
+    /// interrupted.
     pub(super) fn elapsed(&self) -> Duration {
         self.last_answer.saturating_duration_since(self.started)
     }
 
-    /// The most sessions acknowledged within one second, and at least the mean: a load
-    /// may be shorter than a second, or its best second may fall across two samples.
+    /// Returns the most sessions acknowledged in a one-second interval, but at least the mean rate.
+    /// The intervals can understate the peak: a load may be shorter than a second, or its best
+    /// second may straddle two intervals.
     pub(super) fn peak_per_second(&self) -> f64 {
         (self.peak.max(self.second.success) as f64).max(self.mean_per_second())
     }
 
-    /// Sessions acknowledged a second over the whole load.
+    /// Returns the acknowledged sessions per second, over the whole load.
     pub(super) fn mean_per_second(&self) -> f64 {
         let seconds = self.elapsed().as_secs_f64();
         if seconds > 0.0 {
@@ -233,7 +242,7 @@ fn histogram() -> Histogram<u64> {
     Histogram::new_with_bounds(1, MAX_LATENCY, 3).expect("1 us to 1 h at 3 digits is a valid range")
 }
 
-/// `text` with `#` in the place of each number.
+/// Returns `text` with each run of digits replaced by `#`.
 fn without_numbers(text: &str) -> String {
     let mut rest = text.chars().peekable();
     let mut out = String::with_capacity(text.len());
@@ -296,7 +305,8 @@ mod tests {
         for number in 0..1_000 {
             tally.fail(1, "UNAVAILABLE: draining", now);
             tally.fail(1, &format!("UNAVAILABLE: try again in {number} ms"), now);
-            // As many different words as numbers.
+            // These errors differ in more than a number, so masking the numbers does not merge
+            // them.
             let word = "x".repeat(number);
             tally.fail(2, &format!("INTERNAL: no {word}"), now);
         }

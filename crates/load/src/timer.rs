@@ -1,7 +1,9 @@
-//! A timer that wakes a task within about 50 µs of a given moment. The runtime's own
-//! timer has a resolution of one millisecond. An open loop that sent its calls up to a
-//! millisecond late would measure its own timer whenever the server is faster than
-//! that. On systems without such a timer the runtime's is used.
+//! A timer with a precision of about 50 µs, by which an open loop's connections send their calls on
+//! time.
+//!
+//! tokio's timer has a resolution of one millisecond. Calls that are sent up to a millisecond late
+//! would measure the timer, not the server, whenever the server is faster than that. Linux provides
+//! a `timerfd`; other systems fall back to tokio's timer.
 
 use std::{
     io,
@@ -26,15 +28,16 @@ mod linux {
 
     use super::*;
 
-    /// Set to a moment, it wakes the task that polled it.
+    /// A timer that is backed by a `timerfd`.
     #[derive(Debug)]
     pub(in super::super) struct PreciseTimer {
         timer: AsyncFd<OwnedFd>,
+        /// The instant for which the timer is armed, if any.
         set: Option<Instant>,
     }
 
     impl PreciseTimer {
-        /// One that is not set; it must be made inside a runtime.
+        /// Creates a disarmed timer. Must be called inside a tokio runtime.
         pub(in super::super) fn new() -> io::Result<Self> {
             let flags = TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC;
             let timer = timerfd_create(TimerfdClockId::Monotonic, flags)?;
@@ -46,7 +49,8 @@ mod linux {
             Ok(Self { timer, set: None })
         }
 
-        /// Ready at `moment` or later; until then the task of `cx` will be woken.
+        /// Returns `Ready` if `moment` has passed. Otherwise arranges for the task to be woken
+        /// then.
         pub(in super::super) fn poll_until(
             &mut self,
             moment: Instant,
@@ -55,7 +59,7 @@ mod linux {
             if self.set != Some(moment) {
                 let now = tokio::time::Instant::now().into_std();
                 let left = moment.saturating_duration_since(now);
-                // A timer that is set to nothing is not set.
+                // Do not set a duration of zero, which would disarm the `timerfd`.
                 if left.is_zero() {
                     return Poll::Ready(Ok(()));
                 }
@@ -78,7 +82,8 @@ mod linux {
                         self.set = None;
                         return Poll::Ready(Ok(()));
                     }
-                    // It rang for an earlier moment, before it was set anew.
+                    // The readiness is stale: it comes from an expiry before the timer was last
+                    // set.
                     Err(rustix::io::Errno::AGAIN) => rung.clear_ready(),
                     Err(error) => return Poll::Ready(Err(error.into())),
                 }
@@ -95,17 +100,18 @@ mod portable {
 
     use super::*;
 
-    /// Set to a moment, it wakes the task that polled it.
+    /// A timer that is backed by tokio's `Sleep`.
     #[derive(Debug)]
     pub(in super::super) struct PreciseTimer(Pin<Box<Sleep>>);
 
     impl PreciseTimer {
-        /// One that is not set; it must be made inside a runtime.
+        /// Creates a timer. Must be called inside a tokio runtime.
         pub(in super::super) fn new() -> io::Result<Self> {
             Ok(Self(Box::pin(sleep(Duration::ZERO))))
         }
 
-        /// Ready at `moment` or later; until then the task of `cx` will be woken.
+        /// Returns `Ready` if `moment` has passed. Otherwise arranges for the task to be woken
+        /// then.
         pub(in super::super) fn poll_until(
             &mut self,
             moment: Instant,

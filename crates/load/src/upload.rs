@@ -1,5 +1,5 @@
-//! Sends messages to the server within its flow-control windows (RFC 9113, section
-//! 5.2). Pure.
+//! Writes request messages as DATA frames, within the server's flow-control windows (RFC 9113,
+//! section 5.2). The HTTP/2 client in `http2.rs` uses this.
 
 use std::collections::VecDeque;
 
@@ -7,17 +7,17 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use super::frame::{DATA, END_STREAM, put_header};
 
-/// Every window before any update.
+/// The initial size of every flow-control window, in bytes.
 pub(super) const DEFAULT_WINDOW: u32 = 65_535;
-/// The longest frame that every server takes.
+/// The default maximum frame size, which every server accepts.
 const DEFAULT_FRAME: usize = 16_384;
 
-/// What may be sent, and what waits until it may.
+/// A connection's send windows, and the messages that have not been sent completely.
 #[derive(Debug)]
 pub(super) struct Uploads {
-    /// Of the connection.
+    /// The remaining send window of the connection, in bytes.
     window: i64,
-    /// Of a new stream.
+    /// The initial send window of a new stream, in bytes.
     stream_window: u32,
     max_frame: usize,
     waiting: VecDeque<Upload>,
@@ -31,7 +31,7 @@ struct Upload {
 }
 
 impl Uploads {
-    /// Nothing waits, and all limits are the defaults.
+    /// Creates the state of a new connection, with HTTP/2's default limits.
     pub(super) fn new() -> Self {
         Self {
             window: DEFAULT_WINDOW.into(),
@@ -41,28 +41,29 @@ impl Uploads {
         }
     }
 
-    /// Sends `message`, which ends its stream, as far as the windows allow; the
-    /// rest follows when they open.
+    /// Appends as much of `message` to `to` as the windows allow, and queues the rest. The
+    /// message's last frame ends the stream.
     pub(super) fn send(&mut self, stream: u32, message: Bytes, to: &mut BytesMut) {
         let mut upload = Upload {
             stream,
             rest: message,
             window: self.stream_window.into(),
         };
-        // It queues behind uploads that already wait for the connection's window.
+        // If other uploads are waiting, queue behind them until the next `send_waiting`.
         if !self.waiting.is_empty() || !self.advance(&mut upload, to) {
             self.waiting.push_back(upload);
         }
     }
 
-    /// Stops sending on `stream`; returns whether anything was left to send.
+    /// Drops the unsent part of the message on `stream`, and returns whether there was any.
     pub(super) fn forget(&mut self, stream: u32) -> bool {
         let before = self.waiting.len();
         self.waiting.retain(|upload| upload.stream != stream);
         self.waiting.len() < before
     }
 
-    /// Opens the window of `stream` (0: of the connection) by `more` bytes.
+    /// Applies a WINDOW_UPDATE of `more` bytes for `stream`, or for the connection if `stream`
+    /// is 0. Then sends as much waiting data as the windows allow.
     pub(super) fn widen(&mut self, stream: u32, more: i64, to: &mut BytesMut) {
         if stream == 0 {
             self.window += more;
@@ -76,8 +77,8 @@ impl Uploads {
         self.send_waiting(to);
     }
 
-    /// Applies the server's setting of a stream's initial window, which also changes
-    /// the windows of open streams.
+    /// Applies the server's SETTINGS_INITIAL_WINDOW_SIZE, which also adjusts the windows of open
+    /// streams.
     pub(super) fn limit_streams(&mut self, window: u32) {
         let change = i64::from(window) - i64::from(self.stream_window);
         self.waiting
@@ -86,12 +87,12 @@ impl Uploads {
         self.stream_window = window;
     }
 
-    /// Applies the server's setting of the longest frame, in bytes.
+    /// Applies the server's SETTINGS_MAX_FRAME_SIZE.
     pub(super) fn limit_frames(&mut self, bytes: u32) {
         self.max_frame = bytes as usize;
     }
 
-    /// Sends what may be sent by now.
+    /// Sends as much of the waiting messages as the windows allow, in order.
     pub(super) fn send_waiting(&mut self, to: &mut BytesMut) {
         if self.window <= 0 {
             return;
@@ -100,15 +101,14 @@ impl Uploads {
             let Some(mut upload) = self.waiting.pop_front() else {
                 return;
             };
-            // An upload that waits for its own stream's window lets the others pass.
+            // An upload that is blocked by its own stream's window does not block the others.
             if !self.advance(&mut upload, to) {
                 self.waiting.push_back(upload);
             }
         }
     }
 
-    /// Sends as much of a message as the windows allow; returns whether that was all of
-    /// it.
+    /// Sends as much of `upload` as the windows allow, and returns whether it is complete.
     fn advance(&mut self, upload: &mut Upload, to: &mut BytesMut) -> bool {
         loop {
             let room = self
@@ -137,7 +137,7 @@ impl Uploads {
 mod tests {
     use super::*;
 
-    /// (stream, length, ends) of each DATA frame.
+    /// Consumes the DATA frames in `to`, and returns each one's stream, length and END_STREAM flag.
     fn sent(to: &mut BytesMut) -> Vec<(u32, usize, bool)> {
         let mut frames = Vec::new();
         while to.has_remaining() {
