@@ -1,5 +1,5 @@
-//! Lets the binaries find RocksDB and name their commit, and compiles the services of the tests and
-//! the examples.
+//! The build script. It records the commit and the path of a shared RocksDB in the binaries, and
+//! compiles the .proto files of the tests, the examples and `ferry example`.
 
 use std::{env, error::Error, path::Path, process::Command};
 
@@ -34,7 +34,8 @@ fn compile_example() -> Result<(), Box<dyn Error>> {
     Ok(server.compile_fds(compiler.file_descriptor_set())?)
 }
 
-/// Records the folder of a shared RocksDB in the binaries, since the loader may not search it.
+/// Adds the directory of a shared RocksDB to the binaries' rpath, since the dynamic loader may not
+/// search it by default.
 fn find_rocksdb_at_run_time() {
     println!("cargo:rerun-if-env-changed=ROCKSDB_LIB_DIR");
     println!("cargo:rerun-if-env-changed=ROCKSDB_STATIC");
@@ -43,8 +44,8 @@ fn find_rocksdb_at_run_time() {
     }
 }
 
-/// Sets `FERRY_COMMIT` for a release build of a checkout. Other builds would be repeated after each
-/// commit.
+/// Sets `FERRY_COMMIT` in a release build of a git checkout, unless it is already set. Other
+/// profiles omit it, because they would otherwise rebuild after every commit.
 fn record_commit() -> Option<()> {
     println!("cargo:rerun-if-env-changed=FERRY_COMMIT");
     let is_wanted = env::var("PROFILE").ok()? == "release" && env::var_os("FERRY_COMMIT").is_none();

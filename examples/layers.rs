@@ -1,4 +1,4 @@
-//! ferry's two `tower` layers in front of a service that takes batches.
+//! Puts ferry's two `tower` layers in front of a service that takes batches.
 //!
 //! Run it with `cargo run --example layers --no-default-features`.
 
@@ -24,7 +24,7 @@ const CALLS: u64 = 2_000;
 
 static BATCHES: AtomicUsize = AtomicUsize::new(0);
 
-/// Any two requests may share a batch.
+/// A batching rule with a single partition, so any two requests may share a batch.
 struct Together;
 
 impl Coalesce<u64> for Together {
@@ -33,7 +33,7 @@ impl Coalesce<u64> for Together {
     fn partition(&self, _: &u64) {}
 }
 
-/// Takes as long for a batch as for one request, as a disk's sync would.
+/// Squares each number. A batch takes as long as a single request, as it would with a disk sync.
 async fn square_all(batch: Batch<u64>) -> Result<Vec<u64>, Infallible> {
     BATCHES.fetch_add(1, Relaxed);
     tokio::time::sleep(Duration::from_millis(2)).await;

@@ -1,6 +1,6 @@
-//! The benchmark's side of a server that runs in a process of its own. The server prints its
-//! address as the first line of output, answers every line of input with what it has counted,
-//! and ends when its input is closed ([`super::telling`]).
+//! Starts and queries a server that a benchmark runs as a child process. The server prints its
+//! address as its first line of output, answers each line of input with its counters in JSON, and
+//! exits when its input is closed. [`super::telling`] is the server's side.
 
 use std::{
     io::{BufRead, BufReader, Write},
@@ -13,14 +13,14 @@ use std::{
 use anyhow::{Context, Result, bail, ensure};
 use serde::de::DeserializeOwned;
 
-/// How many pauses a server gets to end by itself.
+/// How many times to sleep for `PAUSE` while waiting for the server to exit: 20 s in total.
 const END_PATIENCE: u32 = 2_000;
 const PAUSE: Duration = Duration::from_millis(10);
 
 /// A running server, which is killed when this is dropped.
 pub(crate) struct Asked {
     process: Child,
-    /// The server's input; closing it ends the server.
+    /// The server's stdin. Closing it makes the server exit.
     ask: Option<ChildStdin>,
     answers: BufReader<ChildStdout>,
     pub(crate) address: SocketAddr,
@@ -55,19 +55,19 @@ impl Asked {
         Ok(line)
     }
 
-    /// The server's process id.
+    /// Returns the server's process id.
     pub(crate) fn id(&self) -> u32 {
         self.process.id()
     }
 
-    /// What the server has counted so far.
+    /// Asks the server for its current counters.
     pub(crate) fn counted<C: DeserializeOwned>(&mut self) -> Result<C> {
         let mut ask = self.ask.as_ref().expect("a server that was ended is gone");
         writeln!(ask)?;
         Ok(serde_json::from_str(&self.line()?)?)
     }
 
-    /// Closes the server's input, and waits until it has ended by itself.
+    /// Closes the server's stdin, and waits for the server to exit successfully.
     pub(crate) fn end(mut self) -> Result<()> {
         drop(self.ask.take());
         for _ in 0..END_PATIENCE {
@@ -83,7 +83,7 @@ impl Asked {
 
 impl Drop for Asked {
     fn drop(&mut self) {
-        // Both fail if it has ended already, which is fine.
+        // An error only means that the process has already exited.
         let _ = self.process.kill();
         let _ = self.process.wait();
     }

@@ -1,28 +1,28 @@
-//! Calls a server with the load generator of `ferry bench`. Every session is a new one and
-//! every status is checked.
+//! Lets the benchmarks load a server with the generator of `ferry bench`. Each call creates new
+//! sessions, and its gRPC status is checked.
 
 use std::{net::SocketAddr, num::NonZeroU32, time::Duration};
 
 use anyhow::{Result, ensure};
 use ferry::cli::bench::{AfterTimeout, Deadline, Form, Load, LoadPlan, Progress, Report};
 
-/// Longer than any answer takes, so a call that times out is a fault.
+/// The timeout of a call. No reply should take this long, so a timeout indicates a failure.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// What the callers send, and how many they are.
+/// The shape of a closed-loop load: its requests, and the number of callers.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Calls {
     pub(crate) form: Form,
-    /// Sessions in a call; 1 in the single forms.
+    /// Sessions per call; 1 in the single forms.
     pub(crate) batch_size: u32,
     pub(crate) connections: u32,
-    /// Each caller has one call in flight.
+    /// The number of concurrent callers, each with one call in flight.
     pub(crate) callers: u32,
     pub(crate) value_bytes: usize,
 }
 
 impl Calls {
-    /// [`Calls::attempt`], which fails unless every call was answered OK.
+    /// Runs [`Calls::attempt`], and fails unless every call returned OK.
     pub(crate) fn run(
         &self,
         server: SocketAddr,
@@ -42,7 +42,8 @@ impl Calls {
         Ok(report)
     }
 
-    /// Writes `count` sessions. Blocks, so it must not be called on a runtime's thread.
+    /// Writes `count` sessions, and reports failed calls instead of returning an error for them.
+    /// Blocks, so it must not be called on a runtime's thread.
     pub(crate) fn attempt(
         &self,
         server: SocketAddr,

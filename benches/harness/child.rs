@@ -1,14 +1,15 @@
-//! Reads from `/proc` how much CPU, memory and disk a process used; the benchmarks run on Linux only.
+//! Reads a process's CPU time, memory use and disk writes from `/proc`, for the benchmarks. Linux
+//! only.
 
 use std::{fs, time::Duration};
 
 use anyhow::{Context, Result};
 
-/// How many ticks of `/proc/PID/stat` make a second: fixed in Linux's interface to programs.
+/// Clock ticks per second in `/proc/PID/stat`. Linux fixes this value (`USER_HZ`) for user space.
 const TICKS_A_SECOND: u64 = 100;
 
-/// The CPU time that a child process has used, to a hundredth of a second. It includes
-/// threads that have ended. Call it before the child is waited for.
+/// Returns the CPU time that a child process has used, including its finished threads, with a
+/// resolution of 10 ms. Call this before waiting for the child, which removes its `/proc` entry.
 pub(crate) fn cpu_of(id: u32) -> Result<Duration> {
     let stat = fs::read_to_string(format!("/proc/{id}/stat"))?;
     // The name, in parentheses, may contain spaces. User and system time are the 12th and
@@ -23,17 +24,18 @@ pub(crate) fn cpu_of(id: u32) -> Result<Duration> {
     Ok(Duration::from_millis(ticks * 1_000 / TICKS_A_SECOND))
 }
 
-/// A figure of a process's memory, in MiB: `VmRSS` for now, `VmHWM` for the peak.
+/// Returns the memory figure `name` of a process, in MiB: `VmRSS` for its current resident size,
+/// `VmHWM` for the peak.
 pub(crate) fn memory_mib(id: u32, name: &str) -> Result<f64> {
     Ok(number(&format!("/proc/{id}/status"), name)? as f64 / 1_024.0)
 }
 
-/// The bytes that a process has caused to be written to a disk.
+/// Returns the number of bytes that a process has caused to be written to disk.
 pub(crate) fn written_by(id: u32) -> Result<u64> {
     number(&format!("/proc/{id}/io"), "write_bytes")
 }
 
-/// The number in the line `name: number` of a file.
+/// Returns the number in the line `name: number` of the file at `path`.
 fn number(path: &str, name: &str) -> Result<u64> {
     let text = fs::read_to_string(path)?;
     let line = text

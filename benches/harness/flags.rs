@@ -1,4 +1,5 @@
-//! The flags that the short benchmarks share, and the median of their rounds.
+//! The command-line flags that the short benchmarks share, and a function for the median of their
+//! rounds.
 
 use std::time::Duration;
 
@@ -19,7 +20,8 @@ pub(crate) struct Flags {
     pub(crate) output: Output,
 }
 
-/// The length of one measurement: long enough to mean something, short enough to wait for.
+/// The duration of one measurement, from 500 ms to 60 s. A shorter one would be too noisy, and a
+/// longer one too slow to wait for.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Measurement(pub(crate) Duration);
 
@@ -31,7 +33,7 @@ pub(crate) fn measurement(text: &str) -> Result<Measurement, String> {
     }
 }
 
-/// The median of `values`; with an even number of them, the mean of the two in the middle.
+/// Returns the median of `values`. If their number is even, that is the mean of the middle two.
 ///
 /// # Panics
 /// If `values` is empty.

@@ -1,5 +1,5 @@
-//! Runs `h2load`, a load generator that shares no code with ferry. It sends the same call
-//! again and again, as fast as the answers come.
+//! Runs `h2load` for the benchmarks. This load generator shares no code with ferry. It repeats one
+//! call in a closed loop.
 
 use std::{
     fs,
@@ -14,47 +14,49 @@ use anyhow::{Context, Result, bail, ensure};
 
 use super::child;
 
-/// The method that is called.
+/// The gRPC method that h2load calls.
 const METHOD: &str = "meta.service.mqtt.MqttService/CreateSession";
 
-/// If nothing moves on a connection for this long, it hangs.
+/// h2load gives up on a connection that has been inactive for this long.
 const SILENCE: &str = "20s";
 
-/// How many calls are in flight.
+/// The concurrency of a run: `connections` times `streams` calls are in flight.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Crowd {
     pub(crate) connections: u32,
-    /// On each connection.
+    /// Concurrent streams per connection.
     pub(crate) streams: u32,
 }
 
-/// h2load, with the call that it sends.
+/// An h2load setup: the file with the request body, and the core to run on, if any.
 #[derive(Debug)]
 pub(crate) struct H2load {
     call: PathBuf,
     core: Option<usize>,
 }
 
-/// What h2load reports of a run.
+/// The results of one h2load run.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Loaded {
     pub(crate) requests_per_second: f64,
-    /// The share of its core that h2load used: 1 for all of it.
+    /// The fraction of a core that h2load itself used; 1 is a whole core.
     pub(crate) generator_busy: f64,
-    /// Bytes of the messages of all replies, with their frames; an error reply has no message.
+    /// The total size of all reply messages, including their gRPC headers. An error reply has no
+    /// message, so it adds nothing.
     pub(crate) reply_bytes: u64,
 }
 
 impl H2load {
-    /// Prepares to send `body`, which is one framed message or several. `core` pins h2load to
-    /// a core; without it, the system places it. The call is kept in a file in `folder`.
+    /// Writes `body`, which is one or more framed messages, to a file in `folder` for h2load to
+    /// send. If `core` is given, h2load will be pinned to that core.
     pub(crate) fn new(body: &[u8], core: Option<usize>, folder: &Path) -> Result<Self> {
         let call = folder.join("call.bin");
         fs::write(&call, body)?;
         Ok(Self { call, core })
     }
 
-    /// Sends `calls` calls, and writes a line for each into `log` if there is one.
+    /// Sends `calls` calls, and fails unless all get a 2xx HTTP status. If `log` is given, h2load
+    /// writes a line per call to that file.
     pub(crate) fn run(
         &self,
         server: SocketAddr,
@@ -109,24 +111,26 @@ impl H2load {
     }
 }
 
+/// The figures parsed from h2load's output.
 struct Told {
     seconds: Duration,
     rate: f64,
-    /// Answers with a 2xx HTTP status. h2load does not look at the gRPC status.
+    /// The number of replies with a 2xx HTTP status. h2load ignores the gRPC status.
     ok: u64,
     /// Payload bytes of the DATA frames received.
     data: u64,
 }
 
-/// A command that runs `program` pinned to one core.
+/// Returns a command that runs `program` pinned to `core`.
 pub(crate) fn on_core(core: usize, program: impl AsRef<std::ffi::OsStr>) -> Command {
     let mut command = Command::new("taskset");
     command.arg("--cpu-list").arg(core.to_string()).arg(program);
     command
 }
 
-/// Reads `finished in 2.50s, 50000.00 req/s, …`, `status codes: 99 2xx, …` and
-/// `traffic: 1.5MB (1500000) total, … headers …, 500KB (500000) data`.
+/// Parses these lines of h2load's output: `finished in 2.50s, 50000.00 req/s, …`,
+/// `status codes: 99 2xx, …` and `traffic: 1.5MB (1500000) total, … headers …, 500KB (500000)
+/// data`.
 fn parse(told: &str) -> Option<Told> {
     let line = |start| told.lines().find_map(|line| line.strip_prefix(start));
     let mut finished = line("finished in ")?.split(", ");

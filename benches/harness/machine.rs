@@ -1,11 +1,12 @@
-//! The machine: which cores may be used, and what a report says of the hardware. Linux only.
+//! Lets the benchmarks pin themselves to cores, and describe the hardware in their reports. Linux
+//! only.
 
 use std::{collections::BTreeMap, fs, path::Path, process::Command};
 
 use anyhow::{Result, ensure};
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 
-/// The cores that this process is allowed to use; an error if they are fewer than two.
+/// Returns the cores that this process may use, or an error if there are fewer than two.
 pub(crate) fn allowed_cores() -> Result<Vec<usize>> {
     let allowed = sched_getaffinity(None)?;
     let cores = (0..CpuSet::MAX_CPU).filter(|core| allowed.is_set(*core));
@@ -14,7 +15,8 @@ pub(crate) fn allowed_cores() -> Result<Vec<usize>> {
     Ok(cores)
 }
 
-/// Keeps this thread, and the threads and processes that it starts from now on, on these cores.
+/// Restricts this thread to `cores`. Threads and processes that it starts later inherit the
+/// restriction.
 pub(crate) fn pin(cores: &[usize]) -> Result<()> {
     let mut set = CpuSet::new();
     for core in cores {
@@ -23,7 +25,8 @@ pub(crate) fn pin(cores: &[usize]) -> Result<()> {
     Ok(sched_setaffinity(None, &set)?)
 }
 
-/// The machine that the figures come from. `folder` is where the groups keep their data.
+/// Describes the machine for a report: its CPU, kernel, tool versions, and the file system of
+/// `folder`, where the Raft groups keep their data.
 pub(crate) fn description(folder: &Path) -> Result<BTreeMap<&'static str, String>> {
     let cpuinfo = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
     let models = cpuinfo
@@ -45,8 +48,8 @@ pub(crate) fn description(folder: &Path) -> Result<BTreeMap<&'static str, String
     ]))
 }
 
-/// The type of the file system that `folder` is on. The mount with the longest matching path
-/// counts, and of several on one path the last.
+/// Returns the type of the file system that holds `folder`. That is the mount with the longest
+/// matching path, or the last one listed if several share that path.
 fn file_system(folder: &Path) -> Result<String> {
     let folder = folder.canonicalize()?;
     let mounts = fs::read_to_string("/proc/self/mounts")?;

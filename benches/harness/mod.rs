@@ -1,4 +1,5 @@
-//! What the benchmarks share: flags, processes, load generators and rounds.
+//! Helpers that the benchmarks share: flags, child processes, load generators and measuring in
+//! rounds.
 
 pub(crate) mod asked;
 pub(crate) mod calls;

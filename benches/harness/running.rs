@@ -1,4 +1,4 @@
-//! Processes that a benchmark starts, and that end with it.
+//! Helpers for the child processes of a benchmark: a guard that kills the process, and a free port.
 
 use std::{
     net::{SocketAddr, TcpListener},
@@ -12,13 +12,13 @@ pub(crate) struct Process(pub(crate) Child);
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // Both fail if the process has ended by itself, which is fine.
+        // An error only means that the process has already exited.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
 }
 
-/// A loopback address that nothing listens on.
+/// Returns a loopback address whose port is currently free. The port is not reserved.
 pub(crate) fn free_port() -> Result<SocketAddr> {
     Ok(TcpListener::bind("127.0.0.1:0")?.local_addr()?)
 }

@@ -1,4 +1,5 @@
-//! A ferry with a store of its own: `ferry node`, or `ferry proxy` with the built-in policy.
+//! Runs a ferry process with its own store for a benchmark: either `ferry node`, or `ferry proxy`
+//! with the built-in policy.
 
 use std::{
     fs::{self, File},
@@ -15,11 +16,11 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use super::running::{Process, free_port};
 
-/// Longer than a store takes to open.
+/// How long to wait for ferry to become ready. This exceeds the time that a store takes to open.
 const PATIENCE: Duration = Duration::from_secs(120);
 const PAUSE: Duration = Duration::from_millis(2);
 
-/// The ferry that was built with the benchmark.
+/// The path of the ferry binary that was built with the benchmark.
 pub(crate) const THIS_BUILD: &str = env!("CARGO_BIN_EXE_ferry");
 
 /// A running ferry, which is killed when this is dropped.
@@ -64,7 +65,7 @@ impl Served {
         self.process.0.id()
     }
 
-    /// The sum of a metric's series.
+    /// Returns the sum of all series whose name starts with `name`.
     pub(crate) fn metric(&self, name: &str) -> Result<f64> {
         let metrics = self.get("/metrics")?;
         let series = metrics.lines().filter(|line| line.starts_with(name));

@@ -1,4 +1,5 @@
-//! The server's side of [`super::asked`]: a server process that reports what it has counted.
+//! Lets a benchmark's server process report its address and counters. [`super::asked`] is the
+//! benchmark's side.
 
 use std::{
     future::Future,
@@ -11,8 +12,9 @@ use anyhow::Result;
 use serde::Serialize;
 use tokio::sync::oneshot;
 
-/// Prints the server's address, and from then on answers each line of input with `count`. The
-/// future resolves when the input is closed.
+/// Prints `address`, and starts a thread that answers each line of stdin with the result of
+/// `count`, in JSON. The returned future resolves when stdin is closed, and the server should then
+/// exit.
 pub(crate) fn told_to_end<C, F>(address: SocketAddr, count: F) -> Result<impl Future<Output = ()>>
 where
     C: Serialize,
@@ -24,7 +26,7 @@ where
     thread::Builder::new()
         .name("counts".into())
         .spawn(move || {
-            // An error means that the benchmark is gone, so the server ends as well.
+            // An error means that the benchmark has exited, so the server stops too.
             let _ = answer_counts(&count);
             drop(end);
         })?;

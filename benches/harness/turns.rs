@@ -1,9 +1,9 @@
-//! Measures the sides of a comparison in turn.
+//! Measures the sides of a benchmark's comparison in turn, over several rounds.
 
 use anyhow::Result;
 
-/// Measures each of `sides` once in every round, and returns each side's figures by round.
-/// The order rotates, because the first side of a round finds the machine colder.
+/// Measures each of `sides` once per round, and returns the figures indexed by side and then by
+/// round. The order rotates each round, because the first side runs on a colder machine.
 pub(crate) fn by_turns<S: Copy, F>(
     rounds: u32,
     sides: &[S],

@@ -1,7 +1,8 @@
 //! A small gRPC service behind the sidecar. The same client calls it directly and through ferry.
 //!
-//! Run it with `cargo run --example sidecar --no-default-features --features proxy`. It starts the
-//! sidecar in its own process, as `ferry proxy --policy examples/sidecar/policy.yaml` would.
+//! Run it with `cargo run --example sidecar --no-default-features --features proxy`. The sidecar
+//! runs inside the example's process, but behaves like
+//! `ferry proxy --policy examples/sidecar/policy.yaml`.
 
 #![allow(clippy::print_stdout)]
 
@@ -37,7 +38,7 @@ mod example {
 
 const CALLS: u64 = 500;
 
-/// Serves one call at a time, and takes as long for a batch as for one number.
+/// A serial service, which takes as long for a batch as for one number.
 #[derive(Default)]
 struct Service {
     turn: Mutex<()>,

@@ -1,4 +1,5 @@
-//! The admin address as a script sees it: plain HTTP/1, and Prometheus' text format.
+//! A minimal client with which tests call ferry's admin address. Like an operator's script, it
+//! speaks plain HTTP/1 and reads Prometheus' text format.
 
 use std::{io, net::SocketAddr};
 
@@ -8,18 +9,19 @@ use tokio::{
     net::TcpStream,
 };
 
-/// Status code and body of `GET path`.
+/// Sends `GET path`, and returns the status code and the body.
 pub(crate) async fn fetch(address: SocketAddr, path: &str) -> io::Result<(u16, String)> {
     ask(address, "GET", path, "", "").await
 }
 
-/// Status code and body of `POST path`, with a body of text.
+/// Sends `POST path` with `text` as its body, and returns the reply's status code and body.
 pub(crate) async fn post(address: SocketAddr, path: &str, text: &str) -> (u16, String) {
     let answer = ask(address, "POST", path, "", text).await;
     answer.expect("admin answers")
 }
 
-/// Status code and body of `POST path` without a body. Each of the `headers` is a line with its line end.
+/// Sends `POST path` without a body, and returns the reply's status code and body. Each line of
+/// `headers` must end in CRLF.
 pub(crate) async fn post_with(address: SocketAddr, path: &str, headers: &str) -> (u16, String) {
     let answer = ask(address, "POST", path, headers, "").await;
     answer.expect("admin answers")
@@ -41,7 +43,7 @@ async fn ask(
     stream.write_all(request.as_bytes()).await?;
     let mut reply = Vec::new();
     stream.read_to_end(&mut reply).await?;
-    // A backup is not text.
+    // Convert lossily, since the body may be a binary backup.
     let reply = String::from_utf8_lossy(&reply);
     let code = reply.split(' ').nth(1).and_then(|code| code.parse().ok());
     let code = code.ok_or_else(|| io::Error::other(format!("no HTTP reply: {reply:?}")))?;
@@ -49,15 +51,15 @@ async fn ask(
     Ok((code, body.to_owned()))
 }
 
-/// The metric that a series belongs to: a histogram has several series.
+/// Returns the name of the metric that `series` belongs to, by removing a histogram's suffix.
 pub(crate) fn metric_of(series: &str) -> &str {
     let ends = ["_bucket", "_sum", "_count"];
     let bare = ends.iter().find_map(|end| series.strip_suffix(end));
     bare.unwrap_or(series)
 }
 
-/// The sum of a metric's series whose labels contain `label` (all, if empty);
-/// 0 where there is none yet.
+/// Returns the sum of the series called `name` whose labels contain the text `label`, or 0 if there
+/// are none yet. An empty `label` matches all of them.
 pub(crate) async fn metric(address: SocketAddr, name: &str, label: &str) -> f64 {
     assert!(names::ALL.contains(&metric_of(name)), "no metric: {name}");
     let (code, text) = fetch(address, "/metrics").await.expect("admin answers");

@@ -1,4 +1,4 @@
-//! A certificate authority for tests, and clients that trust it.
+//! A certificate authority for tests, and TLS clients that trust it.
 
 use std::{fs, net::SocketAddr, sync::Arc};
 
@@ -13,7 +13,8 @@ use tokio_rustls::{TlsConnector, client::TlsStream};
 
 use super::client::Line;
 
-/// An authority, and the certificates that it has signed, as PEM files.
+/// A certificate authority. It keeps its own certificate (`ca.pem`) and the ones that it signs as
+/// PEM files in a temporary directory.
 pub(crate) struct Authority {
     home: TempDir,
     issuer: CertifiedIssuer<'static, KeyPair>,
@@ -35,7 +36,8 @@ impl Authority {
         self.sign_for(name, vec!["localhost".to_owned()]);
     }
 
-    /// Signs a certificate for a `host` with these names and addresses, and writes `NAME.pem` and `NAME.key`.
+    /// Signs a certificate for the DNS names and IP addresses in `host`, and writes `NAME.pem` and
+    /// `NAME.key`.
     pub(crate) fn sign_for(&self, name: &str, host: Vec<String>) {
         let params = CertificateParams::new(host).expect("names and addresses");
         let key = KeyPair::generate().expect("randomness");
@@ -48,14 +50,15 @@ impl Authority {
         self.home.path().join(name).display().to_string()
     }
 
-    /// What a client has that trusts this authority alone.
+    /// Returns a root store that holds only this authority.
     pub(crate) fn roots(&self) -> RootCertStore {
         let mut roots = RootCertStore::empty();
         roots.add(self.issuer.der().clone()).expect("an authority");
         roots
     }
 
-    /// A client that trusts this authority, with the certificate `name` if any.
+    /// Returns the configuration of a client that trusts this authority. If `name` is given, the
+    /// client presents that certificate.
     pub(crate) fn client(&self, name: Option<&str>) -> ClientConfig {
         #[allow(deprecated, reason = "ring is the only provider here")]
         let client = ClientConfig::builder().with_root_certificates(self.roots());

@@ -1,5 +1,5 @@
-//! A gRPC client as bare as HTTP/2 allows, because tests make calls that no client library
-//! would send.
+//! A minimal gRPC client for tests, built directly on h2, because tests make calls that no gRPC
+//! library would send.
 
 use std::net::{Shutdown, SocketAddr};
 
@@ -33,7 +33,8 @@ pub(crate) const LIST: &str = "/meta.service.mqtt.MqttService/ListSession";
 /// One HTTP/2 connection.
 pub(crate) struct Line {
     calls: SendRequest<Bytes>,
-    /// `None` unless this is a plain TCP socket: no other can be half closed.
+    /// A handle for half-closing the connection. `None` if the line was made by `over`, whose
+    /// transport need not be TCP.
     socket: Option<std::net::TcpStream>,
     driver: JoinHandle<()>,
 }
@@ -51,7 +52,7 @@ impl Line {
         }
     }
 
-    /// Over a socket of any kind.
+    /// Opens an HTTP/2 connection over any transport, such as TLS.
     pub(crate) async fn over(io: impl AsyncRead + AsyncWrite + Send + Unpin + 'static) -> Self {
         let handshake = h2::client::Builder::new()
             .initial_window_size(1 << 20)
@@ -59,7 +60,7 @@ impl Line {
             .handshake(io);
         let (calls, connection) = handshake.await.expect("it speaks HTTP/2");
         let driver = tokio::spawn(async move {
-            // How the connection ends shows in its calls.
+            // Tests see a connection error through the calls that it fails.
             let _ = connection.await;
         });
         Self {
@@ -79,28 +80,28 @@ impl Line {
         Call { answer, body }
     }
 
-    /// Sends a call whole: its headers and, as they are, the bytes of its body.
+    /// Sends a complete request: its headers, and `body` exactly as given.
     pub(crate) async fn send(&self, request: Request<()>, body: Bytes) -> Call {
         let mut call = self.begin(request).await;
         call.write(body, true);
         call
     }
 
-    /// Makes a whole call, which must be answered.
+    /// Sends a complete request, and returns the answer. Panics if the stream is reset.
     pub(crate) async fn ask(&self, request: Request<()>, body: Bytes) -> Answer {
         let call = self.send(request, body).await;
         call.answer().await.expect("an answer, not a reset")
     }
 
-    /// Creates one session as an old client does; it must be acknowledged.
+    /// Creates one session as a legacy client does, and asserts that the call succeeds.
     pub(crate) async fn create(&self, client_id: &str, session: &[u8]) {
         let answer = self.ask(grpc(CREATE), old_form(client_id, session)).await;
         let status = answer.status();
         assert_eq!(status.code(), Code::Ok, "{client_id}: {status}");
     }
 
-    /// Creates one session, and retries until it is acknowledged: when a machine stands still, a
-    /// cluster may have no leader for a moment.
+    /// Creates one session, and retries until the call succeeds. A cluster may briefly have no
+    /// leader if the test machine stalls.
     pub(crate) async fn create_soon(&self, client_id: &str, session: &[u8]) {
         until("a write is acknowledged", async || {
             let answer = self.ask(grpc(CREATE), old_form(client_id, session)).await;
@@ -109,14 +110,14 @@ impl Line {
         .await;
     }
 
-    /// The sessions of one client, or of all if `client_id` is empty.
+    /// Returns the sessions of one client, or of all clients if `client_id` is empty.
     pub(crate) async fn list(&self, client_id: &str) -> Vec<Bytes> {
         let listed = self.listed(&[], client_id).await;
         listed.unwrap_or_else(|status| panic!("{status}"))
     }
 
-    /// Like `list`, with this `metadata`, and retries until it is answered: when a machine stands
-    /// still, a cluster may have no leader for a moment.
+    /// Lists sessions like `list`, but sends `metadata`, and retries until the call succeeds. A
+    /// cluster may briefly have no leader if the test machine stalls.
     pub(crate) async fn list_soon(&self, metadata: &[(&str, &str)], client_id: &str) -> Vec<Bytes> {
         let mut listed = Err(Status::unknown("nothing was asked"));
         until("a read is answered", async || {
@@ -154,14 +155,14 @@ impl Line {
         self.ask(grpc(DELETE), frame(&request)).await.status()
     }
 
-    /// Waits until the other side has hung up.
+    /// Waits until the peer has closed the connection.
     pub(crate) async fn closed(self) {
         soon("the other side hangs up", self.driver)
             .await
             .expect("the connection's task does not panic");
     }
 
-    /// Hangs up, and returns once the other side has noticed and hung up too.
+    /// Half-closes the TCP connection, and waits until the peer has closed its side too.
     pub(crate) async fn hang_up(self) {
         let socket = self.socket.as_ref().expect("a TCP socket");
         socket
@@ -171,24 +172,25 @@ impl Line {
     }
 }
 
-/// A call under way.
+/// A call in flight.
 pub(crate) struct Call {
     answer: ResponseFuture,
     body: SendStream<Bytes>,
 }
 
 impl Call {
-    /// Sends bytes of the body. HTTP/2's flow control holds them back for as long as it must.
+    /// Queues `bytes` of the request body, which h2 sends as flow control allows. `end` ends the
+    /// request.
     pub(crate) fn write(&mut self, bytes: Bytes, end: bool) {
         self.body.send_data(bytes, end).expect("the call is open");
     }
 
-    /// The stream of the body, for tests that look at its window.
+    /// Returns the request's stream, for tests that inspect its flow-control window.
     pub(crate) fn body(&mut self) -> &mut SendStream<Bytes> {
         &mut self.body
     }
 
-    /// Resets the stream, as a client does that gives up.
+    /// Resets the stream with CANCEL, as a client does when it gives up.
     pub(crate) fn reset(self) {
         self.reset_with(Reason::CANCEL);
     }
@@ -197,13 +199,13 @@ impl Call {
         self.body.send_reset(reason);
     }
 
-    /// The answer's head, and its body as it comes.
+    /// Waits for the response headers, and returns them with the stream of the body.
     pub(crate) async fn head(&mut self) -> Result<(Parts, RecvStream), h2::Error> {
         let response = soon("the answer's head", &mut self.answer).await?;
         Ok(response.into_parts())
     }
 
-    /// Everything that comes back.
+    /// Reads the whole response: headers, body and trailers.
     pub(crate) async fn answer(mut self) -> Result<Answer, h2::Error> {
         let (head, mut stream) = self.head().await?;
         let mut body = Vec::new();
@@ -220,13 +222,14 @@ impl Call {
     }
 }
 
-/// Waits until `call` has succeeded.
+/// Waits for the answer to `call`, and asserts that its status is OK.
 pub(crate) async fn acknowledged(call: Call) {
     let answer = call.answer().await.expect("an answer, not a reset");
     assert_eq!(answer.status().code(), Code::Ok, "{}", answer.status());
 }
 
-/// The next bytes of a body; `None` at its end.
+/// Returns the next chunk of a response body, or `None` at its end. Releases the chunk's
+/// flow-control capacity.
 pub(crate) async fn more(stream: &mut RecvStream) -> Result<Option<Bytes>, h2::Error> {
     let bytes = soon("more of the body", stream.data()).await.transpose()?;
     if let Some(bytes) = &bytes {
@@ -235,7 +238,7 @@ pub(crate) async fn more(stream: &mut RecvStream) -> Result<Option<Bytes>, h2::E
     Ok(bytes)
 }
 
-/// What came back for a call.
+/// The complete response to a call.
 #[derive(Debug)]
 pub(crate) struct Answer {
     pub(crate) http: StatusCode,
@@ -245,7 +248,8 @@ pub(crate) struct Answer {
 }
 
 impl Answer {
-    /// Asserts that the call's connection was lost, and that it is marked as possibly applied.
+    /// Asserts that the call failed as it does when its connection is lost: UNAVAILABLE, and marked
+    /// as possibly applied.
     #[track_caller]
     pub(crate) fn assert_lost(&self) {
         let status = self.status();
@@ -256,7 +260,7 @@ impl Answer {
         );
     }
 
-    /// The gRPC status, from the trailers or from the head.
+    /// Returns the gRPC status from the trailers, or else from the headers.
     pub(crate) fn status(&self) -> Status {
         Status::from_header_map(&self.trailers)
             .or_else(|| Status::from_header_map(&self.headers))
@@ -264,12 +268,12 @@ impl Answer {
     }
 }
 
-/// The head of a well-formed gRPC call.
+/// Returns the headers of a well-formed gRPC call to `path`.
 pub(crate) fn grpc(path: &str) -> Request<()> {
     with(path, &[])
 }
 
-/// The head of a well-formed gRPC call with this `metadata`.
+/// Returns the headers of a well-formed gRPC call to `path`, with `metadata` added.
 pub(crate) fn with(path: &str, metadata: &[(&str, &str)]) -> Request<()> {
     let head = request::Builder::new()
         .method("POST")
@@ -282,12 +286,12 @@ pub(crate) fn with(path: &str, metadata: &[(&str, &str)]) -> Request<()> {
     head.body(()).expect("a well-formed head")
 }
 
-/// A message in its gRPC frame.
+/// Encodes `message` in a gRPC frame.
 pub(crate) fn frame(message: &impl Message) -> Bytes {
     framed(&message.encode_to_vec())
 }
 
-/// One session as clients up to v0.3.2 send it, framed.
+/// Returns a framed request for one session, in the form that RobustMQ's clients send up to v0.3.2.
 pub(crate) fn old_form(client_id: &str, session: &[u8]) -> Bytes {
     frame(&OldCreateSession {
         client_id: client_id.into(),
@@ -295,7 +299,8 @@ pub(crate) fn old_form(client_id: &str, session: &[u8]) -> Bytes {
     })
 }
 
-/// Sessions as clients from v0.3.3 can send them, framed.
+/// Returns a framed request for `sessions`, in the batch form that RobustMQ's clients can send from
+/// v0.3.3.
 pub(crate) fn batch_form(sessions: &[(&str, &[u8])]) -> Bytes {
     let raw = |&(client_id, session): &(&str, &[u8])| CreateSessionRaw {
         client_id: client_id.into(),
@@ -306,7 +311,7 @@ pub(crate) fn batch_form(sessions: &[(&str, &[u8])]) -> Bytes {
     })
 }
 
-/// The messages of a body of whole, uncompressed frames.
+/// Splits `body` into its messages. It must consist of complete, uncompressed gRPC frames.
 pub(crate) fn messages(mut body: Bytes) -> Vec<Bytes> {
     let mut messages = Vec::new();
     while !body.is_empty() {
@@ -317,7 +322,8 @@ pub(crate) fn messages(mut body: Bytes) -> Vec<Bytes> {
     messages
 }
 
-/// Whether `body` ends inside its first message, as that of ferry's probe does.
+/// Returns whether `body` ends before its first message is complete, as the body of ferry's probe
+/// does.
 pub(crate) fn is_cut_short(body: &[u8]) -> bool {
     let Some((header, message)) = body.split_first_chunk::<HEADER>() else {
         return true;

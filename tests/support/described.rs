@@ -1,5 +1,5 @@
-//! A service that exists only as a .proto file: its messages are built while
-//! the test runs.
+//! A test upstream for any service in a .proto file. It builds its messages from the descriptors at
+//! run time, so it needs no generated code.
 
 use std::{convert::Infallible, net::SocketAddr, path::Path};
 
@@ -17,15 +17,15 @@ use super::{
     upstream,
 };
 
-/// What a .proto file describes.
+/// Compiles a .proto file, and returns its descriptors.
 pub(crate) fn compiled(proto: &Path) -> DescriptorPool {
     let folder = proto.parent().expect("it lies in a folder");
     let set = protox::compile([proto], [folder]).expect("the .proto compiles");
     DescriptorPool::decode(&set.encode_to_vec()[..]).expect("it was just compiled")
 }
 
-/// Serves every method of `service`. `answer` is given a method's name and a
-/// request, and fills the reply.
+/// Serves every method of `service`, and returns the server's address. `answer` receives the
+/// method's name and the request, fills in the reply, and returns the status code.
 pub(crate) async fn serve(
     pool: &DescriptorPool,
     service: &str,
@@ -34,7 +34,7 @@ pub(crate) async fn serve(
     serve_with(pool, service, Code::Internal, answer).await
 }
 
-/// Like `serve`, with `if_cut_short` as the status of a request that ends without a whole message.
+/// Serves like `serve`, but answers a truncated request with `if_cut_short` instead of INTERNAL.
 pub(crate) async fn serve_with(
     pool: &DescriptorPool,
     service: &str,
@@ -69,7 +69,7 @@ pub(crate) async fn serve_with(
                     let message = reply.encode_to_vec();
                     let status = Status::new(code, "");
                     if code != Code::Ok {
-                        // Trailers-Only, as real servers send it.
+                        // Send the error as a Trailers-Only response, as real servers do.
                         let mut response =
                             Response::new(Empty::new().map_err(|never| match never {}).boxed());
                         response.headers_mut().insert(

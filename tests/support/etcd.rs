@@ -1,5 +1,5 @@
-//! A real etcd on ports that the system chooses, in a temporary directory, killed when
-//! dropped; and the messages that the tests exchange with it.
+//! Runs a real etcd for tests, on free ports and in a temporary directory. Also defines the
+//! messages that the tests exchange with etcd.
 
 use std::{net::SocketAddr, process::Stdio};
 
@@ -16,7 +16,7 @@ use super::{
 };
 use crate::support::process::Sidecar;
 
-/// The shipped policy, which names etcd's usual port.
+/// The shipped policy for etcd. Its endpoint is `USUAL`, which tests replace.
 const POLICY: &str = "policies/etcd.yaml";
 const USUAL: &str = "http://127.0.0.1:2379";
 
@@ -24,7 +24,7 @@ pub(crate) const PUT: &str = "/etcdserverpb.KV/Put";
 pub(crate) const AUTHENTICATE: &str = "/etcdserverpb.Auth/Authenticate";
 pub(crate) const RANGE: &str = "/etcdserverpb.KV/Range";
 
-/// A running etcd of one member.
+/// A running single-member etcd, which is killed when this is dropped.
 pub(crate) struct Etcd {
     pub(crate) address: SocketAddr,
     process: Child,
@@ -33,7 +33,7 @@ pub(crate) struct Etcd {
 }
 
 impl Etcd {
-    /// Starts one, and waits until it takes writes.
+    /// Starts etcd, and waits until it accepts writes.
     pub(crate) async fn start() -> Self {
         let home = tempfile::tempdir().expect("a temporary directory can be made");
         let ports = [Kept::port(), Kept::port()];
@@ -73,17 +73,18 @@ impl Etcd {
         etcd
     }
 
-    /// Makes it stand still: its connections stay open, and it answers nothing.
+    /// Freezes etcd with SIGSTOP: its connections stay open, but it answers nothing.
     pub(crate) async fn stand_still(&self) {
         signal(&self.process, "STOP").await;
     }
 
-    /// `ferry proxy` with the shipped policy, in front of this one.
+    /// Starts `ferry proxy` with the shipped policy in front of this etcd.
     pub(crate) async fn sidecar(&self) -> Sidecar {
         self.sidecar_with(&[]).await
     }
 
-    /// Like `sidecar`, with some texts of the policy replaced; each must occur in it once.
+    /// Starts a sidecar like `sidecar`, after applying each `(from, to)` replacement to the policy.
+    /// Each `from` must occur exactly once.
     pub(crate) async fn sidecar_with(&self, changes: &[(&str, &str)]) -> Sidecar {
         let path = crate::support::root().join(POLICY);
         let mut policy = std::fs::read_to_string(path).expect("the policy is shipped");
@@ -96,7 +97,7 @@ impl Etcd {
         Sidecar::with_policy(&policy).await
     }
 
-    /// The value under `key`, as etcd itself answers.
+    /// Reads the record under `key` with a Range call on `line`.
     pub(crate) async fn read(&self, line: &Line, key: &str) -> Option<KeyValue> {
         let range = Range {
             key: Bytes::copy_from_slice(key.as_bytes()),
@@ -108,14 +109,14 @@ impl Etcd {
     }
 }
 
-/// The message of an answer, which must be a success.
+/// Asserts that `answer` is OK, and returns its message.
 pub(crate) fn ok(answer: &Answer) -> Bytes {
     let status = answer.status();
     assert_eq!(status.code(), Code::Ok, "{status}");
     messages(answer.body.clone()).remove(0)
 }
 
-/// Makes a put, and returns what became of it.
+/// Sends a Put, and returns its reply or its error status.
 pub(crate) async fn put(line: &Line, put: &Put) -> Result<PutReply, Status> {
     let answer = line.ask(grpc(PUT), frame(put)).await;
     match answer.status() {

@@ -1,8 +1,9 @@
-//! Network faults between nodes. In front of each node's peer address is a gate, which can
-//! hold, slow or cut what comes from each of the others.
+//! Injects network faults between the nodes of a test cluster. A *gate* is a TCP proxy in front of
+//! a node's peer address. It can stall, throttle or cut the traffic between that node and each
+//! other node, separately in each direction.
 //!
-//! A gate knows who calls: each node of a test has a loopback address of its own, and calls
-//! its peers from there.
+//! A gate identifies the caller by its source IP: each node has its own loopback address, and
+//! connects to its peers from that address.
 
 use std::{
     collections::HashMap,
@@ -19,26 +20,27 @@ use tokio::{
     task::JoinSet,
 };
 
-/// What is done to the bytes from one node to another.
+/// How a gate treats the bytes that one node sends to another.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Rule {
-    /// They arrive.
+    /// Forwards the bytes normally.
     #[default]
     Pass,
-    /// They do not arrive, and nobody is told, as if a cable had been pulled.
+    /// Forwards nothing but keeps the connection open, as if a cable had been pulled.
     Hold,
-    /// Their connection is closed, and what was held is lost.
+    /// Closes the connection. Any bytes that were held back are lost.
     Reset,
-    /// A few of them arrive at a time.
+    /// Forwards at most 1 KiB every 2 ms.
     Slow,
-    /// They arrive at a megabyte a second. Little is under way, and the rest waits at the
-    /// sender. Holds only for connections that are made from then on.
+    /// Forwards about 1 MB per second. Connections opened under this rule also get a small receive
+    /// buffer, so that little data is in transit and the rest waits at the sender.
     Narrow,
-    /// They arrive so slowly that a load on this link takes minutes, while a heartbeat still arrives in time.
+    /// Forwards about 2 KB per second. A test's load then takes minutes, but a heartbeat still
+    /// arrives in time.
     Trickle,
 }
 
-/// How many bytes a slow link lets through at a time, and how often.
+/// The rate of a throttled link: the most bytes per read, and the pause before each read.
 const SLOW: (usize, Duration) = (1 << 10, Duration::from_millis(2));
 const NARROW: (usize, Duration) = (32 << 10, Duration::from_millis(32));
 const TRICKLE: (usize, Duration) = (64, Duration::from_millis(32));
@@ -55,7 +57,7 @@ impl Faults {
         Self(watch::Sender::new(Rules::new()))
     }
 
-    /// From now on, `rule` holds for what `from` sends to `to`.
+    /// Applies `rule` from now on to the bytes that node `from` sends to node `to`.
     pub(crate) fn set(&self, from: u64, to: u64, rule: Rule) {
         self.0.send_modify(|rules| {
             rules.insert((from, to), rule);
@@ -80,7 +82,7 @@ impl Faults {
             let mut connections = JoinSet::new();
             while let Ok((caller, source)) = gate.accept().await {
                 let rules = rules.subscribe();
-                // How a connection ends concerns only the nodes.
+                // Ignore connection errors, which the nodes have to handle.
                 connections
                     .spawn(async move { join(caller, source, to, address, rules).await.ok() });
             }
@@ -89,16 +91,16 @@ impl Faults {
     }
 }
 
-/// Nodes have the loopback addresses above this one; everybody else is below.
+/// Node `n` has the address 127.0.0.(`HOMES` + n). Other callers have lower addresses.
 const HOMES: u8 = 10;
 
-/// The loopback address of a node: `127.0.0.11` for node 1.
+/// Returns the loopback address of a node, such as `127.0.0.11` for node 1.
 pub(crate) fn home_of(node: u64) -> IpAddr {
     let node = u8::try_from(node).expect("a test has few nodes");
     IpAddr::V4(Ipv4Addr::new(127, 0, 0, HOMES + node))
 }
 
-/// The node that calls from an address; 0 if the caller is not a node.
+/// Returns the id of the node that connects from `source`, or 0 if the caller is not a node.
 fn node_at(source: SocketAddr) -> u64 {
     match source.ip() {
         IpAddr::V4(ip) => u64::from(ip.octets()[3].saturating_sub(HOMES)),
@@ -149,7 +151,7 @@ async fn carry(
             Rule::Trickle => few(TRICKLE).await,
         };
         tokio::select! {
-            // A new rule takes effect at once, even while this waits for bytes.
+            // A new rule takes effect at once, even while the read is pending.
             changed = rules.changed() => changed.map_err(io::Error::other)?,
             read = source.read(&mut buffer[..room]) => match read? {
                 0 => return sink.shutdown().await,
@@ -159,7 +161,7 @@ async fn carry(
     }
 }
 
-/// Waits until a slow link lets something through, and returns how many bytes.
+/// Sleeps for one interval of a throttled link, and returns how many bytes may then be forwarded.
 async fn few((bytes, every): (usize, Duration)) -> usize {
     tokio::time::sleep(every).await;
     bytes

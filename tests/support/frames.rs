@@ -1,4 +1,5 @@
-//! HTTP/2 frame by frame, for connections that are odder than any library allows.
+//! Builds raw HTTP/2 frames, and runs an upstream that replies with them. Tests use this for
+//! behaviour that no HTTP/2 library would produce.
 
 use std::{
     net::SocketAddr,
@@ -26,7 +27,7 @@ pub(crate) const END_HEADERS: u8 = 4;
 
 const PREFACE: usize = 24;
 
-/// One frame: its head and its payload.
+/// Encodes one frame: its header and its payload.
 pub(crate) fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     let length = u32::try_from(payload.len()).expect("a frame is small");
     let mut frame = length.to_be_bytes()[1..].to_vec();
@@ -36,19 +37,19 @@ pub(crate) fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8>
     frame
 }
 
-/// A reply that consists of its head, with the status OK.
+/// Returns a Trailers-Only reply with the status OK.
 pub(crate) fn ok(stream: u32) -> Vec<u8> {
     let block = [vec![0x88], literal(TYPE), literal(DONE)].concat();
     frame(HEADERS, END_STREAM | END_HEADERS, stream, &block)
 }
 
-/// The head of a reply whose body follows.
+/// Returns the HEADERS frame that starts a reply with a body.
 pub(crate) fn reply_head(stream: u32) -> Vec<u8> {
     let block = [vec![0x88], literal(TYPE)].concat(); // :status 200
     frame(HEADERS, END_HEADERS, stream, &block)
 }
 
-/// The end of such a reply, with the status OK.
+/// Returns the trailers that end a reply with the status OK.
 pub(crate) fn reply_end(stream: u32) -> Vec<u8> {
     frame(HEADERS, END_STREAM | END_HEADERS, stream, &literal(DONE))
 }
@@ -56,7 +57,8 @@ pub(crate) fn reply_end(stream: u32) -> Vec<u8> {
 const TYPE: [&str; 2] = ["content-type", "application/grpc"];
 const DONE: [&str; 2] = ["grpc-status", "0"];
 
-/// An HPACK field that is written out and not indexed.
+/// Encodes an HPACK literal field without indexing. The name and the value must each be shorter
+/// than 127 bytes.
 pub(crate) fn literal(header: [&str; 2]) -> Vec<u8> {
     let mut block = vec![0];
     for text in header {
@@ -70,20 +72,21 @@ pub(crate) fn reset(stream: u32, code: u32) -> Vec<u8> {
     frame(RST_STREAM, 0, stream, &code.to_be_bytes())
 }
 
-/// A GOAWAY frame: the calls up to `last` were taken.
+/// Returns a GOAWAY frame, which says that the streams up to `last` were accepted.
 pub(crate) fn going_away(last: u32) -> Vec<u8> {
     let payload = [last.to_be_bytes(), [0; 4]].concat();
     frame(GOAWAY, 0, 0, &payload)
 }
 
-/// What an upstream does when the headers of a call arrive.
+/// The action that [`Odd`] takes when a call's headers arrive: write these frames, or close the
+/// connection.
 pub(crate) enum Act {
     Say(Vec<u8>),
     HangUp,
 }
 
-/// An upstream that answers the headers of each call with frames of the test's own. The
-/// test learns how many calls came before.
+/// An upstream that answers each call's headers with frames that the test chooses. The test's
+/// callback receives the number of earlier calls and the stream id.
 pub(crate) struct Odd {
     pub(crate) address: SocketAddr,
     heard: Arc<Heard>,
@@ -110,7 +113,7 @@ impl Odd {
             while let Ok((socket, _)) = listener.accept().await {
                 let (act, heard) = (act.clone(), Arc::clone(&counted));
                 tokio::spawn(async move {
-                    // How the connection ends shows in its calls.
+                    // Tests see a connection error through the calls that it fails.
                     let _ = converse(socket, act, heard).await;
                 });
             }
@@ -118,17 +121,17 @@ impl Odd {
         Self { address, heard }
     }
 
-    /// How many calls have begun: their headers arrived.
+    /// Returns the number of calls whose headers have arrived.
     pub(crate) fn calls(&self) -> usize {
         self.heard.calls.load(Ordering::SeqCst)
     }
 
-    /// How many calls have come to their end.
+    /// Returns the number of requests that arrived completely, up to END_STREAM.
     pub(crate) fn ends(&self) -> usize {
         self.heard.ends.load(Ordering::SeqCst)
     }
 
-    /// How many calls were reset.
+    /// Returns the number of calls that the client reset.
     pub(crate) fn resets(&self) -> usize {
         self.heard.resets.load(Ordering::SeqCst)
     }

@@ -1,5 +1,6 @@
-//! Hostile clients. Each does one thing over and over, as fast as its socket takes it, on a
-//! thread of its own, and comes back when it is cut. What they send is written frame by frame.
+//! Misbehaving clients for the tests and the benchmark of ferry's guards. Each runs on its own
+//! thread, and repeats one pattern of raw HTTP/2 frames, usually as fast as its socket allows. It
+//! reconnects whenever ferry closes the connection.
 
 use std::{
     io::{self, BufReader, ErrorKind, Read, Write},
@@ -20,20 +21,20 @@ pub(crate) const CONTINUATION: u8 = 9;
 /// A frame type that no RFC defines.
 const UNKNOWN: u8 = 0xfa;
 
-/// Bytes of a frame before its payload.
+/// The size of a frame's header, in bytes.
 const HEAD: usize = 9;
-/// Bytes of DATA that a connection may send before the server allows more. Whoever sends more is cut
-/// for that alone, and no guard has anything to do.
+/// HTTP/2's initial flow-control window for a connection, in bytes. The clients respect flow
+/// control: otherwise they would be disconnected for that violation, and no guard would be tested.
 const FIRST_WINDOW: usize = 65_535;
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
-/// What every client sends first: the preface, and a SETTINGS frame without settings.
+/// Returns the first bytes of every client: the connection preface and an empty SETTINGS frame.
 pub(crate) fn opening() -> Vec<u8> {
     [PREFACE, &frame(SETTINGS, 0, 0, &[])].concat()
 }
 
-/// An HPACK field that is written out and not indexed.
+/// Encodes an HPACK literal field without indexing.
 pub(crate) fn literal(name: &str, value: &str) -> Vec<u8> {
     let mut field = vec![0];
     for text in [name, value] {
@@ -58,7 +59,7 @@ fn number(into: &mut Vec<u8>, mut value: usize, most: usize) {
     into.push(byte(value));
 }
 
-/// The header block of a gRPC call.
+/// Returns the header block of a gRPC call to `path`.
 pub(crate) fn block(path: &str) -> Vec<u8> {
     let mut block = vec![0x83, 0x86]; // :method POST, :scheme http
     for (name, value) in [
@@ -72,7 +73,7 @@ pub(crate) fn block(path: &str) -> Vec<u8> {
     block
 }
 
-/// The head of a call whose body is still to come.
+/// Returns a HEADERS frame that starts a call and leaves its stream open.
 pub(crate) fn call(stream: u32, path: &str) -> Vec<u8> {
     frame(HEADERS, END_HEADERS, stream, &block(path))
 }
@@ -84,22 +85,23 @@ fn reset(stream: u32) -> Vec<u8> {
 /// One kind of attack.
 #[derive(Clone, Copy)]
 pub(crate) struct Attack {
-    /// Its name.
+    /// The name by which [`named`] finds the attack.
     pub(crate) name: &'static str,
-    /// The guard that stops it, as the metric names it.
+    /// The reason under which ferry's metrics count the refusal of this attack.
     pub(crate) refused: &'static str,
-    /// What it sends after the opening.
+    /// Returns the bytes to send once per connection, after [`opening`].
     first: fn() -> Vec<u8>,
-    /// What it sends in each round.
+    /// Returns the bytes to send in the given round.
     again: fn(u32) -> Vec<u8>,
-    /// How long it pauses between two rounds.
+    /// The pause between two rounds.
     pause: Duration,
-    /// Whether it reads the answers, if only to throw them away. One that does not read
-    /// keeps its connection to the end of the attack, even when its writes fail.
+    /// Whether the client reads and discards the replies. A client that does not read keeps its
+    /// connection open until the attack ends, even if its writes fail.
     reads: bool,
 }
 
-/// Frames in a round: so many that the thread's own work counts for little.
+/// Frames or calls per round. This is large enough to make the client's overhead per round
+/// negligible.
 const AT_ONCE: u32 = 256;
 const PATH: &str = "/test.Streams/SilentUntilLeft";
 const BATCHED: &str = super::client::CREATE;
@@ -108,7 +110,7 @@ fn nothing() -> Vec<u8> {
     Vec::new()
 }
 
-/// The stream ids of a round: `AT_ONCE` new odd numbers.
+/// Returns the stream ids of a round: `AT_ONCE` unused odd numbers.
 fn streams(round: u32) -> impl Iterator<Item = u32> {
     let first = round * AT_ONCE;
     (first..first + AT_ONCE).map(|number| 2 * number + 1)
@@ -136,7 +138,7 @@ pub(crate) const ATTACKS: [Attack; 15] = [
         frame(PING, 0, 0, &[7; 8]).repeat(AT_ONCE as usize)
     }),
     attack("settings", "control_frames", nothing, |_| {
-        // Sets the initial window of all streams, over and over to the same size.
+        // Sets the streams' initial window size to the same value again and again.
         frame(SETTINGS, 0, 0, &[0, 4, 0, 1, 0, 0]).repeat(AT_ONCE as usize)
     }),
     attack("unknown frames", "control_frames", nothing, |_| {
@@ -147,7 +149,7 @@ pub(crate) const ATTACKS: [Attack; 15] = [
         "control_frames",
         || call(1, PATH),
         |_| {
-            // By one byte each time, so that it can go on for long.
+            // The increment is one byte, so the window takes long to overflow.
             frame(WINDOW_UPDATE, 0, 1, &1_u32.to_be_bytes()).repeat(AT_ONCE as usize)
         },
     ),
@@ -170,7 +172,7 @@ pub(crate) const ATTACKS: [Attack; 15] = [
         |_| frame(CONTINUATION, 0, 1, &literal("x-more", &"x".repeat(100))).repeat(64),
     ),
     attack("header bomb", "http2", nothing, |round| {
-        // A field of four kilobytes that is indexed, and then named a thousand times.
+        // Index a field of 4 KB, and then refer to it 1,000 times.
         let mut bomb = block(PATH);
         let mut kept = vec![0x40];
         for text in ["x-bomb", &"x".repeat(4_000)] {
@@ -196,7 +198,7 @@ pub(crate) const ATTACKS: [Attack; 15] = [
         calls.collect::<Vec<_>>().concat()
     }),
     attack("half messages", "unfinished_bytes", nothing, |round| {
-        // Only the first sixteen kilobytes of each message of a megabyte.
+        // Send only the first 16 KiB of each 1 MiB message.
         let half = [&[0, 0, 16, 0, 0][..], &[7; 16 << 10][..]].concat();
         let calls = (0..4).map(|place| {
             let stream = 2 * (4 * round + place) + 1;
@@ -232,8 +234,8 @@ pub(crate) const ATTACKS: [Attack; 15] = [
             "unread answers",
             "streams",
             || {
-                // The path is sent once; from then on one byte stands for it. So the calls
-                // are shorter than any answer to them.
+                // Index the path, so that later calls refer to it with one byte. Each call is then
+                // smaller than its reply.
                 let path = format!("/grpc.health.v1.Health/{}", "x".repeat(3_900));
                 let mut block = vec![0x83, 0x86, 0x44];
                 number(&mut block, path.len(), 0x7f);
@@ -250,13 +252,13 @@ pub(crate) const ATTACKS: [Attack; 15] = [
     },
 ];
 
-/// The attack with that name.
+/// Returns the attack called `name`.
 pub(crate) fn named(name: &str) -> Attack {
     let found = ATTACKS.into_iter().find(|attack| attack.name == name);
     found.unwrap_or_else(|| panic!("no attack is called {name}"))
 }
 
-/// An attack under way; it ends when this is dropped.
+/// A running attack, which stops when this is dropped.
 pub(crate) struct Hostile {
     stop: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
@@ -268,7 +270,7 @@ impl Hostile {
         let stopped = Arc::clone(&stop);
         let thread = thread::spawn(move || {
             while !stopped.load(Ordering::Relaxed) {
-                // It was cut, as it should be, and comes back.
+                // An error is expected: ferry closed the connection, so reconnect.
                 let _ = attack.once(target, &stopped);
             }
         });
@@ -283,7 +285,7 @@ impl Drop for Hostile {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Relaxed);
         if let Some(thread) = self.thread.take() {
-            // A write that is stuck ends by its timeout.
+            // The write timeout keeps a blocked write from hanging this join.
             let _ = thread.join();
         }
     }
@@ -304,7 +306,7 @@ impl Attack {
         }
         let heard = BufReader::new(socket.try_clone()?);
         let allowed = Arc::clone(&window);
-        // It throws the answers away; unread, they would hold it up.
+        // Discard the replies, since unread replies would stall the client.
         let reader = thread::spawn(move || hear(heard, &allowed));
         let is_over = || stop.load(Ordering::Relaxed) || reader.is_finished();
         let said = self.say(&mut socket, &window, is_over);
@@ -336,7 +338,7 @@ impl Attack {
     }
 }
 
-/// Reads all answers, and adds to `window` what the server lets the connection send.
+/// Reads and discards all frames, and adds each connection-level WINDOW_UPDATE to `window`.
 fn hear(mut heard: impl Read, window: &AtomicUsize) -> io::Result<()> {
     loop {
         let mut head = [0; HEAD];
@@ -350,12 +352,12 @@ fn hear(mut heard: impl Read, window: &AtomicUsize) -> io::Result<()> {
     }
 }
 
-/// Bytes of the payload that follows a frame's head.
+/// Returns the payload length in a frame's header.
 fn payload_bytes(head: &[u8]) -> usize {
     u32::from_be_bytes([0, head[0], head[1], head[2]]) as usize
 }
 
-/// How many bytes of DATA are in `frames`.
+/// Returns the total payload size of the DATA frames in `frames`.
 fn data_bytes(mut frames: &[u8]) -> usize {
     let mut bytes = 0;
     while let Some((head, rest)) = frames.split_at_checked(HEAD) {
@@ -366,8 +368,8 @@ fn data_bytes(mut frames: &[u8]) -> usize {
     bytes
 }
 
-/// Sends all of `bytes`. A client that a guard holds up stays until it is cut: if it hung up by
-/// itself, it would come back with nothing spent.
+/// Writes all of `bytes`, and retries after a write timeout until `is_over`. A throttled client
+/// must stay until ferry disconnects it, because reconnecting would give it a fresh budget.
 fn send(socket: &mut TcpStream, mut bytes: &[u8], is_over: &impl Fn() -> bool) -> io::Result<()> {
     while !bytes.is_empty() {
         match socket.write(bytes) {

@@ -1,4 +1,5 @@
-//! RobustMQ's hot writes other than CreateSession, as its own clients send them: one item a call.
+//! Clients and requests with which tests make RobustMQ's frequent writes other than CreateSession.
+//! Each request carries one item, as those of RobustMQ's own clients do.
 
 use std::net::SocketAddr;
 
@@ -15,12 +16,12 @@ use ferry::proto::{
 };
 use tonic::transport::Channel;
 
-/// A client of the service of sessions and subscriptions.
+/// Connects a client to the service for sessions and subscriptions.
 pub(crate) async fn mqtt(address: SocketAddr) -> MqttServiceClient<Channel> {
     MqttServiceClient::new(channel(address).await)
 }
 
-/// A client of the service of keys, values and offsets.
+/// Connects a client to the service for keys, values and offsets.
 pub(crate) async fn common(address: SocketAddr) -> MetaServiceServiceClient<Channel> {
     MetaServiceServiceClient::new(channel(address).await)
 }
@@ -31,7 +32,7 @@ async fn channel(address: SocketAddr) -> Channel {
     channel.expect("it listens")
 }
 
-/// Sets the subscription of client `n`.
+/// Returns a request that sets the subscription of client `n`.
 pub(crate) fn subscribe(n: usize) -> SetSubscribeRequest {
     SetSubscribeRequest {
         client_id: format!("c{n}"),
@@ -41,7 +42,7 @@ pub(crate) fn subscribe(n: usize) -> SetSubscribeRequest {
     }
 }
 
-/// Deletes the subscription of client `n`.
+/// Returns a request that deletes the subscription of client `n`.
 pub(crate) fn unsubscribe(n: usize) -> DeleteSubscribeRequest {
     DeleteSubscribeRequest {
         client_id: format!("c{n}"),
@@ -50,7 +51,7 @@ pub(crate) fn unsubscribe(n: usize) -> DeleteSubscribeRequest {
     }
 }
 
-/// All subscriptions that there are, in order.
+/// Lists all stored subscriptions, sorted.
 pub(crate) async fn subscriptions(mut client: MqttServiceClient<Channel>) -> Vec<String> {
     let stream = client.list_subscribe(ListSubscribeRequest {}).await;
     let mut stream = stream.expect("a listing").into_inner();
@@ -62,14 +63,14 @@ pub(crate) async fn subscriptions(mut client: MqttServiceClient<Channel>) -> Vec
     all
 }
 
-/// The subscriptions of these clients, in the same order.
+/// Returns the list that [`subscriptions`] should give if exactly `clients` are subscribed.
 pub(crate) fn subscriptions_of(clients: impl Iterator<Item = usize>) -> Vec<String> {
     let mut all: Vec<_> = clients.map(|n| format!("subscription {n}")).collect();
     all.sort_unstable();
     all
 }
 
-/// Sets the value of key `n`.
+/// Returns a request that sets the value of key `n`.
 pub(crate) fn set(n: usize) -> SetRequest {
     SetRequest {
         key: format!("k/{n:03}"),
@@ -78,7 +79,7 @@ pub(crate) fn set(n: usize) -> SetRequest {
     }
 }
 
-/// Deletes key `n`.
+/// Returns a request that deletes key `n`.
 pub(crate) fn delete(n: usize) -> DeleteRequest {
     DeleteRequest {
         key: format!("k/{n:03}"),
@@ -86,7 +87,8 @@ pub(crate) fn delete(n: usize) -> DeleteRequest {
     }
 }
 
-/// Saves an offset of `shard`; with `expected`, only if that is the one saved before.
+/// Returns a request that saves an offset of `shard`. If `expected` is given, the write applies
+/// only if the stored offset equals it.
 pub(crate) fn offset(shard: &str, offset: u64, expected: Option<u64>) -> SaveOffsetDataRequest {
     let record = SaveOffsetDataRequestOffset {
         shard_name: shard.into(),
@@ -103,7 +105,7 @@ pub(crate) fn offset(shard: &str, offset: u64, expected: Option<u64>) -> SaveOff
     }
 }
 
-/// Asks for all offsets that [`offset`] saves.
+/// Returns a request that reads all offsets saved through [`offset`].
 pub(crate) fn offsets() -> GetOffsetDataRequest {
     GetOffsetDataRequest {
         tenant: "t".into(),

@@ -1,5 +1,5 @@
-//! A load that runs beside the test, and the roll call after it: which of the acknowledged
-//! sessions are missing?
+//! Runs a write load in the background of a test, and afterwards checks that no acknowledged
+//! session is missing.
 
 use std::{
     collections::{BTreeMap, HashSet},
@@ -17,39 +17,40 @@ use ferry::cli::bench::{
 
 use super::{client::Line, until_counted};
 
-/// Callers of a load, on a few connections.
+/// The number of callers in a closed-loop load.
 const CALLERS: NonZeroU32 = NonZeroU32::new(64).expect("64 is not zero");
-/// Callers of a paced load: so many that it does not wait for its answers.
+/// The number of callers in a paced load. It is large so that slow replies do not reduce the rate.
 const MANY: NonZeroU32 = NonZeroU32::new(4_000).expect("4,000 is not zero");
 const CONNECTIONS: NonZeroU32 = NonZeroU32::new(4).expect("4 is not zero");
-/// Bytes of a session: enough that no two are equal by chance.
+/// The size of a session's value, large enough that no two values are equal by chance.
 const VALUE_BYTES: usize = 64;
-/// Sessions of a load that are also read one by one; all are looked for in the list.
+/// Roughly how many sessions are also read back by client id. All sessions are checked against the
+/// full list.
 const BY_NAME: u64 = 50;
 
-/// A load of single, old-form calls that runs until it is stopped.
+/// A running load of legacy calls with one session each. It runs until it is stopped.
 pub(crate) struct Loading {
     sessions: Sessions,
     progress: Arc<Progress>,
     load: thread::JoinHandle<(Acknowledged, BTreeMap<String, u64>)>,
 }
 
-/// What a load left behind.
+/// The outcome of a stopped load.
 pub(crate) struct Loaded {
     pub(crate) sessions: Sessions,
     pub(crate) acknowledged: Acknowledged,
-    /// How many calls were answered otherwise, by what they were told.
+    /// The number of failed calls, by status and message.
     pub(crate) errors: BTreeMap<String, u64>,
 }
 
 impl Loading {
-    /// Starts one whose client ids begin with `prefix`.
+    /// Starts a closed-loop load whose client ids begin with `prefix`.
     pub(crate) fn start(target: SocketAddr, prefix: &str) -> Self {
         Self::paced(target, prefix, None)
     }
 
-    /// Like `start`. With a `rate`, that many calls begin each second, whether or not earlier ones
-    /// were answered.
+    /// Starts a load like `start`. If `rate` is given, that many calls start per second, whether or
+    /// not earlier calls were answered.
     pub(crate) fn paced(target: SocketAddr, prefix: &str, rate: Option<NonZeroU32>) -> Self {
         let plan = LoadPlan {
             target,
@@ -85,7 +86,7 @@ impl Loading {
         }
     }
 
-    /// Waits until so many sessions have been acknowledged.
+    /// Waits until at least `sessions` sessions have been acknowledged.
     pub(crate) async fn until_acknowledged(&self, sessions: u64) {
         until_counted("sessions are acknowledged", sessions, || {
             self.acknowledged()
@@ -93,12 +94,12 @@ impl Loading {
         .await;
     }
 
-    /// Sessions acknowledged so far.
+    /// Returns the number of sessions acknowledged so far.
     pub(crate) fn acknowledged(&self) -> u64 {
         self.progress.done()
     }
 
-    /// Ends it; what is in flight counts as not acknowledged.
+    /// Stops the load. Calls that are still in flight are treated as not acknowledged.
     pub(crate) fn stop(self) -> Loaded {
         self.progress.stop();
         let (acknowledged, errors) = self.load.join().expect("the load does not panic");
@@ -111,12 +112,13 @@ impl Loading {
 }
 
 impl Loaded {
-    /// The acknowledged sessions that `line` does not list, byte for byte.
+    /// Returns the client ids of the acknowledged sessions that reads on `line` do not return byte
+    /// for byte.
     pub(crate) async fn missing(&self, line: &Line) -> Vec<String> {
         self.missing_with(&[], line).await
     }
 
-    /// Like `missing`, with this `metadata` on the reads.
+    /// Finds missing sessions like `missing`, but sends `metadata` with each read.
     pub(crate) async fn missing_with(&self, metadata: &[(&str, &str)], line: &Line) -> Vec<String> {
         let listed = line.list_soon(metadata, "").await;
         let listed: HashSet<_> = listed.into_iter().collect();

@@ -1,7 +1,7 @@
-//! What the tests of the running system share: a client and an upstream that can be as odd
-//! as a test needs, and waiting for events with a bound.
+//! Helpers shared by the integration tests: clients and upstreams that can misbehave on demand,
+//! ferry processes and clusters, and waits with a timeout.
 
-// Much of it serves the tests of the store alone.
+// Many of the helpers are used only by the store's tests.
 #![cfg_attr(not(feature = "store"), allow(dead_code))]
 
 pub(crate) mod admin;
@@ -39,30 +39,31 @@ use tokio::{
     time::{self, Instant},
 };
 
-/// The checkout that is tested, as cargo names it at run time. When several checkouts share
-/// a target directory, this binary may have been built in another one.
+/// Returns the root of the checkout under test. Prefers the path that cargo sets at run time: if
+/// several checkouts share a target directory, this binary may have been built in another one.
 pub(crate) fn root() -> &'static Path {
     static ROOT: OnceLock<String> = OnceLock::new();
     let built_in = || env!("CARGO_MANIFEST_DIR").to_owned();
     Path::new(ROOT.get_or_init(|| env::var("CARGO_MANIFEST_DIR").unwrap_or_else(|_| built_in())))
 }
 
-/// Long enough for a machine that compiles at the same time; only a failure waits this long.
+/// The timeout of a wait. It allows for a machine that is also compiling, and only a failing test
+/// waits this long.
 pub(crate) const WITHIN: Duration = Duration::from_secs(60);
 
-/// The pause between two looks at a condition that nothing announces.
+/// The interval at which a condition is polled.
 const LOOK_AGAIN: Duration = Duration::from_millis(5);
 
-/// Sends a signal to a process: TERM, or STOP and CONT.
+/// Sends `signal`, such as `TERM`, `STOP` or `CONT`, to a process.
 pub(crate) async fn signal(process: &Child, signal: &str) {
     let id = process.id().expect("it was not waited for");
-    // The shell's own `kill`, so that no other has to be installed.
+    // Use the shell's built-in `kill`, so that no `kill` program has to be installed.
     let kill = ["-c", &format!("kill -{signal} {id}")];
     let sent = Command::new("sh").args(kill).status().await;
     assert!(sent.expect("there is a shell").success());
 }
 
-/// Waits until `condition` holds; `what` names it if it never does.
+/// Polls until `condition` holds. Panics after [`WITHIN`], with `what` in the message.
 pub(crate) async fn until(what: &str, mut condition: impl AsyncFnMut() -> bool) {
     let held = async {
         while !condition().await {
@@ -72,8 +73,8 @@ pub(crate) async fn until(what: &str, mut condition: impl AsyncFnMut() -> bool) 
     soon(what, held).await;
 }
 
-/// Waits until a `count` reaches `enough`. The bound is on each step, so that a stall fails the
-/// test and a slow machine does not.
+/// Waits until `count` reaches `enough`. The timeout applies to each step of 100, so a stall fails
+/// the test but a slow machine does not.
 pub(crate) async fn until_counted(what: &str, enough: u64, count: impl Fn() -> u64) {
     const STEP: u64 = 100;
     while count() < enough {
@@ -82,8 +83,8 @@ pub(crate) async fn until_counted(what: &str, enough: u64, count: impl Fn() -> u
     }
 }
 
-/// Waits for `event`, and returns the longest time for which the machine stood still meanwhile:
-/// this process got no turn, or the disk wrote nothing. ferry got no further then either.
+/// Waits for `event`, and returns the machine's longest stall during that time: either this process
+/// was not scheduled, or a disk sync did not finish. Such a stall also holds up ferry.
 pub(crate) async fn standstill(event: impl Future<Output = ()>) -> Duration {
     let file = tempfile::tempfile().expect("a temporary file can be made");
     let file = Arc::new(file);
@@ -107,7 +108,7 @@ pub(crate) async fn standstill(event: impl Future<Output = ()>) -> Duration {
     turns.so_far().max(syncs.so_far())
 }
 
-/// The longest time that an action took which is repeated all the time.
+/// Tracks the longest duration of an action that is repeated continuously.
 #[derive(Default)]
 struct Longest {
     ended: Cell<Duration>,
@@ -123,7 +124,7 @@ impl Longest {
         }
     }
 
-    /// An action that has not ended yet counts as well.
+    /// Returns the longest duration so far, including that of the action in progress.
     fn so_far(&self) -> Duration {
         let begun = self.begun.get();
         let lasts = begun.map_or(Duration::ZERO, |at| at.elapsed());
@@ -131,7 +132,7 @@ impl Longest {
     }
 }
 
-/// Waits for `event` and returns its outcome; `what` names it if it never happens.
+/// Waits for `event`, and returns its output. Panics after [`WITHIN`], with `what` in the message.
 pub(crate) async fn soon<T>(what: &str, event: impl Future<Output = T>) -> T {
     time::timeout(WITHIN, event)
         .await

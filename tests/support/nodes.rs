@@ -1,5 +1,5 @@
-//! A cluster of real processes: each node is the built binary, with a file and a loopback
-//! address of its own.
+//! Runs a cluster of the store for tests. Each node is a process of the built binary, with its own
+//! configuration file and loopback address.
 
 use std::{
     collections::BTreeMap,
@@ -20,31 +20,31 @@ use super::{
     soon, until,
 };
 
-/// Slow enough that no leader is lost because the machine stands still for a few seconds.
+/// Election timeouts long enough that the leader survives a stall of the machine for a few seconds.
 const ELECTION: &str = "election: {heartbeat: 100ms, min: 9s, max: 12s}";
-/// A leader that is taken away is soon missed; so is, at times, one that is still there.
+/// Short election timeouts. A lost leader is replaced quickly, but sometimes so is a healthy one.
 const HASTY: &str = "election: {heartbeat: 100ms, min: 1s, max: 1500ms}";
 
-/// The nodes of one test; all of them end with it.
+/// The nodes of one test. All are killed when this is dropped.
 pub(crate) struct Nodes {
     home: TempDir,
     faults: Faults,
     nodes: BTreeMap<u64, Node>,
-    /// Further lines of each node's file.
+    /// Extra lines for each node's configuration file.
     pub(crate) settings: String,
-    /// Further keys of each node's `peer`.
+    /// Extra lines for the `peer` section of each node's configuration file.
     pub(crate) peer_settings: String,
-    /// Members call each other by the name `localhost`, and not by address.
+    /// Whether members address each other as `localhost` instead of by IP address.
     pub(crate) named: bool,
-    /// Members call each other without gates. A gate takes connections even after the node
-    /// behind it has ended.
+    /// Whether members connect to each other directly, bypassing the gates of [`Faults`]. A gate
+    /// would accept connections even after its node has exited.
     pub(crate) ungated: bool,
-    /// They elect another leader within two seconds: for tests that take the leader away,
-    /// and do not mind who leads.
+    /// Whether to use the `HASTY` timeouts, which elect a new leader within two seconds. This is
+    /// for tests that remove the leader, and do not depend on which node leads.
     pub(crate) hasty: bool,
-    /// Environment variables of the nodes that are started from now on.
+    /// Environment variables for the nodes that are started from now on.
     pub(crate) variables: Vec<(String, String)>,
-    /// The binary of the nodes that are started from now on.
+    /// The binary that `start` runs.
     pub(crate) binary: PathBuf,
 }
 
@@ -53,13 +53,13 @@ struct Node {
     listen: SocketAddr,
     admin: SocketAddr,
     peer: SocketAddr,
-    /// Where the others call it: the address of its gate.
+    /// The address of the node's gate, to which its peers connect.
     gate: SocketAddr,
     process: Option<Child>,
     _ports: [Kept; 3],
 }
 
-/// Prints what the nodes said, if the test fails.
+/// Prints the nodes' logs if the test has failed.
 #[allow(clippy::print_stderr)]
 impl Drop for Nodes {
     fn drop(&mut self) {
@@ -72,7 +72,7 @@ impl Drop for Nodes {
 }
 
 impl Nodes {
-    /// No nodes yet.
+    /// Creates a cluster without nodes.
     pub(crate) fn new() -> Self {
         Self {
             home: tempfile::tempdir().expect("a temporary directory can be made"),
@@ -88,19 +88,19 @@ impl Nodes {
         }
     }
 
-    /// The other two of the nodes 1, 2 and 3.
+    /// Returns the two of the nodes 1, 2 and 3 that are not `node`.
     pub(crate) const fn other_than(node: u64) -> [u64; 2] {
         [node % 3 + 1, (node + 1) % 3 + 1]
     }
 
-    /// Three nodes that have found each other.
+    /// Starts a cluster of three nodes, and waits until all are ready.
     pub(crate) async fn three() -> Self {
         let mut nodes = Self::new();
         nodes.found(&[1, 2, 3]).await;
         nodes
     }
 
-    /// Three nodes that have found each other, with the short elections of `hasty`.
+    /// Starts a cluster like `three`, with the short election timeouts of `hasty`.
     pub(crate) async fn three_hasty() -> Self {
         let mut nodes = Self::new();
         nodes.hasty = true;
@@ -108,7 +108,7 @@ impl Nodes {
         nodes
     }
 
-    /// Starts these nodes as the first members, and waits until all know a leader.
+    /// Starts `members` as the founding members of a cluster, and waits until all are ready.
     pub(crate) async fn found(&mut self, members: &[u64]) {
         for node in members {
             self.place(*node).await;
@@ -122,7 +122,7 @@ impl Nodes {
         }
     }
 
-    /// Chooses addresses for a node.
+    /// Reserves a node's ports, and opens its gate.
     pub(crate) async fn place(&mut self, node: u64) {
         let ports = [(); 3].map(|()| Kept::port_of(home_of(node)));
         let [listen, admin, peer] = ports.each_ref().map(|port| port.address);
@@ -138,7 +138,7 @@ impl Nodes {
         self.nodes.insert(node, placed);
     }
 
-    /// Writes a node's file.
+    /// Writes a node's configuration file.
     pub(crate) fn configure(&self, node: u64, members: &[u64], cluster: &str) {
         let Node {
             listen,
@@ -176,8 +176,7 @@ impl Nodes {
         self.spawn(node, command);
     }
 
-    /// Starts a node whose files may not grow past so many KiB, which to ferry looks like a
-    /// full disk.
+    /// Starts a node whose files cannot grow beyond `kibibytes` KiB, which simulates a full disk.
     pub(crate) fn start_with_file_limit(&mut self, node: u64, kibibytes: u32) {
         let mut command = Command::new("bash");
         let script = format!("trap '' XFSZ; ulimit -f {kibibytes}; exec \"$0\" \"$@\"");
@@ -203,19 +202,19 @@ impl Nodes {
         self.node_mut(node).process = Some(process);
     }
 
-    /// Sends a signal to a node. STOP makes it stand still, and CONT go on.
+    /// Sends a signal to a node. `STOP` freezes the node, and `CONT` resumes it.
     pub(crate) async fn signal(&self, node: u64, signal: &str) {
         let process = self.nodes[&node].process.as_ref().expect("it runs");
         super::signal(process, signal).await;
     }
 
-    /// Kills a node as `kill -9` does. Its data stays.
+    /// Kills a node with SIGKILL, and keeps its data.
     pub(crate) async fn kill(&mut self, node: u64) {
         let mut process = self.node_mut(node).process.take().expect("it runs");
         process.kill().await.expect("it is our child");
     }
 
-    /// Waits until a node has ended by itself.
+    /// Waits for a node to exit, and returns its exit status.
     pub(crate) async fn ended(&mut self, node: u64) -> std::process::ExitStatus {
         let mut process = self.node_mut(node).process.take().expect("it runs");
         let status = soon("the node ends by itself", process.wait()).await;
@@ -227,7 +226,7 @@ impl Nodes {
         std::fs::remove_dir_all(self.data_dir(node)).expect("it ran before");
     }
 
-    /// What a node has said.
+    /// Returns a node's log, including that of its earlier runs.
     pub(crate) fn said(&self, node: u64) -> String {
         std::fs::read_to_string(self.log(node)).unwrap_or_default()
     }
@@ -244,7 +243,7 @@ impl Nodes {
         .await;
     }
 
-    /// Waits until a node says that it is not ready, in these words.
+    /// Waits until a node's `/ready` returns 503 with a reason that contains `words`.
     pub(crate) async fn until_not_ready(&self, node: u64, words: &str) {
         let admin = self.nodes[&node].admin;
         until("the node is not ready", async || {
@@ -258,22 +257,24 @@ impl Nodes {
         &self.faults
     }
 
-    /// Where calls arrive at a node.
+    /// Returns the address at which a node serves clients.
     pub(crate) fn address(&self, node: u64) -> SocketAddr {
         self.nodes[&node].listen
     }
 
-    /// The admin address of a node.
+    /// Returns a node's admin address.
     pub(crate) fn admin(&self, node: u64) -> SocketAddr {
         self.nodes[&node].admin
     }
 
-    /// A sidecar's policy in front of three nodes: policies/cluster.yaml with their addresses.
+    /// Returns the policy for a sidecar in front of `members`: policies/cluster.yaml with their
+    /// addresses.
     pub(crate) fn policy(&self, members: [u64; 3]) -> String {
         self.policy_like(include_str!("../../policies/cluster.yaml"), members)
     }
 
-    /// Like `policy`, from the policies/cluster.yaml that another release has `shipped`.
+    /// Returns a policy like `policy` does, but based on `shipped`, the text of another release's
+    /// policies/cluster.yaml.
     pub(crate) fn policy_like(&self, shipped: &str, members: [u64; 3]) -> String {
         let mut policy = shipped.replace("127.0.0.1:1229", "127.0.0.1:0");
         for (place, node) in members.iter().enumerate() {
@@ -283,12 +284,12 @@ impl Nodes {
         policy
     }
 
-    /// Where a node listens for its peers, behind its gate.
+    /// Returns the address at which a node listens for its peers, behind its gate.
     pub(crate) fn peer(&self, node: u64) -> SocketAddr {
         self.nodes[&node].peer
     }
 
-    /// The gate at which a node's peers call it.
+    /// Returns the address of a node's gate, to which its peers connect.
     pub(crate) fn gate(&self, node: u64) -> SocketAddr {
         self.nodes[&node].gate
     }
@@ -297,7 +298,7 @@ impl Nodes {
         Line::open(self.address(node)).await
     }
 
-    /// Runs `ferry cluster` against a node, and returns its output.
+    /// Runs `ferry cluster` against the node `asked`, and returns its output.
     pub(crate) async fn cluster(&self, asked: u64, flags: &[&str]) -> Output {
         let node = self.nodes[&asked].peer.to_string();
         let run = Command::new(env!("CARGO_BIN_EXE_ferry"))
@@ -310,14 +311,14 @@ impl Nodes {
             .expect("cargo built the binary")
     }
 
-    /// Runs `ferry cluster COMMAND TARGET` until it succeeds.
+    /// Repeats `ferry cluster COMMAND TARGET` until it succeeds.
     #[allow(clippy::print_stderr)]
     pub(crate) async fn change(&self, asked: u64, command: &str, target: impl ToString) {
         let (target, mut before) = (target.to_string(), String::new());
         until(command, async || {
             let output = self.cluster(asked, &[command, &target]).await;
             let said = String::from_utf8_lossy(&output.stderr).into_owned();
-            // An attempt whose outcome was unknown may have taken effect.
+            // An earlier attempt may have taken effect although it reported an error.
             let was_done = !before.is_empty()
                 && (command == "remove" && said.contains("is not a member")
                     || command == "add" && said.contains("is a member"));
@@ -330,7 +331,7 @@ impl Nodes {
         .await;
     }
 
-    /// Checks that such a command succeeded, and returns what it printed.
+    /// Asserts that a command succeeded, and returns its stdout.
     #[track_caller]
     pub(crate) fn done(output: &Output) -> String {
         let told = String::from_utf8_lossy(&output.stderr);
@@ -338,20 +339,21 @@ impl Nodes {
         String::from_utf8_lossy(&output.stdout).into_owned()
     }
 
-    /// How a node sees the cluster; null if it does not answer in time.
+    /// Returns the cluster's status as the node `asked` reports it, or null if it does not answer
+    /// in time.
     async fn seen_by(&self, asked: u64) -> Value {
         let output = self.cluster(asked, &["status", "--output", "json"]).await;
         serde_json::from_slice(&output.stdout).unwrap_or_default()
     }
 
-    /// How the `asked` node sees the cluster. Panics if it does not answer.
+    /// Returns the cluster's status as the node `asked` reports it. Panics if it does not answer.
     pub(crate) async fn status(&self, asked: u64) -> Value {
         let output = self.cluster(asked, &["status", "--output", "json"]).await;
         serde_json::from_str(&Self::done(&output)).expect("JSON was asked for")
     }
 
-    /// A node's first group, as the node itself reports it when `asked` is asked for the status.
-    /// A report that takes longer than `ferry cluster status` waits for it is asked for again.
+    /// Returns the first group of `node`, from the status that the node `asked` collects. Retries
+    /// if the report of `node` is missing because `ferry cluster status` timed out waiting for it.
     pub(crate) async fn reported(&self, asked: u64, node: u64) -> Value {
         let mut group = Value::Null;
         until("the node reports its group", async || {
@@ -362,7 +364,8 @@ impl Nodes {
         group
     }
 
-    /// The node that leads, as another node sees it; waits until there is one.
+    /// Waits until the node `asked` knows the leader of its first group, and returns the leader's
+    /// id.
     pub(crate) async fn leader(&self, asked: u64) -> u64 {
         let mut leader = None;
         until("somebody leads", async || {
@@ -373,7 +376,8 @@ impl Nodes {
         leader.expect("the wait ended")
     }
 
-    /// Waits until all of these have applied the same log entries.
+    /// Waits until all of `nodes` have applied their whole logs, and are at the same index in each
+    /// group.
     #[allow(clippy::print_stderr)]
     pub(crate) async fn until_level(&self, nodes: &[u64]) {
         let mut told = Value::Null;
@@ -425,7 +429,7 @@ impl Nodes {
     }
 }
 
-/// A node's first group in a status; null if there is none.
+/// Returns a node's first group in `status`, or null if there is none.
 pub(crate) fn group_at(status: &Value, node: u64) -> Value {
     groups_at(status, node)
         .into_iter()
@@ -433,7 +437,7 @@ pub(crate) fn group_at(status: &Value, node: u64) -> Value {
         .unwrap_or_default()
 }
 
-/// A node's groups in a status; none if the node does not answer.
+/// Returns a node's groups in `status`. The list is empty if the node did not answer.
 pub(crate) fn groups_at(status: &Value, node: u64) -> Vec<Value> {
     let nodes = status["nodes"].as_array().into_iter().flatten();
     let mut at = nodes.filter(|seen| seen["node"] == node);
@@ -443,7 +447,8 @@ pub(crate) fn groups_at(status: &Value, node: u64) -> Vec<Value> {
     groups.unwrap_or_default()
 }
 
-/// What a status says of a node's membership: voter, learner or none. `None` if it says nothing.
+/// Returns a node's membership in `status`: `voter`, `learner` or `none`. Returns `None` if the
+/// status does not give it.
 pub(crate) fn member_at(status: &Value, node: u64) -> Option<String> {
     let mut nodes = status["nodes"].as_array().into_iter().flatten();
     let seen = nodes.find(|seen| seen["node"] == node)?;

@@ -1,11 +1,12 @@
-//! Ports that belong to one test before anybody listens on them. The system may give a port
-//! that was free a moment ago to whoever asks next, and other tests do ask.
+//! Reserves ports for a test before its servers listen on them. Without a reservation, the kernel
+//! could give a port that was just free to another test.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use tokio::net::TcpSocket;
 
-/// A port on which nobody listens, except those who are told its number.
+/// A reserved port. A server can bind it by number, but the kernel does not assign it to a socket
+/// that binds port 0.
 pub(crate) struct Kept {
     pub(crate) address: SocketAddr,
     _socket: TcpSocket,
@@ -16,11 +17,11 @@ impl Kept {
         Self::port_of(Ipv4Addr::LOCALHOST.into())
     }
 
-    /// A port of another loopback address.
+    /// Reserves a port on the loopback address `home`.
     pub(crate) fn port_of(home: IpAddr) -> Self {
         let socket = TcpSocket::new_v4().expect("descriptors are left");
-        // A socket that is bound like this and does not listen is not in the way of others
-        // who name this port. To those who name none, the system gives another.
+        // A socket with SO_REUSEADDR that is bound but not listening lets a server bind the same
+        // port explicitly. The kernel still skips the port when it picks a free one.
         socket.set_reuseaddr(true).expect("a TCP socket");
         let bound = socket.bind(SocketAddr::new(home, 0));
         bound.expect("loopback has free ports");

@@ -1,5 +1,5 @@
-//! The built binary as users run it: on ports that the system chooses, in a temporary
-//! directory. It is ready when `/ready` says so, and is killed when dropped.
+//! Runs the built `ferry proxy` binary for tests, on free ports and in a temporary directory.
+//! Starting it waits until `/ready` succeeds, and dropping it kills the process.
 
 use std::{
     net::{SocketAddr, TcpListener as StdListener},
@@ -18,13 +18,13 @@ use tokio::{
 
 use crate::support::{admin, signal, soon, until};
 
-/// The directory in which the shipped policy keeps its group.
+/// The data directory that the shipped policy gives its embedded store.
 const DATA_DIR: &str = "ferry-data";
 
 /// The file name of a test's own policy.
 const POLICY: &str = "policy.yaml";
 
-/// What a process prints on stderr, line by line.
+/// The lines of a process's stderr.
 pub(crate) type Told = Lines<BufReader<ChildStderr>>;
 
 /// A running `ferry proxy`.
@@ -35,41 +35,42 @@ pub(crate) struct Sidecar {
     pub(crate) admin: SocketAddr,
     process: Child,
     home: TempDir,
-    /// What it has said since it announced its addresses.
+    /// The process's stderr since it announced its addresses.
     said: Arc<Mutex<String>>,
 }
 
 impl Sidecar {
-    /// Starts with the shipped `policies/embedded.yaml`, and waits until it takes traffic.
+    /// Starts a sidecar with the shipped `policies/embedded.yaml`, and waits until it is ready.
     pub(crate) async fn start() -> Self {
         let home = tempfile::tempdir().expect("a temporary directory can be made");
         Self::start_again(home).await
     }
 
-    /// Like `start`, in a directory in which a sidecar may have run before.
+    /// Starts a sidecar like `start`, in a directory that an earlier sidecar may have used.
     pub(crate) async fn start_again(home: TempDir) -> Self {
         let root = crate::support::root();
         Self::run(home, &root.join("policies/embedded.yaml")).await
     }
 
-    /// What it has logged since it announced its addresses.
+    /// Returns the sidecar's log since it announced its addresses.
     pub(crate) fn said(&self) -> String {
         self.said.lock().expect("nobody panics under it").clone()
     }
 
-    /// Starts with a policy of the test's own.
+    /// Starts a sidecar with the test's own policy.
     pub(crate) async fn with_policy(policy: &str) -> Self {
         let home = tempfile::tempdir().expect("a temporary directory can be made");
         Self::with_policy_again(home, policy).await
     }
 
-    /// Starts with a policy of the test's own, in a directory in which a sidecar has run before.
+    /// Starts a sidecar with the test's own policy, in a directory that an earlier sidecar may have
+    /// used.
     pub(crate) async fn with_policy_again(home: TempDir, policy: &str) -> Self {
         let path = write_policy(&home, policy);
         Self::run(home, &path).await
     }
 
-    /// Starts another `binary` than the one that is tested.
+    /// Starts a sidecar from `binary` instead of the binary under test.
     pub(crate) async fn of_binary(binary: &Path, policy: &str) -> Self {
         let home = tempfile::tempdir().expect("a temporary directory can be made");
         let path = write_policy(&home, policy);
@@ -79,10 +80,11 @@ impl Sidecar {
         started.expect("it runs until it is ready; what it said is above")
     }
 
-    /// Starts with a policy in a used directory, armed to die by itself at `place`.
+    /// Starts a sidecar in `home` that will crash when it reaches the crash point `place`.
     ///
     /// # Errors
-    /// If it dies before it is ready: the directory that it leaves behind.
+    ///
+    /// Returns the directory if the process dies before it is ready.
     #[cfg(feature = "store")]
     pub(crate) async fn armed(home: TempDir, policy: &str, place: &str) -> Result<Self, TempDir> {
         let path = write_policy(&home, policy);
@@ -105,7 +107,7 @@ impl Sidecar {
         Self::run_command(home, policy, command).await
     }
 
-    /// Starts with a policy of the test's own, and with these variables.
+    /// Starts a sidecar with the test's own policy and these environment variables.
     pub(crate) async fn with_variables(policy: &str, variables: &[(&str, &str)]) -> Self {
         let home = tempfile::tempdir().expect("a temporary directory can be made");
         let path = write_policy(&home, policy);
@@ -116,8 +118,8 @@ impl Sidecar {
         started.expect("it runs until it is ready; what it said is above")
     }
 
-    /// Starts with a policy of the test's own on sockets that are handed to it, as
-    /// systemd's socket activation does: one for calls, and one for the admin address.
+    /// Starts a sidecar with the test's own policy on inherited sockets, as in systemd's socket
+    /// activation. The first socket is for calls, and the second for the admin address.
     pub(crate) async fn on_sockets(sockets: [&StdListener; 2], policy: &str) -> Self {
         let home = tempfile::tempdir().expect("a temporary directory can be made");
         let path = write_policy(&home, policy);
@@ -128,13 +130,13 @@ impl Sidecar {
         started.expect("it runs until it is ready; what it said is above")
     }
 
-    /// Starts with a policy of the test's own, in a process that `ulimit` bounds by the
-    /// flags in `limit`: how many descriptors it has, or how large a file may grow.
+    /// Starts a sidecar with the test's own policy under a resource limit. `limit` holds the flags
+    /// for `ulimit`, such as a limit on open files or on file size.
     pub(crate) async fn within(limit: &str, policy: &str) -> Self {
         let home = tempfile::tempdir().expect("a temporary directory can be made");
         let path = write_policy(&home, policy);
         let mut command = Command::new("sh");
-        // Without the signal, a write past the bound fails, and does not end the process.
+        // Ignore SIGXFSZ, so that a write beyond the limit fails instead of killing the process.
         let bounded = format!("trap '' XFSZ; ulimit {limit}; exec \"$0\" \"$@\"");
         command.args(["-c", &bounded, env!("CARGO_BIN_EXE_ferry"), "proxy"]);
         command
@@ -144,7 +146,8 @@ impl Sidecar {
         started.expect("it runs until it is ready; what it said is above")
     }
 
-    /// What it says when it refuses to start on this socket.
+    /// Runs a sidecar on the inherited `socket`, asserts that it fails to start, and returns its
+    /// stderr.
     pub(crate) async fn refusal_on_socket(socket: &StdListener, policy: &str) -> String {
         let home = tempfile::tempdir().expect("a temporary directory can be made");
         let path = write_policy(&home, policy);
@@ -176,8 +179,8 @@ impl Sidecar {
         sidecar.ready().await
     }
 
-    /// Starts with a policy of the test's own, and logs what ferry logs by default. Whether
-    /// anybody reads that log is up to the test.
+    /// Starts a sidecar with the test's own policy and the default log level. Returns its stderr
+    /// too, which the test may read or leave unread.
     pub(crate) async fn unread(policy: &str) -> (Self, Told) {
         let home = tempfile::tempdir().expect("a temporary directory can be made");
         let path = write_policy(&home, policy);
@@ -190,17 +193,18 @@ impl Sidecar {
         (ready.expect("it runs until it is ready"), told)
     }
 
-    /// Starts it, and waits until it announces its addresses.
+    /// Spawns `command`, and waits until the process announces its addresses.
     ///
     /// # Errors
-    /// If it dies before that: the directory that it leaves behind.
+    ///
+    /// Returns the directory if the process dies before that.
     async fn launch(
         home: TempDir,
         policy: &Path,
         command: &mut Command,
     ) -> Result<(Self, Told), TempDir> {
         let mut process = command
-            // A flag that the test sets outranks this.
+            // An `--admin` flag from the test overrides this variable.
             .env("FERRY_PROXY_ADMIN", "127.0.0.1:0")
             .arg("--policy")
             .arg(policy)
@@ -225,7 +229,7 @@ impl Sidecar {
         Ok((sidecar, told))
     }
 
-    /// Waits until it takes traffic.
+    /// Waits until the sidecar is ready. Returns its directory as the error if it dies first.
     async fn ready(mut self) -> Result<Self, TempDir> {
         let admin = self.admin;
         until("ferry is ready, or has died", async || {
@@ -238,7 +242,8 @@ impl Sidecar {
         }
     }
 
-    /// Waits until it has said this. Of no use to a test that reads the log itself.
+    /// Waits until the log contains `words`. This does not work after `unread`, where the test
+    /// reads the log itself.
     pub(crate) async fn until_said(&self, words: &str) {
         until(words, async || {
             let said = self.said.lock().expect("nobody panics under it");
@@ -247,7 +252,7 @@ impl Sidecar {
         .await;
     }
 
-    /// The memory that is resident now, in KiB.
+    /// Returns the process's current resident memory, in KiB.
     pub(crate) fn resident_kib(&self) -> u64 {
         let process = self.process.id().expect("it was not waited for");
         let status = std::fs::read_to_string(format!("/proc/{process}/status"));
@@ -259,7 +264,7 @@ impl Sidecar {
             .expect("a number")
     }
 
-    /// How many files it may have open now.
+    /// Returns the process's current soft limit on open files.
     pub(crate) fn descriptors(&self) -> u64 {
         let process = self.process.id().expect("it was not waited for");
         let limits = std::fs::read_to_string(format!("/proc/{process}/limits"));
@@ -273,17 +278,17 @@ impl Sidecar {
             .expect("a number")
     }
 
-    /// The data directory of its group.
+    /// Returns the data directory of the embedded store.
     pub(crate) fn data_dir(&self) -> PathBuf {
         self.home.path().join(DATA_DIR)
     }
 
-    /// The path of a test's own policy.
+    /// Returns the path of the test's own policy file.
     pub(crate) fn policy(&self) -> PathBuf {
         self.home.path().join(POLICY)
     }
 
-    /// Sends SIGTERM, as every supervisor does first.
+    /// Sends SIGTERM, as a supervisor does to stop a process.
     pub(crate) async fn terminate(&self) {
         signal(&self.process, "TERM").await;
     }
@@ -293,26 +298,27 @@ impl Sidecar {
         signal(&self.process, "HUP").await;
     }
 
-    /// Whether it has died, for whatever reason.
+    /// Returns whether the process has exited, for any reason.
     pub(crate) fn is_dead(&mut self) -> bool {
         let status = self.process.try_wait().expect("it is our child");
         status.is_some()
     }
 
-    /// Waits until it has ended by itself. Its directory stays.
+    /// Waits for the process to exit, and returns its exit status and its directory.
     pub(crate) async fn ended(mut self) -> (ExitStatus, TempDir) {
         let status = soon("ferry ends", self.process.wait()).await;
         (status.expect("it is our child"), self.home)
     }
 
-    /// Kills it as `kill -9` does. Its directory stays.
+    /// Kills the process with SIGKILL, and returns its directory.
     pub(crate) async fn kill(mut self) -> TempDir {
         self.process.kill().await.expect("it is our child");
         self.home
     }
 }
 
-/// What `ferry init` writes for one of two tiers, `--gateway` or `--sidecar`, from this `policy`.
+/// Returns the policy that `ferry init` derives from `policy` for one tier of a two-tier
+/// deployment. `tier` is `--gateway` or `--sidecar`.
 pub(crate) async fn tier_policy(tier: &str, policy: &str, upstream: Option<SocketAddr>) -> String {
     let home = tempfile::tempdir().expect("a temporary directory can be made");
     let mut init = Command::new(env!("CARGO_BIN_EXE_ferry"));
@@ -327,14 +333,15 @@ pub(crate) async fn tier_policy(tier: &str, policy: &str, upstream: Option<Socke
     String::from_utf8(output.stdout).expect("a policy is text")
 }
 
-/// `ferry proxy` with one or two sockets that are handed to it.
+/// Returns a command that runs `ferry proxy` with one or two inherited sockets.
 fn handed(sockets: &[&StdListener]) -> Command {
     let descriptor = |socket: &&StdListener| {
         let socket = socket.try_clone().expect("descriptors are left");
         std::os::fd::OwnedFd::from(socket)
     };
     let mut command = Command::new("sh");
-    // Handed-over sockets begin at descriptor 3.
+    // Socket activation passes sockets from descriptor 3 on. The shell receives them as stdin and
+    // stdout, and moves them there.
     let hand_over = format!(
         "exec 3<&0 4<&1 0</dev/null 1>/dev/null; export LISTEN_FDS={} LISTEN_PID=$$; \
          exec \"$0\" \"$@\"",
@@ -354,7 +361,8 @@ fn write_policy(home: &TempDir, policy: &str) -> PathBuf {
     path
 }
 
-/// The addresses on the line that announces them; `None` if the process ended before.
+/// Reads up to the line that announces the addresses, and returns the gRPC and the admin address.
+/// Returns `None` if the process exits first.
 pub(crate) async fn announced(told: &mut Told) -> Option<(SocketAddr, SocketAddr)> {
     let address = |text: &str| text.parse().expect("an address is announced");
     while let Some(line) = next(told).await {
@@ -368,7 +376,7 @@ pub(crate) async fn announced(told: &mut Told) -> Option<(SocketAddr, SocketAddr
     None
 }
 
-/// The next line that it says. The line is also printed with the test's own output.
+/// Reads the next line of the process's stderr, and copies it to the test's output.
 #[allow(clippy::print_stderr)] // shown if the test fails
 async fn next(told: &mut Told) -> Option<String> {
     let line = told.next_line().await.expect("what it says is text")?;

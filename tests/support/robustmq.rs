@@ -1,6 +1,6 @@
-//! A stand-in for a member of RobustMQ's meta service. It has three Raft groups, each with its own
-//! leader. It answers as the real one does, word for word where clients look at the words, and a
-//! session or subscription that it cannot decode stops that group.
+//! A mock of one member of RobustMQ's meta service, for tests. It has three Raft groups, each with
+//! its own leader. It answers like the real service, with the exact error text wherever clients
+//! parse it. A session or subscription that it cannot decode halts that group.
 
 use std::{
     convert::Infallible,
@@ -43,21 +43,23 @@ pub(crate) struct Member {
 
 #[derive(Default)]
 struct State {
-    /// For each group, the address that it names as the leader's; `None` if it leads itself.
+    /// For each group, the leader's address that this member reports, or `None` if this member
+    /// leads.
     elsewhere: [Option<String>; 3],
-    /// Whether each group's core has ended, so that every write fails from now on.
+    /// For each group, whether its Raft core has stopped. All later writes to that group fail.
     halted: [bool; 3],
-    /// The heartbeats that it took while it led the metadata group. No others keep a broker registered.
+    /// The number of heartbeats received while this member led the metadata group. Only those keep
+    /// a broker registered.
     heartbeats: usize,
-    /// It takes calls and answers none.
+    /// Whether the member accepts calls but never answers them.
     is_frozen: bool,
-    /// Client ids in the order in which they were applied, batch by batch.
+    /// The client ids of each applied CreateSession batch, in order.
     applied: Vec<Vec<String>>,
     calls: usize,
 }
 
 impl Member {
-    /// A member that leads.
+    /// Starts a member that leads all three groups.
     pub(crate) async fn leading() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await;
         let listener = listener.expect("loopback has free ports");
@@ -80,7 +82,7 @@ impl Member {
         member
     }
 
-    /// From now on it names `place` as the leader.
+    /// Makes the member report `place` as the leader of all groups.
     pub(crate) fn follows(&self, place: &str) {
         self.lock().elsewhere.fill(Some(place.to_owned()));
     }
@@ -101,7 +103,7 @@ impl Member {
         self.lock().halted.contains(&true)
     }
 
-    /// From now on it leads.
+    /// Makes the member the leader of all groups.
     pub(crate) fn leads(&self) {
         self.lock().elsewhere.fill(None);
     }
@@ -145,7 +147,7 @@ async fn serve(state: &Mutex<State>, request: Request<Incoming>) -> Response<Bod
             state.heartbeats += 1;
             Status::ok("")
         }
-        // Every other method is a write here, and only the leader takes writes.
+        // The mock treats every other method as a write, which only the leader accepts.
         (Some(place), _) => not_leader(place),
         (None, CREATE) => create(&mut state, message),
         (None, SUBSCRIBE) => {
@@ -160,7 +162,7 @@ async fn serve(state: &Mutex<State>, request: Request<Incoming>) -> Response<Bod
     };
     match status.code() {
         tonic::Code::Ok => reply(Some(b""), &status),
-        // tonic has an error in the head.
+        // tonic sends an error as a Trailers-Only response.
         _ => status.into_http(),
     }
 }
@@ -201,7 +203,8 @@ fn create(state: &mut State, message: &[u8]) -> Status {
     status
 }
 
-/// A value is decoded while it is applied, and a failure there ends the core of the group.
+/// Applies a write to `group`. RobustMQ decodes a value only while applying it, so a value that
+/// does not decode stops the group's Raft core.
 fn apply(state: &mut State, group: Group, decodes: bool) -> Status {
     state.halted[group as usize] |= !decodes;
     match state.halted[group as usize] {

@@ -1,8 +1,8 @@
-//! Sessions and subscriptions as RobustMQ stores them, for its own decoder, bincode.
+//! Encodes and decodes sessions and subscriptions for tests as RobustMQ stores them, with bincode.
 
 use serde::{Deserialize, Serialize};
 
-/// Since v0.3.4, a tenant precedes it.
+/// A stored session. Since RobustMQ v0.3.4, a tenant precedes these fields.
 #[derive(Default, Deserialize, Serialize)]
 pub(crate) struct Session {
     pub(crate) client_id: String,
@@ -15,7 +15,7 @@ pub(crate) struct Session {
     connection: [Option<u64>; 4],
 }
 
-/// Since v0.3.4, a tenant precedes it.
+/// A stored subscription. Since RobustMQ v0.3.4, a tenant precedes these fields.
 #[derive(Default, Deserialize, Serialize)]
 pub(crate) struct Subscription {
     client_id: String,
@@ -39,7 +39,8 @@ enum Choice {
     Third,
 }
 
-/// Before v0.3.4. With an expiry of 0, a later server decodes it into garbage.
+/// Encodes a session in the layout before v0.3.4, which has no tenant. If `expiry` is 0, a newer
+/// server may decode it into garbage instead of failing.
 pub(crate) fn old_session(client_id: &str, expiry: u64) -> Vec<u8> {
     let session = Session {
         client_id: client_id.into(),
@@ -74,7 +75,8 @@ fn with_tenant(value: &[u8]) -> Vec<u8> {
     [&bincode::serialize("default").unwrap(), value].concat()
 }
 
-/// What a server since v0.3.4 makes of a value.
+/// Decodes `value` as a server since v0.3.4 does, and drops the tenant. Returns `None` if that
+/// fails.
 pub(crate) fn decode<T: for<'a> Deserialize<'a>>(value: &[u8]) -> Option<T> {
     let (_tenant, decoded): (String, T) = bincode::deserialize(value).ok()?;
     Some(decoded)

@@ -1,5 +1,5 @@
-//! A sidecar inside the test's process. It is assembled as the binary's is, on ports that
-//! the system chooses, and its counters are within reach.
+//! Runs a sidecar inside the test's process, on free ports. It is assembled like the binary's, but
+//! the test can access its `Stack` directly.
 
 use std::{net::SocketAddr, path::Path};
 
@@ -12,8 +12,8 @@ use tempfile::TempDir;
 
 use super::{WITHIN, admin, client::Line, policies, until};
 
-/// CreateSession as in both shipped policies, but patient: a call waits for as long as the
-/// test wants.
+/// A rule for CreateSession like that of the shipped policies, but with a long `max_wait`, so that
+/// a call can stay queued for as long as a test needs.
 pub(crate) const METHODS: &str = "
 metadata: {ignore: [], other: alone}
 methods:
@@ -30,24 +30,25 @@ methods:
 /// A running sidecar.
 pub(crate) struct Served {
     pub(crate) stack: Stack,
-    /// The embedded groups, if it has any.
+    /// The Raft groups of the embedded store, if there is one.
     #[cfg(feature = "store")]
     pub(crate) groups: Option<ferry::raft::Groups>,
     _home: Option<TempDir>,
 }
 
 impl Served {
-    /// Over an embedded group of its own.
+    /// Starts a sidecar with an embedded store of one group.
     pub(crate) async fn embedded() -> Self {
         Self::embedded_with("").await
     }
 
-    /// Over an embedded store with `more` keys in the policy's `embedded`, such as `, groups: 4`.
+    /// Starts a sidecar with an embedded store. `more` is appended to the policy's `embedded`
+    /// mapping, for example `, groups: 4`.
     pub(crate) async fn embedded_with(more: &str) -> Self {
         Self::embedded_by(more, |_| {}).await
     }
 
-    /// Like `embedded_with`, and `change` may alter the loaded policy.
+    /// Starts a sidecar like `embedded_with`, after `change` has modified the loaded policy.
     pub(crate) async fn embedded_by(more: &str, change: impl FnOnce(&mut Policy)) -> Self {
         let home = tempfile::tempdir().expect("a temporary directory can be made");
         let data_dir = home.path().join("ferry-data");
@@ -58,7 +59,8 @@ impl Served {
         Self::over_groups_in(home, policy).await
     }
 
-    /// Over an embedded group of its own, with these guards.
+    /// Starts a sidecar with an embedded store of one group, and `guards` as the content of the
+    /// policy's `guards` mapping.
     pub(crate) async fn embedded_guarded(guards: &str) -> Self {
         let home = tempfile::tempdir().expect("a temporary directory can be made");
         let data_dir = home.path().join("ferry-data");
@@ -69,7 +71,8 @@ impl Served {
         Self::over_groups_in(home, policy).await
     }
 
-    /// As `ferry proxy` runs without a policy file, with so many groups.
+    /// Starts a sidecar with `groups` Raft groups and the built-in policy, which `ferry proxy` uses
+    /// without a policy file. The timeouts are lengthened, and the limit is 1.
     pub(crate) async fn built_in(groups: u32) -> Self {
         let home = tempfile::tempdir().expect("a temporary directory can be made");
         let mut policy = Policy::embedded();
@@ -77,7 +80,7 @@ impl Served {
         policy.listen = vec![Listen::from(any)];
         policy.admin = Some(any);
         policy.batch_timeout = WITHIN;
-        // Calls merge from the first burst on.
+        // A limit of 1 makes calls merge from the first burst on.
         policy.limit.max = 1;
         if let Upstream::Embedded {
             data_dir,
@@ -113,8 +116,8 @@ impl Served {
         served
     }
 
-    /// In front of a service elsewhere, with one batch in flight at a time: while that one
-    /// is held back, everything else waits.
+    /// Starts a sidecar in front of `upstream`, with one batch in flight at a time. While the
+    /// upstream holds that batch, all other entries stay queued.
     pub(crate) async fn before(upstream: SocketAddr) -> Self {
         let policy = policy(&one_at_a_time(upstream));
         Self {
@@ -125,25 +128,28 @@ impl Served {
         }
     }
 
-    /// With the policy of [`Served::before`], in which `from` is replaced by `to`.
+    /// Starts a sidecar like [`Served::before`], with the first `from` in its policy replaced by
+    /// `to`.
     pub(crate) async fn before_with(upstream: SocketAddr, from: &str, to: &str) -> Self {
         let yaml = policy_file(ANY, ANY, &one_at_a_time(upstream));
         assert!(yaml.contains(from), "{from:?} is not in\n{yaml}");
         Self::by(&yaml.replacen(from, to, 1)).await
     }
 
-    /// With the policy of [`Served::before`] and one more top-level `section`.
+    /// Starts a sidecar like [`Served::before`], with the top-level `section` added to its policy.
     pub(crate) async fn before_adding(upstream: SocketAddr, section: &str) -> Self {
         let yaml = policy_file(ANY, ANY, &one_at_a_time(upstream));
         Self::by(&format!("{yaml}{section}\n")).await
     }
 
-    /// With the policy file at `path`, read as `ferry proxy --policy` reads it.
+    /// Starts a sidecar with the policy file at `path`, which is read as `ferry proxy --policy`
+    /// reads it.
     pub(crate) async fn of_file(path: &Path) -> Self {
         Self::of_file_by(path, |policy| policy).await
     }
 
-    /// Like `of_file`, after a `change` to the policy that no file can ask for.
+    /// Starts a sidecar like `of_file`, after applying a `change` that a policy file cannot
+    /// express.
     pub(crate) async fn of_file_by(path: &Path, change: fn(Policy) -> Policy) -> Self {
         let source = Source::new(path.to_owned(), AddressOverrides::default());
         let policy = change(source.read().unwrap_or_else(|faults| panic!("{faults}")));
@@ -156,7 +162,7 @@ impl Served {
         }
     }
 
-    /// With the policy in `yaml`, whose upstream is elsewhere.
+    /// Starts a sidecar with the policy `yaml`, whose upstream must not be embedded.
     pub(crate) async fn by(yaml: &str) -> Self {
         let policy = Policy::load(yaml, Path::new("test.yaml"));
         let policy = policy.unwrap_or_else(|faults| panic!("{faults}"));
@@ -180,7 +186,7 @@ impl Served {
         Line::open(self.address()).await
     }
 
-    /// Waits until so many entries are in windows.
+    /// Waits until exactly `entries` entries are queued.
     pub(crate) async fn until_queued(&self, entries: u32) {
         let admin = self.admin();
         until("so many entries wait", async || {
@@ -190,7 +196,7 @@ impl Served {
     }
 }
 
-/// The YAML of an upstream that gets one batch at a time.
+/// Returns the YAML of an `upstream` section that allows one batch in flight.
 pub(crate) fn one_at_a_time(upstream: SocketAddr) -> String {
     format!(
         "  endpoints: [http://{upstream}]\n  limit: {{algorithm: fixed, max: 1}}\n  \
@@ -198,7 +204,7 @@ pub(crate) fn one_at_a_time(upstream: SocketAddr) -> String {
     )
 }
 
-/// A whole policy file; `upstream` is the YAML of its upstream.
+/// Returns a complete policy with [`METHODS`]. `upstream` is the YAML of its `upstream` section.
 pub(crate) fn policy_file(listen: SocketAddr, admin: SocketAddr, upstream: &str) -> String {
     policies::newest(&format!(
         "listen:\n  - address: {listen}\nadmin: {{address: {admin}}}\n\
@@ -206,8 +212,8 @@ pub(crate) fn policy_file(listen: SocketAddr, admin: SocketAddr, upstream: &str)
     ))
 }
 
-/// A shipped policy, made as patient as [`METHODS`]: a machine that stands still for a
-/// second must not cause shedding.
+/// Returns a shipped policy with each rule's `max_wait` raised to that of [`METHODS`], so that a
+/// brief stall of the machine does not cause shedding.
 pub(crate) fn patient(shipped: &str) -> String {
     const OF_EACH: &str = "    batched_field: ";
     let own = |line: &&str| !line.starts_with("    queue: {max_wait: ");

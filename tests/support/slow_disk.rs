@@ -1,7 +1,7 @@
-//! A disk that is slow, or hangs, while a certain file exists.
+//! Simulates a slow or hung disk for the store's tests.
 //!
-//! It is a library that `LD_PRELOAD` puts in front of the system's own, and that delays
-//! each sync. So the node is the binary that ships, and only its disk differs.
+//! A library loaded with `LD_PRELOAD` wraps `fsync` and `fdatasync`, and delays them while a marker
+//! file exists. The node under test therefore remains the unmodified binary.
 
 use std::{
     fs,
@@ -9,8 +9,8 @@ use std::{
     process::Command,
 };
 
-/// The library, in C. While the file exists, each sync takes a second longer, and then
-/// adds a byte to it. If it was made with a byte in it, no sync ends before it is gone.
+/// The library's C source. While the marker file exists, each sync takes a second longer, and then
+/// appends a byte to the file. If the file begins with `h`, syncs also block until it is removed.
 const SOURCE: &str = r#"
 #define _GNU_SOURCE
 #include <dlfcn.h>
@@ -51,14 +51,14 @@ int fsync(int fd) {
 }
 "#;
 
-/// A disk that can be made slow, and quick again.
+/// A simulated disk whose syncs can be slowed down or blocked, and restored.
 pub(crate) struct SlowDisk {
     library: PathBuf,
     slow: PathBuf,
 }
 
 impl SlowDisk {
-    /// Builds the library below `home` with `cc`, which also linked this test.
+    /// Builds the library in `home` with `cc`, which is available because it linked this test.
     pub(crate) fn new(home: &Path) -> Self {
         let (source, library) = (home.join("slow.c"), home.join("slow.so"));
         fs::write(&source, SOURCE).expect("the temporary directory is writable");
@@ -73,7 +73,7 @@ impl SlowDisk {
         Self { library, slow }
     }
 
-    /// The environment variables that give a process this disk.
+    /// Returns the environment variables that make a process use this disk.
     pub(crate) fn variables(&self) -> Vec<(String, String)> {
         let text = |path: &Path| path.display().to_string();
         vec![
@@ -82,22 +82,22 @@ impl SlowDisk {
         ]
     }
 
-    /// From now on, each sync takes a second.
+    /// Makes each sync take a second longer.
     pub(crate) fn slow(&self) {
         fs::write(&self.slow, b"").expect("the temporary directory is writable");
     }
 
-    /// From now on, no sync ends.
+    /// Makes each sync block until `quick` is called.
     pub(crate) fn hang(&self) {
         fs::write(&self.slow, b"h").expect("the temporary directory is writable");
     }
 
-    /// How many syncs have ended since it became slow.
+    /// Returns the number of syncs that have finished since `slow` was called.
     pub(crate) fn synced(&self) -> u64 {
         fs::metadata(&self.slow).expect("it is slow").len()
     }
 
-    /// From now on, it is as quick as the real disk.
+    /// Restores the speed of the real disk.
     pub(crate) fn quick(&self) {
         fs::remove_file(&self.slow).expect("it was slow");
     }

@@ -1,5 +1,5 @@
-//! An upstream for tests. It notes every batch that it gets, and holds its answers back
-//! until it is told to give them. For forwarded calls it has a method of each other kind.
+//! A mock upstream for tests. It records every batch, and can hold back its replies until the test
+//! releases them. It also serves the `test.Streams` methods, for tests of forwarded calls.
 
 use std::{
     collections::VecDeque,
@@ -36,25 +36,26 @@ use super::{
 pub(crate) type Body = BoxBody<Bytes, io::Error>;
 type Frames = mpsc::UnboundedSender<Result<Frame<Bytes>, io::Error>>;
 
-/// A method of the tests' own, whose entries look like CreateSession's.
+/// A test-only method whose entries look like those of CreateSession.
 pub(crate) const REMOVE: &str = "/test.Sessions/Remove";
 
-/// More permits than any test has batches.
+/// A number of permits that exceeds any test's number of batches.
 const ALL: usize = 1 << 24;
 
-/// tonic's default for a stream and for a whole connection: one unread stream takes up both.
+/// tonic's default flow-control window, both for a stream and for a connection. One unread stream
+/// therefore fills the connection's window too.
 const WINDOW: u32 = 1 << 20;
 
-/// A batch as it arrived.
+/// A batch that the upstream received.
 #[derive(Clone, Debug)]
 pub(crate) struct Seen {
     pub(crate) path: String,
-    /// The host to which it was addressed.
+    /// The request's `:authority`.
     pub(crate) authority: String,
     pub(crate) headers: HeaderMap,
     /// The client ids of its entries, in order.
     pub(crate) clients: Vec<String>,
-    /// The body as it came, with its frame.
+    /// The request body as received, including the gRPC frame's header.
     pub(crate) body: Bytes,
 }
 
@@ -67,38 +68,39 @@ pub(crate) struct Upstream {
 
 struct Shared {
     batches: Mutex<Vec<Seen>>,
-    /// A permit for each answer that may be given.
+    /// Each permit allows one batch to be answered.
     answers: Semaphore,
-    /// The next batches are answered with these instead of success.
+    /// The error statuses with which to answer the next batches, in order.
     refusals: Mutex<VecDeque<Status>>,
-    /// The message of every other answer.
+    /// The message of each successful reply.
     reply: Mutex<Bytes>,
-    /// Calls whose caller left before they had ended.
+    /// The number of calls that were cancelled before they ended.
     left: AtomicUsize,
-    /// Bytes of `Flood` streams that were handed over to be sent.
+    /// The bytes that `Flood` streams have handed to hyper for sending.
     flooded: AtomicUsize,
-    /// The tasks of the connections that were made.
+    /// The task of each accepted connection.
     connections: Mutex<Vec<AbortHandle>>,
 }
 
 impl Upstream {
-    /// Answers every batch as it comes.
+    /// Starts an upstream that answers every batch at once.
     pub(crate) async fn answering() -> Self {
         Self::start(ALL).await
     }
 
-    /// Answers no batch before [`Upstream::answer`].
+    /// Starts an upstream that holds its replies until [`Upstream::answer`] or
+    /// [`Upstream::answer_all`] releases them.
     pub(crate) async fn holding() -> Self {
         Self::start(0).await
     }
 
-    /// Answers every batch as it comes, at an address that the test has already given to others.
+    /// Starts an upstream like `answering`, at an address that the test has chosen in advance.
     pub(crate) async fn answering_at(address: SocketAddr) -> Self {
         Self::start_at(address, ALL, WINDOW).await
     }
 
-    /// Answers every batch as it comes, and keeps a connection on which ten thousand streams speak
-    /// at once. With the usual window, its HTTP/2 takes so many small frames for an attack.
+    /// Starts an upstream like `answering`, with a connection window large enough for 10,000 active
+    /// streams. With the default window, h2 would treat that many small frames as an attack.
     pub(crate) async fn for_many_streams() -> Self {
         Self::start_at(([127, 0, 0, 1], 0).into(), ALL, 64 << 20).await
     }
@@ -126,51 +128,52 @@ impl Upstream {
         upstream
     }
 
-    /// From now on, answers batches with this message.
+    /// Sets the message of all later successful replies to batches.
     pub(crate) fn reply_with(&self, message: Vec<u8>) {
         *lock(&self.shared.reply) = message.into();
     }
 
-    /// Lets one batch be answered.
+    /// Releases the reply to one batch.
     pub(crate) fn answer(&self) {
         self.shared.answers.add_permits(1);
     }
 
-    /// Answers every batch from now on.
+    /// Releases the replies to all held and future batches.
     pub(crate) fn answer_all(&self) {
         self.shared.answers.add_permits(ALL);
     }
 
-    /// The next batch is answered with `status`.
+    /// Queues `status` as the answer to the next batch that is answered.
     pub(crate) fn refuse(&self, status: Status) {
         lock(&self.shared.refusals).push_back(status);
     }
 
-    /// Loses every connection, and with it whatever was under way on it.
+    /// Drops every connection, which aborts the calls in flight.
     pub(crate) fn lose_connections(&self) {
         for connection in lock(&self.shared.connections).drain(..) {
             connection.abort();
         }
     }
 
-    /// How many connections are open.
+    /// Returns the number of open connections.
     pub(crate) fn connections(&self) -> usize {
         let connections = lock(&self.shared.connections);
         let open = connections.iter().filter(|task| !task.is_finished());
         open.count()
     }
 
-    /// How many connections were made, open or not.
+    /// Returns the number of connections accepted since the last `lose_connections`, including
+    /// closed ones.
     pub(crate) fn connections_made(&self) -> usize {
         lock(&self.shared.connections).len()
     }
 
-    /// The batches that came so far.
+    /// Returns the batches received so far.
     pub(crate) fn batches(&self) -> Vec<Seen> {
         lock(&self.shared.batches).clone()
     }
 
-    /// Waits until so many batches have come.
+    /// Waits until at least `count` batches have arrived.
     pub(crate) async fn until_batches(&self, count: usize) {
         until("so many batches reach the upstream", async || {
             self.batches().len() >= count
@@ -178,12 +181,13 @@ impl Upstream {
         .await;
     }
 
-    /// Calls whose caller left before they had ended.
+    /// Returns the number of calls that were cancelled before they ended.
     pub(crate) fn left(&self) -> usize {
         self.shared.left.load(Ordering::SeqCst)
     }
 
-    /// Bytes of `Flood` streams that were handed over to be sent; some may have arrived.
+    /// Returns the bytes that `Flood` streams have handed to hyper for sending, whether or not they
+    /// have been delivered.
     pub(crate) fn flooded(&self) -> usize {
         self.shared.flooded.load(Ordering::SeqCst)
     }
@@ -202,7 +206,7 @@ async fn accept(listener: TcpListener, window: u32, shared: Arc<Shared>) {
                 let shared = Arc::clone(&shared);
                 async move { Ok::<_, Infallible>(serve(shared, request).await) }
             });
-            // How the connection ends shows in its calls.
+            // Tests see a connection error through the calls that it fails.
             let _ = http2::Builder::new(TokioExecutor::new())
                 .max_concurrent_streams(10_000)
                 .initial_stream_window_size(WINDOW)
@@ -214,7 +218,7 @@ async fn accept(listener: TcpListener, window: u32, shared: Arc<Shared>) {
     }
 }
 
-/// Counts a call whose caller leaves before its end.
+/// A guard that counts its call as cancelled if it is dropped before `ended` is called.
 struct Leaving(Option<Arc<Shared>>);
 
 impl Leaving {
@@ -231,7 +235,7 @@ impl Drop for Leaving {
     }
 }
 
-/// Whether calls to `path` are recorded and answered without being decoded.
+/// Returns whether calls to `path` are recorded and answered without being decoded.
 fn is_opaque(path: &str) -> bool {
     path.starts_with("/records.Records/") || path.starts_with("/etcdserverpb.KV/")
 }
@@ -246,7 +250,7 @@ async fn serve(shared: Arc<Shared>, request: Request<Incoming>) -> Response<Body
     let metadata = echoed(&head.headers);
     match &*path {
         "/test.Streams/Flood" => return flood(shared),
-        // These two streams end only when their caller leaves.
+        // These two streams end only when the caller cancels them.
         "/test.Streams/SilentUntilLeft" => {
             let _leaving = Leaving(Some(shared));
             std::future::pending().await
@@ -291,7 +295,7 @@ async fn create(shared: Arc<Shared>, head: request::Parts, body: Incoming) -> Re
     let mut leaving = Leaving(Some(Arc::clone(&shared)));
     let body = body.collect().await.expect("ferry sends whole batches");
     let body = body.to_bytes();
-    // A probe is noted as a batch without entries.
+    // A probe is recorded as a batch without entries.
     let whole = if is_cut_short(&body) {
         vec![Bytes::new()]
     } else {
@@ -324,7 +328,7 @@ async fn create(shared: Arc<Shared>, head: request::Parts, body: Incoming) -> Re
     }
 }
 
-/// A reply with a message or none, and the status behind it.
+/// Returns a response with an optional message, followed by `status` in the trailers.
 pub(crate) fn reply(message: Option<&[u8]>, status: &Status) -> Response<Body> {
     let message = message.map(|message| Frame::data(framed(message)));
     let last = Frame::trailers(trailers(status));
@@ -336,10 +340,10 @@ pub(crate) fn reply(message: Option<&[u8]>, status: &Status) -> Response<Body> {
     response
 }
 
-/// Sends every frame back as it comes, and the metadata once more in the trailers.
+/// Echoes each DATA frame as it arrives, and repeats `metadata` in the trailers.
 async fn echo(mut body: Incoming, frames: Frames, metadata: HeaderMap) {
     while let Some(Ok(frame)) = body.frame().await {
-        // An empty frame that ends the caller's stream is no message.
+        // Skip the empty frame that only ends the caller's stream.
         let says = frame.data_ref().is_some_and(|bytes| !bytes.is_empty());
         if says && frames.send(Ok(frame)).is_err() {
             return;
@@ -360,7 +364,7 @@ async fn count(body: Incoming, frames: Frames) {
     end(&frames, trailers(&Status::ok("")));
 }
 
-/// Answers with one message: how many messages came, and all of them in a row.
+/// Replies with one message: the number of messages received, a colon, and their concatenation.
 async fn sum(body: Incoming, frames: Frames) {
     let request = body.collect().await.expect("the request comes whole");
     let messages = messages(request.to_bytes());
@@ -369,7 +373,7 @@ async fn sum(body: Incoming, frames: Frames) {
     end(&frames, trailers(&Status::ok("")));
 }
 
-/// Sends one message. When the caller has ended its stream, breaks off its own.
+/// Sends one message, and aborts the response once the request stream has ended.
 async fn break_off(body: Incoming, frames: Frames) {
     send(&frames, b"and then");
     // The stream breaks only after everything that the caller sends has arrived.
@@ -377,7 +381,7 @@ async fn break_off(body: Incoming, frames: Frames) {
     let _ = frames.send(Err(io::Error::other("the upstream breaks off")));
 }
 
-/// Messages without end, each made when there is room for it.
+/// Returns an endless stream of messages, each produced when hyper can take it.
 fn flood(shared: Arc<Shared>) -> Response<Body> {
     let message = framed(&[7; 16 << 10]);
     let messages = stream::repeat_with(move || {
@@ -390,14 +394,14 @@ fn flood(shared: Arc<Shared>) -> Response<Body> {
     response
 }
 
-/// Sends one message, and nothing more until the caller leaves.
+/// Sends one message, and then nothing until the caller cancels.
 async fn speak_until_left(frames: Frames, _leaving: Leaving) {
     send(&frames, b"still there?");
     frames.closed().await;
 }
 
 fn send(frames: &Frames, message: &[u8]) {
-    // An error means that the caller has left.
+    // An error means that the caller has cancelled.
     let _ = frames.send(Ok(Frame::data(framed(message))));
 }
 
@@ -405,7 +409,7 @@ fn end(frames: &Frames, trailers: HeaderMap) {
     let _ = frames.send(Ok(Frame::trailers(trailers)));
 }
 
-/// The status with which the failing methods fail.
+/// Returns the status with which the methods `Fail` and `FailLate` fail.
 pub(crate) fn refusal() -> Status {
     let mut metadata = tonic::metadata::MetadataMap::new();
     metadata.insert("x-why", "because".parse().expect("a value"));
@@ -426,7 +430,7 @@ fn trailers(status: &Status) -> HeaderMap {
     trailers
 }
 
-/// A reply that consists of its head, with the status in it.
+/// Returns a Trailers-Only response, which has the status in its headers.
 fn empty(mut trailers: HeaderMap) -> Response<Body> {
     let grpc = HeaderValue::from_static("application/grpc");
     trailers.insert("content-type", grpc);
@@ -436,7 +440,7 @@ fn empty(mut trailers: HeaderMap) -> Response<Body> {
     response
 }
 
-/// The custom metadata of a request.
+/// Returns a request's custom metadata: the headers whose names start with `x-`.
 fn echoed(headers: &HeaderMap) -> HeaderMap {
     let custom = |(name, _): &(&HeaderName, &HeaderValue)| name.as_str().starts_with("x-");
     let kept = headers.iter().filter(custom);

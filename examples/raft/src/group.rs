@@ -1,4 +1,5 @@
-//! An openraft group of one node, in memory. Nothing here knows of ferry.
+//! An in-memory openraft group of one node, into which `main.rs` proposes its batches. This file
+//! does not depend on ferry.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -22,7 +23,7 @@ use serde::{Deserialize, Serialize};
 use tower::BoxError;
 
 const NODE: u64 = 1;
-/// Stands for the sync of a log on disk.
+/// A delay per append, which simulates syncing the log to disk.
 const SYNC_TIME: Duration = Duration::from_millis(2);
 
 #[derive(Clone, Debug, Deserialize, Serialize)]
@@ -50,7 +51,7 @@ pub(crate) struct Created {
 
 openraft::declare_raft_types!(pub(crate) Types: D = CreateSessions, R = Vec<Created>);
 
-/// Returns once the node leads.
+/// Starts the group, and returns once its only node is the leader.
 pub(crate) async fn start(log: Log) -> Result<Raft<Types, Sessions>, BoxError> {
     let config = Config {
         snapshot_policy: SnapshotPolicy::Never,
@@ -74,7 +75,7 @@ struct Logged {
 }
 
 impl Log {
-    /// All commands that have reached the log.
+    /// Returns all commands in the log, in order.
     pub(crate) fn proposals(&self) -> Vec<CreateSessions> {
         let command = |entry: &EntryOf<Types>| match &entry.payload {
             EntryPayload::Normal(command) => Some(command.clone()),
@@ -153,7 +154,7 @@ impl RaftLogStorage<Types> for Log {
     }
 }
 
-/// The state machine. With one node and its whole log, it needs no snapshots.
+/// The state machine. It needs no snapshots, because the only node keeps its whole log.
 #[derive(Default)]
 pub(crate) struct Sessions {
     states: HashMap<u64, Vec<u8>>,
@@ -220,7 +221,7 @@ impl RaftSnapshotBuilder<Types> for NoSnapshots {
     }
 }
 
-/// The network of a group of one.
+/// A stub network for a group of one node. Every RPC fails.
 struct NoPeers;
 
 fn no_peer() -> Unreachable<Types> {

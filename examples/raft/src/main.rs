@@ -1,5 +1,6 @@
-//! ferry's two layers in front of an openraft group: single sessions go in, and one proposal is made
-//! for each batch. `group.rs` stands for the Raft group that your service already has.
+//! Puts ferry's two layers in front of an openraft group. Callers submit single sessions, and each
+//! batch becomes one Raft proposal. `group.rs` stands in for the Raft group that your service
+//! already has.
 //!
 //! Run it with `cargo run -p ferry-raft-example --example raft`.
 
@@ -19,14 +20,14 @@ use self::group::{CreateSessions, Created, Log, Session};
 
 const CALLS: u64 = 1_000;
 
-/// What your server keeps, and clones for each call.
+/// The batching service. Your server keeps one, and clones it for each call.
 type CreateSession = BoxCloneSyncService<Session, Created, WithCause<Arc<BoxError>>>;
 
 /// How sessions are batched.
 struct Rules;
 
 impl Coalesce<Session> for Rules {
-    /// With several Raft groups, this would be a session's group.
+    /// With several Raft groups, the partition would be the session's group.
     type Partition = ();
 
     fn partition(&self, _: &Session) {}
@@ -39,7 +40,8 @@ impl Coalesce<Session> for Rules {
         }
     }
 
-    /// A size and a time. The limit holds a batch longer while the group is busy.
+    /// Closes a batch at 100 sessions or after 5 ms. The limit holds it longer while the group is
+    /// busy.
     fn window(&self, (): &()) -> WindowSettings {
         WindowSettings {
             max_entries: NonZeroU32::new(100).expect("100 is not zero"),
@@ -49,7 +51,7 @@ impl Coalesce<Session> for Rules {
         }
     }
 
-    /// Calls may wait out an election.
+    /// Lets calls wait long enough to outlast a leader election.
     fn queue(&self, (): &()) -> QueueSettings {
         QueueSettings {
             max_wait: Duration::from_secs(10),
@@ -58,7 +60,7 @@ impl Coalesce<Session> for Rules {
     }
 }
 
-/// Every tenth caller gives up while its call waits.
+/// Returns whether this caller cancels its queued call, as every tenth caller does.
 const fn gives_up(client_id: u64) -> bool {
     client_id.is_multiple_of(10)
 }
@@ -79,7 +81,7 @@ async fn main() -> Result<(), BoxError> {
             async move {
                 let sessions = Arc::unwrap_or_clone(batch.requests);
                 let written = raft.client_write(CreateSessions(sessions)).await?;
-                // One result for each session, in order.
+                // The reply must hold one result per session, in the same order.
                 Ok::<_, BoxError>(written.data)
             }
         });
@@ -91,7 +93,8 @@ async fn main() -> Result<(), BoxError> {
         let service = create_session.ready().await?;
         calls.push((client_id, service.call(Session { client_id, state })));
     }
-    // Dropping its future cancels a call. A gRPC server does that when a client has left.
+    // Dropping a call's future cancels the call. A gRPC server does this when the client
+    // disconnects.
     calls.retain(|(client_id, _)| !gives_up(*client_id));
     let answered = calls.len();
     for (client_id, call) in calls {
@@ -113,7 +116,7 @@ async fn main() -> Result<(), BoxError> {
     assert_eq!((proposed.len(), needless), (answered, 0));
     assert!(made < answered / 10);
 
-    // A handler makes its call like this, in a task of its own.
+    // A gRPC handler would make its call like this, in a task of its own.
     let session = Session {
         client_id: 1,
         state: Vec::new(),
