@@ -1,4 +1,4 @@
-//! What the builder's settings promise.
+//! Tests the settings of `Builder`.
 
 use std::{io, time::Duration};
 
@@ -13,7 +13,8 @@ use crate::{
 
 const BATCH_TIME: Duration = Duration::from_millis(300);
 
-/// Echoes two items at a time.
+/// Builds a service that echoes its items. It runs one batch of up to two items at a time, for
+/// `BATCH_TIME` each.
 fn slow(builder: Builder<u32>) -> Batched<u32, u32, io::Error> {
     let serial = LimitSettings {
         max: 1,
@@ -111,7 +112,7 @@ async fn tasks_that_are_ready_share_the_batch_of_a_busy_function() {
     let callers = (0..8).map(|turns| {
         let batched = batched.clone();
         tokio::spawn(async move {
-            // Half of them become ready only after the first has woken the worker.
+            // Half of the callers become ready only after the first caller has woken the worker.
             if turns % 2 == 1 {
                 tokio::spawn(async {}).await.unwrap();
             }

@@ -1,5 +1,5 @@
-//! Many callers who write the same key: one of them leaves in each batch, and nobody else has
-//! to wait for them.
+//! Tests a *busy key*: one that many queued calls write. Each batch takes only one of those calls,
+//! and calls for other keys or from other callers must not wait behind the rest.
 
 use super::*;
 
@@ -41,7 +41,7 @@ impl Coalesce<Write> for Keys {
 
 type Front = Batcher<Write, Keys, u32, Infallible>;
 
-/// An upstream that takes one batch at a time, for 10 ms.
+/// Builds a stack whose upstream serves one batch at a time, in 10 ms each.
 fn front() -> Front {
     let upstream = tower::service_fn(|batch: Batch<Write>| async move {
         sleep(Duration::from_millis(10)).await;
@@ -69,7 +69,8 @@ async fn few_who_write_one_key_do_not_wait_behind_a_long_line_of_another_caller_
     for answer in few.await {
         answer.expect("it succeeds");
     }
-    // It gets every second batch, while the other caller's hundred entries go on.
+    // The five calls get every second batch, while the other caller's 1,000 entries need 100
+    // batches.
     let waited = asked.elapsed();
     assert!(waited <= Duration::from_millis(110), "{waited:?}");
     assert!(!line.is_finished());
@@ -90,7 +91,7 @@ async fn callers_who_have_a_busy_key_each_take_turns() {
         for answer in few.await {
             answer.expect("it succeeds");
         }
-        // It gets every second batch, or every fourth if others wait, too.
+        // The five calls get every second batch, or every fourth if a third caller waits too.
         let most = Duration::from_millis(if others == 0 { 120 } else { 220 });
         let waited = asked.elapsed();
         assert!(waited <= most, "{waited:?} beside {others}");
@@ -109,7 +110,8 @@ async fn who_writes_another_key_or_is_another_caller_does_not_wait_for_those_of_
         let asked = tokio::time::Instant::now();
         let answer = front.submit((identity, [key])).await;
         answer.expect("it succeeds");
-        // It waits for the batch under way, for one of the other window, and for its own.
+        // The call waits for the batch in flight, for one batch of the other window, and for its
+        // own.
         let waited = asked.elapsed();
         assert!(waited <= Duration::from_millis(30), "{key}: {waited:?}");
     }
@@ -131,7 +133,8 @@ async fn another_caller_does_not_wait_for_those_of_a_busy_key_whose_batches_othe
     let asked = tokio::time::Instant::now();
     let answer = front.submit((1, [7])).await;
     answer.expect("it succeeds");
-    // It waits for the thirty at most, who fill three batches, and not for the five hundred.
+    // The call waits at most for the 30 other keys, which fill three batches. It does not wait for
+    // the 500 writes of key 7.
     let waited = asked.elapsed();
     assert!(waited <= Duration::from_millis(100), "{waited:?}");
 }

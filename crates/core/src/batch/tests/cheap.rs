@@ -1,4 +1,4 @@
-//! Calls with cheap entries.
+//! Tests the default limit with `cheap_entries`: a batch costs the upstream as much as one call.
 
 use super::*;
 
@@ -37,7 +37,7 @@ impl Proxy {
         Self { calls, sizes }
     }
 
-    /// Makes ten calls in each of twenty milliseconds. Returns the sizes of their batches.
+    /// Makes ten calls per millisecond for 20 ms. Returns the sizes of their batches.
     async fn storm(&self) -> Vec<usize> {
         self.sizes.lock().unwrap().clear();
         let mut answers = Vec::new();
@@ -67,7 +67,8 @@ async fn a_quiet_time_does_not_open_the_limit() {
         proxy.calls.submit(ask(number)).await.unwrap();
         sleep(Duration::from_secs(1)).await;
     }
-    // Twice what was in flight and one more, and then the rest after the first reply.
+    // Only one batch was ever in flight, so the limit may have grown to about 2 × (1 + 1). The
+    // remaining calls leave after the first reply.
     let sizes = proxy.storm().await;
     assert!(sizes.len() <= 6, "{sizes:?}");
 }

@@ -1,4 +1,5 @@
-//! Bursts at a limit that has just started: nobody is shed while the upstream has room.
+//! Tests bursts under a limit that has just started. No call may be shed while the upstream has
+//! spare capacity.
 
 use tokio::sync::Semaphore;
 
@@ -19,8 +20,8 @@ impl Coalesce<u32> for Equal {
     }
 }
 
-/// Sends bursts of `requests` to so many `workers`, which take `millis` for a batch. Returns how
-/// long the last burst took.
+/// Sends `bursts` one after another to an upstream with this many `workers`, each of which takes
+/// `millis` for a batch. Asserts that no call fails, and returns how long the last burst took.
 async fn bursts(bursts: &[&[u32]], workers: usize, millis: u64) -> Duration {
     let workers = Arc::new(Semaphore::new(workers));
     let service = ServiceBuilder::new()
@@ -47,8 +48,8 @@ async fn bursts(bursts: &[&[u32]], workers: usize, millis: u64) -> Duration {
 
 #[tokio::test(start_paused = true)]
 async fn a_burst_that_a_fixed_limit_would_serve_is_served() {
-    // Eight workers take 0.9 s for 72 batches, and 9 s for direct calls. The limit begins at one, and
-    // takes a few round trips to rise.
+    // Eight workers take 0.9 s for 72 batches, and would take 9 s for 720 direct calls. The limit
+    // begins at one, and takes a few round trips to rise.
     let took = bursts(&[&[0; 720]], 8, 100).await;
     assert!(took < Duration::from_millis(1_600), "{took:?}");
 }

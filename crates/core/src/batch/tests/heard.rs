@@ -1,9 +1,9 @@
-//! What the limit hears of each batch.
+//! Tests the samples that the limit's rule receives for each batch.
 
 use super::*;
 use crate::limit::{Rule, Sample};
 
-/// Lets so many batches be in flight, and remembers what it hears of each.
+/// A rule with a constant limit, which records every sample.
 #[derive(Debug)]
 struct Listening(f64, Arc<Mutex<Vec<Sample>>>);
 
@@ -120,11 +120,11 @@ async fn the_limit_hears_that_callers_are_turned_away() {
     let ms = Duration::from_millis;
     let mut served = Vec::new();
     for n in 3..7 {
-        // The fourth is not refused: two that wait for a permit are as much as may wait.
+        // Two calls get permits. The other two fill the queue's 20 bytes, so none is shed yet.
         served.push(call(&front, ask(n)));
         sleep(ms(if n < 5 { 3 } else { 0 })).await;
     }
-    // Their linger is over, and no permit is free yet.
+    // Sleep until the two queued calls have ended their linger. No permit is free by then.
     sleep(ms(3)).await;
     let refused = call(&front, ask(7)).await.expect("no panic");
     assert!(
@@ -147,7 +147,7 @@ async fn the_limit_hears_that_callers_are_turned_away() {
     assert_eq!(heard.collect::<Vec<_>>(), [answered, later].concat());
 }
 
-/// Lets one batch be in flight, and a full one beside it.
+/// A rule whose limit is one for partial batches, and two for full batches.
 #[derive(Debug)]
 struct OneMoreIfFull;
 
@@ -180,14 +180,14 @@ async fn a_window_that_fills_while_it_waits_for_a_permit_leaves_under_the_limit_
     let mut calls = vec![call(&front, ask(0))];
     sleep(Duration::from_millis(1)).await;
     calls.extend((1..10).map(|n| call(&front, ask(n))));
-    // Their linger ends, and the first batch is still in flight.
+    // The linger of these nine calls ends while the first batch is still in flight.
     sleep(Duration::from_millis(4)).await;
     assert_eq!(sizes(), [1]);
     calls.push(call(&front, ask(10)));
     sleep(Duration::from_millis(1)).await;
     assert_eq!(sizes(), [10]);
     calls.push(call(&front, ask(11)));
-    // The first batch is answered, and the full one takes the only place of those that are not.
+    // The first batch is answered, but the full one still uses up the limit for partial batches.
     sleep(Duration::from_millis(7)).await;
     assert_eq!(sizes(), [0; 0]);
     join_all(calls).await;

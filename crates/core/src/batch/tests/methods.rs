@@ -1,4 +1,5 @@
-//! Methods with different bounds that share an upstream and its queue.
+//! Tests two methods with different window and queue settings, which share an upstream and its
+//! queue.
 
 mod slow;
 
@@ -16,11 +17,13 @@ struct Method {
     window: WindowSettings,
     queue: QueueSettings,
     takes: Duration,
-    /// Whether calls of a second partition go alone.
+    /// Whether the method may have only one partition, so that the calls of a second one are
+    /// unbatched.
     crowded: bool,
 }
 
-/// Every partition is a method.
+/// The settings of two methods, and the number of shed entries by reason. The lowest bit of a
+/// partition selects its method.
 struct Methods([Method; 2], Mutex<BTreeMap<&'static str, u32>>);
 
 impl Coalesce<Ask> for Methods {
@@ -87,16 +90,16 @@ impl Methods {
 
 const BIG: u8 = 0;
 const AD: u8 = 1;
-/// Another partition of the first.
+/// A second partition of the method `BIG`.
 const BIG_TOO: u8 = 2;
-/// The partition of calls that go alone.
+/// The bit that marks a method's overflow partition, whose calls are unbatched.
 const OVERFLOW: u8 = 0x80;
 
 fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-/// A method whose windows hold `max_entries` and leave when full or after `linger`.
+/// Returns a method whose windows close only when they hold `max_entries`, or after `linger`.
 fn fixed(max_entries: u32, linger: Duration) -> Method {
     Method {
         window: WindowSettings {
@@ -125,14 +128,16 @@ fn adaptive() -> Method {
 
 type Front = Batcher<Ask, Methods, u32, Infallible>;
 
-/// Two methods in front of one upstream that takes `permits` batches at once.
+/// Builds a stack for two methods with a fixed limit of `permits`. A batch's latency is its
+/// method's `takes`.
 fn front(methods: [Method; 2], permits: u32) -> Front {
     front_of(methods, permits, move |method| {
         methods[usize::from(method & 1)].takes
     })
 }
 
-/// Two methods behind a fixed limit of `permits`. `takes` returns the latency of each batch.
+/// Builds a stack for two methods with a fixed limit of `permits`. `takes` returns the latency of
+/// each batch, given its partition.
 fn front_of(
     methods: [Method; 2],
     permits: u32,
@@ -146,7 +151,8 @@ fn front_of(
     limited(methods, limit, takes)
 }
 
-/// Two methods behind `limit`. `takes` returns the latency of each batch.
+/// Builds a stack for two methods with this `limit`. `takes` returns the latency of each batch,
+/// given its partition.
 fn limited(
     methods: [Method; 2],
     limit: LimitSettings,
@@ -168,7 +174,8 @@ fn limited(
         }))
 }
 
-/// Calls `method`; returns how the call ended and how long it took.
+/// Calls `method` with an optional timeout, `slack`. The task returns the call's result and
+/// latency.
 fn call(
     front: &Front,
     method: u8,
@@ -201,7 +208,7 @@ async fn a_deadline_closes_a_window_that_another_entry_opened_without_one() {
     let front = front([fixed(500, ms(4_000)), adaptive()], 1);
     let lingers = call(&front, BIG, None);
     sleep(ms(500)).await;
-    // It waits for company for a quarter of its time.
+    // The call lingers for a quarter of its timeout, 375 ms, and its batch takes 10 ms.
     let (answer, took) = call(&front, BIG, Some(ms(1_500))).await.expect("no panic");
     assert_eq!((answer, took), (Ok(0), ms(385)));
     lingers.await.expect("no panic").0.expect("with the other");
@@ -253,12 +260,13 @@ async fn max_wait_is_kept_while_a_window_of_another_method_waits_for_a_permit() 
     join_all([first, second]).await;
 }
 
-/// Makes `waiting` calls that wait behind the only batch in flight, which is one of `BIG`.
+/// Puts one batch of `BIG` in flight, and queues `waiting` more calls of `BIG` behind it. Returns
+/// all of these calls.
 async fn behind_a_backlog(
     front: &Front,
     waiting: u32,
 ) -> Vec<JoinHandle<(Result<u32, BatchError<Infallible>>, Duration)>> {
-    // Two calls make the upstream's pace known.
+    // The scheduler needs two finished batches to estimate the upstream's throughput.
     for _ in 0..2 {
         let known = call(front, BIG, None).await.expect("no panic");
         known.0.expect("it is idle");

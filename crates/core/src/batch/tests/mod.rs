@@ -1,4 +1,5 @@
-//! The layers together, in virtual time, over an upstream that a test steers.
+//! Tests the batch and limit layers together, in virtual time, over a fake upstream. Also holds the
+//! fixtures that the submodules share.
 
 mod builder;
 mod busy_key;
@@ -35,7 +36,7 @@ const TEN: WindowSettings = WindowSettings {
     close: Close::Adaptive,
 };
 
-/// A request: whose it is, and when its caller stops waiting.
+/// A test request. `identity` is its partition, and the upstream answers it with its `number`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Ask {
     number: u32,
@@ -57,11 +58,11 @@ struct Rules {
     timeout: Option<Duration>,
     queue: QueueSettings,
     tally: Mutex<Tally>,
-    /// Whether it panics when it is told that entries were shed.
+    /// Whether `Coalesce::shed` panics after it has counted the entries.
     panics: bool,
 }
 
-/// What the layer reported.
+/// The counts that the batch layer reported through `Coalesce`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Tally {
     cancelled: usize,
@@ -139,7 +140,8 @@ const PANIC: u32 = 1_000_002;
 /// A batch that holds this request panics in `call`, before there is a future.
 const PANIC_IN_CALL: u32 = 1_000_003;
 
-/// Takes 10 ms for each batch, answers each request with its number, and reports every batch.
+/// An upstream that takes 10 ms for each batch, and answers each request with its number. It also
+/// sends every batch to a channel, for the test to inspect.
 #[derive(Clone)]
 struct Upstream(mpsc::UnboundedSender<Arc<Vec<Ask>>>);
 
@@ -155,7 +157,7 @@ impl Service<Batch<Ask>> for Upstream {
     fn call(&mut self, batch: Batch<Ask>) -> Self::Future {
         let numbers: Vec<u32> = batch.requests.iter().map(|ask| ask.number).collect();
         assert!(!numbers.contains(&PANIC_IN_CALL), "asked to panic");
-        // Not every test receives them.
+        // The test may have dropped the receiver.
         let _ = self.0.send(batch.requests);
         Box::pin(async move {
             sleep(Duration::from_millis(10)).await;
@@ -170,7 +172,8 @@ impl Service<Batch<Ask>> for Upstream {
 
 type Front = Batcher<Ask, Rules, u32, &'static str>;
 
-/// A stack with one permit, so that whatever arrives while it is taken must wait.
+/// Builds a stack with a fixed limit of one, so that calls queue while a batch is in flight. Also
+/// returns the batches that reach the upstream, and `rules`.
 fn front(rules: Rules) -> (Front, mpsc::UnboundedReceiver<Arc<Vec<Ask>>>, Arc<Rules>) {
     let (seen, batches) = mpsc::unbounded_channel();
     let rules = Arc::new(rules);
@@ -190,6 +193,7 @@ fn call(front: &Front, ask: Ask) -> JoinHandle<Result<u32, BatchError<&'static s
     tokio::spawn(front.clone().oneshot(ask))
 }
 
+/// Lets the worker and the other tasks run, by sleeping for 1 ms.
 async fn settle() {
     sleep(Duration::from_millis(1)).await;
 }
@@ -322,8 +326,7 @@ async fn a_caller_that_leaves_after_the_proposal_disturbs_nobody() {
 #[tokio::test(start_paused = true)]
 async fn a_caller_that_is_gone_when_its_batch_has_been_handed_over_is_counted_as_a_ghost() {
     let rules = Arc::new(Rules::default());
-    // The caller leaves while the upstream is being called, after the last check of who still
-    // waits.
+    // The caller leaves during the upstream's `call`, after the last check for cancelled entries.
     let leaves = Arc::new(Mutex::new(None));
     let leaving = Arc::clone(&leaves);
     let upstream = tower::service_fn(move |batch: Batch<Ask>| {
@@ -492,7 +495,8 @@ async fn what_was_accepted_is_answered_after_the_last_handle_is_gone() {
 
 #[tokio::test(start_paused = true)]
 async fn after_a_call_of_several_entries_the_worker_rests() {
-    /// Each request is a number of entries. Counts how often the queue's bounds are asked for.
+    /// Each request is a number of entries. Counts the calls of `queue`, to detect a worker that
+    /// spins.
     struct Several(Mutex<u32>);
     impl Coalesce<u32> for Several {
         type Partition = ();

@@ -1,5 +1,5 @@
-//! What the layer does when more comes in than the upstream can take: which calls it refuses
-//! on arrival, which entries it drops when it seals a window, and what a late batch keeps.
+//! Tests the batch layer under overload: which calls it sheds on arrival, which entries it drops
+//! when it seals a window, and how a batch that times out keeps its permit.
 
 use futures_util::FutureExt;
 use tower::Layer;
@@ -174,21 +174,21 @@ async fn whose_callers_were_all_shed_does_not_keep_others_from_the_permit() {
             .service(Upstream(seen));
         (front, batches)
     };
-    // Two fronts of one upstream, as before and after a reload. The first
-    // holds the only permit, and stands in the line for it once more.
+    // Two services share one upstream, as they do during a reload. `impatient` holds the only
+    // permit, and also waits for the next one.
     let (impatient, _seen) = front(Duration::from_millis(5));
     let (patient, _seen_too) = front(Duration::from_secs(1));
     let first = call(&impatient, ask(0));
     settle().await;
     let shed = call(&impatient, ask(1));
-    sleep(Duration::from_millis(3)).await; // longer than it lingers
+    sleep(Duration::from_millis(3)).await; // longer than the linger
     let waits = call(&patient, ask(2));
     let shed = shed.await.expect("no panic");
     assert!(matches!(shed, Err(BatchError::Shed { .. })), "{shed:?}");
     assert_eq!(first.await.expect("no panic"), Ok(0));
     let served = tokio::time::timeout(Duration::from_millis(100), waits).await;
     assert_eq!(served.expect("in time").expect("no panic"), Ok(2));
-    drop(impatient); // which was there all the time
+    drop(impatient); // only now, so that dropping it cannot have freed the permit
 }
 
 #[tokio::test(start_paused = true)]
@@ -204,7 +204,7 @@ async fn who_looks_only_after_its_deadline_hears_what_became_of_its_call() {
     }
 }
 
-/// Makes a few calls, so that the upstream's latency and pace are known.
+/// Makes a few calls, so that the upstream's latency and throughput are known.
 async fn warm_up(front: &Front) {
     for n in 0..20 {
         let calls: Vec<_> = (0..2).map(|i| call(front, ask(2 * n + i))).collect();
@@ -226,12 +226,12 @@ async fn who_could_not_be_answered_in_time_behind_the_backlog_is_refused_at_the_
         ..Rules::default()
     });
     warm_up(&front).await;
-    // One batch of one on its way, then five full batches: 50 ms of work.
+    // One batch of one is in flight. Five full batches queue behind it, which is 50 ms of work.
     let first = call(&front, ask(0));
     settle().await;
     let backlog: Vec<_> = (1..51).map(|n| call(&front, ask(n))).collect();
     settle().await;
-    // The first call in doubt is let in, since the estimate may be wrong.
+    // The first borderline call is admitted, since the latency estimate may be wrong.
     let doubtful = call(&front, within(89, Duration::from_millis(55)));
     settle().await;
     let refused = call(&front, within(90, Duration::from_millis(54)));
@@ -265,7 +265,7 @@ async fn who_cannot_be_answered_in_time_any_more_falls_out_at_the_sealing() {
     warm_up(&front).await;
     let first = call(&front, ask(0));
     settle().await;
-    // Sealed in 9 ms, answered in 19.
+    // The next batch is sealed in 9 ms, and answered in 19 ms.
     let doomed = call(&front, within(90, Duration::from_millis(15)));
     let served = call(&front, within(91, Duration::from_millis(30)));
     first.await.expect("no panic").expect("it succeeds");
@@ -388,7 +388,7 @@ async fn callers_hear_an_answer_that_came_while_this_process_stood_still() {
     let waits = tokio::spawn(front.submit(ask(0)));
     settle().await;
     tokio::time::advance(Duration::from_secs(11)).await;
-    // The timers have fired. Only then has the connection's task its turn.
+    // The timers have fired. The task that reads the reply runs only after them.
     tokio::task::yield_now().await;
     read.notify_one();
     assert_eq!(waits.await.expect("no panic"), Ok(7));
@@ -412,7 +412,7 @@ async fn a_batch_that_was_sent_again_says_nothing_of_how_long_one_takes() {
             answer.expect("it succeeds");
         }
     }
-    // Next to another entry, one that would surely be late is not sent.
+    // Put a batch in flight, since an idle upstream is sent even a call that would be late.
     let beside = front.submit(ask(0));
     settle().await;
     let answer = front.submit(within(0, Duration::from_millis(30))).await;
@@ -423,7 +423,7 @@ async fn a_batch_that_was_sent_again_says_nothing_of_how_long_one_takes() {
 #[tokio::test(start_paused = true)]
 async fn the_wait_for_an_upstream_that_was_gone_says_nothing_of_how_long_a_batch_takes() {
     let upstream = tower::service_fn(|batch: Batch<Ask>| async move {
-        // For so many milliseconds it cannot be reached.
+        // The request's number is the time for which the upstream is unreachable, in milliseconds.
         sleep(Duration::from_millis(batch.requests[0].number.into())).await;
         batch.handed_over.on(tokio::time::Instant::now().into_std());
         sleep(Duration::from_millis(10)).await;
@@ -433,7 +433,7 @@ async fn the_wait_for_an_upstream_that_was_gone_says_nothing_of_how_long_a_batch
     for _ in 0..20 {
         front.submit(ask(1_000)).await.expect("it succeeds");
     }
-    // Next to another entry, one that would surely be late is not sent.
+    // Put a batch in flight, since an idle upstream is sent even a call that would be late.
     let beside = front.submit(ask(0));
     settle().await;
     let answer = front.submit(within(0, Duration::from_millis(30))).await;
@@ -463,12 +463,12 @@ async fn a_burst_after_quiet_traffic_is_taken_where_permits_are_free() {
         for n in 0..20 {
             front.submit(ask(n)).await.expect("it is alone");
         }
-        // A hundred batches, twenty at a time: a quarter of a second.
+        // 100 batches of 50 ms each, 20 at a time, take 250 ms.
         let mut calls = Vec::new();
         for n in 0..1_000 {
             calls.push(front.submit(ask(n)));
             if n % at_once == at_once - 1 {
-                settle().await; // the worker sees them
+                settle().await; // lets the worker take the calls so far
             }
         }
         for answer in join_all(calls).await {
@@ -498,11 +498,11 @@ async fn that_callers_had_to_wait_for_permits_refuses_nobody_once_permits_are_fr
     for n in 0..20 {
         front.submit(ask(n)).await.expect("it is alone");
     }
-    // Thirty batches, so that the last ten wait.
+    // These calls make 30 batches, so the last ten wait for permits.
     for answer in join_all((0..300).map(|n| front.submit(ask(n)))).await {
         answer.expect("it has time");
     }
-    // Twenty batches, and a permit for each.
+    // These calls make 20 batches, so each finds a free permit.
     let hasty = (0..200).map(|n| front.submit(within(n, Duration::from_millis(80))));
     for answer in join_all(hasty).await {
         answer.expect("it takes 50 ms");
@@ -515,7 +515,8 @@ async fn where_nobody_can_wait_for_a_whole_batch_those_who_came_last_are_served_
         window: TEN,
         ..Rules::default()
     });
-    // A batch takes 10 ms and holds ten. Three come in each millisecond, and wait for sixteen.
+    // A batch holds ten calls and takes 10 ms. Three calls arrive per millisecond, each with a
+    // timeout of 16 ms.
     let mut calls = Vec::new();
     for _ in 0..1_000 {
         let deadline = Some(crate::clock::now() + Duration::from_millis(16));

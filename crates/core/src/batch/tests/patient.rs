@@ -1,9 +1,9 @@
-//! Calls that wait as long as their callers do.
+//! Tests `Wait::WhileCallerWaits`, under which calls stay queued for as long as their callers wait.
 
 use super::*;
 
-/// The upstream takes 100 calls a second, ten at a time. Returns a function that makes one call with
-/// 20 s of time, and gives its latency if it succeeds.
+/// Returns a function that makes one call with a timeout of 20 s, and yields its latency if it
+/// succeeds. The upstream serves 100 calls a second: one batch of ten every 100 ms.
 fn caller(is_patient: bool) -> impl Fn() -> JoinHandle<Option<Duration>> + Clone {
     let rules = Rules {
         window: TEN,
@@ -53,7 +53,8 @@ async fn lasting_overload_keeps_the_goodput_and_the_median() {
         let mut results = Vec::new();
         for is_patient in [false, true] {
             let (call, mut calls) = (caller(is_patient), Vec::new());
-            // Calls stay in order until the oldest would be late, which takes 100 s at the lowest rate.
+            // Calls are served in order until the oldest would be late. At the lowest rate, that
+            // takes 100 s.
             for _ in 0..40_000 {
                 calls.push(call());
                 sleep(Duration::from_millis(gap_ms)).await;

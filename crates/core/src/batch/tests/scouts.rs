@@ -1,4 +1,5 @@
-//! Scouts, as the worker sends them.
+//! Tests that the worker sends a scout after its batch. `limit/little/entry_cost.rs` explains
+//! scouts.
 
 use super::*;
 
@@ -17,7 +18,7 @@ async fn a_scout_reaches_the_upstream_after_its_batch() {
                 Ok::<_, Infallible>(Replicate(()))
             }
         });
-    // On the worker's thread, so that all calls wait before it runs.
+    // Submit on the worker's thread, so that all calls are queued before the worker runs.
     let burst = async move { join_all((0..5).map(|number| calls.submit(ask(number)))).await };
     assert!(tokio::spawn(burst).await.unwrap().iter().all(Result::is_ok));
     assert_eq!(*sizes.lock().unwrap(), [1, 3, 1]);

@@ -1,11 +1,11 @@
-//! Several services that share one limit.
+//! Tests services that share one limit, and services that break or panic while they get ready.
 
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use super::*;
 use crate::limit::{Rule, Sample};
 
-/// An upstream whose `poll_ready` fails once it is broken.
+/// An upstream whose `poll_ready` fails while the flag is set.
 #[derive(Clone)]
 struct Breakable(Upstream, Arc<AtomicBool>);
 
@@ -53,7 +53,8 @@ async fn a_service_that_breaks_while_it_waits_for_a_permit_keeps_none_from_the_o
     assert_eq!(call(&works, ask(2)).await.expect("no panic"), Ok(2));
 }
 
-/// A user's rule that panics when it is first asked, which is while a batch waits to leave.
+/// A user's rule whose `limit` panics on its first call, which happens while a batch waits for its
+/// permit.
 #[derive(Debug)]
 struct PanicsOnce(AtomicBool);
 
@@ -80,7 +81,8 @@ async fn a_service_that_panics_while_it_gets_ready_is_lost_to_who_waits_and_to_n
     assert_eq!(front.submit(ask(1)).await, Ok(1));
 }
 
-/// Each request is a partition of its own, and there is room for one. Counts those that find none.
+/// Gives each request its own partition, but allows only one partition at a time. Counts the
+/// overflows.
 struct OnePartition(AtomicU32);
 
 impl Coalesce<Ask> for OnePartition {
@@ -139,5 +141,5 @@ async fn who_gave_up_waiting_for_a_permit_and_kept_the_service_keeps_none_from_t
     let served = other.oneshot(Batch::from(vec![ask(1)]));
     let served = tokio::time::timeout(Duration::from_secs(10), served).await;
     assert_eq!(served.expect("nothing is in flight"), Ok(vec![1]));
-    drop(kept); // which was there all the time
+    drop(kept); // only now, so that dropping it cannot have freed the permit
 }

@@ -1,10 +1,10 @@
-//! How long a batch spends in each stage, in virtual time.
+//! Tests the `Stages` that are reported for a batch, in virtual time.
 
 use tokio::time::Instant;
 
 use super::*;
 
-/// Remembers how long each batch spent in each stage.
+/// Records how long each batch spent in each stage.
 #[derive(Default)]
 struct Watched(Mutex<Vec<Stages>>);
 
@@ -40,7 +40,7 @@ async fn a_batch_tells_what_it_waited_for_company_and_for_its_permit_and_where_i
         }));
     let first = tokio::spawn(service.clone().oneshot(1));
     sleep(Duration::from_millis(1)).await;
-    // It finds the only permit taken, lingers for company and then waits.
+    // The second call finds the only permit taken. It lingers, and then waits for the permit.
     service.oneshot(2).await.expect("it is served");
     first.await.expect("no panic").expect("it is served");
     let stages = watched.0.lock().unwrap().clone();

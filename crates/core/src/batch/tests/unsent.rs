@@ -1,4 +1,5 @@
-//! Which unsent calls count against the limit, and what explains that limit.
+//! Tests which failed calls are blamed on the limit, and which bottleneck the limit's diagnosis
+//! names.
 
 use tokio::time::timeout;
 
@@ -20,7 +21,8 @@ impl<R, E> Classify<R, E> for Always {
     }
 }
 
-/// 200 calls a second for ten seconds. By default, the server is serial and takes half of them.
+/// A load of 200 calls a second for ten seconds. By default, the server is serial and can serve
+/// half of them.
 struct Load {
     limit: LimitSettings,
     window: WindowSettings,
@@ -28,7 +30,7 @@ struct Load {
     outcome: Outcome,
     /// The number of the first call that is never answered.
     hangs_from: u32,
-    /// Without one, callers cancel after the timeout.
+    /// Whether calls carry a deadline. Either way, callers cancel after `TIMEOUT`.
     has_deadline: bool,
 }
 
@@ -192,8 +194,9 @@ async fn the_diagnosis_names_the_bottleneck() {
     }
 }
 
-/// One batch at a time, with 40 calls a second. From the 80th call on, the server takes `work`.
-/// Returns the calls that were sent and failed, and those counted as late.
+/// Makes 40 calls a second for 15 s, with `cheap_entries`. The server takes 20 ms for a batch at
+/// first, and `work` from call 80 on. Returns how many calls were sent and failed, and how many
+/// were counted as late.
 async fn late_calls(work: Duration, has_deadline: bool) -> (u64, u64) {
     let sent = Arc::new(Mutex::new(0));
     let arrived = Arc::clone(&sent);

@@ -1,4 +1,4 @@
-//! What the worker sleeps through, and what wakes it.
+//! Tests which arrivals wake the worker, and that no wakeup is lost.
 
 use std::num::NonZeroU32;
 
@@ -6,7 +6,8 @@ use futures_util::poll;
 
 use super::*;
 
-/// The worker's sleep with windows open: it looks again in a second.
+/// Returns the sleep of a worker that has an adaptive window open, and whose timer fires in a
+/// second.
 fn sleep(wakeup: &Wakeup, room: Option<u64>) -> Sleep {
     Sleep {
         seen: 0,
@@ -17,7 +18,7 @@ fn sleep(wakeup: &Wakeup, room: Option<u64>) -> Sleep {
     }
 }
 
-/// An entry that would wait for two seconds, in a window of 1000.
+/// Returns an arrival that can wait for two seconds, in a window of up to 1,000 entries.
 fn patient(wakeup: &Wakeup) -> Arrival {
     Arrival {
         at: wakeup.base,
@@ -36,7 +37,8 @@ fn arrive(wakeup: &Wakeup, entries: u32, arrival: &Arrival) {
     wakeup.sent(wakeup.count(entries), arrival);
 }
 
-/// Whether one arrival wakes a worker in such a sleep.
+/// Returns whether one arrival wakes the worker. `change` adjusts the results of `sleep` and
+/// `patient` first.
 async fn wakes(room: Option<u64>, change: impl FnOnce(&mut Sleep, &mut Arrival)) -> bool {
     let wakeup = Wakeup::default();
     let (mut sleep, mut arrival) = (sleep(&wakeup, room), patient(&wakeup));
@@ -64,7 +66,7 @@ async fn the_worker_sleeps_through_what_does_not_matter() {
 async fn what_arrived_before_the_worker_slept_is_not_slept_through() {
     let wakeup = Wakeup::default();
     arrive(&wakeup, 3, &patient(&wakeup));
-    // Nothing else could wake it here, so it has to wake itself.
+    // No caller will wake the worker now, so `wait` must return by itself.
     wakeup
         .wait(&mut SleepHistory::default(), sleep(&wakeup, Some(3)))
         .await;
@@ -79,7 +81,7 @@ async fn for_what_came_while_it_looked_the_worker_looks_again_before_others_have
         let mut again = std::pin::pin!(wakeup.wait(&mut history, asleep));
         assert!(poll!(&mut again).is_ready());
     }
-    // The caller has lost its turn before it sent the entry, so it needs one.
+    // The caller was preempted before it sent its entry, so the worker yields to let it run.
     let mut again = std::pin::pin!(wakeup.wait(&mut history, asleep));
     assert!(poll!(&mut again).is_pending());
 }
@@ -90,7 +92,7 @@ async fn an_arrival_wakes_the_worker_although_a_caller_before_it_has_not_yet() {
     let mut history = SleepHistory::default();
     let mut woken = std::pin::pin!(wakeup.wait(&mut history, sleep(&wakeup, Some(2))));
     assert!(poll!(&mut woken).is_pending());
-    // The first caller has counted its entry, and loses its turn before it wakes the worker.
+    // The first caller counts its entry, and is preempted before it wakes the worker.
     let first = wakeup.count(1);
     arrive(&wakeup, 1, &patient(&wakeup));
     assert!(poll!(&mut woken).is_ready());
@@ -158,7 +160,7 @@ async fn who_went_by_an_earlier_look_is_taken_before_the_worker_sleeps_past_it()
         arrive(&wakeup, 1, &arrival);
         assert!(poll!(&mut woken).is_pending(), "it looks before that");
     }
-    // It looked into the channel, in which there was nothing yet.
+    // The worker has not taken the entry yet (`seen` is 0), so this longer sleep must end at once.
     wakeup.wait(&mut history, sleep(&wakeup, Some(1_000))).await;
     let mut later = sleep(&wakeup, Some(1_000));
     later.seen = 1;
@@ -173,8 +175,8 @@ async fn an_entry_that_woke_the_worker_is_not_slept_through_although_it_could_no
     {
         let mut woken = std::pin::pin!(wakeup.wait(&mut history, asleep));
         assert!(poll!(&mut woken).is_pending());
-        // This caller loses its turn in the midst of sending. Until it is done, the channel
-        // shows nothing that was sent after it.
+        // This caller is preempted while it sends. Until it finishes, the worker cannot receive any
+        // entry that was sent after its own.
         wakeup.count(1);
         let mut hasty = patient(&wakeup);
         hasty.slack = Some(Duration::from_millis(1));

@@ -1,4 +1,4 @@
-//! Tests of the window: its promises one by one, and a comparison with a naive list.
+//! Tests the window's behaviours one by one, and compares it with a naive list.
 
 use std::{collections::BTreeSet, num::NonZeroU32};
 
@@ -36,7 +36,7 @@ const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-/// One batch is in flight, and the upstream's pace is unknown.
+/// Returns an upstream with one batch in flight, whose throughput is unknown.
 fn busy(now: Instant) -> UpstreamState {
     UpstreamState {
         in_flight: 1,
@@ -78,7 +78,8 @@ fn a_partial_window_is_paced_to_the_upstream() {
         spacing: Some(ms(1)),
         ..busy(now)
     };
-    // No faster than the upstream finishes.
+    // The batch leaves 1.1 spacings after the last one, so no faster than the upstream finishes
+    // batches.
     assert_eq!(
         window.due(now, &upstream),
         Due::At(now + Duration::from_micros(1_100))
@@ -94,7 +95,8 @@ fn a_pace_that_paces_itself_costs_no_more_than_a_part_of_the_time_to_an_answer()
     let now = Instant::now();
     let mut window = Window::new(settings(100, 1000));
     window.push(held(1, now));
-    // One batch in flight, every 3 ms: we see finished only what we send.
+    // With one batch in flight, the spacing of 3 ms only reflects how often batches were sent. The
+    // delay is therefore capped at a third of the latency.
     let upstream = UpstreamState {
         in_flight: 1,
         spacing: Some(ms(3)),
@@ -249,7 +251,7 @@ fn an_entry_waits_no_longer_than_its_queue_allows() {
     assert_eq!((window.count(), window.bytes()), (1, 10));
 }
 
-/// What happens to a window in the model's test.
+/// An operation on the window in the comparison with a naive list.
 #[derive(Clone, Debug)]
 enum Event {
     Push {
@@ -273,8 +275,8 @@ fn event() -> impl Strategy<Value = Event> {
 }
 
 proptest! {
-    /// Compares the window with a plain list that is filtered and cut: the same batches in
-    /// the same order, with nothing lost and nothing sent twice.
+    /// Compares the window with a plain list from which batches are cut. Both must give the same
+    /// batches in the same order, with no entry lost or sent twice.
     #[test]
     #[ignore = "slow"]
     fn a_window_does_what_a_naive_list_does(
@@ -338,7 +340,7 @@ proptest! {
     }
 }
 
-/// Seals entries whose key is their number modulo ten.
+/// Seals the window and returns the batch's entries. An entry's key is its number modulo ten.
 fn seal_by_key(window: &mut Window<u32>, now: Instant) -> Vec<u32> {
     const KEYS: [u64; 10] = [0, 1, 2, 3, 4, 5, 6, 7, 8, 9];
     let key = |entry: &u32| (*entry % 10) as usize;
@@ -479,6 +481,7 @@ const fn estimate(idle: bool) -> LatencyEstimate {
     }
 }
 
+/// Returns an entry whose deadline is `deadline` milliseconds after `now`.
 fn until(entry: u32, now: Instant, deadline: u64) -> Held<u32> {
     Held {
         deadline: Some(now + ms(deadline)),

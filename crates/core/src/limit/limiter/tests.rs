@@ -1,4 +1,4 @@
-//! What the count promises, whatever rule moves the limit.
+//! Tests how the limiter counts batches in flight, whichever rule moves the limit.
 
 use std::time::Duration;
 
@@ -12,7 +12,8 @@ fn fixed(max: u32) -> Limiter {
     })
 }
 
-/// A limit of one, past which late batches let others up to `max`.
+/// Returns a limiter with a constant limit of one. Late batches can be passed until `max` batches
+/// are in flight.
 pub(crate) fn one_of(max: u32) -> Limiter {
     let settings = LimitSettings {
         max,
@@ -42,7 +43,7 @@ fn a_batch_that_hangs_holds_no_place_for_longer_than_batches_take() {
     assert!(!limiter.try_admit() && !limiter.try_pass(now));
     now = limiter.passes_at().expect("it will be late");
     assert!(limiter.try_pass(now), "one more may leave");
-    // From then on the late batch makes no difference.
+    // From now on, the late batch does not count against the limit.
     for _ in 0..20 {
         let sent = send(&mut limiter, now);
         assert!(!limiter.try_admit(), "the limit is still 1");
@@ -87,7 +88,7 @@ fn batches_that_hang_hold_no_places_where_the_limit_has_fallen_below_them() {
         limiter.sent(now, 1, HeldBack::Nothing, 0);
     }
     assert_eq!((limiter.limit(), limiter.in_flight()), (1, 3));
-    // Once they are late, they are passed one after the other until there is a place.
+    // Each attempt passes one late batch, and only the third frees a permit.
     let late = limiter.passes_at().expect("they are in flight");
     let asks = (0..3).map(|_| limiter.try_pass(late));
     assert_eq!(asks.collect::<Vec<_>>(), [false, false, true]);
@@ -103,7 +104,8 @@ fn however_many_batches_hang_the_next_one_holds_up_others_no_longer() {
             1.0
         }
     }
-    // How many others are answered for each that hangs. If many succeed late, that is usual.
+    // `others` is the number of quick batches for each one that hangs. Late successes must be rare,
+    // or their latency would become the usual one.
     for (ends, others) in [
         (Outcome::TimedOut, 0),
         (Outcome::Failed, 0),
@@ -151,7 +153,8 @@ fn writes_that_queue_upstream_do_not_escape_the_limit_because_reads_overtake_the
     let mut now = Instant::now();
     let (mut free_at, mut most) = (now, 0);
     let mut in_flight: Vec<(Instant, Sent)> = Vec::new();
-    // Callers always wait. Each fifth batch is a write, and the upstream makes one at a time.
+    // The load is always backlogged. Every fifth batch is a write, and the upstream serves one
+    // write at a time.
     for n in 0..5_000 {
         while !limiter.try_admit() && !limiter.try_pass(now) {
             let ends = in_flight.iter().map(|(at, _)| *at).min();
@@ -181,7 +184,7 @@ fn writes_that_queue_upstream_do_not_escape_the_limit_because_reads_overtake_the
 
 #[test]
 fn how_long_a_late_batch_took_is_not_learned_although_it_succeeds() {
-    /// The limit is one more with each success.
+    /// A rule whose limit rises by one with each success.
     #[derive(Debug)]
     struct Successes(u32);
     impl Rule for Successes {
@@ -238,7 +241,7 @@ fn answers_in_no_time_at_all_leave_every_rule_able_to_learn() {
         };
         let mut limiter = Limiter::new(settings);
         let mut now = Instant::now();
-        // A clock may stand still between two readings; then each batch takes 30 ms.
+        // The first rounds take no time, as with a coarse clock. Later ones take 30 ms.
         for n in 0..4_000 {
             let sent: Vec<Sent> = std::iter::from_fn(|| {
                 let admitted = limiter.try_admit();

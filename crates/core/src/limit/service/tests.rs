@@ -1,4 +1,4 @@
-//! The limiter under a tower service, in virtual time.
+//! Tests the limiter as a tower service, in virtual time.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ impl Load for One {
     }
 }
 
-/// Its limit is the last latency, in milliseconds.
+/// A rule whose limit is the last latency, in milliseconds.
 #[derive(Debug)]
 struct LastLatency(f64);
 
@@ -47,7 +47,7 @@ async fn latency_is_measured_from_send_to_reply_and_never_with_the_wait_before()
     let mut limited = layer.layer(service_fn(work));
     for _ in 0..100 {
         let ready = limited.ready().await.expect("the service never fails");
-        // A window that lingers although it might leave.
+        // Hold the permit before sending, as a lingering window does.
         tokio::time::sleep(Duration::from_secs(1)).await;
         ready.call(One).await.expect("the service never fails");
     }
@@ -70,11 +70,11 @@ async fn a_place_that_is_free_beside_calls_that_hang_is_heard_of_by_all_who_wait
         let start = tokio::time::Instant::now();
         let callers = (0..4).map(|_| {
             let mut limited = limited.clone();
-            // Each caller has a task of its own, so that only its own waker makes it look.
+            // Each caller has its own task, so that only its own waker causes it to be polled.
             tokio::spawn(async move {
                 for _ in 0..100 {
                     let ready = limited.ready().await.expect("the service never fails");
-                    // The caller soon stops waiting for the call, which goes on all the same.
+                    // The caller stops waiting after 10 ms, but the spawned call stays in flight.
                     let call = tokio::spawn(ready.call(One));
                     let _ = tokio::time::timeout(Duration::from_millis(10), call).await;
                 }

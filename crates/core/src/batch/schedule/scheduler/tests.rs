@@ -1,4 +1,4 @@
-//! The scheduler with a backlog of calls that do not merge.
+//! Tests the scheduler with a backlog of calls that do not merge.
 
 use std::{cell::Cell, collections::VecDeque};
 
@@ -19,6 +19,7 @@ const WEIGHT: Weight = Weight {
 const CALLS: u32 = 1_000;
 const MAX_WAIT: Duration = Duration::from_secs(1);
 
+/// Default windows. `visits` counts the calls of `max_wait`, as a measure of the scheduler's work.
 #[derive(Default)]
 struct Rules {
     visits: Cell<u32>,
@@ -35,7 +36,8 @@ impl Windowing<u32, u32> for Rules {
     }
 }
 
-/// Each call has a partition of its own. Call 0 has the only permit, and the others are due.
+/// A scheduler with `CALLS` calls, each in a partition of its own. Call 0 holds the only permit,
+/// and the others are due.
 struct Backlog {
     model: Standalone<u32, u32>,
     rules: Rules,
@@ -73,6 +75,7 @@ impl Backlog {
         self.model.push(&self.rules, &partition, held);
     }
 
+    /// Finishes the batch in flight, and returns the entries of the next one.
     fn next_batch(&mut self) -> Vec<u32> {
         if let Some(flight) = self.flight.take() {
             self.model

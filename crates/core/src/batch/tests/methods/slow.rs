@@ -1,4 +1,4 @@
-//! Slow batches, and one that hangs, do no harm to other calls.
+//! Tests that slow or hanging batches do not delay other calls, or cause them to be shed.
 
 use super::*;
 
@@ -15,7 +15,7 @@ async fn a_slow_method_makes_nobody_too_late_for_a_fast_one() {
     }
     let on_its_way = call(&front, BIG, None);
     sleep(ms(1)).await;
-    // More than one batch, so that there is no place for calls that would be too late.
+    // Queue more than one batch: sealing then drops any call that is likely to be late.
     let calls: Vec<_> = (0..26).map(|_| call(&front, AD, Some(ms(900)))).collect();
     for answer in join_all(calls).await {
         assert_eq!(answer.expect("no panic").0, Ok(1));
@@ -43,8 +43,9 @@ async fn a_first_batch_that_is_slow_has_nobody_refused_behind_it() {
     }
 }
 
-/// How many of a hundred calls of `AD` are served, one after another and each within 900 ms,
-/// while callers of `BIG` press. Before that, `times` batches of `AD` take two seconds each.
+/// Makes 100 calls of `AD` one after another, each with a timeout of 900 ms, and returns how many
+/// succeed. They follow `times` batches of `AD` that take two seconds each. Calls of `BIG` keep the
+/// upstream backlogged throughout.
 async fn served_after(times: u32) -> usize {
     let mut big = adaptive();
     (big.window.max_entries, big.queue.max_wait) = (NonZeroU32::MIN, ms(60_000));
@@ -117,8 +118,8 @@ async fn a_call_that_hangs_stops_no_others_while_the_limit_is_one() {
         for n in 0..100 {
             let (answer, took) = call(&front, AD, None).await.expect("no panic");
             assert_eq!(answer, Ok(1));
-            // The call waits until the one that hangs counts as late. That takes longest at
-            // first, when no latency is known.
+            // The first call waits until the hanging batch counts as late. That takes longest for
+            // the first hang, when no latency is known.
             let most = [3, 20, 110][usize::from(n == 0) + usize::from(n + hang == 0)];
             assert!(took < ms(most), "call {n} took {took:?}");
         }
@@ -143,8 +144,9 @@ async fn who_was_shed_behind_a_batch_that_hangs_is_not_told_to_come_back_at_once
     assert_eq!(told, (shed, ms(1_000)), "when a batch usually ends");
 }
 
-/// How many of a hundred light calls are served, each within 50 ms, that begin when `heavy`
-/// heavy ones of the same method have been under way for long.
+/// Makes 100 light calls, each with a timeout of 50 ms, and returns how many succeed. They begin
+/// after `heavy` callers have made slow calls of the same method for two seconds, in another
+/// partition. Those callers continue throughout.
 async fn light_calls_served_beside(heavy: u32, max_entries: u32) -> usize {
     let mut method = adaptive();
     method.window.max_entries = NonZeroU32::new(max_entries).expect("it is not zero");
@@ -178,7 +180,7 @@ async fn light_calls_served_beside(heavy: u32, max_entries: u32) -> usize {
 
 #[tokio::test(start_paused = true)]
 async fn heavy_calls_of_one_caller_lock_nobody_out_whose_own_are_light() {
-    // With permits to spare, and with more batches than permits.
+    // The first case leaves permits free, and the second has more batches than permits.
     for (heavy, max_entries) in [(2, 500), (23, 1)] {
         let served = light_calls_served_beside(heavy, max_entries).await;
         assert_eq!(served, 100, "beside {heavy}");
@@ -188,7 +190,7 @@ async fn heavy_calls_of_one_caller_lock_nobody_out_whose_own_are_light() {
 #[tokio::test(start_paused = true)]
 async fn a_batch_that_hangs_does_not_keep_a_wrong_guess_from_being_corrected() {
     let batches = Arc::new(AtomicU32::new(0));
-    // Twenty are slow, one hangs, and all after it are quick.
+    // Twenty batches are slow, the next one hangs, and all later ones are quick.
     let takes = move |_| match batches.fetch_add(1, Relaxed) {
         0..20 => ms(100),
         20 => ms(60_000),
