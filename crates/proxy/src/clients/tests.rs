@@ -1,4 +1,4 @@
-//! Who is refused when a listener is full, and who is not.
+//! Tests which connections are refused more streams or bytes when a listener is at its limits.
 
 use super::*;
 

@@ -1,8 +1,9 @@
-//! Requests wrapped for another method, and the rules that keep entries apart.
+//! Tests requests that are wrapped for another method, and the rules that keep entries out of one
+//! batch: conditions, discriminators and keys.
 
 use super::*;
 
-/// Put, wrapped into Txn as etcd has it: `success[].request_put`.
+/// Returns the shape of etcd's `Put`, which is wrapped into a `Txn` as `success[].request_put`.
 fn put_shape() -> Shape {
     let put = Message {
         name: "test.Put".into(),
@@ -38,7 +39,7 @@ fn condition(path: &[u32], is: FieldState) -> Condition {
     }
 }
 
-/// Offsets as RobustMQ has them: entries of a tenant, each with a list.
+/// Returns a shape like RobustMQ's offsets: each entry has a tenant, and a list of its own.
 fn offsets_shape() -> Shape {
     let list = |field| Field {
         repeated: true,
@@ -139,8 +140,8 @@ fn a_request_with_a_field_that_the_policy_names_goes_alone() {
         parted(&plan, [put("a", "1"), num(3, 7)].concat()),
         Reason::Condition
     );
-    // A field that is there with its default value is present: nobody can tell why it was
-    // sent.
+    // A field that is encoded with its default value counts as present, since its sender may have
+    // set it on purpose.
     assert_eq!(
         parted(&plan, [put("a", "1"), num(3, 0)].concat()),
         Reason::Condition
@@ -189,7 +190,7 @@ fn entries_that_differ_in_a_discriminator_are_in_different_partitions() {
         piece(of(&[])).partition(),
         piece(of(&len(3, ""))).partition()
     );
-    // The last of two values counts.
+    // If a field occurs twice, its last value counts.
     let rewritten = [b.clone(), a.clone()].concat();
     assert_eq!(piece(of(&a)).partition(), piece(of(&rewritten)).partition());
     for other in [&b[..], b""] {
@@ -207,7 +208,7 @@ fn no_value_of_a_discriminator_passes_for_two() {
         let entry = len(2, [len(1, group), len(3, tenant)].concat());
         merging(&plan, entry).partition().clone()
     };
-    // 1 is also what stands before a value that is there.
+    // The partition's encoding also uses the byte 1, to mark a value as present.
     assert_ne!(of("a\u{1}b", "c"), of("a", "b\u{1}c"));
 }
 
@@ -267,11 +268,11 @@ fn a_key_deep_in_an_entry_is_that_of_its_last_value() {
     let keys = |entry: Vec<u8>| merging(&plan, entry).key_hashes().to_vec();
     assert_eq!(keys(on(topic("t"))), [key_hash([&b"t"[..]])]);
     assert_eq!(keys(on(vec![])), keys(on(topic(""))));
-    // Two parts of one message are read as one, as any decoder does.
+    // Two records of one message field are merged, as in any protobuf decoder.
     let parts = |second| on([topic("t"), second].concat());
     assert_eq!(keys(parts(len(3, ""))), keys(on(topic("t"))));
     assert_eq!(keys(parts(topic("u"))), keys(on(topic("u"))));
-    // The topic of another will is no key.
+    // The topic of a nested will (`will.next.topic`) is not the key.
     let deeper = len(3, [len(1, "t"), len(2, len(1, "u"))].concat());
     assert_eq!(keys(on(deeper)), keys(on(topic("t"))));
     let twice = [on(topic("t")), on(topic("u")), on(topic("t"))].concat();
@@ -292,7 +293,7 @@ fn a_field_deep_in_an_entry_that_must_not_be_empty_keeps_a_call_alone_where_it_i
     }
     // The single form has no will, so its entry has none either.
     assert_eq!(parted(&plan, single("a", "1")), Reason::Condition);
-    // Below a list, each element must have the field; there need not be any.
+    // If the path leads through a list, each element must have the field. An empty list passes.
     let mut shape = offsets_shape();
     shape.alone_if = vec![condition(&[2, 2, 3], FieldState::Empty)];
     let plan = planned(shape);
@@ -333,7 +334,7 @@ fn a_number_is_the_same_key_in_every_encoding_that_decodes_to_it() {
         piece.key_hashes()[0]
     };
     let fixed = |wire: u64, bytes: &[u8]| [varint(3 << 3 | wire, 1), bytes.to_vec()].concat();
-    let minus = u64::MAX - 4; // -5, as an int32 is written
+    let minus = u64::MAX - 4; // -5 as an int32 is encoded: sign-extended to 64 bits
     for (kind, one, other) in [
         (Kind::Fixed64, vec![], fixed(1, &[0; 8])),
         (Kind::Fixed32, vec![], fixed(5, &[0; 4])),

@@ -1,4 +1,4 @@
-//! What never joins a batch, and what its sender is told.
+//! Tests which requests are rejected or sent unbatched, and the error messages for their callers.
 
 use super::*;
 
@@ -123,7 +123,7 @@ fn a_truncation_inside_an_entry_is_refused() {
         refusal(inside)
             .starts_with("failed to decode Protobuf message: test.Entry: it ends inside")
     );
-    // The same, where the bytes that the record lacks would be found behind the entry's end.
+    // Here the record's missing bytes could be taken from beyond the entry's end.
     let beyond = [len(1, [0x0a, 0x05]), entry("a", "1")].concat();
     assert!(
         scan(&beyond)
@@ -161,7 +161,7 @@ fn bytes_that_are_no_protobuf_are_refused() {
 
 #[test]
 fn a_tag_or_length_that_some_decoders_do_not_take_is_refused() {
-    // Every decoder takes five bytes for these, and ten for a value.
+    // Every decoder accepts five bytes for a tag or a length, and ten for a value.
     let padded = |tag, prefix| {
         let inner = len(2, "1");
         let key = [varint(1 << 3 | 2, tag), varint(1, prefix), b"a".to_vec()];
@@ -288,7 +288,8 @@ fn a_single_form_that_goes_alone_becomes_an_entry_and_keeps_all_else_behind_it()
     };
     let entry = len(1, [len(2, [9; 300]), len(1, "a")].concat());
     assert_eq!(plan().lifted(&message), [entry, unknown, tenant].concat());
-    // The end of a group has its number too, here in a tag with more bytes than it needs.
+    // A group's end tag carries the field number too, so it must be renumbered. Here that tag is
+    // padded.
     let mut shape = shape();
     shape.messages[1].fields[2].kind = Kind::Group;
     let lift = shape.lift.as_mut().expect("it lifts");

@@ -1,4 +1,4 @@
-//! A batch's id has the format of its callers' ids.
+//! Tests that a batch's id has the format of its callers' ids.
 
 use std::collections::HashSet;
 
@@ -19,7 +19,7 @@ fn fresh(ids: &[impl AsRef<str>], seed: u64, resend: Option<u64>) -> String {
     String::from_utf8(IdShape::of(&ids).id(seed, resend)).unwrap()
 }
 
-/// Whether `id` is `pattern` with a letter of `alphabet` for each `#`.
+/// Returns whether `id` matches `pattern`, in which each `#` stands for a character of `alphabet`.
 fn fits(id: &str, pattern: &str, alphabet: &str) -> bool {
     let fits = |(own, wanted)| own == wanted || wanted == '#' && alphabet.contains(own);
     id.len() == pattern.len() && id.chars().zip(pattern.chars()).all(fits)
@@ -42,7 +42,8 @@ fn an_id_keeps_its_format() {
         ("1##################", DIGITS),
         ("1.################.1.3.57.1", HEX),
     ] {
-        // Equal ids, and those of version 1, do not show that their end is fixed.
+        // Neither equal ids nor version 1 UUIDs show that their end is fixed, so a new id may
+        // differ there.
         let format = pattern.replace("5e1f-11ef-8a3c-0242ac120002", "####-1###-8###-############");
         let format = format.replace("57", "5#");
         for seed in 0..200 {

@@ -1,9 +1,10 @@
-//! Maps among the fields that all calls of a batch share: their order means nothing.
+//! Tests maps among the fields that a batch's calls share. The order of a map's entries must not
+//! affect the partition.
 
 use super::*;
 
-/// A request with a map of labels, and a resource that has a map of shelves, each of which has a
-/// map again.
+/// Returns a shape whose request has a map of labels, and a resource with a map of shelves. Each
+/// shelf has a map of labels too.
 fn shape_of_maps() -> Shape {
     let map = |field| Field {
         map: true,
@@ -40,7 +41,7 @@ fn shape_of_maps() -> Shape {
     shape
 }
 
-/// The bytes that a call with these fields beside its entry shares with others.
+/// Returns the shared bytes of a call that has one entry and the fields `others`.
 fn shared(others: impl AsRef<[u8]>) -> Vec<u8> {
     let plan = Plan::new(shape_of_maps()).expect("the shape is sound");
     let message = [entry("a", "1"), others.as_ref().to_vec()].concat();
@@ -81,7 +82,7 @@ fn a_map_within_a_map_is_sorted_where_it_is() {
     let kind = len(1, "k8s");
     let sorted = resource([&one, &kind, &other]);
     assert_eq!(shared(&sorted), sorted, "what is in order stays as it came");
-    // What is between the entries keeps its place.
+    // The field between the map's entries keeps its position.
     let swapped = resource([&other, &kind, &shelf(7, swapped.concat())]);
     assert_eq!(shared(swapped), sorted);
 }
@@ -90,7 +91,7 @@ fn a_map_within_a_map_is_sorted_where_it_is() {
 fn a_map_with_a_repeated_key_stays_as_it_came() {
     let twice = [label(9, "b", "1"), label(9, "a", "2"), label(9, "b", "3")].concat();
     assert_eq!(shared(&twice), twice);
-    // The same number, though it is written with padding, or with bits that are cut off.
+    // Both keys decode to 5: one is padded, and the other has bits beyond the 32 that count.
     for same in [varint(5, 3), varint(5 | 1 << 32, 1)] {
         let padded = [varint(1 << 3, 1), same].concat();
         let five = shelf(5, label(1, "a", ""));

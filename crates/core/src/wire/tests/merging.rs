@@ -1,4 +1,4 @@
-//! What merging writes.
+//! Tests the bytes that merging writes, and which shapes are rejected as plans.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! The rules of scan and merge, one promise for each test, on hand-encoded bytes.
+//! Tests scanning, merging and splitting on protobuf bytes that the tests encode themselves.
 
 mod forms;
 mod hazards;

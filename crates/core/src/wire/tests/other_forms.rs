@@ -1,5 +1,5 @@
-//! Lists that lie in other messages or hold no messages, and fields that another method's request
-//! shares with a call: what their bytes are.
+//! Tests the bytes of less common batches: lists nested in other messages, lists of strings, and
+//! fields that are copied from a call into another method's request.
 
 use super::*;
 
@@ -17,7 +17,8 @@ fn message(name: &str, fields: Vec<Field>) -> Message {
     }
 }
 
-/// `writes.tuples`, beside fields of the request and of `writes`.
+/// Returns a shape that batches `writes.tuples`. Both the request and `writes` have one other
+/// field.
 fn nested() -> Shape {
     let request = vec![
         field(1, "store", Kind::Text),
@@ -39,7 +40,8 @@ fn nested() -> Shape {
     }
 }
 
-/// A put whose key and value make a pair, and whose region is shared.
+/// Returns the shape of a put whose key and value are lifted into a pair, and whose region is
+/// shared by the batch.
 fn pair() -> Shape {
     let put = vec![
         field(1, "region", Kind::Text),
@@ -191,7 +193,7 @@ fn a_field_that_has_no_place_in_the_batch_keeps_its_call_alone_and_as_it_came() 
     let ttl = [len(3, "a"), num(5, 60)].concat();
     for (call, why) in [(ttl, Reason::Condition), (len(1, "r"), Reason::Empty)] {
         let scan = scanned(&plan, &call);
-        // A single form would be rewritten, and its own method would not know it again.
+        // The single form would be rewritten, and the call's own method could then not decode it.
         let is_kept = |form| form != Form::Single;
         assert!(
             matches!(&scan, Ok(Scan::Alone(reason, form)) if *reason == why && is_kept(*form)),

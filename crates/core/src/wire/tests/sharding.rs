@@ -1,4 +1,5 @@
-//! The hash that says where data lies: it must never change.
+//! Tests the hash that assigns keys to groups. It must never change, since it decides where data is
+//! stored.
 
 use std::num::NonZeroU32;
 

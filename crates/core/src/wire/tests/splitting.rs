@@ -1,8 +1,9 @@
-//! Which part of a reply each caller gets.
+//! Tests which part of a reply each caller gets.
 
 use super::*;
 
-/// Txn's reply, split into Put's: `responses[].response_put`, with the header filled in.
+/// Returns a plan that splits a `Txn` reply into `Put` replies. Each is taken from
+/// `responses[].response_put`, and its header is filled in from the outer one.
 fn put_plan() -> Plan {
     let put = Message {
         name: "test.Put".into(),
@@ -49,7 +50,7 @@ fn put_plan() -> Plan {
     .expect("the shape is sound")
 }
 
-/// CreateSession, as if its reply had one result for each entry and one number for all.
+/// Returns a plan for `CreateSession` as if its reply had one result for each entry.
 fn results_plan() -> Plan {
     let mut shape = shape();
     shape.reply = ReplyShape {
@@ -98,7 +99,7 @@ fn puts(count: usize) -> Vec<Vec<u8>> {
     (0..count).map(|n| len(1, format!("k{n}"))).collect()
 }
 
-/// A reply to puts, whose header has cluster 7, revision 9 and term 4.
+/// Encodes a successful `Txn` reply, whose header has cluster 7, revision 9 and term 4.
 fn reply(responses: &[Vec<u8>]) -> Vec<u8> {
     let header = len(1, [num(1, 7), num(3, 9), num(4, 4)].concat());
     let responses = responses
@@ -114,7 +115,7 @@ fn each_caller_gets_its_own_sub_response_with_the_header_filled_in() {
     let first = len(2, [revision, len(2, "before")].concat());
     let second = len(2, "");
     let parts = split(&put_plan(), &puts(2), reply(&[first, second])).expect("it splits");
-    // What the sub-response says itself stays; only what it lacks is filled in.
+    // The part keeps its own revision. Only the fields that it lacks are filled in.
     let own = len(1, [num(1, 7), num(4, 4), num(3, 8)].concat());
     assert_eq!(parts[0], Ok([own, len(2, "before")].concat()));
     let outer = len(1, [num(1, 7), num(3, 9), num(4, 4)].concat());
@@ -158,7 +159,8 @@ fn a_reply_that_is_no_protobuf_is_an_error_to_all() {
     let plan = put_plan();
     let whole = reply(&[len(2, len(2, "before"))]);
     for end in 1..whole.len() {
-        // Where the cut is between records, the header, the flag or the part is missing.
+        // A cut between two records leaves valid protobuf, but the flag or the part is then
+        // missing.
         assert!(
             split(&plan, &puts(1), whole[..end].to_vec()).is_err(),
             "{end}"

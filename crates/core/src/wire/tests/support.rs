@@ -1,10 +1,11 @@
-//! Hand-encoded bytes and a plan for them. The policy crate's tests against real decoders use them too.
+//! Helpers that encode protobuf bytes, and a plan that scans them. The policy crate's tests against
+//! real decoders include this file too.
 
 use super::*;
 
 pub(crate) trait IsMalformed {
-    /// Whether the bytes are not the message that they should be, as opposed
-    /// to a message whose values are not acceptable.
+    /// Returns whether the bytes fail to decode as the expected message, as opposed to a valid
+    /// message with unacceptable values.
     fn is_malformed(&self) -> bool;
 }
 
@@ -36,7 +37,7 @@ pub(crate) fn varint(mut value: u64, width: usize) -> Vec<u8> {
     }
 }
 
-/// A length-delimited record.
+/// Encodes a length-delimited record.
 pub(crate) fn len(number: u32, value: impl AsRef<[u8]>) -> Vec<u8> {
     let value = value.as_ref();
     [
@@ -47,17 +48,17 @@ pub(crate) fn len(number: u32, value: impl AsRef<[u8]>) -> Vec<u8> {
     .concat()
 }
 
-/// A varint record.
+/// Encodes a varint record.
 pub(crate) fn num(number: u32, value: u64) -> Vec<u8> {
     [varint(u64::from(number) << 3, 1), varint(value, 1)].concat()
 }
 
-/// An entry in the batch form.
+/// Encodes an entry in the batch form.
 pub(crate) fn entry(client_id: impl AsRef<[u8]>, session: impl AsRef<[u8]>) -> Vec<u8> {
     len(1, [len(1, client_id), len(2, session)].concat())
 }
 
-/// An entry in the single form.
+/// Encodes an entry in the single form.
 pub(crate) fn single(client_id: impl AsRef<[u8]>, session: impl AsRef<[u8]>) -> Vec<u8> {
     [len(2, client_id), len(3, session)].concat()
 }
@@ -76,7 +77,8 @@ pub(crate) fn field(number: u32, name: &str, kind: Kind) -> Field {
     }
 }
 
-/// CreateSession, with two made-up top-level fields besides the entries.
+/// Returns a shape like that of `CreateSession`, with two made-up top-level fields besides the
+/// entries.
 pub(crate) fn shape() -> Shape {
     let entry = Message {
         name: "test.Entry".into(),

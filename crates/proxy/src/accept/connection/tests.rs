@@ -1,4 +1,5 @@
-//! One connection in virtual time: its drain, its windows and its turns.
+//! Tests one client connection in virtual time: draining, flow control, and the work done in one
+//! turn. `inline.rs` defines turns.
 
 use std::{
     io::Write as _,
@@ -26,10 +27,10 @@ use crate::{
     },
 };
 
-/// What each message decodes to: more than may be decoded in one turn.
+/// The decompressed size of each message, in bytes. It exceeds the budget of one turn.
 const LARGE: usize = 1 << 20;
 
-/// The body of a call that is small and decodes to a lot.
+/// Returns the body of a call whose small gzip message decompresses to `LARGE` bytes.
 fn bomb() -> Bytes {
     let mut message = GzEncoder::new(Vec::new(), Compression::best());
     message.write_all(&[0; LARGE]).expect("a Vec takes all");
@@ -64,7 +65,7 @@ async fn a_reply_that_is_read_slowly_comes_whole_in_a_drain_too() {
     let (client, server) = duplex(1 << 20);
     let accepted = ClientConnection::of_a_test(Guards::default());
     let (drain, drains) = watch::channel(false);
-    // The HTTP/2 machine is given it as one piece, however much of it has been read.
+    // h2 gets the whole reply as one chunk, however little of it the client has read.
     let answer = async |_| response::http(StatusCode::OK, "7".repeat(REPLY));
     let served = tokio::spawn(serve(server, None, accepted, drains, answer));
     let client = h2::client::Builder::new()
@@ -133,7 +134,7 @@ async fn who_takes_no_answers_is_read_again_once_others_have_ended_their_calls()
     };
     tokio::spawn(serve(server, None, accepted, drains, answer));
     let settings = [0, 0, 0, 4, 0, 0, 0, 0, 0];
-    // GET / over http, in three bytes.
+    // A HEADERS frame for `GET /` over http, which HPACK encodes in three bytes.
     let call = |stream| [0, 0, 3, 1, 5, 0, 0, 0, stream, 0x82, 0x84, 0x86];
     let first = [PREFACE, b"\r\nSM\r\n\r\n", &settings, &call(1)].concat();
     client.write_all(&first).await.expect("there is room");
@@ -147,7 +148,7 @@ async fn who_takes_no_answers_is_read_again_once_others_have_ended_their_calls()
     assert_eq!(calls.load(Ordering::SeqCst), 2);
 }
 
-// The clock stands still. Each poll of the connection begins another turn.
+// The clock is paused, so turns are counted by polls: each poll of the connection begins one.
 #[tokio::test(start_paused = true)]
 async fn of_many_small_messages_that_stand_for_large_ones_a_turn_decodes_one() {
     const CALLS: usize = 20;

@@ -1,4 +1,5 @@
-//! Header blocks in every form that HPACK allows, through the filter and into a real `h2` server.
+//! Passes header blocks in every form that HPACK allows through the filter, and into a real `h2`
+//! server.
 
 use std::collections::VecDeque;
 
@@ -67,11 +68,12 @@ impl Encoder {
         block
     }
 
-    /// The frames of a request without a body, which may be padded, prioritised and continued.
+    /// Appends the frames of a request without a body. Padding, a priority and a CONTINUATION frame
+    /// are each added at random.
     fn request(&mut self, stream: u32, fields: &[Field], to: &mut Vec<u8>) {
         let block = self.block(fields);
         let (first, rest) = block.split_at(self.chance.usize(..block.len() * 2).min(block.len()));
-        // h2 takes no table size update that is cut in two.
+        // h2 rejects a table size update that is split across two frames.
         let (first, rest) = if first.len() < 4 {
             (&block[..], &[][..])
         } else {
@@ -92,7 +94,7 @@ impl Encoder {
     }
 }
 
-/// What is sent, and what a server is to see.
+/// Each authority as the client sends it, and as the server should see it.
 const AUTHORITIES: [(&str, &str); 6] = [
     ("meta.example:1228", "meta.example:1228"),
     ("a:1,b:2", "a~3A1~2Cb~3A2"),
@@ -125,7 +127,8 @@ fn field((name, value): (&str, &str)) -> Field {
     (name.into(), value.into())
 }
 
-/// All that comes out of the filter if `sent` arrives in pieces of this size.
+/// Reads `sent` through the filter, at most `piece` bytes at a time. Returns the filter's output,
+/// and what it recorded.
 fn filtered(sent: &[u8], piece: usize) -> (io::Result<Vec<u8>>, Received) {
     let mut filter = FrameFilter::of_client(sent, BOUND);
     let (mut all, mut buffer) = (Vec::new(), vec![0; piece]);
@@ -141,7 +144,8 @@ fn filtered(sent: &[u8], piece: usize) -> (io::Result<Vec<u8>>, Received) {
     (all, received)
 }
 
-/// The heads of the requests that a default server finds in `bytes`. They must be so many.
+/// Returns the heads of the requests that a default `h2` server decodes from `bytes`. Asserts that
+/// there are `count` of them.
 fn heads(bytes: &[u8], count: usize) -> Vec<http::request::Parts> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .build()
@@ -232,12 +236,14 @@ fn a_content_length_outside_grpc_is_kept() {
 
 #[test]
 fn a_repeated_block_follows_the_table() {
-    // `:method: GET`, `:path: /`, `:scheme: http`, the table's newest field, and an odd one.
+    // `:method: GET`, `:path: /`, `:scheme: http`, the dynamic table's newest field, and a field
+    // that the filter drops.
     let mut repeated = vec![0x82, 0x84, 0x86, 0xbe];
     put_field(b"connection", b"close", &mut repeated);
     let adding = |value: u8| [0x82, 0x84, 0x86, 0x40, 1, b'x', 1, value];
     let (first, second) = (adding(b'1'), adding(b'2'));
-    // This one enters the table, after which all blocks are encoded anew.
+    // This block adds a dropped field to the dynamic table, so the filter must re-encode all later
+    // blocks.
     let odd = b"\x82\x84\x86\x40\x02te\x01?\x40\x01x\x013";
     let mut sent = OPENING.to_vec();
     let blocks = [&first[..], &second, odd, &first].map(|new| [new, &repeated, &repeated]);

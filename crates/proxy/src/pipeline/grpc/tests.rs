@@ -1,4 +1,4 @@
-//! Which calls of a batch are sent, and how its reply is read.
+//! Tests which calls of a batch are sent, and how the batch's reply is read.
 
 use std::sync::{
     Mutex,
@@ -23,7 +23,8 @@ use crate::{
     upstream::stub::{Came, Stub, fail, succeed},
 };
 
-/// What the caller of a batch of one gets for `response`.
+/// Returns the result that the caller of a batch of one gets for `response`. `bound` is the largest
+/// allowed reply, in bytes.
 async fn read_reply<B>(response: &mut Response<B>, bound: usize) -> Result<Bytes, Status>
 where
     B: Body<Data = Bytes, Error: Into<tower::BoxError>> + Unpin,
@@ -48,7 +49,7 @@ where
     }
 }
 
-/// Answers batches, and records their bytes.
+/// Returns a handler that records each request's body in `came`, and answers with success.
 fn noting(came: &Arc<Mutex<Vec<Bytes>>>) -> impl Fn(Came) + Clone + use<> {
     let came = Arc::clone(came);
     move |(request, respond)| {
@@ -65,7 +66,7 @@ fn noting(came: &Arc<Mutex<Vec<Bytes>>>) -> impl Fn(Came) + Clone + use<> {
     }
 }
 
-/// A client that sends batches to `stub`, and the method it sends them to.
+/// Returns a client that sends batches to `stub`, and the method that it sends them to.
 fn before(stub: &Stub) -> (Batches, BatchMethod) {
     let endpoint = Endpoint::Url(format!("http://{}", stub.address).parse().expect("a URI"));
     let client = RemoteClient::new(
@@ -157,7 +158,8 @@ async fn a_caller_that_leaves_while_its_batch_waits_for_a_connection_does_not_ri
 
 #[tokio::test]
 async fn a_batch_that_the_upstream_cancels_at_its_deadline_was_not_answered_in_time() {
-    // As servers in tonic do. What is cancelled before that is an answer.
+    // Like a tonic server, the stub answers CANCELLED at the deadline. If the timeout is long, it
+    // does so at once instead, which must count as an ordinary failure.
     let stub = Stub::start(9, 9, |(request, respond): Came| {
         let told = request.headers()["grpc-timeout"].to_str();
         let micros = told.expect("digits and a letter").trim_end_matches('u');
@@ -178,7 +180,7 @@ async fn a_batch_that_the_upstream_cancels_at_its_deadline_was_not_answered_in_t
     }
 }
 
-/// An upstream's OK with a message of this many bytes.
+/// Returns a successful response whose message has this many `bytes`.
 fn reply(bytes: usize) -> Response<impl Body<Data = Bytes, Error = std::convert::Infallible>> {
     let mut framed = BytesMut::new();
     framed.put_u8(0);
@@ -221,8 +223,8 @@ async fn a_batch_that_envoy_had_passed_on_and_lost_is_never_unavailable() {
 
 #[tokio::test]
 async fn a_proxys_status_of_grpc_counts_unless_the_proxy_may_have_lost_the_batch() {
-    // As nginx answers with UNAUTHENTICATED and UNAVAILABLE, and Kong if it has no server, or
-    // has lost the one that it had asked.
+    // The first two cases are nginx's UNAUTHENTICATED and UNAVAILABLE. The others are Kong's
+    // answers if it has no server (503), or has lost the server that it called (502).
     for (http, said, told) in [(204, 16, 16), (204, 14, 2), (503, 14, 14), (502, 14, 2)] {
         let mut answer = Status::new(tonic::Code::from(said), "why").into_http::<Full<Bytes>>();
         *answer.status_mut() = http::StatusCode::from_u16(http).expect("a status");

@@ -1,4 +1,4 @@
-//! Which batches and calls are sent again and which are not, in virtual time.
+//! Tests which batches and calls the retry layer resends, mostly in virtual time.
 
 use std::sync::{
     Mutex,
@@ -51,7 +51,7 @@ fn on_error(bisect: &[Code], retry: Option<(u32, &[Code])>) -> OnError {
     }
 }
 
-/// The answer that each caller of a batch receives.
+/// Returns the answer that each caller of a batch receives.
 fn told(reply: BatchReply, callers: usize) -> Vec<Result<Bytes, Status>> {
     let status = |error| match error {
         BatchError::Upstream(status) | BatchError::Own(status) => status,
@@ -108,7 +108,10 @@ fn counted() -> IntCounterVec {
     IntCounterVec::new(Opts::new("again", "again"), &["reason"]).expect("a metric")
 }
 
-/// An upstream that answers with `answer`, and the batches that it was sent.
+/// Builds a retry layer over a fake upstream. `answer` gets the attempt's index and the batch's
+/// client ids, and returns an error, or `None` for success.
+///
+/// Also returns the batches that reach the upstream, and the counter of resends.
 fn front(
     rules: OnError,
     answer: impl Fn(usize, &[String]) -> Option<Status> + Send + Sync + Clone + 'static,
@@ -157,11 +160,12 @@ async fn of_a_rejected_batch_the_innocent_succeed_and_the_poison_gets_its_own_er
     }
     assert_eq!(parts.iter().filter(|part| part.is_err()).count(), 2);
     let sent = sent.lock().expect("no holder panics");
-    // Two batches per level of halving, for each of two entries: 2·2·log2(100), and the first.
+    // Each of the two bad entries costs two batches at each of log2(100) ≈ 7 levels of bisection.
+    // The original batch adds one.
     assert!(sent.len() <= 2 * 2 * 7 + 1, "{} batches", sent.len());
     let again = counted.with_label_values(&["bisect"]).get();
     assert_eq!(again, sent.len() as u64 - 1);
-    // Every entry that was taken was taken once, and in order.
+    // Every good entry was applied exactly once, and in order.
     let taken = sent
         .iter()
         .filter(|batch| batch.iter().all(|c| c.starts_with("client")));
@@ -173,7 +177,8 @@ async fn of_a_rejected_batch_the_innocent_succeed_and_the_poison_gets_its_own_er
     assert_eq!(taken, innocent);
 }
 
-/// Refuses to take several calls at once. Of single ones it answers the first client's alone.
+/// Rejects any batch of several calls. Answers a batch of one if it is from `client-0`, and
+/// otherwise hangs.
 async fn answers_the_first(batch: Batch<Call>) -> Result<BatchReply, Status> {
     let clients: Vec<_> = batch.requests.iter().map(client).collect();
     match &clients[..] {
@@ -191,15 +196,15 @@ async fn who_was_served_is_told_so_in_time_although_another_part_hangs() {
     let mut batch = batch(&names(4));
     batch.deadline = Some((Instant::now() + time).into());
     let answer = layer.layer(service_fn(answers_the_first)).oneshot(batch);
-    // At the deadline itself, all callers are told that nobody knows.
+    // The reply must precede the deadline, at which all callers would get an unknown outcome.
     let reply = tokio::time::timeout(time - Duration::from_millis(1), answer).await;
     let reply = reply.expect("it comes before the deadline").expect("parts");
     let parts = told(reply, 4).into_iter();
     let codes: Vec<_> = parts
         .map(|part| part.map_or_else(|status| status.code(), |_| Code::Ok))
         .collect();
-    // The second has time left, and on DEADLINE_EXCEEDED some clients would make the call again.
-    // The last two were never sent alone, so nobody knows that they are at fault.
+    // The second caller gets UNKNOWN: it has time left, and some clients retry DEADLINE_EXCEEDED.
+    // The last two were never sent alone, so the batch's error may not be theirs.
     let unsent = Code::Unavailable;
     assert_eq!(codes, [Code::Ok, Code::Unknown, unsent, unsent]);
 }
@@ -254,7 +259,7 @@ async fn whose_batches_are_all_rejected_takes_no_more_than_every_second_permit()
     for _ in 0..50 {
         tokio::spawn(front.clone().oneshot(rejected.clone()));
     }
-    // By now each of them is being halved.
+    // After this second, all 50 batches are being bisected.
     tokio::time::sleep(Duration::from_secs(1)).await;
     let asked = Instant::now();
     let reply = front.oneshot(batch(&["other".to_owned()])).await;
@@ -280,7 +285,7 @@ async fn a_rejected_call_that_was_sent_alone_has_been_answered_and_has_not_faile
         rejected(listed(), None).await,
         Err(BatchError::Own(_))
     ));
-    // The first attempt may have made what exists now.
+    // The first attempt may have created the record that now exists.
     let again = rejected(listed(), Some(Code::Aborted)).await;
     assert!(matches!(again, Err(BatchError::Upstream(_))));
     let unlisted = rejected(OnError::default(), None).await;
@@ -311,7 +316,7 @@ enum Fails {
     Resets,
 }
 
-/// How many batches reach an upstream that fails each one in this way.
+/// Returns how many requests one batch of two causes at an upstream that `fails` every request.
 async fn batches_until_final(fails: Fails) -> usize {
     let count = Arc::<AtomicUsize>::default();
     let seen = Arc::clone(&count);
@@ -355,7 +360,7 @@ async fn batches_until_final(fails: Fails) -> usize {
 async fn only_a_status_that_the_upstream_itself_gave_has_a_batch_bisected() {
     let rejects = batches_until_final(Fails::Says(Code::Internal)).await;
     assert_eq!(rejects, 3, "and both halves");
-    // A success without a message is INTERNAL as well, and may have been applied.
+    // An OK without a message also becomes INTERNAL, but that batch may have been applied.
     for fails in [Fails::Says(Code::Ok), Fails::Resets] {
         assert_eq!(batches_until_final(fails).await, 1, "{fails:?}");
     }
@@ -405,7 +410,8 @@ async fn an_upstream_that_fails_everything_is_not_sent_everything_again() {
     });
     futures_util::future::join_all(calls).await;
     let again = sent.lock().expect("no holder panics").len() - batches as usize;
-    // A hundred and a fifth by the budget, then ten a second in turn, for 20 s.
+    // The budget allows 100 resends plus a fifth of the batches. Queued resends add ten a second,
+    // for 20 s.
     assert!((300..600).contains(&again), "{again}");
     assert!(counted.with_label_values(&["no_budget"]).get() > 0);
 }
@@ -432,7 +438,7 @@ async fn whoever_is_refused_while_nobody_leads_is_served_once_somebody_does() {
     let (front, sent, _) = front(rules, move |_, _| {
         (start.elapsed() < elected).then(|| Status::unavailable("nobody leads"))
     });
-    // One by one, as calls come, each refused at once.
+    // Each call is a batch of its own, because the upstream rejects it before the next one arrives.
     let one = batch(&names(1));
     let calls = (0..1_000).map(|n| {
         let (front, one) = (front.clone(), one.clone());
@@ -445,7 +451,7 @@ async fn whoever_is_refused_while_nobody_leads_is_served_once_somebody_does() {
     futures_util::future::join_all(calls).await;
     let took = start.elapsed() - elected;
     assert!(took < Duration::from_secs(2), "they left {took:?} after it");
-    // One for each call, one for each that was refused, and a few in vain.
+    // Each call is sent once and resent once. Only a few resends fail.
     let sent = sent.lock().expect("no holder panics").len();
     assert!(sent < 2_400, "{sent}");
 }
@@ -480,10 +486,10 @@ async fn an_attempt_that_is_not_answered_in_its_time_is_made_again_and_keeps_its
     let took = begin.elapsed();
     assert!(took > 2 * SECOND && took < 3 * SECOND, "{took:?}");
     assert_eq!(*made.lock().expect("no holder panics"), 2);
-    // The service's own, the one here, and that of the attempt under way.
+    // The references are `at_work`, the service's `held`, and the first attempt's clone of it.
     assert_eq!(Arc::strong_count(&at_work), 3, "the first is still at work");
 
-    // A caller that never gets an answer is told so once all attempts are made.
+    // If the upstream never answers, the caller gets an error after the last attempt.
     let silent = service_fn(|batch: Batch<Call>| {
         batch.handed_over.on(Instant::now().into_std());
         std::future::pending()
@@ -517,7 +523,7 @@ async fn a_batch_that_was_answered_while_this_process_stood_still_is_not_sent_ag
         let answer = tokio::spawn(layer.layer(upstream).oneshot(batch(&names(3))));
         tokio::task::yield_now().await;
         tokio::time::advance(stood_still).await;
-        // The timers have fired. Only then has the connection's task its turn.
+        // The timers have fired. The task that reads the reply runs only after them.
         tokio::task::yield_now().await;
         read.notify_one();
         let answer = answer.await.expect("no panic");
@@ -604,7 +610,8 @@ async fn what_one_attempt_may_have_done_is_never_unavailable_after_the_next() {
     let error = answer.expect_err("all attempts failed");
     assert_eq!(error.code(), Code::DeadlineExceeded, "{error}");
 
-    // The same if the batch is halved: nobody knows whose entry was applied.
+    // The outcome also stays unknown after bisection, since the first attempt may have applied any
+    // entry.
     let mut rules = on_error(&[Code::InvalidArgument], None);
     rules.retry = on_error(&[], Some((2, &[Code::Unknown]))).retry;
     let (front, sent, _) = front(rules, |attempt, _| {
@@ -630,7 +637,7 @@ async fn what_was_perhaps_done_is_not_denied_to_a_caller_whose_half_is_not_sent_
             Err(from_upstream(match attempt {
                 0 => Status::unknown("the connection was lost"),
                 1 => Status::invalid_argument("one of you"),
-                // The first half hangs, until it is too late for the second.
+                // The first half hangs until it is too late to send the second.
                 _ => std::future::pending().await,
             }))
         }
@@ -692,7 +699,8 @@ async fn an_election_shortens_the_pauses_but_not_the_trying() {
             .iter()
             .all(Result::is_err)
     );
-    // The first tries, a hundred by the budget, and ten a second in turn.
+    // Besides the 50 first attempts, the budget allows 100 resends, and queued resends add ten a
+    // second.
     let sent = sent.lock().expect("no holder panics").len();
     assert!(sent < 400, "{sent}");
 }

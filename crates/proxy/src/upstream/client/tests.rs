@@ -1,4 +1,6 @@
-//! What becomes of calls whose upstream is full, goes away or fails them.
+//! Tests how `RemoteClient` handles calls when an upstream is full, shuts down or fails them.
+//!
+//! A *dialogue* in these tests is a call to `/s.S/Dialogue`, whose stream the stub leaves open.
 
 use std::{
     convert::Infallible,
@@ -20,13 +22,14 @@ use super::{
 };
 use crate::upstream::pool::Ready;
 
-/// The time that a call has: more than any of these tests needs.
+/// The timeout of a call, which is longer than any of these tests needs.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// The header in which an upstream says which one it is.
+/// The response header in which a stub gives its name.
 const BY: &str = "answered-by";
 
-/// Answers a call's head, and the rest of the call unless it is a dialogue.
+/// Returns a handler that sends response headers, and ends the stream unless the call is a
+/// dialogue.
 fn answered() -> impl Fn(Came) + Clone {
     answered_by("the upstream")
 }
@@ -43,7 +46,7 @@ fn answered_by(name: &'static str) -> impl Fn(Came) + Clone {
     }
 }
 
-/// A client that waits very long for a connection.
+/// Returns a client of `stubs`, with a connect timeout that no test reaches.
 fn client_of(stubs: &[&Stub]) -> RemoteClient {
     let endpoint = |stub: &&Stub| {
         let uri = format!("http://{}", stub.address);
@@ -147,7 +150,7 @@ async fn a_call_takes_the_first_stream_that_ends_where_no_other_connection_comes
 
 #[tokio::test]
 async fn however_many_connections_go_away_at_once_the_next_call_is_answered() {
-    // More than a pool has by default, for each attempt.
+    // For each attempt, more connections than a pool has by default (64).
     const CONNECTIONS: usize = 72 * ATTEMPTS;
     let stub = Stub::start(2, 999, answered()).await;
     let client = client_of(&[&stub]);
@@ -156,7 +159,7 @@ async fn however_many_connections_go_away_at_once_the_next_call_is_answered() {
         open.push(call(&client, "/s.S/Dialogue").await);
     }
     assert_eq!(stub.connections(), CONNECTIONS);
-    // Each upstream keeps one dialogue, and has room for another.
+    // Each connection keeps one dialogue, and has room for another.
     let mut place = 0;
     open.retain(|_| {
         place += 1;
@@ -189,7 +192,7 @@ async fn a_reply_that_outlives_its_client_keeps_no_connection_but_its_own() {
     assert_eq!(stub.closed(), 1);
 }
 
-/// Dialogues with both upstreams of `client`, at least one of them with `leaver`.
+/// Opens dialogues until the stub named `leaver` has answered one, and returns them all.
 async fn dialogues_with(leaver: &str, client: &RemoteClient) -> Vec<Response<ReplyBody>> {
     let mut open = Vec::new();
     while !open.iter().any(|answer| is_by(leaver, answer)) {
@@ -207,7 +210,7 @@ async fn an_upstream_that_has_more_silent_streams_than_another_still_gets_its_sh
     let watched = Stub::start(99, 9, answered_by("watched")).await;
     let restarted = Stub::start(99, 9, answered_by("restarted")).await;
     let client = client_of(&[&watched, &restarted]);
-    // Both are connected before the streams are opened.
+    // Wait until `restarted` is connected too, before opening the streams that stay.
     drop(dialogues_with("restarted", &client).await);
     let mut open = dialogues_with("watched", &client).await;
     open.retain(|answer| is_by("watched", answer));
@@ -225,7 +228,7 @@ async fn a_call_that_meets_an_upstream_on_its_way_out_is_answered_by_another() {
     let leaver = Stub::start(99, 9, answered_by("leaver")).await;
     let stayer = Stub::start(99, 9, answered_by("stayer")).await;
     let client = client_of(&[&leaver, &stayer]);
-    // It continues the calls that it has, and answers no new connection.
+    // `leaver` continues its open calls, but answers no new connection.
     let mut open = dialogues_with("leaver", &client).await;
     leaver.speak(false);
     leaver.leave();
@@ -258,7 +261,7 @@ async fn a_call_that_waits_for_one_more_connection_to_an_upstream_that_leaves_go
         tokio::task::yield_now().await;
     }
     open.retain(|answer| is_by("stayer", answer));
-    // The leaver may answer it, if a dialogue freed a place there before its GOAWAY came.
+    // `leaver` may answer the call, if a dialogue freed a stream there before the GOAWAY arrived.
     let answer = waits.await.expect("no panic");
     answer.expect("it does not wait for the one that has left");
 }
@@ -294,7 +297,7 @@ async fn a_client_goes_on_under_the_next_policy_only_if_that_trusts_the_same_aut
     assert!(!serves(&client.tls, Connections { max: 1, ..bounds }));
 }
 
-/// Fails all calls as UNAVAILABLE, in the head of its answer or in the trailers.
+/// Returns a handler that fails every call with UNAVAILABLE, in the headers or in the trailers.
 fn failing(in_head: bool) -> impl Fn(Came) + Clone {
     move |(_, mut respond)| {
         if in_head {
@@ -331,8 +334,8 @@ async fn an_upstream_that_fails_all_calls_at_once_is_tried_now_and_then_and_no_m
     }
 }
 
-/// How many of 200 calls an upstream gets that fails them as `serve` does, beside a healthy one,
-/// and how many seconds they take.
+/// Runs a faulty upstream, which fails calls through `serve`, beside a healthy one. Returns how
+/// many of the 200 calls after the first failure also fail, and how many seconds those 200 take.
 async fn drawn(serve: impl Fn(Came) + Clone + Send + 'static) -> (u64, u64) {
     let faulty = Stub::start(99, 9, serve).await;
     let healthy = Stub::start(99, 9, answered()).await;
@@ -345,7 +348,7 @@ async fn drawn(serve: impl Fn(Came) + Clone + Send + 'static) -> (u64, u64) {
         };
         let is_refused = answer.headers().contains_key(Status::GRPC_STATUS);
         let is_answer = answer.status().is_success() && !is_refused;
-        // Its caller reads it, whatever it is.
+        // Read the body whatever the status, as a caller would.
         answer.into_body().collect().await.is_ok() && is_answer
     };
     while succeeds().await {}
@@ -360,7 +363,7 @@ async fn drawn(serve: impl Fn(Came) + Clone + Send + 'static) -> (u64, u64) {
 async fn an_upstream_with_a_fault_of_its_own_does_not_draw_the_calls() {
     let answers = |(_, respond): Came| fail(respond, &Status::internal("the disk is full"));
     let resets = |(_, mut respond): Came| respond.send_reset(h2::Reason::INTERNAL_ERROR);
-    // As a proxy does that has no server to pass calls to.
+    // Answers like a proxy that has no server behind it.
     let pages = |(_, mut respond): Came| {
         let head = Response::builder().status(503).body(());
         let body = respond.send_response(head.expect("a head"), false);
@@ -435,7 +438,8 @@ async fn a_frozen_leader_does_not_draw_the_calls_while_its_followers_fail_them()
     }
 }
 
-/// Fails its first call as UNAVAILABLE. Then it says a word to each, and leaves it open.
+/// Returns a handler that fails its first call with UNAVAILABLE. It sends each later call a little
+/// data, and leaves the stream open.
 fn restarting() -> impl Fn(Came) + Clone {
     let open = Arc::<Mutex<Vec<_>>>::default();
     let has_failed = Arc::<AtomicBool>::default();
@@ -461,7 +465,7 @@ async fn an_upstream_that_speaks_gets_its_share_of_streams_again_before_one_of_t
         let by = answer.headers().get(BY);
         by.is_some_and(|by| by == "restarted")
     };
-    // It is left alone for a second, and then given one call.
+    // `restarted` is ejected for a second, and then gets one trial call.
     let first = loop {
         let answer = call(&client, "/s.S/Ask").await.expect("both answer");
         if is_restarted(&answer) {

@@ -1,4 +1,4 @@
-//! Which endpoint is asked, in what order, and what its answers teach.
+//! Tests which endpoint gets a call, and how hints, errors and silence change the presumed leader.
 
 mod silent;
 
@@ -119,8 +119,8 @@ async fn a_leader_that_is_silent_until_a_call_is_given_up_is_none_any_more() {
         let known = tracker.0.client.picker().at(SET);
         assert_eq!(known == 1, leads, "left after {left_after:?}");
     }
-    // What is learned of another leader meanwhile stays, although the first one is
-    // given up later.
+    // A new leader that is learned during a call stays, although that call later times out at the
+    // old leader.
     tracker.pick(SET).learn(&elsewhere("127.0.0.1:2"));
     {
         let leader_call = tracker.pick(SET);
@@ -143,8 +143,8 @@ async fn a_leader_is_not_left_because_ferry_itself_stood_still() {
         let mut call = Box::pin(leader_call.make(Some(until), |_| silence()));
         assert!(call.as_mut().now_or_never().is_none());
         advance(stood_still).await;
-        // The timers have fired. Only then is it read that there are answers, or that the caller
-        // has left.
+        // The timers have fired, but ferry has not yet read the replies or the cancellation that
+        // arrived during its stall.
         assert!(call.as_mut().now_or_never().is_none());
         drop(call);
         assert_eq!(tracker.0.client.picker().at(SET), 1, "{stood_still:?}");
@@ -160,7 +160,7 @@ async fn a_caller_that_leaves_early_says_nothing_of_the_leader_however_short_its
         (short * 2, false),
     ] {
         tracker.pick(SET).learn(&elsewhere("127.0.0.1:2"));
-        // By then the endpoint has been silent for long.
+        // Start the call when the endpoint has already been silent for a long time.
         advance(Duration::from_secs(9)).await;
         let leader_call = tracker.pick(SET);
         let call = leader_call.make(Some(Instant::now() + short), |_| silence());
@@ -226,7 +226,7 @@ async fn a_method_that_is_unavailable_does_not_cost_the_leader_its_place() {
         assert_eq!(picker.at(SET), 1, "others are served");
     }
     advance(RECENT / 2).await;
-    // A server that ends calls at their deadline does not prove that it serves any.
+    // A call that the server ends at its deadline does not count as served.
     picker.record(1, HealthSignal::TimedOut);
     picker.record(1, HealthSignal::Unavailable);
     assert_eq!(picker.at(SET), 0, "nobody is");
@@ -267,18 +267,19 @@ async fn a_leader_that_only_says_that_the_time_is_up_has_not_answered() {
     }
 }
 
-/// An endpoint that does not answer.
+/// Never returns, like a call to an endpoint that does not answer.
 async fn silence() -> Result<(), Status> {
     pending().await
 }
 
-/// Takes every call and stays silent.
+/// Returns a handler that accepts every call and never answers.
 fn silent() -> impl Fn(Came) + Clone {
     let held = Arc::<Mutex<Vec<Came>>>::default();
     move |came| held.lock().expect("no holder panics").push(came)
 }
 
-/// What sends batches to these endpoints, and what forwards all other calls.
+/// Returns a batch client and a forwarder for the endpoints at `places`. The two share a leader
+/// tracker.
 fn before(places: [SocketAddr; 2]) -> (Batches, Forwarder) {
     let (client, tracker) = upstream_at(places);
     let remote = remote(client.clone(), &tracker, Duration::from_secs(60), None);
@@ -334,8 +335,8 @@ async fn write(upstream: &Batches) -> Result<(), Status> {
     upstream.clone().oneshot(batch).await.map(drop)
 }
 
-/// Two members of a cluster. Both can be read. Writes are taken by the one that leads; the
-/// other answers which one that is.
+/// A cluster of two members. Both serve reads. Only the leader accepts writes, and the other member
+/// answers them with a hint.
 struct Cluster {
     members: [Stub; 2],
     leads: Arc<AtomicUsize>,
@@ -358,7 +359,7 @@ impl Cluster {
             let (reads, held) = (Arc::clone(&reads), Arc::clone(&held));
             Stub::start(99, 9, move |(request, respond): Came| {
                 let (path, leader) = (request.uri().path(), leads.load(Ordering::SeqCst));
-                // This method belongs to another group.
+                // This method belongs to a second Raft group, which the other member leads.
                 let leader = if path == "/s.S/Meta" {
                     1 - leader
                 } else {
@@ -433,14 +434,15 @@ async fn methods_whose_groups_have_leaders_of_their_own_do_not_turn_each_others_
             cluster.write().await.expect("one of them leads");
             status_of(cluster.forward("/s.S/Meta").await).await.code()
         };
-        // The first call learns who leads; if the machine stalls, more of them may.
+        // The first call learns the leader. If the test machine stalls, that may take more calls.
         let (mut failed, begun) = (0, Instant::now());
         while write_both().await != Code::Ok {
             failed += 1;
             assert!(failed < 100, "its leader is never found");
         }
         if begun.elapsed() > RECENT / 2 {
-            // A stall makes the two groups look like one, and reads go astray for as long as this.
+            // A stall makes the two groups look like one, so reads may go to the wrong member for
+            // `RECENT`.
             tokio::time::sleep(RECENT).await;
         }
         for _ in 0..20 {
@@ -487,7 +489,7 @@ async fn an_endpoint_that_refuses_connections_fails_no_batch_while_another_is_be
     }
 }
 
-/// The status of a complete reply.
+/// Reads `reply` to its end, and returns its status.
 async fn status_of(reply: Response<ResponseBody>) -> Status {
     let in_head = Status::from_header_map(reply.headers());
     let rest = reply.into_body().collect().await.expect("it is whole");

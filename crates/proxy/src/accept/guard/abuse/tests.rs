@@ -1,4 +1,5 @@
-//! What a client may go on doing for ever, and what it may not.
+//! Tests which traffic a client may keep up indefinitely, and which gets it throttled or
+//! disconnected.
 
 use proptest::prelude::*;
 
@@ -8,7 +9,7 @@ use crate::http2::frames::FRAME_HEADER;
 const CONTROL: u32 = 100;
 const RESETS: u32 = 10;
 const STREAMS: u32 = 10_000;
-/// How many pings a burst allows.
+/// The number of PINGs that a full bucket pays for.
 const PINGS: usize = (CONTROL as u64 * BURST) as usize;
 const PING_KIND: u8 = 6;
 
@@ -79,8 +80,8 @@ fn who_reads_a_stream_may_say_so() {
     let now = Instant::now();
     let mut detector = detector(now);
     for _ in 0..10 * PINGS {
-        // A small message, and then updates that open both windows again: the stream's and the
-        // connection's.
+        // ferry writes a small message, and the client then reopens the flow-control windows of
+        // both the stream and the connection.
         assert_eq!(detector.wrote(&[0; FRAME_HEADER + 5 + 20], |_| {}), Ok(()));
         let updates = [frame(WINDOW_UPDATE, 0, 1, 4), frame(WINDOW_UPDATE, 0, 0, 4)];
         detector.read(&updates.concat(), now).expect("it reads");
@@ -106,7 +107,7 @@ fn settings_cost_what_they_are_worth() {
     let mut detector = detector(now);
     let settings = frame(SETTINGS, 0, 0, 6);
     let allowed = PINGS / 10;
-    // The first SETTINGS are free, since every client sends them.
+    // The first SETTINGS frame is free, since every client sends one.
     assert!(detector.read(&settings, now).is_ok());
     assert!(detector.read(&settings.repeat(allowed), now).is_ok());
     assert_eq!(detector.read(&settings, now), Err(Abuse::Control));
@@ -131,13 +132,13 @@ fn less_than_a_messages_head_is_no_work_either() {
     let tiny = frame(DATA, 0, 1, 4);
     assert!(detector.read(&tiny.repeat(allowed), now).is_ok());
     assert_eq!(detector.read(&tiny, now), Err(Abuse::Control));
-    // An empty message, over and over, may be somebody's business.
+    // Five bytes hold an empty message, which a legitimate client may send any number of times.
     assert!(
         detector
             .read(&frame(DATA, 0, 1, 5).repeat(10 * allowed), now)
             .is_ok()
     );
-    // And the last frame of a message may be as short as it likes.
+    // A frame that ends its stream may have any size.
     let last = frame(DATA, END_STREAM, 1, 1);
     assert!(detector.read(&last.repeat(10 * allowed), now).is_ok());
 }
@@ -177,7 +178,7 @@ fn thousands_of_callers_that_give_up_at_once_are_not_held_up() {
         detector.read(&reset, now).expect("it waited and has left");
     }
     assert!(!detector.is_throttled() && detector.control.is_full());
-    // There is nothing left to reset.
+    // Every call has been reset already, so further resets cost control tokens.
     let resets = frame(RST_STREAM, 0, 1, 4).repeat(PINGS * 4);
     detector.read(&resets, now).expect("a burst");
     assert!(detector.is_throttled() && detector.control.tokens == 0);
@@ -197,7 +198,7 @@ fn calls_that_come_to_nothing_are_paid_for_and_those_still_on_their_way_are_not(
     make(&mut detector, 100);
     detector.accepted(100).expect("all are there");
     assert!(detector.control.is_full());
-    // The head of one more call, whose rest is still to come.
+    // One more call begins, but its HEADERS frame is incomplete.
     detector.read(&call(1_001)[..12], now).expect("a beginning");
     detector.accepted(100).expect("it is not whole");
     assert!(detector.control.is_full());
@@ -231,7 +232,8 @@ fn calls_that_are_reset_as_they_are_made_end_the_connection() {
         detector.read(&rapid, now) == Err(Abuse::Resets)
     });
     let calls: u32 = ended.expect("it ends");
-    // Each costs one more than it earns, and the first earns nothing.
+    // A rapid reset costs two tokens, and its call earns one. The first call earns nothing, since
+    // the bucket is full.
     assert!(
         (burst / 2..=2 * burst).contains(&u64::from(calls)),
         "{calls}"
@@ -249,7 +251,7 @@ fn who_is_held_up_for_resets_and_never_stops_is_cut_all_the_same() {
         let stream = 2 * number + 1;
         let rapid = [call(stream), frame(RST_STREAM, 0, stream, 4)].concat();
         let cut = detector.read(&rapid, now).is_err();
-        // It waits as long as it must, and has more to send by then.
+        // The client waits out each throttle, and then continues.
         while let Some(delay) = detector.throttle(now) {
             now += delay;
         }
@@ -264,7 +266,7 @@ fn who_is_held_up_for_resets_and_never_stops_is_cut_all_the_same() {
 fn callers_that_gave_up_while_ferry_stood_still_do_not_cost_others_their_connection() {
     let start = Instant::now();
     let mut detector = detector(start);
-    // Ten times as many as may be reset at once, all of them read in one go.
+    // Ten times as many rapid resets as the bucket pays for, all in one read.
     let streams = || (0..RESETS * 50).map(|number| 2 * number + 1);
     let calls = streams().flat_map(call);
     let resets = streams().flat_map(|stream| frame(RST_STREAM, 0, stream, 4));
@@ -302,7 +304,7 @@ fn a_standstill_that_a_check_finds_counts_for_what_is_read_next_and_for_nothing_
         let mut detector = detector(start);
         for second in 20..=last_check {
             detector.look(at(second));
-            // The machine writes answers, and finds nothing to read yet.
+            // The connection writes replies, and finds nothing to read yet.
             detector.caught_up();
         }
         assert_eq!(detector.read(&resets, at(last_check)), read);
@@ -383,7 +385,7 @@ fn what_is_half_there_is_timed_from_its_own_beginning() {
     detector.read(&open[..4], at(0)).expect("a beginning");
     assert!(!detector.is_incomplete_for(within, at(99)));
     assert!(detector.is_incomplete_for(within, at(100)));
-    // The frame is whole, but its header block goes on.
+    // The frame is complete, but its header block continues.
     detector.read(&open[4..], at(50)).expect("the frame");
     let more = frame(CONTINUATION, 0, 1, 10);
     detector.read(&more, at(90)).expect("some more of it");
@@ -391,7 +393,7 @@ fn what_is_half_there_is_timed_from_its_own_beginning() {
     let last = frame(CONTINUATION, END_HEADERS, 1, 10);
     detector.read(&last, at(99)).expect("the end of it");
     assert!(!detector.is_incomplete_for(within, at(10_000)));
-    // A new frame has its own time.
+    // The timeout starts again for each new frame.
     detector.read(&ping()[..9], at(200)).expect("a head");
     assert!(!detector.is_incomplete_for(within, at(299)));
 }

@@ -1,8 +1,9 @@
-//! The halves of a rejected batch leave together, unless keys order them.
+//! Tests that the halves of a rejected batch are sent concurrently, unless they share a key.
 
 use super::*;
 
-/// How many round trips it takes until the calls of these `clients` are answered one by one.
+/// Returns how many round trips it takes to bisect a batch of these `clients` down to single calls.
+/// A client's id is its key.
 async fn round_trips(clients: [&str; 4]) -> u128 {
     let policy = "
         version: 1

@@ -1,9 +1,9 @@
-//! Callers that leave while their batch waits to be sent again: they do not ride along, and what
-//! became of them is told to nobody else.
+//! Tests callers that leave while their batch waits to be resent. Their entries must not be resent,
+//! and their errors must not reach other callers.
 
 use super::*;
 
-/// Callers, of whom those at the given `places` leave after the time `at`.
+/// Returns callers of which those at the indices `places` leave once the time `at` has passed.
 fn leaving(at: Duration, places: &'static [usize]) -> Callers {
     let begin = Instant::now();
     Callers::new(move |place| begin.elapsed() >= at && places.contains(&place))
@@ -14,7 +14,7 @@ async fn a_caller_that_leaves_during_a_retrys_backoff_is_not_sent_again() {
     let away = |attempt, _: &[String]| (attempt < 2).then(|| Status::unavailable("no leader"));
     let (served, sent, _) = front(on_error(&[], Some((4, &[Code::Unavailable]))), away);
     let mut batch = batch(&names(4));
-    // After the first attempt and before the second, whose backoff is at least 5 ms.
+    // The callers leave between the first attempt and the second, whose backoff is at least 5 ms.
     batch.callers = leaving(Duration::from_millis(1), &[1, 2]);
     let reply = served.oneshot(batch).await.expect("the leader is back");
     let parts = told(reply, 4);

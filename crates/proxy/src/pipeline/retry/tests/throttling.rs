@@ -1,4 +1,4 @@
-//! A retry waits as long as the upstream asks, by pushback or by `RetryInfo`.
+//! Tests that a retry waits as long as the upstream asks, by pushback or by `RetryInfo`.
 
 use super::*;
 use crate::{
@@ -6,7 +6,8 @@ use crate::{
     call::status::PUSHBACK,
 };
 
-/// UNAVAILABLE with this `pushback`, and a `RetryInfo` of so many `seconds`.
+/// Returns UNAVAILABLE with an optional `pushback` in milliseconds, and an optional `RetryInfo`
+/// with a delay of `seconds`.
 fn throttled(pushback: Option<&str>, seconds: Option<u8>) -> Status {
     let info = seconds.map(|seconds| Detail {
         type_url: "type.googleapis.com/google.rpc.RetryInfo".into(),
@@ -23,7 +24,8 @@ fn throttled(pushback: Option<&str>, seconds: Option<u8>) -> Status {
     status
 }
 
-/// Whether a batch succeeds whose first attempt gets `status`, and after how many milliseconds.
+/// Sends a batch whose first attempt gets `status`. Returns whether the batch succeeds, and how
+/// many milliseconds it takes.
 async fn after(rules: OnError, status: Status) -> (bool, u128) {
     let first = move |attempt, _: &[String]| (attempt == 0).then(|| status.clone());
     let (began, (front, ..)) = (Instant::now(), front(rules, first));

@@ -1,11 +1,11 @@
-//! Leaders that answer nothing or are cut off: what that costs, and when another is tried.
+//! Tests failover from a leader that does not answer, or is cut off from its peers.
 
 use super::*;
 
 #[tokio::test]
 #[ignore = "slow"]
 async fn a_leader_that_stands_still_costs_one_batchs_time_or_attempt_and_no_more() {
-    // The short one is longer than a busy machine ever stalls.
+    // `short` is still longer than any stall of a busy test machine.
     let (short, long) = (Duration::from_secs(4), Duration::from_secs(60));
     let costs = async |(batch_timeout, attempt_timeout)| {
         let stopped = Stub::start(100, 9, silent()).await;
@@ -33,7 +33,7 @@ async fn a_leader_that_stands_still_costs_one_batchs_time_or_attempt_and_no_more
         }
         first.abort();
     };
-    // Both at once, since each of them waits for that long.
+    // Run both cases concurrently, since each takes at least `short`.
     tokio::join!(costs((short, None)), costs((long, Some(short))));
 }
 
@@ -126,7 +126,7 @@ async fn a_batch_that_waits_for_room_at_a_leader_follows_when_another_leads() {
     while held.lock().expect("no holder panics").is_empty() {
         yield_now().await;
     }
-    // It answers no further connection.
+    // `full` completes no further handshake, so the client cannot open a second connection to it.
     full.speak(false);
     other.speak(true);
     let mut second = pin!(write(&remote));

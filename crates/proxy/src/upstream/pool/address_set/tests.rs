@@ -1,4 +1,5 @@
-//! Which address a call goes to while some are full, dead or renamed.
+//! Tests which address gets a call while some addresses are full or down, and how a name is
+//! resolved again.
 
 use std::{cell::Cell, sync::Mutex};
 
@@ -67,7 +68,8 @@ async fn a_name_that_is_gone_takes_away_the_addresses_without_a_connection() {
         addresses.map(|address| target(Address::Tcp(address))),
     );
     let (live, _) = set.connected("").await.expect("one address is there");
-    // The C library knows without a name server that no name has so long a part.
+    // A DNS label has at most 63 bytes, so the C library rejects this name without asking a name
+    // server.
     let gone = look_up("x".repeat(64).into(), 1228).await;
     let gone = gone.expect_err("there is none").to_string();
     for (why, left) in [("Temporary failure in name resolution", 2), (&gone, 1)] {
@@ -142,7 +144,7 @@ async fn nobody_waits_at_an_address_that_is_no_longer_the_upstreams() {
     set.replace(&name, [a]);
     let pool = pools(&set).swap_remove(0);
     set.replace(&name, [b]);
-    // A call that chose it earlier gets to it much later.
+    // A call that chose the old pool asks it for a connection only much later.
     tokio::time::advance(Duration::from_secs(60)).await;
     let told = timeout(Duration::from_secs(1), pool.connected()).await;
     let why = told.expect("it is told at once").expect_err("it is gone");
@@ -161,7 +163,7 @@ async fn a_name_with_an_address_that_is_down_is_looked_up_within_seconds_and_onc
         std::future::ready(Ok([([127, 0, 0, 1], 9).into()].into()))
     };
     let resolving = resolve(Arc::downgrade(&set), name, nobody_listens);
-    // Callers that keep asking keep it being tried.
+    // Keep asking for a connection, so that the pool keeps trying the address.
     let asked = async {
         loop {
             let _ = set.connected("").await;

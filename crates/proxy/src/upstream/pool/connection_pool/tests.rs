@@ -1,4 +1,4 @@
-//! How a pool makes its connections, and how it drops them.
+//! Tests when a pool opens connections, and when it closes them.
 
 use std::net::SocketAddr;
 
@@ -9,10 +9,10 @@ use tokio::{io::AsyncWriteExt as _, net::TcpListener};
 use super::{super::dial::Address, *};
 use crate::upstream::stub::Stub;
 
-/// How long this upstream keeps a connection.
+/// How long the upstream that drops its connections keeps each one.
 const KEPT: Duration = Duration::from_millis(5);
 
-/// A pool to an address, without the task that maintains it.
+/// Returns a pool for `address`, without the task that maintains it.
 fn pool_to(address: SocketAddr) -> Arc<ConnectionPool> {
     pool_with(address, PoolSettings::default())
 }
@@ -157,7 +157,7 @@ async fn an_upstream_that_hangs_up_at_once_is_said_to_do_so() {
 #[tokio::test]
 async fn a_silent_connection_with_calls_is_asked_where_the_policy_says_so_and_given_up() {
     let alive = Stub::start(1, 9, |_| {}).await;
-    // It greets every client until it is told to stall.
+    // This server completes one handshake, and stops responding when `stop` fires.
     let dead = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let address = dead.local_addr().expect("it is bound");
     let (stop, stopped) = tokio::sync::oneshot::channel::<()>();

@@ -1,4 +1,5 @@
-//! Where calls go when replicas return errors, in a model with steps of one millisecond.
+//! Tests load balancing among replicas that return errors, in a simulation whose times are in
+//! milliseconds.
 
 use std::collections::VecDeque;
 
@@ -11,24 +12,25 @@ use super::super::{
 
 /// How long a run lasts, in milliseconds.
 const RUN_MS: usize = 40_000;
-/// How many runs, each with its own seed, are added up.
+/// The number of runs whose results are added up. Each has its own seed.
 const RUNS: u64 = 5;
 
 #[derive(Clone, Copy)]
 struct Replica {
     workers: usize,
     work_ms: usize,
-    /// The statuses of its errors, and their percentage.
+    /// The codes of the replica's errors, and the percentage of its calls that fail.
     errors: (&'static [Code], usize),
 }
 
-/// Of all calls, the fractions that went to the first replica, and that took over two seconds.
+/// The fractions of all calls that went to the first replica, and that took over two seconds.
 struct Outcome {
     to_first: f64,
     late: f64,
 }
 
-/// Each replica has answered `hits` calls with OK before the run.
+/// Simulates one call every `every_ms` milliseconds. Each replica has answered `hits` calls with OK
+/// before the run.
 fn run(replicas: &[Replica], hits: usize, every_ms: usize) -> Outcome {
     let (mut calls, mut to_first, mut late) = (0_u32, 0_u32, 0_u32);
     for seed in 0..RUNS {
@@ -37,7 +39,7 @@ fn run(replicas: &[Replica], hits: usize, every_ms: usize) -> Outcome {
         for share in &shares {
             (0..hits).for_each(|_| share.count(Code::Ok));
         }
-        // When each outstanding call will be answered.
+        // For each replica, the times at which its outstanding calls will be answered.
         let mut queues = vec![VecDeque::<usize>::new(); replicas.len()];
         for now in (0..RUN_MS).step_by(every_ms) {
             for (place, queue) in queues.iter_mut().enumerate() {
