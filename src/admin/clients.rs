@@ -42,8 +42,8 @@ use tower::ServiceExt;
 /// has no response in progress.
 const CONNECTIONS: usize = 64;
 
-/// The timeout for a request's headers, and then again for its body. It is longer than the usual
-/// scrape interval, so a scraper can keep its connection.
+/// The timeout for a request's headers, and then again for its body. It also closes an idle
+/// connection, so only a scraper with a shorter interval keeps its connection.
 const REQUEST_WITHIN: Duration = Duration::from_secs(30);
 
 /// The maximum size of a request body, in bytes. The admin pages take only a line of text.
@@ -134,7 +134,7 @@ async fn connection(
         .header_read_timeout(REQUEST_WITHIN)
         .serve_connection(TokioIo::new(socket), answer);
     let mut connection = pin!(connection);
-    // An error is only logged: it means that the client disconnected or timed out.
+    // An error is only logged: the client disconnected, timed out or sent invalid HTTP.
     let ended = tokio::select! {
         ended = connection.as_mut() => ended,
         _ = leave.changed() => {

@@ -60,8 +60,8 @@ const FOR_A_FIRST_POLICY: [&str; 13] = [
 #[derive(Debug, clap::Args)]
 pub(super) struct Init {
     /// The service's address, such as http://127.0.0.1:50051. ferry calls only its server
-    /// reflection, and nothing with --descriptors. If the service is ferry's own store, ferry also
-    /// asks how it commits
+    /// reflection, and skips that with --descriptors. If the service is ferry's own store, ferry
+    /// also asks how it commits
     #[arg(long, value_name = "URL", required_unless_present_any = ["descriptors", "preset", "gateway"])]
     upstream: Option<String>,
     /// A .proto file, a descriptor set, or a folder; repeat it for several. If only folders are
@@ -102,7 +102,8 @@ pub(super) struct Init {
     /// header's value from an environment variable
     #[arg(long, short = 'H', value_name = "NAME:VALUE", value_parser = service::header)]
     header: Vec<Header>,
-    /// Write the reflected descriptors to this file, and have the policy use it instead of reflection
+    /// Write the reflected descriptors to this file, and have the policy use it instead of
+    /// reflection
     #[arg(long, value_name = "FILE", conflicts_with = "descriptors")]
     save_descriptors: Option<PathBuf>,
     /// The CA of an https upstream, if the system does not trust it

@@ -1,5 +1,5 @@
-//! Translates log filters that name modules by their paths in the facade, such as `ferry::raft`.
-//! Those modules live in other crates, and so log under other targets.
+//! Keeps log filters working that name modules under `ferry::`, such as `ferry::raft`. That code
+//! lives in other crates and logs under those crates' names, so such filters are translated.
 
 /// For each module that logs, its name after `ferry::` in a filter, and its actual log target.
 #[rustfmt::skip]

@@ -87,7 +87,8 @@ enum Command {
     Init(init::Init),
     /// Forward the calls of a real client, and save a few of them as samples for `ferry verify`
     Record(record::Record),
-    /// Send sample requests unbatched and batched to a staging server, and show how the answers differ
+    /// Send sample requests unbatched and batched to a staging server, and show how the answers
+    /// differ
     Verify(verify::Verify),
     /// Exit with 0 if a running ferry is ready: a health check that needs no shell
     Probe(probe::Probe),

@@ -64,7 +64,7 @@ pub(super) struct Proxy {
     #[command(flatten)]
     pub(super) log: super::Logging,
     /// Keep serving for this long after SIGTERM, for an application that shuts down at the same
-    /// time. /ready fails during the delay. A second signal ends it early
+    /// time. /ready fails during the delay. A second signal ends the delay early
     #[arg(long, value_name = "DURATION", default_value = "0s", value_parser = super::bench::parse_duration)]
     shutdown_delay: Duration,
     /// Print the settings that would apply and where each one comes from, and exit

@@ -42,8 +42,9 @@ pub struct Timing {
 
 impl Default for Timing {
     /// Returns a timing under which an election starts after at most two seconds of silence, as
-    /// callers of a Raft store expect. `election_min` gives a candidate at least half a second to
-    /// collect votes, which the voters must first sync to disk.
+    /// callers of a Raft store expect. A candidate waits at least `election_min` minus half of
+    /// `election_max` for votes. That is half a second here, since voters must first sync their
+    /// vote to disk.
     fn default() -> Self {
         Self {
             heartbeat: Duration::from_millis(100),

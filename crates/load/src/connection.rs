@@ -65,9 +65,8 @@ pub(super) struct Connection {
     callers: Vec<Caller>,
     /// In an open loop: the calls' due times, and the timer that wakes the task for them.
     schedule: Option<(ArrivalSchedule, PreciseTimer)>,
-    /// The end of the most recent time in which no call could be sent, for lack of a connection, a
-    /// free caller or a stream. The generator is not blamed for the lateness of calls that were due
-    /// by then.
+    /// The last instant at which no call could be sent, for lack of a connection, a free caller or
+    /// a stream. The generator is not blamed for the lateness of calls that were due by then.
     held_until: StdInstant,
     /// Whether a due call is waiting for a free caller or stream.
     is_holding: bool,

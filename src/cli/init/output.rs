@@ -140,8 +140,8 @@ impl Init {
                 line: enforcing.unwrap_or_else(|| files.proxy_command()),
             };
         }
-        // Drafted samples are of no use for a preset's service: its requests must name a real model
-        // or collection, so they have to be recorded.
+        // For a preset's service, suggest recording samples. Its requests may have to name a real
+        // model or collection, which a drafted sample cannot know.
         let can_verify = has_samples && drafted.preset.is_none();
         let mut line = if can_verify {
             files.command("verify") + " --allow-writes --write"

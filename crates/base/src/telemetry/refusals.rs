@@ -48,7 +48,8 @@ refusals! {
     /// The TLS or HTTP/2 handshake did not finish in time, or the client speaks another protocol.
     Handshake, "handshake", Some("guards.handshake_timeout");
     /// The listener has reached its maximum number of streams, and this connection holds more than
-    /// its share.
+    /// its share. Also counts a connection that was closed for keeping too many unused stream slots
+    /// after it was asked to leave.
     Streams, "streams", Some("guards.max_streams_total");
     /// A call has too many headers, or the headers of an HTTP/1 request are too large.
     Headers, "headers", Some("guards.max_headers");

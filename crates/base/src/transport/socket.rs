@@ -1,5 +1,5 @@
-//! Listening sockets, TCP or Unix, for the proxy and the admin server. The store shares the TCP
-//! options.
+//! Listening sockets, TCP or Unix, for the proxy and the admin server. The store's peer listener
+//! uses only `bind_tcp` and the constants for the backlog and for failed accepts.
 //!
 //! ferry either binds a socket itself, or *inherits* it from the process that started ferry
 //! (systemd's socket activation, `LISTEN_FDS`). An inherited socket is used for the configured
