@@ -1,10 +1,10 @@
-//! One group's state machine, as openraft sees it.
+//! Implements openraft's state machine for one group, on top of its [`StateStore`]. It passes
+//! committed entries to the apply thread, decides when a snapshot is due, and creates and installs
+//! snapshots.
 //!
-//! It hands committed entries to the apply thread, and reports the state's
-//! position and its snapshots. The log must never drop an entry whose effect
-//! exists only in memory. openraft purges the log up to the last snapshot that
-//! it knows of, so it is told of a snapshot only after the state was flushed at
-//! least that far.
+//! The log must never drop an entry whose effect exists only in memory. openraft purges the log up
+//! to the last snapshot that it knows of, so a snapshot is reported to it only after the state has
+//! been flushed at least that far.
 
 use std::{
     io,
@@ -32,18 +32,19 @@ use crate::{
     types::{LogId, SnapshotMeta, StoredMembership, Types},
 };
 
-/// Most bytes of log entries that are applied in one write batch.
+/// A chunk is handed to the apply thread once its log entries reach this many bytes.
 const CHUNK_BYTES: usize = 4 << 20;
 
-/// Bytes promised to the snapshots that are being written. All groups of a node make theirs at
-/// about the same time, on the same disk.
+/// The disk space that running snapshots and compactions have reserved, in bytes. It is global
+/// because all groups of a node make their snapshots at about the same time, on the same disk.
 static PROMISED: AtomicU64 = AtomicU64::new(0);
 
-/// Room on the disk for one snapshot or compaction, until this is dropped.
+/// A reservation of disk space for one snapshot or compaction. Dropping it releases the space.
 pub(crate) struct Room(u64);
 
 impl Room {
-    /// Promises `bytes` of the `free` ones; `None` if other snapshots leave less.
+    /// Reserves `bytes` on a disk with `free` bytes left. Returns `None` if they do not fit beside
+    /// the existing reservations.
     pub(crate) fn promise(bytes: u64, free: u64) -> Option<Self> {
         let others = PROMISED.fetch_add(bytes, Ordering::Relaxed);
         let room = Self(bytes);
@@ -66,20 +67,22 @@ pub(crate) struct StateMachine {
     log_bytes_max: u64,
     /// Whether there are other nodes, which may need a snapshot as a file.
     has_peers: bool,
-    /// Whether the last snapshot that was due had no room on the disk.
+    /// Whether the disk was too full for a snapshot at the last check. Avoids repeating the error
+    /// message.
     lacks_room: bool,
-    /// For the snapshot that is about to be written.
+    /// The disk space reserved for the snapshot that is about to be written.
     room: Option<Room>,
-    /// Dropped with the machine, which signals the receiver that
-    /// [`StateMachine::start`] returned.
+    /// Dropped with the state machine, which signals the receiver that [`StateMachine::start`]
+    /// returned.
     _alive: oneshot::Sender<()>,
 }
 
 impl StateMachine {
-    /// Starts the machine over an open state. A snapshot is due when the log
-    /// since the last one weighs `log_bytes_max`, or as much as the state if
-    /// that is more, so the work for snapshots is at most the work for the log
-    /// itself. The receiver is signalled when openraft has dropped the machine.
+    /// Starts the state machine and its apply thread on an open `store`. The returned receiver
+    /// completes when openraft drops the state machine.
+    ///
+    /// A snapshot is due when the log since the last one has reached both `log_bytes_max` and the
+    /// size of the state. Snapshots therefore write no more than about as much as the log does.
     pub(crate) fn start(
         store: Arc<StateStore>,
         metrics: Arc<RaftMetrics>,
@@ -101,21 +104,23 @@ impl StateMachine {
         ))
     }
 
-    /// Makes this the machine of a standalone node. Its snapshots copy nothing, so they are due
-    /// after `log_bytes_max` whatever the size of the state.
+    /// Marks the node as standalone. Its snapshots only flush the state, so one is due after every
+    /// `log_bytes_max` bytes of log, however large the state is.
     pub(crate) const fn stand_alone(&mut self) {
         self.has_peers = false;
     }
 
-    /// Whether a snapshot of a state of `bytes` should be made now.
+    /// Returns whether to make a snapshot now, if the state has a size of `bytes`. If so, reserves
+    /// the disk space for it.
     pub(super) fn is_due(&mut self, bytes: u64) -> bool {
         let since = self.store.bytes_since_snapshot.load(Ordering::Relaxed);
         since >= self.log_bytes_max.max(bytes) && self.has_room(bytes)
     }
 
-    /// Whether the disk has room for a snapshot of a state of `bytes`. A snapshot can wait, but one
-    /// that fills the disk ends the group. And since all nodes make theirs at about the same log
-    /// entry, it would end the others too.
+    /// Tries to reserve disk space for a snapshot of at least `bytes`, and returns whether that
+    /// succeeded. A snapshot can be postponed, but one that fills the disk stops the group. It
+    /// would stop the other nodes too, since all of them make their snapshots at about the same log
+    /// entry.
     fn has_room(&mut self, bytes: u64) -> bool {
         let bytes = bytes.max(self.store.snapshot_bytes());
         let free = self.store.free_bytes().unwrap_or(u64::MAX);
@@ -203,9 +208,8 @@ impl RaftStateMachine<Types> for StateMachine {
             drop(room);
             written.map(|(meta, snapshot)| Snapshot { meta, snapshot })
         });
-        // Return only once the snapshot's moment is fixed. If it had entries
-        // that are applied later, it would be ahead of what openraft knows to
-        // be applied.
+        // Return only once the snapshot's content is fixed. Otherwise it could include entries that
+        // are applied later, and be ahead of the position that openraft knows to be applied.
         is_fixed.await.ok();
         Builder {
             writing: Some(writing),
@@ -237,8 +241,8 @@ impl RaftStateMachine<Types> for StateMachine {
     async fn get_current_snapshot(&mut self) -> io::Result<Option<MachineSnapshot>> {
         let mut found = SnapshotFile::of(&self.store);
         if is_damaged(&found) {
-            // Only its head was read here; damage behind that is found by the
-            // node that receives it.
+            // Opening the file reads only its head. The receiving node detects any damage further
+            // on.
             let store = Arc::clone(&self.store);
             blocking(move || snapshot::repair(&store)).await?;
             found = SnapshotFile::of(&self.store);
@@ -247,11 +251,13 @@ impl RaftStateMachine<Types> for StateMachine {
     }
 }
 
-/// Removes a snapshot that ends before the log begins. openraft would send it
-/// for ever, but makes a new one where there is none. A crash leaves such a
-/// snapshot when the state had been flushed further than this node's own log
-/// was written, since other nodes had committed those entries; openraft then
-/// drops the whole log. Blocks.
+/// Removes the snapshot if it ends before the log begins. openraft would send such a snapshot
+/// forever, but creates a new one if there is none. `purged` and `last` are the ids of the last
+/// purged log entry and of the last log entry. Blocks the thread.
+///
+/// A crash can leave such a snapshot. Other nodes may commit entries before this node's own log has
+/// them on disk, so the flushed state can be ahead of the log. openraft then drops the whole log at
+/// startup.
 pub(crate) fn remove_stale_snapshot(
     store: &StateStore,
     purged: Option<LogId>,
@@ -261,7 +267,7 @@ pub(crate) fn remove_stale_snapshot(
     let begin = if applied > last { applied } else { purged };
     let found = SnapshotFile::open(&store.snapshot_path());
     if is_damaged(&found) {
-        // It is replaced when openraft asks for it.
+        // `get_current_snapshot` repairs a damaged snapshot when openraft asks for it.
         return Ok(());
     }
     match found? {
@@ -291,6 +297,7 @@ impl RaftSnapshotBuilder<Types> for Builder {
     }
 }
 
+/// Runs `work` on tokio's blocking pool. A panic in it is returned as an error.
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {

@@ -1,26 +1,27 @@
-//! Heartbeats and election timeouts: how fast a group notices that its leader is gone.
+//! Builds openraft's configuration for a group: heartbeats, election timeouts, and how often to
+//! check whether a snapshot is due.
 
 use std::time::Duration;
 
 use ferry_base::store_settings::Timing;
 use openraft::{Config, SnapshotPolicy};
 
-/// openraft asks whether a snapshot is due after at most this many log entries.
+/// The most log entries between two checks of whether a snapshot is due.
 const SNAPSHOT_CHECK_ENTRIES: u64 = 10_000;
-/// It asks sooner if entries of this many bytes, those of a full batch, would weigh more than
-/// `log_bytes_max` by then.
+/// The assumed size of a log entry, which is that of a full batch. The checks are frequent enough
+/// that entries of this size add at most about `log_bytes_max` between two of them.
 const ENTRY_BYTES: u64 = 1 << 20;
-/// How many log entries are kept from before a snapshot, for readers that are a little
-/// late: the least and the most.
+/// The minimum and maximum number of log entries to keep from before a snapshot, for followers that
+/// lag slightly.
 const KEEP_ENTRIES: (u64, u64) = (100, 1_000);
 
-/// The shortest wait, in heartbeats. openraft requires each wait to be longer than the
-/// longest pause between two heartbeats. A lease and the wait after it then outlast a
-/// lost heartbeat.
+/// The minimum of openraft's election timeout, in heartbeat intervals. openraft requires the
+/// timeout to exceed the longest gap between two heartbeats. The lease and the timeout together
+/// then outlast one lost heartbeat.
 const HEARTBEATS_A_WAIT: f64 = 1.5;
 
-/// The configuration of openraft, if `log_bytes_max` bytes of log make a snapshot
-/// due.
+/// Returns openraft's configuration for `timing`. `log_bytes_max` is the amount of log after which
+/// a snapshot may be due.
 pub(super) fn config(timing: &Timing, log_bytes_max: u64) -> Config {
     let check = (log_bytes_max / ENTRY_BYTES).clamp(1, SNAPSHOT_CHECK_ENTRIES);
     let (least, most) = KEEP_ENTRIES;
@@ -31,17 +32,16 @@ pub(super) fn config(timing: &Timing, log_bytes_max: u64) -> Config {
         heartbeat_interval: millis(timing.heartbeat),
         election_timeout_min: millis(wait_min),
         election_timeout_max: millis(wait_max),
-        // A node that was cut off must not unseat a leader that the others
-        // still hear, just because its own term has run ahead.
+        // A node that was partitioned off must not depose a leader that the others still hear from,
+        // just because its own term has run ahead.
         enable_pre_vote: Some(true),
-        // The disks of other nodes can acknowledge an entry that the leader's own
-        // disk does not have yet. If that leader restarted at once and went on in
-        // its old term, it would put another entry in the place of the one it
-        // lost, and nobody could tell them apart. Only an election finds a node
-        // that has all that was acknowledged.
+        // A restarted leader must win a new election. Other nodes can acknowledge an entry before
+        // the leader's own disk has it. If that leader restarted and resumed its old term, it would
+        // write a different entry with the same log id, and no node could distinguish the two. Only
+        // an election guarantees a leader that has every committed entry.
         enable_leader_restore: Some(false),
-        // A peer that is down is tried again about as often as it would be sent a
-        // heartbeat, so it follows again soon after it is back.
+        // Retry a peer that is down every second heartbeat, so that it catches up soon after it
+        // returns.
         backoff: Some(format!("{}ms", millis(timing.heartbeat * 2))),
         snapshot_policy: SnapshotPolicy::LogsSinceLast(check),
         max_in_snapshot_log_to_keep: check.clamp(least, most),
@@ -49,14 +49,14 @@ pub(super) fn config(timing: &Timing, log_bytes_max: u64) -> Config {
     }
 }
 
-/// What openraft calls its election timeouts, the shortest and the longest.
+/// Converts `timing` into openraft's minimum and maximum election timeouts, m and M.
 ///
-/// A follower of openraft first lets its leader's lease run out, which takes as
-/// long as the longest timeout M. Then it waits for a timeout of its own, drawn
-/// from m to M. It therefore stands
-/// after a silence of between M + m and 2 M, so M = `election_max` / 2 and m =
-/// `election_min` - M. Where that leaves no time for a heartbeat, m is one and a
-/// half heartbeats.
+/// An openraft follower first waits for its leader's lease to expire, which takes M. It then waits
+/// for a random timeout between m and M. An election therefore starts after a silence of between
+/// M + m and 2 M, which gives M = `election_max` / 2 and m = `election_min` - M. For example, the
+/// defaults of 1.5 s and 2 s give m = 0.5 s and M = 1 s.
+///
+/// m is raised to `HEARTBEATS_A_WAIT` heartbeats if it would be shorter, and M is kept above m.
 fn waits(timing: &Timing) -> (Duration, Duration) {
     let longest = timing.election_max / 2;
     let least = timing.heartbeat.mul_f64(HEARTBEATS_A_WAIT);
@@ -80,7 +80,8 @@ mod tests {
     fn the_silence_before_an_election_is_what_the_file_says() {
         for (timing, shortest, longest) in [
             (timing(100, 1_500, 2_000), 1_500, 2_000),
-            // Here `min` leaves no time for a heartbeat beside the lease.
+            // In the next two cases, `min` equals the lease, so the timeout is raised to 1.5
+            // heartbeats.
             (timing(100, 1_000, 2_000), 1_150, 2_000),
             (timing(20, 100, 200), 130, 200),
         ] {

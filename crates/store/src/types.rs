@@ -1,8 +1,8 @@
-//! The types that openraft is instantiated with, and how a proposal is answered.
+//! The concrete types for openraft's generic parameters, and the responder that returns a
+//! proposal's result to its caller.
 //!
-//! openraft's generic parameters are fixed here, and the other files of this
-//! module use the aliases below. The rest of the program sees only commands and
-//! outcomes.
+//! The rest of this crate uses the aliases defined here. Code outside the crate sees only commands
+//! and their outcomes.
 
 use std::{any::Any, borrow::Cow, marker::PhantomData, sync::Arc};
 
@@ -19,7 +19,7 @@ use tonic::Status;
 
 use crate::metrics::RaftMetrics;
 
-/// ferry's instance of openraft's types.
+/// ferry's type configuration for openraft.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Types;
 
@@ -53,22 +53,22 @@ pub(crate) type Vote = openraft::alias::VoteOf<Types>;
 pub(crate) type StoredMembership = openraft::alias::StoredMembershipOf<Types>;
 pub(crate) type SnapshotMeta = openraft::alias::SnapshotMetaOf<Types>;
 
-/// Why a proposal did not return the result of applying it.
+/// The reason why a proposal returned no result.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
-    /// Definitely not appended: the leader refused it before appending it, or it
-    /// never reached the leader.
+    /// The proposal was certainly not appended: the leader rejected it first, or it never reached
+    /// the leader.
     #[error("refused before it was appended: {0}")]
     Refused(Cow<'static, str>),
-    /// It may have been appended, and may have been applied or may yet be.
+    /// The proposal may have been appended. If so, it may have been applied, or may still be.
     #[error("outcome unknown: {0}; it may have been applied")]
     Unknown(Cow<'static, str>),
 }
 
 impl From<ProposeError> for Status {
-    /// A refused proposal was never appended, so trying again is safe:
-    /// UNAVAILABLE. Any other may have taken effect: UNKNOWN, which no client
-    /// retries by itself.
+    /// Maps `Refused` to UNAVAILABLE, since the proposal was never appended and a retry is safe.
+    /// Maps `Unknown` to UNKNOWN, which clients do not retry automatically, since the proposal may
+    /// have taken effect.
     fn from(error: ProposeError) -> Self {
         match error {
             ProposeError::Refused(_) => Self::unavailable(error.to_string()),
@@ -77,8 +77,8 @@ impl From<ProposeError> for Status {
     }
 }
 
-/// What callers are answered once this node's core has stopped for good; the
-/// process ends soon after.
+/// Returns the status for calls to a group whose openraft core has stopped permanently. The process
+/// exits soon afterwards.
 pub(crate) fn stopped(error: impl ToString) -> Status {
     let error = error.to_string();
     Status::internal(format!("this node's Raft group has stopped: {error}"))
@@ -86,11 +86,11 @@ pub(crate) fn stopped(error: impl ToString) -> Status {
 
 pub(crate) type Answer = Result<Applied, ProposeError>;
 
-/// Carries one proposal's answer from the core back to its caller.
+/// The responder that carries one proposal's result from openraft's core back to its caller.
 ///
-/// Answers exactly once: dropping it unanswered tells the caller that the outcome
-/// is unknown. openraft's own responder logs a warning for each caller that has
-/// left, which under load would fill the log.
+/// It answers exactly once: if it is dropped first, the caller gets [`ProposeError::Unknown`]. It
+/// replaces openraft's own responder, which logs a warning for each caller that has left, and so
+/// would flood the log under load.
 pub(crate) struct Reply<T> {
     answer: Option<oneshot::Sender<Answer>>,
     committed: Option<oneshot::Sender<()>>,
@@ -100,7 +100,8 @@ pub(crate) struct Reply<T> {
 }
 
 impl<T> Reply<T> {
-    /// Counts a proposal that carries `entries` callers' entries.
+    /// Creates a responder that sends to `answer`, and counts the proposal in `metrics`. If the
+    /// caller has already left, also counts the proposal's `entries` as ghosts.
     pub(crate) fn new(
         answer: oneshot::Sender<Answer>,
         entries: u32,
@@ -136,8 +137,7 @@ impl<T> Reply<T> {
         self.metrics
             .write_seconds
             .observe(self.proposed.elapsed().as_secs_f64());
-        // The caller may have left since it was proposed; then nobody needs the
-        // answer.
+        // Sending fails if the caller has left since the proposal was made, which is harmless.
         sender.send(answer).ok();
     }
 }
@@ -158,8 +158,8 @@ impl<T: OptionalSend + 'static> Responder<Types, T> for Reply<T> {
     }
 
     fn on_complete(mut self, result: T) {
-        // Wherever this responder is used `T` is the result of a write, but
-        // openraft's trait cannot say so.
+        // `T` is always the result of a write where ferry uses this responder. openraft's trait
+        // cannot express that, so downcast it.
         let mut slot = Some(result);
         let write = (&mut slot as &mut dyn Any)
             .downcast_mut::<Option<ClientWriteResult<Types>>>()
@@ -172,8 +172,8 @@ impl<T: OptionalSend + 'static> Responder<Types, T> for Reply<T> {
 
 fn classify(error: ClientWriteError<Types>) -> ProposeError {
     match error {
-        // This error's text contains the leader's address, and some clients
-        // search errors for such an address and follow it: it must not leak.
+        // Do not pass on this error's text. It contains the leader's address, and some clients
+        // search errors for such an address and connect to it.
         ClientWriteError::ForwardToLeader(_) => {
             ProposeError::Refused("this node does not lead its Raft group".into())
         }

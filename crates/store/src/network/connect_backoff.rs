@@ -1,10 +1,10 @@
-//! Backoff between attempts to connect to a peer that cannot be reached.
+//! Limits how often a node tries to connect to an unreachable peer. `Peers` opens every connection
+//! through [`ConnectBackoff`].
 //!
-//! Heartbeats, appends and votes of every group each ask for a connection, ten times a
-//! second and more, and each time the peer's name would be looked up. So a request
-//! soon after a failure is answered with that failure. It is answered at once and does
-//! not wait for the backoff to end, because a write on its way to a leader that is gone
-//! has to hear so.
+//! The heartbeats, appends and votes of every group each ask for a connection, ten or more times a
+//! second, and each attempt would cost a DNS lookup. An attempt soon after a failure therefore
+//! returns that same failure. It fails at once instead of waiting out the backoff, so that a write
+//! that is being forwarded learns promptly that its leader is gone.
 
 use std::{
     collections::HashMap,
@@ -20,14 +20,15 @@ use http::Uri;
 use tokio::time::{Instant, timeout};
 use tower::BoxError;
 
-/// The longest backoff after a failure. A peer that is back is found about as soon as it
-/// would be without one.
+/// The longest backoff after a failure. It is short, so that a peer that has recovered is reached
+/// almost as soon as without a backoff.
 const BACKOFF_MAX: Duration = Duration::from_millis(250);
 
-/// The last failure to connect to each address, and when it was.
+/// The time and cause of the last failed connection attempt, by address. A successful attempt
+/// removes the entry.
 pub(super) type ConnectFailures = Arc<Mutex<HashMap<String, (Instant, ConnectFailure)>>>;
 
-/// Why there is no connection.
+/// The cause of a failed connection attempt, in a form that can be cloned.
 #[derive(Clone, Debug)]
 pub(super) struct ConnectFailure(Arc<dyn Error + Send + Sync>);
 
@@ -52,7 +53,7 @@ impl Error for ConnectFailure {
 /// Connects with a backoff after each failure.
 #[derive(Clone)]
 pub(super) struct ConnectBackoff {
-    /// How long connecting may take.
+    /// The timeout for one attempt.
     connect_timeout: Duration,
     backoff: Duration,
     failures: ConnectFailures,
@@ -67,7 +68,8 @@ impl ConnectBackoff {
         }
     }
 
-    /// Connects to `to` by `dial`, or fails at once if the backoff is not over.
+    /// Connects to `to` by calling `dial`. During the backoff, returns the previous failure at once
+    /// instead.
     pub(super) async fn connect<F, T, E>(
         self,
         to: Uri,
@@ -129,7 +131,7 @@ mod tests {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
         assert_eq!(tries.load(Ordering::Relaxed), 4);
-        // Another address is no worse off for it.
+        // The backoff does not affect another address.
         assert!(connect("http://here:1").await.is_err());
         assert_eq!(tries.load(Ordering::Relaxed), 5);
     }

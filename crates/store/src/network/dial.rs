@@ -1,11 +1,10 @@
-//! Connects to another node, by TCP or, where the cluster has it, by TLS.
+//! Opens connections to other nodes for `Peers`, over TLS if the cluster is configured for it, and
+//! otherwise over plain TCP.
 //!
-//! HTTP/2 pings the other end on the connection itself, and the ping waits behind
-//! everything that the system has taken but not sent. That may be megabytes of a
-//! snapshot or of appends. Over a slow link the answer came too late each time: the
-//! connection was cut, and everything began again, for ever. So the system is given
-//! only a little more than it can send. The rest waits in HTTP/2, where the ping goes
-//! first.
+//! On Linux, each socket limits its unsent bytes with `TCP_NOTSENT_LOWAT`. Otherwise an HTTP/2
+//! keep-alive ping could queue in the kernel behind megabytes of a snapshot or of appends. On a
+//! slow link, the ping would time out and close the connection, and the transfer would restart
+//! forever. With the limit, the backlog stays in the HTTP/2 layer, which sends pings first.
 
 use std::{
     future::Future,
@@ -35,11 +34,11 @@ use tokio::{
 use tokio_rustls::TlsConnector;
 use tower::{BoxError, Service, ServiceExt as _};
 
-/// How many bytes the system takes before it can send them. At 10 Mbit/s they last a
-/// tenth of a second; a fast link asks for more long before they run out.
+/// The most unsent bytes that the kernel accepts for a socket. At 10 Mbit/s they take a tenth of a
+/// second to send. On a fast link, the socket becomes writable again long before they run out.
 #[cfg(target_os = "linux")]
 const UNSENT: u32 = 128 << 10;
-/// How long a lookup is kept after an attempt to connect has last asked for its answer.
+/// How long an uncollected DNS lookup stays usable after a connection attempt last asked for it.
 const KEPT: Duration = Duration::from_secs(60);
 
 /// Connects to the addresses of other nodes.
@@ -51,9 +50,9 @@ pub(super) struct Dial {
 }
 
 impl Dial {
-    /// Calls are made `from` this address; `None` leaves that to the system.
-    /// Connecting to an address and the TLS handshake may each take as long as
-    /// `connect_timeout`.
+    /// Creates a dialer whose connections have the local address `from`, or one that the OS chooses
+    /// if that is `None`. `connect_timeout` applies separately to the TCP connect and to the TLS
+    /// handshake.
     pub(super) fn new(
         from: Option<IpAddr>,
         tls: Option<Arc<ReloadingTls<ClientFiles, ClientConfig>>>,
@@ -62,7 +61,7 @@ impl Dial {
         let mut tcp = HttpConnector::new_with_resolver(Lookup::default());
         tcp.set_nodelay(true);
         tcp.set_connect_timeout(Some(connect_timeout));
-        // A peer of the other address family is called from any address.
+        // For a peer in the other address family, let the OS choose the local address.
         match from {
             Some(IpAddr::V4(from)) => tcp.set_local_addresses(from, Ipv6Addr::UNSPECIFIED),
             Some(IpAddr::V6(from)) => tcp.set_local_addresses(Ipv4Addr::UNSPECIFIED, from),
@@ -82,8 +81,9 @@ impl Dial {
         Ok(socket)
     }
 
-    /// Whether the port at `to` refuses a connection, or closes it without a word, as a proxy before a closed
-    /// port does. A server that waits for its client to speak keeps this pending.
+    /// Returns whether the port at `to` refuses a connection, or closes it without sending
+    /// anything, as a proxy in front of a closed port does. Stays pending if the server waits for
+    /// the client to send first, so the caller needs a timeout.
     pub(super) async fn is_closed(&self, to: Uri) -> bool {
         match self.connect(to).await {
             Ok(socket) => !matches!(socket.peek(&mut [0]).await, Ok(1..)),
@@ -93,7 +93,8 @@ impl Dial {
         }
     }
 
-    /// Connects to the node at `to`, which is a URL of its address.
+    /// Connects to the node whose address is in the URL `to`, and performs the TLS handshake if TLS
+    /// is configured.
     pub(super) async fn dial(self, to: Uri) -> Result<TokioIo<Box<dyn Stream>>, BoxError> {
         let Some(tls) = &self.tls else {
             let socket: Box<dyn Stream> = Box::new(self.connect(to).await?);
@@ -111,15 +112,15 @@ impl Dial {
     }
 }
 
-/// The addresses of a name, or why there are none.
+/// The result of a DNS lookup.
 type Found = io::Result<Vec<SocketAddr>>;
 
-/// A lookup, and when an attempt to connect last asked for its answer.
+/// A lookup's task, and the time at which a connection attempt last asked for its result.
 type Asked = (JoinHandle<Found>, Instant);
 
-/// Looks up the name of a peer. A lookup that outlasts an attempt to connect goes on, and the
-/// next attempt takes its answer: where the first of two name servers is gone, each lookup takes
-/// five seconds, and an attempt lasts less.
+/// A DNS resolver whose lookup keeps running after the connection attempt times out, so that a
+/// later attempt can use the result. If the first of two name servers is down, every lookup takes
+/// five seconds, which is longer than one attempt.
 #[derive(Clone, Default)]
 struct Lookup(Arc<Mutex<Option<Asked>>>);
 
@@ -140,7 +141,8 @@ impl Service<Name> for Lookup {
         let kept = Arc::clone(&self.0);
         Box::pin(async move {
             let mut under_way = kept.lock().await;
-            // The peer may have moved since, and another node may be at its old address.
+            // Discard a stale result. The peer may have moved since, and another node may have its
+            // old address.
             under_way.take_if(|(_, asked)| asked.elapsed() > KEPT);
             let begin = || (tokio::spawn(look_up(name)), Instant::now());
             let (lookup, asked) = under_way.get_or_insert_with(begin);

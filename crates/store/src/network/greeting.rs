@@ -1,4 +1,6 @@
-//! The first questions that a node asks another: who it is, and whether it joins a cluster.
+//! The client side of the first calls that a node makes to a peer. `Greet` asks for the peer's
+//! identity, and `Join` gives it the cluster's id. `cluster` uses them to found a cluster and to
+//! add a node.
 
 use ferry_base::proto::raft::{GreetReply, GreetRequest, JoinRequest};
 use tonic::{Code, Request, Status};
@@ -9,15 +11,17 @@ use super::{
 };
 use crate::types::LogId;
 
-/// The metadata of a join that holds each group's fence, as JSON. A founder sends an empty list.
+/// The metadata key under which a `Join` call carries each group's fence, as a JSON list. A founder
+/// sends an empty list. `leadership/fence.rs` explains fences.
 const FENCES: &str = "ferry-fences";
 
-/// The remedy for a port that accepts connections, but not the cluster's calls.
+/// The advice to give if a port accepts connections, but does not serve the cluster's calls.
 #[doc(hidden)]
 pub const WHICH_PEER_ADDRESS: &str = "check that this is the node's peer address (peer.address in \
                                       its file), not its client or admin port";
 
-/// Asks the node at an address who it is.
+/// Asks the node at `address` for its identity. If `node` is given, a peer with another node id
+/// rejects the call.
 pub(crate) async fn greet(
     peers: &Peers,
     node: Option<u64>,
@@ -28,8 +32,9 @@ pub(crate) async fn greet(
     Ok(in_time(peers, address, greeting).await?.into_inner())
 }
 
-/// Offers a node a cluster id, with its groups' `fences`. Returns the id that the node has from
-/// now on.
+/// Offers the cluster id `id` to the node at `address`, together with a fence for each group.
+/// Returns the node's cluster id afterwards, which differs from `id` if it already belongs to
+/// another cluster.
 pub(crate) async fn join(
     peers: &Peers,
     node: Option<u64>,
@@ -49,7 +54,8 @@ pub(crate) async fn join(
     Ok(joined.into_inner().cluster_id)
 }
 
-/// The fences that came with a join; `None` from a node of protocol 2 or earlier.
+/// Returns the fences in a `Join` request, or `None` if the sender speaks protocol version 2 or
+/// earlier.
 pub(crate) fn fences_of(request: &Request<JoinRequest>) -> Result<Option<Vec<LogId>>, Status> {
     let sent = request.metadata().get(FENCES);
     let fences = sent.map(|sent| serde_json::from_slice(sent.as_bytes()));
@@ -57,7 +63,8 @@ pub(crate) fn fences_of(request: &Request<JoinRequest>) -> Result<Option<Vec<Log
     fences.transpose().map_err(malformed)
 }
 
-/// Waits for an answer, for as long as `peers` allows. An error names the address it is about.
+/// Awaits the call `asked` for at most the request timeout of `peers`. Rewrites any error so that
+/// it names `address`.
 async fn in_time<T>(
     peers: &Peers,
     address: &str,
@@ -77,7 +84,8 @@ async fn in_time<T>(
                 None => format!("{address}: {}", status.message()),
             };
             match status.code() {
-                // The connection was closed. `ferry cluster` would take this code for its own timeout.
+                // CANCELLED means here that the connection was closed. Change the code, since
+                // `ferry cluster` would mistake it for its own timeout.
                 Code::Cancelled => Status::unavailable(what),
                 code => Status::new(code, what),
             }

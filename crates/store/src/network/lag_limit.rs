@@ -1,13 +1,13 @@
-//! How much log a leader keeps for a peer that is behind.
+//! Limits how much log a leader keeps for a lagging peer. `raft_network` applies the limit to each
+//! stream of appends.
 //!
-//! openraft drops no entry that a stream of appends may still need, however long ago
-//! the peer acknowledged the one before it. For a peer whose disk hangs, or that is
-//! slower than the writes, a leader would keep its whole log until its own disk is
-//! full.
+//! openraft does not purge an entry that an open stream of appends may still need, however long ago
+//! the peer last acknowledged one. If a peer's disk hangs, or is slower than the writes, the leader
+//! would keep its whole log until its own disk is full.
 //!
-//! Between two snapshots there is as much log as the state weighs, or more. So a
-//! peer that lacks that much is better served by a snapshot. Its stream is ended,
-//! and openraft does the rest by itself.
+//! The log between two snapshots is normally at least as large as the state. A peer that lacks that
+//! much log therefore catches up faster from a snapshot. [`LagLimit`] ends the peer's stream, and
+//! openraft then purges the log and sends the snapshot.
 
 use futures_util::{Stream, StreamExt, stream};
 use openraft::{
@@ -22,15 +22,15 @@ use crate::{
     types::{LogId, Types},
 };
 
-/// A peer's answer to one append.
+/// A peer's reply to one append.
 pub(super) type Answer = Result<AppendResult<Types>, RPCError<Types>>;
 
-/// How far back a group's log reaches for peers that are behind.
+/// Decides when a peer is too far behind to be sent a group's log.
 #[derive(Clone)]
 pub(crate) struct LagLimit {
-    /// The last log index in each of the last two snapshots, the older one first.
+    /// The last log index of each of the two latest snapshots, the older one first.
     snapshots: watch::Receiver<[u64; 2]>,
-    /// How many log entries are kept from before a snapshot.
+    /// How many log entries openraft keeps from before a snapshot.
     kept: u64,
 }
 
@@ -42,16 +42,21 @@ impl LagLimit {
         }
     }
 
-    /// Whether a peer that has the log up to `matching` lacks entries that were due
-    /// to go a whole snapshot ago. By then openraft has a later snapshot to send.
+    /// Returns whether a peer that has the log up to `matching` lacks entries that the older of the
+    /// two latest snapshots would have purged. openraft then has the newer snapshot to send.
+    ///
+    /// For example, if the snapshots end at 5,000 and 9,000 and `kept` is 1,000, a peer is too far
+    /// behind if `matching` is below 4,000.
     fn is_exceeded(&mut self, matching: Option<LogId>) -> bool {
         let [older, _] = *self.snapshots.borrow_and_update();
         matching.map_or(0, |id| id.index) + self.kept < older
     }
 
-    /// Passes on the `answers` of a peer that has the log up to `matching`, until it
-    /// is too far behind. Then the last answer is a fault. As openraft drops log
-    /// when it hears of that, the stream to the peer is ended before.
+    /// Yields the `answers` of a peer that starts with the log up to `matching`. If the peer falls
+    /// too far behind, yields an error and ends.
+    ///
+    /// `answers` is dropped before the error is yielded. That ends the stream to the peer before
+    /// openraft reacts by purging the log.
     pub(super) fn bound<'s>(
         self,
         matching: Option<LogId>,
@@ -69,7 +74,8 @@ impl LagLimit {
                 }
                 tokio::select! {
                     answer = answers.next() => break answer?,
-                    // Once the store is gone there are no more snapshots.
+                    // `changed` fails once the store is dropped. No more snapshots follow then, so
+                    // the branch is disabled.
                     Ok(()) = limit.snapshots.changed() => {}
                 }
             };

@@ -1,10 +1,9 @@
-//! Notices a peer that has lost log entries which it had acknowledged, for
-//! example because its data directory was replaced by an older copy.
+//! Detects a peer that has lost log entries which it had acknowledged, for example because its data
+//! directory was replaced by an older copy. `raft_network` checks every reply to a heartbeat here.
 //!
-//! openraft assumes that acknowledged entries are kept: it never sends them
-//! again, considers the peer caught up, and says nothing. But each heartbeat
-//! names the last entry that the peer acknowledged to this leader, so a peer that
-//! does not have that entry says so ten times a second.
+//! openraft assumes that a peer keeps acknowledged entries. It never resends them, considers the
+//! peer caught up, and logs nothing. But each heartbeat names the last entry that the peer
+//! acknowledged to this leader, so a peer that lacks the entry replies with a conflict.
 
 use std::{sync::Mutex, time::Duration};
 
@@ -16,15 +15,17 @@ use tokio::time::Instant;
 use super::lag_limit::Answer;
 use crate::disk::RESTORE;
 
-/// How often the operator is told: the fault does not pass by itself.
+/// The minimum interval between two reports. The error is repeated because it needs an operator to
+/// fix it.
 const TELL_EVERY: Duration = Duration::from_secs(60);
 
-/// What the operator has been told of a peer's losses.
+/// Reports one peer's lost entries, at a limited rate.
 #[derive(Default)]
 pub(super) struct LostEntries(Mutex<LogLimit>);
 
 impl LostEntries {
-    /// Looks at a node's answer to a heartbeat.
+    /// Logs an error if `answer`, the reply of `node` to a heartbeat, shows that the node has lost
+    /// a log entry.
     pub(super) fn check(&self, group: u32, node: u64, answer: &Answer) {
         let Ok(Err(AppendError::Conflict { log_id: lost, .. })) = answer else {
             return;

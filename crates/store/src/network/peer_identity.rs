@@ -1,12 +1,14 @@
-//! A node's identity: the metadata that every call between nodes carries to say who
-//! makes it, and the check that lets the call in.
+//! A node's identity: its node id, and its cluster's name and id. Every call between nodes carries
+//! the caller's identity as metadata, and the receiver checks it. This file also stores the cluster
+//! id on disk.
 //!
-//! A cluster has a name, which an operator chooses, and an id, which is drawn once
-//! when it is founded. Two clusters may share a name by accident, but never an id.
-//! A node without an id is blank: it takes part in nothing until a founder or a
-//! leader gives it the id, which it then keeps for good. So a node that lost its
-//! directory cannot vote as if it still knew what it had promised, and a second
-//! founder finds no node that would follow it.
+//! An operator chooses the cluster's name. Its id is generated at random by the *founder*, the node
+//! that creates the cluster. Two clusters may share a name by accident, but never an id.
+//!
+//! A node without a cluster id is *blank*. It takes no part in Raft until a founder or a leader
+//! gives it the id, which it then keeps permanently. A node that has lost its data directory
+//! therefore cannot vote as if it remembered its earlier votes, and a second founder finds no node
+//! that would follow it.
 
 use std::{
     fs, io,
@@ -28,42 +30,43 @@ const CLUSTER_ID: &str = "ferry-cluster-id";
 const FROM: &str = "ferry-from";
 const TO: &str = "ferry-to";
 
-/// The file that keeps the cluster id: `FORMAT ID CHECKSUM`, followed by `founder`
-/// at the node that drew the id.
+/// The name of the file that stores the cluster id, as `FORMAT ID CHECKSUM`. On the node that
+/// generated the id, the word `founder` follows.
 const FILE: &str = "CLUSTER";
 const FORMAT: &str = "1";
 const FOUNDER: &str = "founder";
 
-/// Which nodes a call may come from.
+/// The nodes that are allowed to make a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AllowedPeers {
     /// Nodes that have this node's cluster id.
     Members,
-    /// Nodes of any cluster with this cluster's name, even with another id or none yet.
+    /// Nodes that have this cluster's name, even if they have another cluster id or none yet.
     SameName,
 }
 
-/// The identity that this node shows its peers.
+/// This node's identity, which it attaches to its own calls and compares with that of its callers.
 #[derive(Debug)]
 pub(crate) struct PeerIdentity {
     cluster: String,
     node: u64,
     file: PathBuf,
     cluster_id: Mutex<Option<ClusterId>>,
-    /// The last node that called this one as a member of its cluster while this one was blank.
+    /// The last node that called this blank node as a member of its cluster.
     claimant: Mutex<Option<u64>>,
 }
 
-/// A cluster id that a node has for good.
+/// A node's cluster id, which never changes once it is set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct ClusterId {
     id: String,
-    /// Whether this node drew it.
+    /// Whether this node generated the id.
     founder: bool,
 }
 
 impl PeerIdentity {
-    /// Reads the identity in a data directory, or begins a blank one. Blocks.
+    /// Reads the cluster id from the data `directory`. The node is blank if the directory has none.
+    /// Blocks the thread.
     pub(crate) fn open(directory: &Path, cluster: &str, node: u64) -> io::Result<Self> {
         let file = directory.join(FILE);
         let cluster_id = match fs::read_to_string(&file) {
@@ -78,7 +81,8 @@ impl PeerIdentity {
         })
     }
 
-    /// The identity of a node that belongs to no cluster, and has nowhere to keep an id.
+    /// Returns the identity of a node that belongs to no cluster, and has no file in which to store
+    /// an id.
     pub(crate) fn blank(cluster: &str, node: u64) -> Self {
         Self {
             cluster: cluster.to_owned(),
@@ -97,25 +101,28 @@ impl PeerIdentity {
         self.node
     }
 
-    /// The cluster id; `None` until the node belongs to a cluster.
+    /// Returns the cluster id, or `None` if the node is blank.
     pub(crate) fn id(&self) -> Option<String> {
         let cluster_id = lock(&self.cluster_id);
         cluster_id.as_ref().map(|cluster_id| cluster_id.id.clone())
     }
 
-    /// The cluster id, if it came from another node: then this one founds nothing.
+    /// Returns the cluster id if another node generated it. A node with such an id must not found a
+    /// cluster.
     pub(crate) fn adopted_id(&self) -> Option<String> {
         let cluster_id = lock(&self.cluster_id);
         let cluster_id = cluster_id.as_ref().filter(|cluster_id| !cluster_id.founder);
         cluster_id.map(|cluster_id| cluster_id.id.clone())
     }
 
-    /// The last node that took this one, which was blank, for a member of its cluster.
+    /// Returns the last node that called this node as a member of its cluster while this node was
+    /// blank.
     pub(crate) fn claimant(&self) -> Option<u64> {
         *lock(&self.claimant)
     }
 
-    /// The error for a directory that has been in use, but has no id any more.
+    /// Returns the error for a data directory whose groups have members, but whose cluster id is
+    /// missing.
     pub(crate) fn missing_error(&self) -> io::Error {
         io::Error::new(
             io::ErrorKind::NotFound,
@@ -129,17 +136,17 @@ impl PeerIdentity {
         )
     }
 
-    /// Adopts a cluster id for good, unless the node has one. Returns the id that
-    /// it has from now on. Blocks until that is durable.
+    /// Stores `id` as the cluster id, unless the node already has one. Returns the node's id
+    /// afterwards. Blocks until the id is durable.
     pub(crate) fn adopt(&self, id: &str) -> io::Result<String> {
         let id = id.to_owned();
         let founder = false;
         Ok(self.set_once(ClusterId { id, founder })?.id)
     }
 
-    /// Draws an id for a new cluster, or returns the one that was drawn here
-    /// before; `None` if another founder has taken this node in meanwhile. Blocks
-    /// until the id is durable.
+    /// Generates and stores the id of a new cluster, or returns the id that this node generated
+    /// earlier. Returns `None` if the node has adopted another founder's id. Blocks until the id is
+    /// durable.
     pub(crate) fn generate_id(&self) -> io::Result<Option<String>> {
         let id = format!("{:032x}", fastrand::u128(..));
         let founder = true;
@@ -147,8 +154,7 @@ impl PeerIdentity {
         Ok(cluster_id.founder.then_some(cluster_id.id))
     }
 
-    /// Takes what is offered, unless there is something. Returns what the node has
-    /// now.
+    /// Stores `offered` unless the node already has a cluster id. Returns the node's id afterwards.
     fn set_once(&self, offered: ClusterId) -> io::Result<ClusterId> {
         let mut own = lock(&self.cluster_id);
         if let Some(own) = &*own {
@@ -158,7 +164,8 @@ impl PeerIdentity {
         Ok(own.insert(offered).clone())
     }
 
-    /// Puts this identity on `message`, addressed to node `to` if that is known.
+    /// Wraps `message` in a request that carries this identity. `to` is the node id of the intended
+    /// receiver, if it is known.
     pub(crate) fn attach<T>(&self, message: T, to: Option<u64>) -> Request<T> {
         let mut request = Request::new(message);
         let metadata = request.metadata_mut();
@@ -178,12 +185,13 @@ impl PeerIdentity {
         request
     }
 
-    /// The node that has attached its identity to `request`.
+    /// Returns the id of the node that sent `request`.
     pub(crate) fn caller<T>(request: &Request<T>) -> Option<u64> {
         request.metadata().get(FROM)?.to_str().ok()?.parse().ok()
     }
 
-    /// Checks that a call with these headers comes from a node that may make it.
+    /// Checks the identity in a call's `headers`. Fails with FAILED_PRECONDITION if the caller is
+    /// not among the `allowed` nodes, or if the call is addressed to another node.
     pub(crate) fn admit(&self, headers: &HeaderMap, allowed: AllowedPeers) -> Result<(), Status> {
         self.check(headers, allowed)
             .map_err(Status::failed_precondition)
@@ -226,6 +234,7 @@ impl PeerIdentity {
     }
 }
 
+/// Returns the content of the cluster id's file. The checksum covers the id and the word `founder`.
 fn line(ClusterId { id, founder }: &ClusterId) -> String {
     let (told, covered) = match founder {
         true => (format!(" {FOUNDER}"), format!("{id} {FOUNDER}")),

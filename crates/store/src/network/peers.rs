@@ -1,4 +1,5 @@
-//! Connections to the other nodes, by address.
+//! The pool of connections to the cluster's other nodes, with one connection for each address and
+//! kind of [`Traffic`]. All of a node's groups share it.
 
 use std::{
     collections::HashMap,
@@ -28,30 +29,30 @@ use super::{
     peer_identity::PeerIdentity,
 };
 
-/// The largest message that a node takes from a peer, in bytes. What a caller may
-/// send has a bound of its own; a message from a peer holds several calls' worth.
+/// The largest message between two nodes, in bytes. Clients' requests have a separate limit, and
+/// one message between nodes holds several of them.
 pub(crate) const MESSAGE_MAX: usize = 256 << 20;
-/// Receive window of a stream, in bytes: how much of its appends, or of a
-/// snapshot, may be under way to a node that is slow to take it. The receiver
-/// announces it.
+/// The HTTP/2 receive window of a stream, in bytes. It limits how much of a stream of appends, or
+/// of a snapshot, may be in flight to a slow node. The receiving node's value is the one that
+/// applies.
 pub(crate) const WINDOW: u32 = 4 << 20;
-/// Receive window of all streams of a connection together, in bytes.
+/// The HTTP/2 receive window of a whole connection, in bytes.
 pub(crate) const CONNECTION_WINDOW: u32 = 4 * WINDOW;
-/// How long a question to a peer may take, in longest election timeouts: by then
-/// the group has found another leader.
+/// The timeout of a request to a peer, as a multiple of `election_max`. By then the group has had
+/// time to elect another leader.
 const ELECTIONS: u32 = 2;
-/// A peer that refuses does so many times a second, and is reported once. After
-/// this long without a refusal the next one is reported again.
+/// A peer that rejects calls does so many times a second, so each rejection message is logged only
+/// once. It is logged again if it recurs after a pause of this length.
 const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(60);
-/// How long a connection to a peer that refuses calls is kept.
+/// The minimum interval between two reconnects to a peer that rejects calls.
 const RENEW_AFTER: Duration = Duration::from_secs(1);
 
-/// What a connection is used for.
+/// The kind of calls that a connection carries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Traffic {
-    /// Votes, heartbeats and short questions.
+    /// Votes, heartbeats and other short requests.
     Control,
-    /// The stream of appends, and writes on their way to the leader.
+    /// The streams of appends, and writes that are forwarded to the leader.
     Append,
     /// Snapshots.
     Snapshot,
@@ -65,15 +66,14 @@ struct Shared {
     identity: Arc<PeerIdentity>,
     tls: Option<Arc<ReloadingTls<ClientFiles, ClientConfig>>>,
     timing: Timing,
-    /// The address that this node listens on, and calls from, so that a firewall
-    /// between the nodes can tell who calls. `None` if it listens on every
-    /// address.
+    /// The IP address that this node listens on, or `None` if it listens on all addresses. Outgoing
+    /// connections use it too, so that a firewall between the nodes can identify the caller.
     own: Option<IpAddr>,
     channels: Mutex<HashMap<(String, Traffic), Channel>>,
     failures: ConnectFailures,
-    /// The last refusal of each peer, and when it was heard last.
+    /// The last rejection message from each address, and when it was last received.
     refusals: Mutex<HashMap<String, (String, Instant)>>,
-    /// When the connections to a peer that had refused a call were last made anew.
+    /// When the connections to each address were last dropped because the peer rejected a call.
     renewed: Mutex<HashMap<String, Instant>>,
 }
 
@@ -102,14 +102,14 @@ impl Peers {
         })))
     }
 
-    /// The peers of a standalone node, which calls nobody.
+    /// Returns the pool for a standalone node, which has no peers to call.
     pub(crate) fn none(cluster: &str, node: u64, timing: Timing) -> Self {
         let identity = Arc::new(PeerIdentity::blank(cluster, node));
         let own = ([0, 0, 0, 0], 0).into();
         Self::new(identity, None, timing, own).expect("only TLS can fail")
     }
 
-    /// The TLS with which it calls its peers.
+    /// Returns the TLS configuration with which this node calls its peers, if it uses TLS.
     pub(crate) fn tls(&self) -> Option<Arc<ReloadingTls<ClientFiles, ClientConfig>>> {
         self.0.tls.clone()
     }
@@ -118,12 +118,13 @@ impl Peers {
         &self.0.identity
     }
 
-    /// How long a question may take before the node that asked gives up.
+    /// Returns the timeout for a request to a peer.
     pub(crate) fn request_timeout(&self) -> Duration {
         self.0.timing.election_max * ELECTIONS
     }
 
-    /// A client of the node at `address`. It connects when it is used.
+    /// Returns a client for the node at `address`, on the connection for `traffic`. The connection
+    /// is opened on first use.
     pub(crate) fn client(
         &self,
         address: &str,
@@ -151,19 +152,20 @@ impl Peers {
         };
         let endpoint = Endpoint::from_shared(format!("http://{address}"))
             .map_err(unusable)?
-            // A peer that vanished without a word is noticed in about the time
-            // after which its silence would start an election.
+            // Detect a peer that has silently vanished in about the time after which its silence
+            // would start an election.
             .http2_keep_alive_interval(timing.election_min / 2)
             .keep_alive_timeout(match traffic {
                 Traffic::Control => timing.election_min,
-                // The answer to a ping waits behind as many bytes as the network
-                // holds.
+                // These connections carry bulk data, so a ping waits behind all the bytes that are
+                // in flight.
                 Traffic::Append => timing.election_max,
                 Traffic::Snapshot => self.request_timeout(),
             })
             .keep_alive_while_idle(true)
-            // A read needs the answers of a majority, and drops the calls of the others. Answers to
-            // those would end the connection, once there were a thousand.
+            // A read waits only for a majority, and cancels its calls to the other nodes. h2 counts
+            // late replies to those calls as stream errors, and by default would close the
+            // connection after about a thousand.
             .http2_max_local_error_reset_streams(None)
             .initial_stream_window_size(WINDOW)
             .initial_connection_window_size(CONNECTION_WINDOW);
@@ -176,7 +178,8 @@ impl Peers {
         Ok(endpoint.connect_with_connector_lazy(service_fn(connect)))
     }
 
-    /// Whether a new connection shows at once that nothing listens at `address`.
+    /// Returns whether a new connection shows, within two heartbeat intervals, that nothing listens
+    /// at `address`.
     pub(crate) async fn is_closed(&self, address: &str) -> bool {
         let Ok(to) = format!("http://{address}").parse() else {
             return false;
@@ -188,7 +191,8 @@ impl Peers {
             .unwrap_or(false)
     }
 
-    /// Why the last connection to the node at `address` did not come about; `None` if one did.
+    /// Returns the root cause of the last failed attempt to connect to `address`, or `None` if the
+    /// last attempt succeeded or there was none.
     pub(crate) fn connect_failure(&self, address: &str) -> Option<String> {
         let failures = lock(&self.0.failures);
         let (_, failure) = failures.get(address)?;
@@ -197,8 +201,9 @@ impl Peers {
         causes.last().map(ToString::to_string)
     }
 
-    /// Logs a peer's refusal, once, and connects to it anew: another node may have been at its
-    /// address for a while.
+    /// Handles a failed call to `address`. If the peer rejected it with FAILED_PRECONDITION, logs
+    /// that once and drops the connections, at most once per `RENEW_AFTER`. They may lead to
+    /// another node that had the address for a while.
     pub(crate) fn on_refused(&self, address: &str, status: &Status) {
         if status.code() != tonic::Code::FailedPrecondition {
             return;
@@ -217,6 +222,7 @@ impl Peers {
         }
     }
 
+    /// Records a rejection from `address`, and returns whether it should be logged.
     fn is_new(&self, address: &str, refusal: &str, now: Instant) -> bool {
         let mut refusals = lock(&self.0.refusals);
         let before = refusals.insert(address.to_owned(), (refusal.to_owned(), now));
@@ -224,21 +230,23 @@ impl Peers {
     }
 }
 
-/// Whether a call that failed certainly never reached the peer's service.
+/// Returns whether a call that failed with `status` certainly never reached the peer's service, and
+/// so had no effect.
 pub fn never_sent(status: &Status) -> bool {
     let mut causes =
         std::iter::successors(std::error::Error::source(status), |error| error.source());
     let unsent = causes.any(|error| {
         error.is::<tonic::ConnectError>()
-            // It was still queued when the connection ended.
+            // The call was still queued locally when the connection ended.
             || error.downcast_ref().is_some_and(hyper::Error::is_canceled)
             || error.downcast_ref().is_some_and(is_unprocessed)
     });
-    // A peer checks the identity before it reads the message.
+    // A peer rejects a wrong identity with this code, before it reads the message.
     unsent || status.code() == tonic::Code::FailedPrecondition
 }
 
-/// Whether a peer that goes away says that it never began the call.
+/// Returns whether `error` is a GOAWAY from the peer, which says that the peer never began to
+/// process the call.
 fn is_unprocessed(error: &h2::Error) -> bool {
     error.is_go_away() && error.is_remote()
 }
@@ -254,10 +262,10 @@ mod tests {
     use super::{super::transport_error::transport_error, *};
 
     const SETTINGS: [u8; 9] = [0, 0, 0, 4, 0, 0, 0, 0, 0];
-    /// It names stream 0 as the last one that was begun, which means none.
+    /// A GOAWAY frame whose last stream id is 0, which means that no call was processed.
     const GOAWAY: [u8; 17] = [0, 0, 8, 7, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
 
-    /// Whether a client has sent the head of a call, after its preface.
+    /// Returns whether the bytes that a client has `sent` include a HEADERS frame.
     fn has_begun(sent: &[u8]) -> bool {
         let mut frames = sent.get(24..).unwrap_or_default();
         while let [a, b, c, kind, ..] = *frames {
@@ -298,7 +306,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_call_without_a_connection_was_never_sent_nor_are_those_soon_after() {
-        // Nobody else gets this port while the socket is there.
+        // The socket reserves the port, but does not listen on it.
         let kept = ferry_base::transport::bind_tcp(([127, 0, 0, 1], 0).into()).unwrap();
         let address = kept.local_addr().unwrap().to_string();
         let peers = peers();

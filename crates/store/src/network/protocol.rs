@@ -1,7 +1,8 @@
-//! Which version of the protocol between nodes the members of a group speak.
+//! The version of the protocol between nodes, and how a node learns the versions of a group's other
+//! members.
 //!
-//! A node that meets a command it does not know stops. So during a rolling upgrade, nobody
-//! proposes the commands of a version until all members speak it.
+//! A node stops if it has to apply a command that it does not know. During a rolling upgrade, no
+//! node therefore proposes a version's new commands until all members support that version.
 
 use std::sync::{
     Arc,
@@ -16,23 +17,25 @@ use tonic::{Response, metadata::MetadataValue};
 use super::peers::{Peers, Traffic};
 use crate::{state_machine::StateMachine, types::Types};
 
-/// The version that this node speaks. 3 adds the fences of a node that joins.
+/// The protocol version of this node. Version 3 adds the fences to the `Join` call.
 pub(crate) const VERSION: u32 = 3;
 
-/// The version that adds commands with a write id.
+/// The protocol version that adds commands with a write id.
 const WRITE_IDS: u32 = 2;
 
-/// The metadata in which a node names its version when it is greeted. Version 1 has none.
+/// The metadata key under which a node reports its version in its reply to `Greet`. A node of
+/// version 1 does not send it.
 const KEY: &str = "ferry-protocol";
 
-/// Adds this node's version to its answer to a greeting.
+/// Adds this node's version to its reply to `Greet`.
 pub(crate) fn announce<T>(mut greeting: Response<T>) -> Response<T> {
     let version = MetadataValue::from(VERSION);
     greeting.metadata_mut().insert(KEY, version);
     greeting
 }
 
-/// The version of the node at `address`; `None` if it does not answer.
+/// Asks the node at `address` for its protocol version. Returns `None` if the call fails or times
+/// out.
 pub(crate) async fn version_at(peers: &Peers, node: u64, address: &str) -> Option<u32> {
     let mut client = peers.client(address, Traffic::Control).ok()?;
     let greeting = client.greet(peers.identity().attach(GreetRequest {}, Some(node)));
@@ -42,14 +45,17 @@ pub(crate) async fn version_at(peers: &Peers, node: u64, address: &str) -> Optio
     told.map_or(Some(1), |told| told.to_str().ok()?.parse().ok())
 }
 
-/// Whether all members of a group have been seen to speak [`WRITE_IDS`]. Clones share the answer.
+/// Tracks whether all members of a group have confirmed at least version [`WRITE_IDS`]. Clones
+/// share the result.
 #[derive(Clone, Default)]
 pub(crate) struct Agreement(Arc<AtomicBool>);
 
 impl Agreement {
-    /// Asks the members until all of them agree in one round. Answers of earlier rounds do not
-    /// count, since an upgrade may have been rolled back. Nor does a round count before
-    /// `is_current`: a new node replays old memberships, which lack some members.
+    /// Spawns a task that polls the other members until all of them confirm the version in the same
+    /// round. Replies from earlier rounds are ignored, since an upgrade may have been rolled back.
+    ///
+    /// A round is also ignored until `is_current` returns true, because a new node first replays
+    /// old memberships, which lack some members.
     pub(crate) fn seek(
         peers: Peers,
         raft: Raft<Types, StateMachine>,

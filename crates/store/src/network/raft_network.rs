@@ -1,8 +1,9 @@
-//! One Raft group's network to one peer, as openraft's core uses it.
+//! Implements openraft's network traits over gRPC. Each [`PeerNetwork`] carries one group's calls
+//! to one peer.
 //!
-//! Appends go by a stream: the next one leaves while the other end still syncs the
-//! last one, just as in the leader's own log. A stream ends with its first fault,
-//! and openraft begins another.
+//! Appends are pipelined on a gRPC stream: the next one is sent while the peer still syncs the
+//! previous one, as in the leader's own log. A stream ends at its first error, and openraft then
+//! opens a new one.
 
 use std::future::Future;
 
@@ -33,7 +34,8 @@ use crate::{
     types::{Types, Vote},
 };
 
-/// Makes a group's networks, one to each peer.
+/// Creates a group's [`PeerNetwork`]s. openraft asks for separate ones for appends and for
+/// heartbeats.
 pub(crate) struct NetworkFactory {
     peers: Peers,
     group: u32,
@@ -77,13 +79,14 @@ impl RaftNetworkFactory<Types> for NetworkFactory {
     }
 }
 
-/// One group's network to one peer.
+/// Carries one group's Raft calls to one peer.
 pub(crate) struct PeerNetwork {
     peers: Peers,
     group: u32,
     target: u64,
     address: String,
-    /// The connection for its streams. A heartbeat is one too, of one empty append.
+    /// The connection that `stream_append` uses: `Append` for replication, or `Control` for
+    /// heartbeats. A heartbeat is a stream of one empty append.
     streams: Traffic,
     lag_limit: LagLimit,
     lost_entries: LostEntries,
@@ -100,7 +103,8 @@ impl PeerNetwork {
         self.peers.identity().attach(message, Some(self.target))
     }
 
-    /// Logs a refusal, and tells openraft whether to wait before it tries again.
+    /// Converts a failed call's `status` into openraft's error, and reports a rejection to `Peers`.
+    /// openraft backs off after one `Unreachable` error, but only after repeated `Network` errors.
     fn fault(&self, status: &Status) -> RPCError<Types> {
         self.peers.on_refused(&self.address, status);
         match status.code() {
@@ -118,8 +122,7 @@ impl PeerNetwork {
         ))
     }
 
-    /// Asks one question on the connection for short ones, within the time that
-    /// `option` allows.
+    /// Makes the unary call `asked` on the control connection, with the timeout from `option`.
     async fn ask<T, F>(
         &self,
         option: &RPCOption,
@@ -147,7 +150,7 @@ impl RaftNetworkV2<Types> for PeerNetwork {
         _: AppendEntriesRequest<Types>,
         _: RPCOption,
     ) -> Result<AppendResult<Types>, RPCError<Types>> {
-        // openraft calls this only where there is no `stream_append`.
+        // openraft calls this only from the default `stream_append`, which is overridden below.
         let never = Unreachable::from_string("appends must use a stream");
         Err(RPCError::Unreachable(never))
     }
@@ -166,17 +169,17 @@ impl RaftNetworkV2<Types> for PeerNetwork {
         let network = &*self;
         Box::pin(async move {
             let group = network.group;
-            // The pause that openraft makes after a peer failed is in its input.
-            // Without waiting for the first item, a peer that refuses would be
-            // called again at once.
+            // Wait for the first append before calling the peer. openraft implements its backoff by
+            // delaying `input`, so a peer that rejects calls would otherwise be called again at
+            // once.
             let Some(first) = input.next().await else {
                 let none: BoxStream<'s, _> = Box::pin(stream::empty());
                 return Ok(none);
             };
             let matching = first.prev_log_id;
             let mut client = network.client(network.streams)?;
-            // The input holds a lock of the core for as long as it lives. So it has
-            // to end with the answers, whatever the connection still does.
+            // `input` holds a lock of openraft's core until it is dropped. Make it revocable, so
+            // that it ends with the stream of replies even if the connection is stuck.
             let (input, guard) = revocable(input);
             let appends = stream::iter([first])
                 .chain(input)
@@ -187,16 +190,15 @@ impl RaftNetworkV2<Types> for PeerNetwork {
             let answers = called.try_flatten_stream().map(move |reply| {
                 let read = reply.and_then(wire::read_streamed);
                 if !matches!(read, Ok(Ok(_))) {
-                    // This is the last answer. When openraft hears of it, it drops
-                    // log that the input could still read, so the input has to end
-                    // before.
+                    // This is the last reply, so revoke the input first. On seeing the reply,
+                    // openraft may purge log entries that the input could still read.
                     drop(guard.take());
                 }
                 read.map_err(|status| network.fault(&status))
             });
             let answers: BoxStream<'s, _> = match network.streams {
                 Traffic::Append => Box::pin(network.lag_limit.clone().bound(matching, answers)),
-                // A peer that is behind must still hear who leads.
+                // Heartbeats have no lag limit: a lagging peer must still hear from its leader.
                 Traffic::Control | Traffic::Snapshot => Box::pin(answers.inspect(move |answer| {
                     network.lost_entries.check(group, network.target, answer)
                 })),
@@ -227,8 +229,8 @@ impl RaftNetworkV2<Types> for PeerNetwork {
         wire::read_vote_reply(reply).map_err(|status| self.fault(&status))
     }
 
-    /// Has no time limit: a large state takes long to send and to install, and the
-    /// connection's keep-alive tells whether the peer lives.
+    /// Sends a snapshot, without a timeout. A large state takes long to send and to install, and
+    /// the connection's keep-alive detects a dead peer.
     async fn full_snapshot(
         &mut self,
         vote: Vote,
@@ -328,7 +330,7 @@ mod tests {
 
     #[tokio::test]
     async fn heartbeats_have_a_connection_that_no_append_is_on() {
-        // It accepts every call and answers none.
+        // The peer accepts every connection, but never replies.
         let peer = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let node = BasicNode::new(peer.local_addr().unwrap());
         let mut factory = factory();
@@ -361,7 +363,7 @@ mod tests {
         });
         let mut network = factory().new_client(2, &BasicNode::new(&address)).await;
 
-        // As in `StreamState::next_request`, the wait is in the input.
+        // As in openraft's `StreamState::next_request`, the backoff delays the input stream.
         let waits = Arc::new(AtomicUsize::new(0));
         for _ in 0..20 {
             let (waits, calls) = (Arc::clone(&waits), Arc::clone(&calls));

@@ -1,8 +1,9 @@
-//! A stream that a connection reads, and that can be taken back from it.
+//! Wraps a stream so that its owner can drop it while a connection is still reading from it.
+//! `raft_network` uses this for the stream of appends.
 //!
-//! A connection asks a stream for more when its peer takes more, and does not drop
-//! it sooner. If the peer stands still, whatever the stream holds is held for as
-//! long.
+//! A connection polls a request's stream only when the peer accepts more data, and does not drop
+//! the stream in between. If the peer stalls, the stream would keep its resources, such as a lock,
+//! for as long as the stall lasts.
 
 use std::{
     pin::Pin,
@@ -13,8 +14,8 @@ use std::{
 use ferry_layers::lock::lock;
 use futures_util::{Stream, StreamExt};
 
-/// Makes `stream` revocable: returns what its reader gets, and a guard. When the guard
-/// is dropped the stream is dropped too, and its reader finds it ended.
+/// Returns a wrapper of `stream` for the reader, and a guard. Dropping the guard drops `stream`,
+/// and the reader then sees the end of the stream.
 pub(super) fn revocable<S>(stream: S) -> (Revocable<S>, RevokeOnDrop<S>) {
     let held = Held {
         stream: Some(stream),
@@ -26,7 +27,7 @@ pub(super) fn revocable<S>(stream: S) -> (Revocable<S>, RevokeOnDrop<S>) {
 
 struct Held<S> {
     stream: Option<S>,
-    /// The task that waits for the next item.
+    /// The waker of the task that waits for the next item.
     reader: Option<Waker>,
 }
 
@@ -52,7 +53,7 @@ impl<S> Drop for RevokeOnDrop<S> {
     fn drop(&mut self) {
         let mut held = lock(&self.0);
         let (stream, reader) = (held.stream.take(), held.reader.take());
-        // Neither the stream's destructor nor the reader may find the lock taken.
+        // Release the lock before running the stream's destructor or waking the reader.
         drop(held);
         drop(stream);
         if let Some(reader) = reader {

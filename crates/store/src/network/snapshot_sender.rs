@@ -1,4 +1,5 @@
-//! A snapshot on its way to a peer: its pieces, and what happens if it does not arrive.
+//! Helps `raft_network` send a snapshot to a peer: reads the file in pieces, and handles a failed
+//! transfer.
 
 use std::{
     collections::BTreeMap,
@@ -20,20 +21,21 @@ use tonic::{Code, Status};
 use super::{peers::never_sent, transport_error::transport_error};
 use crate::{snapshot, state::StateStore, state_machine};
 
-/// Bytes of a snapshot that are read and sent at a time.
+/// The bytes of a snapshot that are read and sent in one message.
 const PIECE_BYTES: usize = 1 << 20;
-/// How often the operator is told of one node. openraft sends the snapshot again at
-/// once.
+/// The minimum interval between two warnings about the same node. Failures can repeat quickly,
+/// because openraft resends the snapshot after a backoff of only two heartbeats.
 const TELL_EVERY: Duration = Duration::from_secs(60);
 
-/// What the operator has been told of a group's snapshots, by the node that they were
-/// for.
+/// Handles a group's failed snapshot transfers. Holds the rate limit of the warnings for each
+/// receiving node.
 #[derive(Clone, Default)]
 pub(super) struct FailedSnapshots(Arc<Mutex<BTreeMap<u64, LogLimit>>>);
 
 impl FailedSnapshots {
-    /// Deals with a snapshot of `group` that did not arrive at `node`. If the node says
-    /// that it was damaged, the snapshot of `store` is checked.
+    /// Handles a failure to send a snapshot of `group` to `node`. If the node reports that the
+    /// snapshot is damaged, checks the local file of `store`. Otherwise logs a warning, unless the
+    /// call never reached the node.
     pub(super) async fn on_failure(
         &self,
         group: u32,
@@ -43,7 +45,7 @@ impl FailedSnapshots {
     ) {
         match (status.code(), store) {
             (Code::DataLoss, Some(store)) => repair(group, node, store, status).await,
-            // A node that is not reached, or refuses, is reported elsewhere.
+            // A node that is unreachable or rejects calls is reported elsewhere.
             _ if never_sent(status) => {}
             _ => self.tell(group, node, status),
         }
@@ -65,8 +67,8 @@ impl FailedSnapshots {
     }
 }
 
-/// Checks the snapshot that a peer refused as damaged. Otherwise the same file would be
-/// sent again and again.
+/// Verifies the local snapshot that a peer rejected as damaged, and replaces it if it is. Otherwise
+/// the same damaged file would be sent forever.
 async fn repair(group: u32, node: u64, store: Arc<StateStore>, refused: &Status) {
     match state_machine::blocking(move || snapshot::repair(&store)).await {
         Ok(true) => tracing::info!(group, "the snapshot was damaged; a new one was made"),
@@ -81,8 +83,9 @@ async fn repair(group: u32, node: u64, store: Arc<StateStore>, refused: &Status)
     }
 }
 
-/// Yields what `read_at` reads, a piece at a time. If it fails, the last piece is its
-/// error: a mere end would be taken for the end of the file.
+/// Returns a stream of a snapshot's pieces, which `read_at` reads on a blocking thread. After a
+/// read error, the last piece carries that error, because the receiver would take a plain end of
+/// the stream for the end of the file.
 pub(super) fn pieces<F>(read_at: F) -> impl Stream<Item = SnapshotPiece> + Send + 'static
 where
     F: Fn(&mut [u8], u64) -> io::Result<usize> + Send + Sync + 'static,

@@ -1,9 +1,10 @@
-//! TLS between the nodes of a cluster.
+//! The server side of TLS between a cluster's nodes. `cluster/member.rs` wraps its peer listener
+//! with [`secured`].
 //!
-//! Both ends show a certificate of the cluster's authority, unless
-//! `verify_clients` is off. So a node without one can neither append nor vote,
-//! and `ferry cluster` needs one too. Changed files are read again for the next
-//! connection: a node whose certificate runs out needs no restart.
+//! The server presents a certificate from the cluster's CA, and so must the client unless
+//! `verify_clients` is off. A node without such a certificate can then neither append nor vote, and
+//! `ferry cluster` needs one too. Changed certificate files apply from the next connection, so
+//! renewing a certificate needs no restart.
 
 use std::time::Duration;
 
@@ -13,12 +14,13 @@ use rustls::ServerConfig;
 use tokio::{net::TcpStream, time::timeout};
 use tokio_rustls::{TlsAcceptor, server};
 
-/// How many handshakes may be under way at once, and how long each may take.
+/// The most TLS handshakes in progress at once.
 const HANDSHAKES_MAX: usize = 256;
+/// The timeout for one TLS handshake.
 const HANDSHAKE: Duration = Duration::from_secs(10);
 
-/// The callers of a listener whose TLS handshake succeeds; the others are
-/// dropped.
+/// Performs the TLS handshake on each `incoming` connection, and yields the connections for which
+/// it succeeds. The others are dropped. Errors of the listener are passed on.
 pub(crate) fn secured<E>(
     incoming: impl Stream<Item = Result<TcpStream, E>>,
     tls: ReloadingTls<ServerFiles, ServerConfig>,

@@ -1,25 +1,29 @@
-//! Why a node could not be reached, in the words of the system, which are at
-//! the end of the chain of errors.
+//! Describes why a call to a node failed in transport, for the error messages of the store and of
+//! `ferry cluster`. The description uses the root cause in the chain of errors, which is usually
+//! the operating system's message.
 
 use std::{error::Error, iter};
 
 use tonic::{ConnectError, Status};
 
-/// Why a call got no answer from the other end, phrased to follow its address.
-/// `None` if the status is the other end's answer.
+/// Describes why a call got no reply, as a phrase to put after the node's address: "cannot be
+/// reached from node 1: Connection refused". `from` is the part that names the caller, with a
+/// leading space, and may be empty.
+///
+/// Returns `None` if `status` is a reply from the node, and not a transport error.
 pub fn transport_error(status: &Status, from: &str) -> Option<String> {
     let causes = || iter::successors(status.source(), |cause| (*cause).source());
     let last = causes().last()?;
     if !is_connect_error(status) {
         return Some(format!("aborted the call{from}: {last}"));
     }
-    // hyper has no type for this error.
+    // hyper has no public type for a DNS error, so match its text.
     let looked_up = !causes().any(|cause| cause.to_string() == "dns error");
     let what = if looked_up { "reached" } else { "looked up" };
     Some(format!("cannot be {what}{from}: {last}"))
 }
 
-/// Whether a call failed because no connection could be made.
+/// Returns whether a call failed because no connection could be made.
 pub(super) fn is_connect_error(status: &Status) -> bool {
     iter::successors(status.source(), |cause| (*cause).source())
         .any(|cause| cause.is::<ConnectError>())

@@ -1,8 +1,8 @@
-//! openraft's messages as protobuf, and back.
+//! Converts openraft's messages to and from protobuf, for `raft_network` and `cluster/server.rs`.
+//! The functions named `read_*` decode, and the others encode.
 //!
-//! A command's bytes are sent as they are in the log; protobuf only frames them. A
-//! message that does not convert is refused as a fault of the peer, and its meaning
-//! is never guessed.
+//! A command's bytes are sent exactly as they are in the log; protobuf only frames them. A message
+//! that cannot be decoded is rejected with INVALID_ARGUMENT, and its meaning is never guessed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,7 +29,7 @@ use crate::types::{Entry, LogId, SnapshotMeta, Types, Vote};
 type RaftLeaderId = <Types as openraft::RaftTypeConfig>::LeaderId;
 type Members = RaftMembership<u64, BasicNode>;
 
-/// The error for a message that lacks something its sender always sends.
+/// Returns the error for a message that lacks the required field `what`.
 fn lacks(what: &str) -> Status {
     Status::invalid_argument(format!(
         "a message from another node lacks {what}; run the same version of ferry on all nodes"
@@ -97,8 +97,11 @@ pub(crate) fn vote_request(group: u32, request: &RaftVoteRequest<Types>) -> Vote
     }
 }
 
-/// The message says only that a leader has handed over, not which. It is this node's leader, of the
-/// vote `own`, if the candidate stands for the very next term.
+/// Decodes a vote request. `own` is this node's current vote.
+///
+/// The message has only a flag for a leadership transfer, but openraft needs the vote of the leader
+/// that handed over. That is taken to be `own` if the candidate stands for the very next term.
+/// Otherwise the flag is ignored.
 pub(crate) fn read_vote_request(
     request: VoteRequest,
     own: Vote,
@@ -180,10 +183,10 @@ fn read_entry(entry: LogEntry) -> Result<Entry, Status> {
     })
 }
 
-/// The command of a write that another node sent on, copied into memory of its own.
-/// What arrived is a slice of the buffer that the call was read into, at least 8
-/// KiB, and the log keeps commands for long. Commands in a stream of appends are not
-/// copied: they are packed closely in their buffer.
+/// Copies the command of a forwarded write into an allocation of its own. `sent` is a slice of the
+/// call's read buffer, which has at least 8 KiB, and the log would keep that whole buffer alive for
+/// a long time. Commands in a stream of appends need no copy, because they fill their buffer
+/// densely.
 pub(crate) fn read_command(sent: Bytes) -> Command {
     Command::from_encoded(Bytes::copy_from_slice(&sent))
 }
@@ -198,9 +201,11 @@ pub(crate) fn append(group: u32, request: AppendEntriesRequest<Types>) -> Append
     }
 }
 
-/// Decodes an append. Refuses two that nodes up to 0.1.1 can send by a race: one that
-/// lacks entries, because they were purged before it was read (openraft#1795), and one of
-/// an old leader that names an entry of a later one as committed (openraft#2245).
+/// Decodes an append. Rejects two kinds of invalid append that nodes up to version 0.1.1 can send
+/// because of races in openraft:
+///
+/// - Entries are missing, because they were purged before the leader read them (openraft#1795).
+/// - An old leader reports a later leader's entry as committed (openraft#2245).
 pub(crate) fn read_append(request: AppendRequest) -> Result<AppendEntriesRequest<Types>, Status> {
     let read = AppendEntriesRequest::<Types> {
         vote: read_vote(request.vote)?,
@@ -226,13 +231,13 @@ pub(crate) fn read_append(request: AppendRequest) -> Result<AppendEntriesRequest
     Ok(read)
 }
 
-/// The answer to one append of a stream.
+/// Encodes the reply to one append of a stream.
 pub(crate) fn streamed(result: AppendResult<Types>) -> AppendReply {
     let outcome = match result {
         Ok(last) => Outcome::Matching(Matching {
             last: log_ids(last.as_ref()),
         }),
-        // Without the hint, the leader finds the matching entry by binary search.
+        // The hint is not sent. Without it, the leader finds the matching entry by binary search.
         Err(AppendError::Conflict {
             log_id: previous,
             hint: _,
@@ -309,7 +314,7 @@ mod tests {
     use super::*;
     use crate::tests::{create, log_id};
 
-    /// How many bytes of memory `bytes` keeps in use, if nothing else shares them.
+    /// Returns the capacity of the allocation behind `bytes`, which must not be shared.
     fn held(bytes: Bytes) -> usize {
         bytes.try_into_mut().expect("nothing else does").capacity()
     }
@@ -325,7 +330,7 @@ mod tests {
         .encode_to_vec();
         let size = u32::try_from(message.len()).unwrap().to_be_bytes();
         let body = Full::new(Bytes::from([&[0][..], &size, &message].concat()));
-        // As tonic's server reads a call.
+        // Decode the call as tonic's server does.
         let decoder = ProstCodec::<(), ProposeRequest>::default().decoder();
         let mut call = Streaming::new_request(decoder, body, None, None);
         let came = call.message().await.unwrap().unwrap().command;
@@ -335,7 +340,7 @@ mod tests {
         assert!(held(came) > 4 << 10, "it needs no copy any more");
     }
 
-    /// An append of the first leader after its entry 3, as another node reads it.
+    /// Encodes and decodes an append from the leader of term 1, whose `entries` follow entry 3.
     fn arrived(entries: &[u64], committed: LogId) -> Result<AppendEntriesRequest<Types>, Status> {
         let entries = entries.iter().map(|index| Entry {
             log_id: log_id(*index),

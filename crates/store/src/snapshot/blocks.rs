@@ -1,14 +1,14 @@
-//! A state of any size as a stream of bytes: its records in blocks, each with a
-//! checksum.
+//! Serializes a state of any size as a stream of checksummed blocks. Snapshot files and backups
+//! both use this format.
 //!
 //! ```text
-//! block: length u32, content, crc32 u32   the first: position, as JSON
-//! …                                       others: records, up to 256 KiB
-//! block of length 0, then records u64, crc32 u32
+//! block:  length u32, content, crc32 u32   the first: the position, as JSON
+//! …                                        the others: records, about 256 KiB each
+//! end:    0 u32, number of records u64, crc32 u32
 //! record: key length u32, key, value length u32, value
 //! ```
-//! Only one block at a time is in memory, in writing as in reading. An error
-//! about damage names the file.
+//! Numbers are big-endian. Writer and reader hold only one block in memory at a time. An error
+//! about corruption names the file.
 
 use std::{
     io::{self, ErrorKind, Read, Write},
@@ -23,12 +23,14 @@ use crate::{
     state::{self, Position},
 };
 
+/// The size at which the writer ends a block of records. The last record may take the block beyond
+/// it.
 pub(crate) const BLOCK_BYTES: usize = 256 << 10;
-/// The largest block that is read, in bytes. A record that is larger than
-/// [`BLOCK_BYTES`] makes a block that is larger, too.
+/// The largest block that may be written or read, in bytes. It is far above [`BLOCK_BYTES`],
+/// because a record is never split across blocks.
 const BLOCK_MAX: u32 = 1 << 30;
 
-/// The file that a stream of blocks is read from, as errors name it.
+/// Describes a file for error messages: its kind, its path, and the remedy if it is corrupt.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct FileLabel<'a> {
     pub(crate) what: &'static str,
@@ -42,7 +44,8 @@ impl FileLabel<'_> {
         database::invalid_data(format!("{what} {path} is corrupt: {fault}; {remedy}"))
     }
 
-    /// Describes an error that came up while reading it.
+    /// Adds the file's name to a read `error`. An unexpected end of the file is reported as
+    /// corruption.
     fn unread(&self, error: io::Error) -> io::Error {
         match error.kind() {
             ErrorKind::UnexpectedEof => self.corrupt("it is truncated"),
@@ -61,7 +64,7 @@ pub(crate) struct Blocks<'a, R> {
 }
 
 impl<'a, R: Read> Blocks<'a, R> {
-    /// Begins to read `source`, which must start with `magic`.
+    /// Starts reading `source`, and checks that it begins with `magic`.
     pub(crate) fn begin(label: FileLabel<'a>, mut source: R, magic: [u8; 8]) -> io::Result<Self> {
         let mut found = [0; 8];
         let read = source.read_exact(&mut found);
@@ -69,7 +72,7 @@ impl<'a, R: Read> Blocks<'a, R> {
         let FileLabel { what, path, .. } = label;
         match found {
             _ if found == magic => Ok(Self { label, source }),
-            // The last character is the format's number.
+            // The last byte of the magic is the format's version.
             [.., b'2'..=b'9'] if found[..7] == magic[..7] => Err(database::invalid_data(format!(
                 "{what} {} {OTHER_VERSION}",
                 path.display()
@@ -78,7 +81,7 @@ impl<'a, R: Read> Blocks<'a, R> {
         }
     }
 
-    /// Reads the next block as a head, which is JSON.
+    /// Reads the next block as a *head*, which is a block of JSON.
     pub(crate) fn head<T: serde::de::DeserializeOwned>(&mut self) -> io::Result<T> {
         let head = match self.next()? {
             Next::Block(head) => head,
@@ -88,7 +91,7 @@ impl<'a, R: Read> Blocks<'a, R> {
         parsed.map_err(|_| self.label.corrupt("its header does not parse"))
     }
 
-    /// Reads the position that the records bring a state to.
+    /// Reads the head that gives the state's position in the log.
     pub(crate) fn position(&mut self) -> io::Result<Position> {
         let (applied, membership) = self.head()?;
         Ok(Position {
@@ -97,8 +100,8 @@ impl<'a, R: Read> Blocks<'a, R> {
         })
     }
 
-    /// Passes each block of records to `take` as a write batch, up to the end
-    /// of the records. Returns how many records there were.
+    /// Reads all records, and passes each block of them to `take` as a write batch. Returns the
+    /// number of records.
     pub(crate) fn records(
         &mut self,
         mut take: impl FnMut(WriteBatch) -> io::Result<()>,
@@ -123,8 +126,8 @@ impl<'a, R: Read> Blocks<'a, R> {
         }
     }
 
-    /// Loads the records into an empty state database, which nothing reads yet. Gives up, with an
-    /// error, once `is_closing`.
+    /// Loads the records into `db`, an empty state database that has no readers yet, and returns
+    /// their number. Aborts with an error once `is_closing` is set.
     pub(crate) fn load(&mut self, db: &DB, is_closing: &AtomicBool) -> io::Result<u64> {
         self.records(|batch| {
             if is_closing.load(Ordering::Relaxed) {
@@ -137,7 +140,7 @@ impl<'a, R: Read> Blocks<'a, R> {
         })
     }
 
-    /// Checks that nothing follows what was read.
+    /// Checks that the source has no more data.
     pub(crate) fn end(&mut self) -> io::Result<()> {
         let behind = self.source.read(&mut [0]);
         match behind.map_err(|error| self.label.unread(error))? {
@@ -184,18 +187,18 @@ enum Next {
     End(u64),
 }
 
-/// Writes a head: a block of JSON.
+/// Writes `head` as a block of JSON.
 pub(crate) fn write_head(out: &mut impl Write, head: &impl serde::Serialize) -> io::Result<()> {
     write_block(out, &serde_json::to_vec(head)?)
 }
 
-/// Writes the position of a state as its head.
+/// Writes a state's position in the log as a head.
 pub(crate) fn write_position(out: &mut impl Write, position: &Position) -> io::Result<()> {
     write_head(out, &(&position.applied, &position.membership))
 }
 
-/// Writes the records of `moment` under these `keys`, without their end. Returns how many there
-/// were.
+/// Writes the records of the RocksDB snapshot `moment` that lie in the range `keys`, and returns
+/// their number. The caller must finish with [`write_end`].
 pub(crate) fn write_records(
     out: &mut impl Write,
     db: &DB,
@@ -226,7 +229,7 @@ pub(crate) fn write_records(
     Ok(count)
 }
 
-/// Writes the end of the records, after [`write_records`].
+/// Writes the end marker with the `count` of records, after [`write_records`].
 pub(crate) fn write_end(out: &mut impl Write, count: u64) -> io::Result<()> {
     let count = count.to_be_bytes();
     out.write_all(&0u32.to_be_bytes())?;

@@ -1,11 +1,13 @@
-//! A snapshot file: what a state database held at one moment.
+//! Writes, verifies and loads a group's snapshot file, which holds the content of its state
+//! database at one moment. `state_machine` creates and installs snapshots, and `network` sends
+//! them.
 //!
 //! ```text
 //! "FERRYSN1"   format
 //! …            the position and the records, in the format of `blocks`
 //! ```
-//! It is written and read one block at a time, whatever the size of the state,
-//! and gets its name only when it is complete and synced.
+//! The file is written and read one block at a time, however large the state is. It is written
+//! under a temporary name, and renamed only when it is complete and synced.
 
 pub(crate) mod blocks;
 
@@ -29,24 +31,26 @@ use crate::{
 pub(crate) use blocks::{BLOCK_BYTES, Blocks, FileLabel};
 
 const MAGIC: [u8; 8] = *b"FERRYSN1";
-/// What is done about a damaged snapshot that another node sent.
+/// The remedy in the error for a damaged snapshot that another node sent.
 const SENT_REMEDY: &str = "its sender checks its own copy, and makes a new one if that is damaged";
-/// What is done about a damaged snapshot of this node's own.
+/// The remedy in the error for a damaged snapshot of this node.
 const DAMAGED_REMEDY: &str = "a new one is made to replace it";
 
-/// An open snapshot file. It stays readable when another file takes its name.
+/// An open snapshot file. It stays readable after a newer snapshot replaces it on disk.
 #[derive(Debug)]
 pub(crate) struct SnapshotFile {
     /// `None` on a standalone node: see [`flush`].
     file: Option<File>,
     path: PathBuf,
     remedy: &'static str,
-    /// The state that it is of, if it was opened to be sent.
+    /// The state to which the snapshot belongs, if it was opened for sending. The sender needs it
+    /// to repair a damaged file.
     store: Option<Arc<StateStore>>,
 }
 
 impl SnapshotFile {
-    /// Opens the snapshot at `path`; `None` if there is none.
+    /// Opens the snapshot at `path`, and reads only its head. Returns `None` if the file does not
+    /// exist.
     pub(crate) fn open(path: &Path) -> io::Result<Option<(SnapshotMeta, Self)>> {
         match Self::begin(path, DAMAGED_REMEDY) {
             Ok(opened) => Ok(Some(opened)),
@@ -55,7 +59,7 @@ impl SnapshotFile {
         }
     }
 
-    /// Opens the last snapshot of `store` to be sent; `None` if there is none.
+    /// Opens the latest snapshot of `store` for sending. Returns `None` if there is none.
     pub(crate) fn of(store: &Arc<StateStore>) -> io::Result<Option<(SnapshotMeta, Self)>> {
         let opened = Self::open(&store.snapshot_path())?;
         Ok(opened.map(|(meta, mut snapshot)| {
@@ -64,19 +68,18 @@ impl SnapshotFile {
         }))
     }
 
-    /// The state that it is of, if it was opened to be sent.
+    /// Returns the state to which the snapshot belongs, if it was opened for sending.
     pub(crate) fn store(&self) -> Option<Arc<StateStore>> {
         self.store.clone()
     }
 
-    /// Opens a snapshot that another node sent and that was written to `path`.
-    /// It is read to its end first, since an install that fails stops the group
-    /// for good.
+    /// Opens a snapshot that was received from another node and written to `path`. Verifies the
+    /// whole file first, because a failed installation stops the group permanently.
     pub(crate) fn open_received(path: &Path) -> io::Result<(SnapshotMeta, Self)> {
         Self::open_verified(path, SENT_REMEDY)
     }
 
-    /// Opens a file after reading it to its end, to see that it is complete.
+    /// Opens a snapshot, and reads all of it to verify that it is complete and its checksums match.
     fn open_verified(path: &Path, remedy: &'static str) -> io::Result<(SnapshotMeta, Self)> {
         let (meta, mut snapshot) = Self::begin(path, remedy)?;
         let mut blocks = snapshot.blocks()?;
@@ -97,8 +100,8 @@ impl SnapshotFile {
         Ok((meta(&position), snapshot))
     }
 
-    /// Loads the records into an empty state database, and checks that the file
-    /// is complete. Gives up once `is_closing`.
+    /// Loads the records into the empty state database `db`, checks that the file is complete, and
+    /// returns its position. Aborts with an error once `is_closing` is set.
     pub(crate) fn load(&mut self, db: &DB, is_closing: &AtomicBool) -> io::Result<Position> {
         let mut blocks = self.blocks()?;
         let position = blocks.position()?;
@@ -107,12 +110,12 @@ impl SnapshotFile {
         Ok(position)
     }
 
-    /// Copies the file to `path`, replacing what is there.
+    /// Copies the file to `path` durably, and atomically replaces any file that is there.
     pub(crate) fn save_as(&mut self, path: &Path) -> io::Result<()> {
         use io::Seek as _;
         let mut file = self.file()?;
         file.rewind()?;
-        // Another snapshot may be being written to the usual temporary file.
+        // Use a separate temporary name: a local snapshot may be in progress under the usual one.
         let temporary = database::temporary(&path.with_extension("installed"));
         let mut copy = File::create(&temporary)?;
         io::copy(&mut file, &mut copy)?;
@@ -120,8 +123,8 @@ impl SnapshotFile {
         database::move_into_place(&temporary, path)
     }
 
-    /// Reads from `offset` into `bytes`, independently of other reads of the
-    /// file. Returns less than fits only at the end of the file. Blocks.
+    /// Fills `bytes` from `offset`, without moving the file's cursor, and returns the number of
+    /// bytes read. The read is short only at the end of the file. Blocks the thread.
     pub(crate) fn read_at(&self, bytes: &mut [u8], offset: u64) -> io::Result<usize> {
         use std::os::unix::fs::FileExt as _;
         let mut len = 0;
@@ -156,32 +159,32 @@ impl SnapshotFile {
     }
 }
 
-/// Writes what `store` holds now to its snapshot file, replacing the old one.
-/// Calls `fixed` as soon as later writes are no longer included. Blocks.
+/// Writes the current content of `store` to its snapshot file, replacing the old one. Calls `fixed`
+/// as soon as the content is fixed, so that later writes will not be included. Blocks the thread.
 ///
-/// The state is flushed first: a snapshot allows the log before it to be
-/// purged, so its content must no longer depend on that log.
+/// The state is flushed first. A snapshot allows the log before it to be purged, so recovering the
+/// state must no longer need that log.
 ///
-/// The snapshot is given up, with an error, as soon as the group is being
-/// closed, because the database stays open until it ends. It is also given up
-/// when another snapshot is installed meanwhile. Then that one is returned,
-/// since openraft treats an error as the end of the group.
+/// If the group is closed meanwhile, this aborts with an error, because it would keep the database
+/// open. It also aborts if a snapshot from another node is installed meanwhile. In that case it
+/// returns the installed snapshot, since an error would make openraft stop the group.
 pub(crate) fn write(
     store: &StateStore,
     fixed: impl FnOnce(),
 ) -> io::Result<(SnapshotMeta, SnapshotFile)> {
     let db = store.database.get()?;
     let moment = db.snapshot();
-    // The position must be that of RocksDB's snapshot, not the one in the
-    // store's memory.
+    // Read the position from the RocksDB snapshot. The position in the store's memory may not match
+    // that snapshot's records.
     let position = Position::read(&db, &moment)?;
     fixed();
     let _only = store.lock_snapshot_writer();
     write_moment(store, &db, &moment, &position)
 }
 
-/// The snapshot of a standalone node: flushes the state, so that the log can be purged, and
-/// writes no file, which only another node would read. Calls `fixed` as [`write()`] does. Blocks.
+/// Takes the place of [`write()`] on a standalone node. Flushes the state so that the log can be
+/// purged, but writes no file, which only another node would read. Calls `fixed` once the
+/// snapshot's position is fixed. Blocks the thread.
 pub(crate) fn flush(
     store: &StateStore,
     fixed: impl FnOnce(),
@@ -190,7 +193,7 @@ pub(crate) fn flush(
     fixed();
     store.flush()?;
     crash_point::reached(crash_point::SNAPSHOT_FLUSHED);
-    // An earlier release wrote one.
+    // Remove any snapshot file that an earlier release of ferry left behind.
     if store.snapshot_path().exists() {
         store.remove_snapshot()?;
     }
@@ -203,11 +206,11 @@ pub(crate) fn flush(
     Ok((meta(&position), unwritten))
 }
 
-/// Replaces a snapshot file that cannot be read to its end by a new one, and
-/// logs the fault. Returns whether there was anything to repair. Blocks.
+/// Verifies the snapshot file of `store`. If that fails, logs the error and writes a new snapshot.
+/// Returns whether the file was replaced. Blocks the thread.
 ///
-/// openraft is not told, and need not be: the new file is later, so it covers
-/// all that the old one did.
+/// openraft need not be notified: the new snapshot is at least as recent, so it covers all log
+/// entries that the old one did.
 pub(crate) fn repair(store: &StateStore) -> io::Result<bool> {
     let _only = store.lock_snapshot_writer();
     let fault = match SnapshotFile::open_verified(&store.snapshot_path(), DAMAGED_REMEDY) {
@@ -223,9 +226,8 @@ pub(crate) fn repair(store: &StateStore) -> io::Result<bool> {
     Ok(true)
 }
 
-/// Writes what the database held at `moment` to the snapshot file, unless the
-/// database has been replaced meanwhile. Returns the file that is there
-/// afterwards.
+/// Writes the content of `db` at `moment` to the snapshot file, unless an installed snapshot has
+/// replaced the database meanwhile. Returns whichever snapshot is in the file afterwards.
 fn write_moment(
     store: &StateStore,
     db: &OpenDatabase,
@@ -233,12 +235,13 @@ fn write_moment(
     position: &Position,
 ) -> io::Result<(SnapshotMeta, SnapshotFile)> {
     let written = write_temporary(store, db, moment, position);
-    // A node that installs a snapshot holds this until both database and file
-    // are replaced.
+    // An installation holds this lock until it has replaced both the database and the snapshot
+    // file.
     let _own = store.lock_snapshot();
     let path = store.snapshot_path();
     if written.is_err() || db.is_replaced() {
-        // If it has filled the disk, the next start could not even open the log.
+        // Remove the temporary file. If it has filled the disk, the next start could not even open
+        // the log.
         fs::remove_file(database::temporary(&path)).ok();
     }
     if !db.is_replaced() {
@@ -248,7 +251,7 @@ fn write_moment(
         .ok_or_else(|| io::Error::other("the snapshot disappeared right after it was written"))
 }
 
-/// Writes the file under the temporary name that it has until it is complete.
+/// Flushes `db`, writes the snapshot to a temporary file and syncs it. Returns that file's path.
 fn write_temporary(
     store: &StateStore,
     db: &OpenDatabase,
@@ -271,7 +274,8 @@ fn write_temporary(
     Ok(temporary)
 }
 
-/// A file that refuses further writes once its content has become useless.
+/// A file whose writes fail once the group is closing or the database has been replaced, which
+/// aborts the snapshot.
 struct CancellableFile<'a> {
     file: File,
     store: &'a StateStore,
@@ -296,7 +300,7 @@ impl Write for CancellableFile<'_> {
     }
 }
 
-/// A position as openraft's description of a snapshot.
+/// Converts `position` into openraft's snapshot metadata.
 pub(crate) fn meta(position: &Position) -> SnapshotMeta {
     SnapshotMeta {
         last_log_id: position.applied,

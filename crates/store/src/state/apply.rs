@@ -1,11 +1,12 @@
-//! The thread that applies committed entries to a state database.
+//! The thread that applies committed log entries to a state database. `state_machine` starts one
+//! for each group, and hands it the entries in chunks.
 //!
-//! Inserting into RocksDB is most of the cost of a small write, and now and
-//! then an insert has to wait for a flush. Neither may hold up the threads that
-//! serve calls, so applying has its own thread. A chunk is written as one write
-//! batch, or as several if it has conditional writes, each of which must see
-//! the writes before it. Every batch includes the position that it brings the
-//! state to.
+//! Inserting into RocksDB is most of the cost of a small write, and an insert sometimes has to wait
+//! for a flush. A dedicated thread keeps both from blocking the threads that serve calls.
+//!
+//! A chunk normally becomes one write batch. It is split if a conditional write must see earlier
+//! writes, if its keys are very large, or at a marker of `hash`. Every write batch also stores the
+//! log position that the state has reached with it.
 
 use std::{
     io,
@@ -27,13 +28,14 @@ use crate::{
     types::{Entry, StoredMembership, Types},
 };
 
-/// Changes are written once their keys exceed this many bytes. A command whose own keys do is
-/// written in pieces, and a read may see some of them.
+/// Pending changes are written once their keys exceed this many bytes. A single command whose keys
+/// exceed it is written in pieces, so a concurrent read may see only part of that command.
 const KEY_BYTES_MAX: usize = 32 << 20;
-/// The bytes of keys in such a piece: about one memtable.
+/// The bytes of keys in each piece of a command that exceeds `KEY_BYTES_MAX`. This is about one
+/// memtable.
 const PIECE_BYTES: usize = 2 << 20;
 
-/// Entries to apply together, and the responders that wait for them.
+/// Log entries that are applied together, and the responders that wait for their results.
 #[derive(Default)]
 pub(crate) struct ApplyChunk {
     pub(crate) entries: Vec<Entry>,
@@ -74,7 +76,8 @@ impl ApplyThread {
         })
     }
 
-    /// Applies a chunk and answers its callers. Returns once that is done.
+    /// Applies `chunk` on the thread, which also sends each result to its responder. Returns when
+    /// that is done.
     pub(crate) async fn apply(&self, chunk: ApplyChunk) -> io::Result<()> {
         let stopped = || io::Error::other("the apply thread has stopped");
         let (done, applied) = oneshot::channel();
@@ -132,11 +135,11 @@ fn apply(
     Ok(())
 }
 
-/// The entries of one chunk, while they are applied.
+/// The working state while one chunk is applied.
 struct Run<'a> {
     db: &'a DB,
     store: &'a StateStore,
-    /// Where the state is once all pending changes are written.
+    /// The position that the state will have once all pending changes are written.
     position: Position,
     new_membership: bool,
     pending: PendingChanges<'a>,
@@ -167,7 +170,8 @@ impl<'a> Run<'a> {
         Ok(result)
     }
 
-    /// Applies a command, unless its id shows that it must not be.
+    /// Applies `command`, unless its write id shows that it is a duplicate or has expired. A
+    /// duplicate reports success, and an expired id reports a conflict.
     fn once(&mut self, entry: &Entry, command: &'a Command) -> io::Result<Applied> {
         let Some(id) = command.write_id().filter(|_| command.kind().is_ok()) else {
             return self.command(entry, command);
@@ -204,8 +208,12 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Applies a command whose keys are too large to be held together. After a crash it is applied
-    /// again over some of its own changes, so the state records that it has passed its checks.
+    /// Applies a command whose keys are too large to hold in memory at once. Checks the whole
+    /// command first, and then writes it in pieces.
+    ///
+    /// After a crash, the command is applied again on top of some of its own changes, which could
+    /// make its expected offsets mismatch. The log index under `keys::IN_PIECES` therefore records
+    /// that the command has passed its checks.
     fn in_pieces(&mut self, index: u64, command: &'a Command) -> io::Result<Applied> {
         self.write_pending()?;
         let begun = self.db.get(keys::IN_PIECES);

@@ -1,4 +1,4 @@
-//! A checkpoint of a group's state, from which a backup is made.
+//! A RocksDB checkpoint of a group's state, from which `group/backup.rs` writes a backup.
 
 use std::{fs, io, path::PathBuf};
 
@@ -6,11 +6,11 @@ use rocksdb::{DB, checkpoint::Checkpoint};
 
 use crate::disk::database;
 
-/// A checkpoint of a state database, which is removed when this is dropped.
+/// The directory of a checkpoint, which is removed when this is dropped.
 pub(crate) struct StateCheckpoint(pub(crate) PathBuf);
 
 impl StateCheckpoint {
-    /// Makes a checkpoint at `path`. Blocks for a flush.
+    /// Creates a checkpoint of `db` at `path`. Blocks while the database flushes.
     pub(super) fn of(db: &DB, path: PathBuf) -> io::Result<Self> {
         let made = Checkpoint::new(db).and_then(|checkpoint| checkpoint.create_checkpoint(&path));
         made.map_err(database::io_error(&path))?;

@@ -1,7 +1,10 @@
-//! How many bytes of a state database are deleted, and so whether rewriting it is worth the wear.
+//! Estimates the *dead bytes* of a state database: the space that deleted records and their
+//! tombstones still occupy. `group/reclaim.rs` uses the estimate to decide whether a full
+//! compaction is worth its writes.
 //!
-//! RocksDB's deletion-triggered compaction counts tombstones, not the bytes that they hide, and each
-//! of our files spans most keys. So it would rewrite a large state to free a few small values.
+//! RocksDB's own deletion-triggered compaction counts tombstones, not the bytes that they hide.
+//! Since each of our files spans most keys, it would rewrite a large state to free a few small
+//! values.
 
 use std::{
     io,
@@ -18,26 +21,29 @@ use rocksdb::{
 use super::StateStore;
 use crate::disk::database;
 
-/// A state is rewritten once one part in so many is dead: three bytes for each one that is freed.
+/// A state is compacted once 1/4 of its bytes are dead. The compaction then writes at most three
+/// bytes for each byte that it frees.
 const WORTH_ONE_IN: u64 = 4;
-/// Less than this is not worth a rewrite, however small the state is.
+/// The fewest dead bytes that are worth a compaction, however small the state is.
 const LEAST_BYTES: u64 = 1 << 20;
-/// After each so many deletions since the last check, one more is skipped between two lookups.
+/// The sampling stride grows by one after every this many deletions since the last check. Each of
+/// the first 256 deletions is looked up, then every second of the next 256, and so on.
 const LOOKUPS: u64 = 256;
-/// What an entry takes in a table beside its key and value.
+/// The overhead of an entry in a table file, in addition to its key and value.
 const ENTRY_BYTES: u64 = 12;
 
-/// An estimate of the bytes that deletions have hidden since the last rewrite.
+/// An estimate of the dead bytes that have accumulated since the last full compaction.
 #[derive(Debug, Default)]
 pub(crate) struct DeadBytes {
     bytes: AtomicU64,
-    /// The deletions since the last check.
+    /// The number of deletions since the last call of `check`.
     recent: AtomicU64,
 }
 
 impl DeadBytes {
-    /// Counts a deletion of `key` that `db` has yet to see. Looking the value up costs about as
-    /// much as deleting it, so many deletions in a row are sampled.
+    /// Counts the deletion of `key`, and must be called before `db` applies it. Looking up the
+    /// value's size costs about as much as the deletion itself, so a long run of deletions is only
+    /// sampled.
     pub(super) fn on_delete(&self, db: &DB, key: &[u8]) {
         let count = self.recent.fetch_add(1, Relaxed);
         let stride = 1 + count / LOOKUPS;
@@ -54,29 +60,29 @@ impl DeadBytes {
         self.bytes.fetch_add(bytes, Relaxed);
     }
 
-    /// The estimate. The next deletions are all looked up again.
+    /// Returns the estimate, and resets the sampling so that the next deletions are all looked up.
     pub(crate) fn check(&self) -> u64 {
         self.recent.store(0, Relaxed);
         self.bytes.load(Relaxed)
     }
 
-    /// Takes off `bytes` of an earlier estimate.
+    /// Subtracts `bytes`, an earlier result of `check`, after a compaction has freed them.
     pub(crate) fn on_freed(&self, bytes: u64) {
         self.bytes.fetch_sub(bytes, Relaxed);
     }
 }
 
-/// What a state database holds, in its files and memtables.
+/// Statistics of a state database, summed over its table files and memtables.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Tables {
     pub(crate) bytes: u64,
-    /// Records of any version, and tombstones.
+    /// The number of entries, including overwritten versions and tombstones.
     entries: u64,
     pub(crate) tombstones: u64,
 }
 
 impl Tables {
-    /// The dead bytes, if each tombstone deletes one record of average size.
+    /// Estimates the dead bytes by assuming that each tombstone deletes one record of average size.
     pub(crate) fn guess_dead_bytes(&self) -> u64 {
         let records = self.entries.saturating_sub(self.tombstones).max(1);
         let deleted = u128::from(self.tombstones.min(records));
@@ -90,7 +96,7 @@ impl Tables {
 }
 
 impl StateStore {
-    /// Counts what the database holds. Blocks.
+    /// Returns the statistics of the database. Blocks the thread.
     pub(crate) fn tables(&self) -> io::Result<Tables> {
         let mut tables = Tables {
             bytes: self.property(properties::CUR_SIZE_ALL_MEM_TABLES)?,
@@ -100,7 +106,8 @@ impl StateStore {
                 + self.property(properties::NUM_DELETES_IMM_MEM_TABLES)?,
         };
         let db = self.database.get()?;
-        // Unlike `live_files`, this also counts the files that were not read since the start.
+        // Unlike `live_files`, this property also covers files that have not been read since the
+        // database was opened.
         let totals = db.property_value(properties::AGGREGATED_TABLE_PROPERTIES);
         let totals = totals.map_err(database::io_error(db.path()))?;
         for total in totals.unwrap_or_default().split("; ") {
@@ -114,7 +121,7 @@ impl StateStore {
         Ok(tables)
     }
 
-    /// Whether a read has been holding a RocksDB snapshot for longer than `age`.
+    /// Returns whether a read has held a RocksDB snapshot for longer than `age`.
     pub(crate) fn has_reader_older_than(&self, age: Duration) -> io::Result<bool> {
         let since = Duration::from_secs(self.property(properties::OLDEST_SNAPSHOT_TIME)?);
         Ok(!since.is_zero() && since + age < Duration::from_micros(micros_of_day()))
@@ -133,7 +140,8 @@ mod tests {
 
     const VALUE_BYTES: u64 = 1_000;
 
-    /// Whether deleting so many `small` and `large` values of a state makes it worth rewriting.
+    /// Fills a state with 10,000 small and 10,000 large values, deletes `small` and `large` of
+    /// them, and returns whether a compaction is then worthwhile.
     fn is_worth(small: u32, large: u32) -> bool {
         let home = tempfile::tempdir().unwrap();
         let state = StateStore::open(home.path()).unwrap();

@@ -1,8 +1,10 @@
-//! A checksum of a state as of one log entry, by which replicas are compared.
+//! Computes the checksum of a state as of one log entry. `cluster/replicas.rs` uses it so that a
+//! group's replicas can be compared.
 //!
-//! The entry is a *marker*: a `Delete` without keys, whose unknown field holds a token. It changes
-//! nothing, in any release. A node that awaits the token takes a RocksDB snapshot when it applies
-//! the marker, and reads that on a thread of its own while writes go on.
+//! That log entry is a *marker*: a `Delete` command without keys, with a token in an unknown field.
+//! Applying it changes nothing, in any release. A node that is waiting for the token takes a
+//! RocksDB snapshot when it applies the marker. It hashes that snapshot on a separate thread, while
+//! writes continue.
 
 use std::{
     io,
@@ -19,13 +21,13 @@ use tokio::sync::mpsc;
 use super::StateStore;
 use crate::disk::{OpenDatabase, database, keys};
 
-/// The number of the marker's field, which `DeleteRequest` does not have.
+/// The number of the field that holds a marker's token. `DeleteRequest` does not define it.
 const TOKEN_FIELD: u32 = 1_001;
 
-/// What a node reports about a marker, in this order.
+/// The progress of a request to hash the state. `Reached` is sent first, and then `Hashed`.
 #[derive(Debug)]
 pub(crate) enum HashEvent {
-    /// It has applied the marker, at this log index.
+    /// The node has applied the marker, at this log index.
     Reached(u64),
     Hashed(io::Result<StateHash>),
 }
@@ -37,13 +39,13 @@ pub(crate) struct StateHash {
     pub(crate) records: u64,
 }
 
-/// A marker that somebody waits for.
+/// A pending request to hash the state when `marker` is applied.
 pub(super) struct Awaited {
     marker: Command,
     events: mpsc::UnboundedSender<HashEvent>,
 }
 
-/// The marker with this token.
+/// Builds the marker for `token`.
 pub(crate) fn marker(token: &Bytes) -> Command {
     let mut encoded = Command::header(Kind::Delete).to_vec();
     prost::encoding::bytes::encode(TOKEN_FIELD, token, &mut encoded);
@@ -51,7 +53,8 @@ pub(crate) fn marker(token: &Bytes) -> Command {
 }
 
 impl StateStore {
-    /// Hashes the state when `marker` is applied, unless the receiver is dropped before.
+    /// Registers a request to hash the state when `marker` is applied, and returns the receiver for
+    /// its events. Dropping the receiver cancels the request.
     pub(crate) fn hash_at(&self, marker: Command) -> mpsc::UnboundedReceiver<HashEvent> {
         let (events, receiver) = mpsc::unbounded_channel();
         let mut awaited = lock(&self.markers);
@@ -60,7 +63,7 @@ impl StateStore {
         receiver
     }
 
-    /// Takes the request to hash the state at `command`, if there is one.
+    /// Removes and returns the pending request whose marker is `command`, if there is one.
     pub(super) fn take_awaited(&self, command: &Command) -> Option<Awaited> {
         let mut awaited = lock(&self.markers);
         let found = awaited.iter().position(|one| one.marker == *command)?;
@@ -69,7 +72,8 @@ impl StateStore {
 }
 
 impl Awaited {
-    /// Begins to hash the state as it is now, and returns once later writes cannot change that.
+    /// Starts a thread that hashes the current state. Returns once that thread has its RocksDB
+    /// snapshot, so that later writes cannot affect the hash. `index` is the marker's log index.
     pub(super) fn hash(self, store: &StateStore, index: u64) -> io::Result<()> {
         let (db, database) = (store.database.get()?, Arc::clone(&store.database));
         let (fixed, is_fixed) = blocking::channel::<()>();
@@ -91,8 +95,8 @@ impl Awaited {
     }
 }
 
-/// Covers the records and the write sessions. The keys outside them depend on how the log was
-/// applied.
+/// Hashes the records and the write sessions in `moment`. Other keys are left out, because they
+/// depend on how this node applied the log. Aborts with an error once `is_wanted` returns false.
 fn hash(
     db: &OpenDatabase,
     moment: &Snapshot<'_>,

@@ -1,11 +1,10 @@
-//! One group's state machine database: where it is, how it opens, and how much
-//! of the log it has applied.
+//! One group's state database: its files, how it is opened and replaced, and how much of the log it
+//! has applied. `state_machine` writes to it, and reads go through [`View`].
 //!
-//! It is written without a write-ahead log, because the Raft log already is one.
-//! After a crash it therefore holds what RocksDB had flushed. The position in
-//! the log is part of the same flush as the records it belongs to, because both
-//! are in one column family and in one write batch. openraft applies the rest
-//! again from the log, which is never purged beyond what was flushed.
+//! The database has no write-ahead log, because the Raft log serves as one. After a crash, it
+//! therefore holds only what RocksDB had flushed. The log position is always flushed together with
+//! the records that it covers, because both are in one column family and in one write batch.
+//! openraft reapplies the rest from the log, which is never purged beyond the flushed position.
 //!
 //! ```text
 //! group-0/CURRENT     names the state directory in use
@@ -14,11 +13,10 @@
 //! group-0/FENCE       where the log stood when this node was added, if it was
 //! group-0/saving-0    a checkpoint, while a backup is made of it
 //! ```
-//! A snapshot from another node is loaded into a directory of its own, and then
-//! becomes the state by one rename: a crash leaves the old state or the new one,
-//! never half of each. The file `snapshot` is removed before the rename and
-//! written again after it, because openraft makes a new snapshot where there is
-//! none, but would go on sending one that is out of date.
+//! A snapshot from another node is loaded into a new directory, and then becomes the state through
+//! one atomic update of `CURRENT`. A crash thus leaves either the old state or the new one, never a
+//! mixture. The file `snapshot` is removed before that update, and written again after it: openraft
+//! creates a new snapshot if there is none, but would keep sending an outdated one.
 
 mod apply;
 mod checkpoint;
@@ -61,7 +59,7 @@ const CURRENT: &str = "CURRENT";
 const SNAPSHOT: &str = "snapshot";
 const STATE_PREFIX: &str = "state-";
 const CHECKPOINT_PREFIX: &str = "saving-";
-/// The files in a group's directory that are written and then renamed.
+/// The temporary names of the files in a group's directory that are written and then renamed.
 const TEMPORARY_FILES: [&str; 4] = [
     "CURRENT.new",
     "FENCE.new",
@@ -69,7 +67,7 @@ const TEMPORARY_FILES: [&str; 4] = [
     "snapshot.installed.new",
 ];
 
-/// The state of one group.
+/// The state database of one group, with the bookkeeping for its snapshots.
 pub(crate) struct StateStore {
     pub(super) home: PathBuf,
     pub(crate) database: Arc<Database>,
@@ -78,19 +76,21 @@ pub(crate) struct StateStore {
     /// Log bytes applied since the last snapshot.
     pub(crate) bytes_since_snapshot: AtomicU64,
     pub(crate) dead_bytes: DeadBytes,
-    /// The last log index in each of the last two snapshots made here, the older
-    /// one first; 0 where there was none since the group was opened.
+    /// The last log index of each of the two latest snapshots that this node made, the older one
+    /// first. An index is 0 until there has been such a snapshot since the group was opened.
     pub(crate) snapshot_ends: watch::Sender<[u64; 2]>,
-    /// Whether the group is being closed. Closing does not wait for a snapshot.
+    /// Whether the group is being closed. Setting this aborts any snapshot that is being written or
+    /// installed, so that closing need not wait for it.
     pub(crate) is_closing: AtomicBool,
-    /// Whether the next snapshot that openraft offers is made, however short the log is.
+    /// Whether to make a snapshot the next time openraft asks, however short the log is.
+    /// `group/reclaim.rs` sets this to free disk space.
     pub(crate) wants_snapshot: AtomicBool,
-    /// The markers at which the state is to be hashed.
+    /// The pending requests to hash the state. See the module `hash`.
     markers: Mutex<Vec<hash::Awaited>>,
     /// Held while the file `snapshot` is replaced.
     snapshot: Mutex<()>,
-    /// Held while a new snapshot is written from the state. That takes long: one
-    /// at a time.
+    /// Held while a new snapshot is written from the state. That takes a long time, and only one
+    /// may be written at once.
     writing: Mutex<()>,
     checkpoints: AtomicU64,
 }
@@ -111,8 +111,7 @@ pub(crate) struct Position {
 }
 
 impl StateStore {
-    /// Opens the group's state in the directory `home`, or begins a new one.
-    /// Blocks.
+    /// Opens the group's state in the directory `home`, or creates an empty one. Blocks the thread.
     pub(crate) fn open(home: &Path) -> io::Result<Self> {
         fs::create_dir_all(home)?;
         let current = match current(home) {
@@ -142,7 +141,7 @@ impl StateStore {
             writing: Mutex::new(()),
             checkpoints: AtomicU64::new(0),
         };
-        // What was deleted before this start can only be guessed.
+        // The estimate of dead bytes is not stored, so guess it from the number of tombstones.
         state.dead_bytes.add(state.tables()?.guess_dead_bytes());
         Ok(state)
     }
@@ -159,13 +158,13 @@ impl StateStore {
         lock(&self.write_sessions)
     }
 
-    /// Makes everything applied so far durable. Blocks.
+    /// Makes all applied entries durable. Blocks the thread.
     pub(crate) fn flush(&self) -> io::Result<()> {
         let db = self.database.get()?;
         db.flush().map_err(database::io_error(db.path()))
     }
 
-    /// The path of the last snapshot, where there is one.
+    /// Returns the path of the snapshot file, which may not exist.
     pub(crate) fn snapshot_path(&self) -> PathBuf {
         self.home.join(SNAPSHOT)
     }
@@ -179,17 +178,18 @@ impl StateStore {
         database::sync_directory(&self.home)
     }
 
-    /// Takes the right to replace the snapshot file, and the state with it.
+    /// Takes the lock that is needed to replace the snapshot file, or to replace the state together
+    /// with that file.
     pub(crate) fn lock_snapshot(&self) -> MutexGuard<'_, ()> {
         lock(&self.snapshot)
     }
 
-    /// Takes the right to write a new snapshot from the state.
+    /// Takes the lock that is needed to write a new snapshot from the state.
     pub(crate) fn lock_snapshot_writer(&self) -> MutexGuard<'_, ()> {
         lock(&self.writing)
     }
 
-    /// The error for the record under `key` when it does not parse.
+    /// Returns the error for a record under `key` that does not parse.
     pub(crate) fn damaged(&self, key: &[u8]) -> io::Error {
         database::invalid_data(format!(
             "state of {}: the record under {} is damaged; {RESTORE}",
@@ -198,7 +198,7 @@ impl StateStore {
         ))
     }
 
-    /// Approximate size of the state on disk, in bytes.
+    /// Returns RocksDB's estimate of the live data on disk, in bytes, or 0 if that is unavailable.
     pub(crate) fn stored_bytes(&self) -> u64 {
         let property = rocksdb::properties::ESTIMATE_LIVE_DATA_SIZE;
         let size = self
@@ -208,8 +208,9 @@ impl StateStore {
         size.ok().and_then(Result::ok).flatten().unwrap_or(0)
     }
 
-    /// How many bytes a snapshot takes at most. What its neighbours' keys have in common, the
-    /// database stores only once, but a snapshot has each key as a whole.
+    /// Estimates the size of a snapshot, as the raw size of all keys and values in the table files.
+    /// The memtables are not included. This can exceed the size on disk, because RocksDB stores the
+    /// common prefix of adjacent keys only once, while a snapshot stores each key in full.
     pub(super) fn snapshot_bytes(&self) -> u64 {
         let properties = rocksdb::properties::AGGREGATED_TABLE_PROPERTIES;
         let found = self.database.get().map(|db| db.property_value(properties));
@@ -221,13 +222,13 @@ impl StateStore {
         found.unwrap_or_default().split("; ").filter_map(size).sum()
     }
 
-    /// How many bytes the disk has left for ferry.
+    /// Returns the free space that ferry can use on the state's disk, in bytes.
     pub(super) fn free_bytes(&self) -> io::Result<u64> {
         Ok(Space::of(&self.home)?.free)
     }
 
-    /// Makes a checkpoint of the state as it is now, beside it. Blocks for a
-    /// flush.
+    /// Creates a checkpoint of the current state, in the group's directory. Blocks while the
+    /// database flushes.
     pub(super) fn checkpoint(&self) -> io::Result<StateCheckpoint> {
         let number = self.checkpoints.fetch_add(1, Ordering::Relaxed);
         let path = self.home.join(format!("{CHECKPOINT_PREFIX}{number}"));
@@ -235,8 +236,8 @@ impl StateStore {
         StateCheckpoint::of(&db, path)
     }
 
-    /// Fills an empty state with what `load` writes, and gives it a position.
-    /// Blocks.
+    /// Fills an empty state by calling `load`, and stores `position` durably. This is how a backup
+    /// is restored. Blocks the thread.
     pub(crate) fn begin(
         &self,
         position: &Position,
@@ -247,9 +248,9 @@ impl StateStore {
         persist_position(&db, position)
     }
 
-    /// Builds a new state with `load` and puts it in place of this one. The new
-    /// state has no snapshot yet; on an error the old state stays. Blocks, but
-    /// does not wait for readers of the old state.
+    /// Builds a new state by calling `load`, and replaces the current state with it. Removes the
+    /// snapshot file, which the caller must write again. After an error, the old state stays in
+    /// use. Blocks the thread, but does not wait for readers of the old state.
     pub(crate) fn replace(&self, load: impl FnOnce(&DB) -> io::Result<Position>) -> io::Result<()> {
         let name = name(current(&self.home)? + 1);
         let path = self.home.join(&name);
@@ -270,7 +271,7 @@ impl StateStore {
 }
 
 impl Position {
-    /// Reads the position that a database had at `moment`.
+    /// Reads the position from `moment`, a RocksDB snapshot of `db`.
     pub(crate) fn read(db: &DB, moment: &Snapshot<'_>) -> io::Result<Self> {
         let corrupt = |what: &str, fault: &codec::Corrupt| {
             let path = db.path().display();
@@ -294,7 +295,8 @@ impl Position {
         })
     }
 
-    /// Adds the position to the write batch that brings the state to it.
+    /// Adds this position to `batch`, which must hold the changes that lead up to it. The
+    /// membership is written only if `new_membership` is set.
     pub(crate) fn write(&self, batch: &mut WriteBatch, new_membership: bool) {
         if let Some(applied) = &self.applied {
             batch.put(keys::APPLIED, codec::log_id(keys::APPLIED, applied));
@@ -317,7 +319,7 @@ pub(crate) fn write(db: &DB, batch: WriteBatch) -> io::Result<()> {
     written.map_err(database::io_error(db.path()))
 }
 
-/// The number of the state directory that `CURRENT` names.
+/// Returns the number of the state directory that `CURRENT` names.
 fn current(home: &Path) -> io::Result<u64> {
     let path = home.join(CURRENT);
     let told = fs::read_to_string(&path)?;
@@ -330,8 +332,8 @@ fn current(home: &Path) -> io::Result<u64> {
     })
 }
 
-/// Refuses to begin a new state beside an old one: only the missing `CURRENT`
-/// could tell which directory was in use.
+/// Fails if `home` contains a state directory. The caller has found no `CURRENT`, so it cannot know
+/// which directory was in use, and must not create a new state beside it.
 fn refuse_states(home: &Path) -> io::Result<()> {
     for entry in fs::read_dir(home)? {
         let name = entry?.file_name();
@@ -350,7 +352,7 @@ fn name(number: u64) -> String {
     format!("{STATE_PREFIX}{number}")
 }
 
-/// Gives a freshly loaded database its position, and makes both durable.
+/// Writes `position` to a newly loaded database, and makes the records and the position durable.
 fn persist_position(db: &DB, position: &Position) -> io::Result<()> {
     let mut batch = WriteBatch::default();
     position.write(&mut batch, true);
@@ -368,8 +370,8 @@ fn open_database(path: &Path) -> io::Result<DB> {
     DB::open(&options(), path).map_err(database::io_error(path))
 }
 
-/// Removes what a crash left behind: states, checkpoints and temporary files
-/// that are not in use. Similar names, such as an operator's `state-1.bak`, stay.
+/// Removes the unused states, checkpoints and temporary files that a crash left behind. Keeps files
+/// that only have a similar name, such as an operator's `state-1.bak`.
 fn remove_leftovers(home: &Path, current: u64) -> io::Result<()> {
     for entry in fs::read_dir(home)? {
         let entry = entry?;
@@ -378,12 +380,12 @@ fn remove_leftovers(home: &Path, current: u64) -> io::Result<()> {
         let number = |prefix, suffix| database::number_in(&name, prefix, suffix);
         let is_unused_state =
             number(STATE_PREFIX, "").is_some_and(|state| state < current || state - current == 1);
-        // RocksDB builds a checkpoint under the second name.
+        // RocksDB builds a checkpoint under a name that ends in `.tmp`, and then renames it.
         let is_checkpoint =
             number(CHECKPOINT_PREFIX, "").is_some() || number(CHECKPOINT_PREFIX, ".tmp").is_some();
         if (is_unused_state || is_checkpoint) && entry.file_type().is_ok_and(|kind| kind.is_dir()) {
-            // A late reader of a closed group may be removing it at the same
-            // time.
+            // Ignore `NotFound`: the last reader of a closed group may be removing the same
+            // directory.
             match fs::remove_dir_all(entry.path()) {
                 Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
                 _ => {}

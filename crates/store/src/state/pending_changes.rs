@@ -1,10 +1,11 @@
-//! The changes of a run of log entries, before they are written.
+//! Collects the changes of consecutive log entries, which `apply` then writes as one write batch.
 //!
-//! They are sorted by key, since the skip list takes neighbouring keys faster
-//! than scattered ones. The sort is stable, so that of two changes to one key
-//! the later wins. A command that expects certain offsets is judged against a
-//! state that has everything before it: if a change that still waits might
-//! matter to it, the waiting changes are written first.
+//! The batch is sorted by key, because the memtable's skip list inserts adjacent keys faster than
+//! scattered ones. The sort is stable, so the later of two changes to one key wins.
+//!
+//! A *conditional* command expects certain offsets to have certain values. It is checked against
+//! the database, which must then reflect all earlier commands. So if any earlier offset is still
+//! pending, `apply` first writes the earlier changes.
 
 use std::{io, ops::Range};
 
@@ -17,7 +18,7 @@ use crate::disk::{
     keys::{self, Shard},
 };
 
-/// One change, with its key among those of all changes.
+/// One change. `key` is a range in the shared buffer of keys.
 struct Slot<'a> {
     key: Range<usize>,
     value: Value<'a>,
@@ -36,15 +37,16 @@ struct Expected {
     offset: u64,
 }
 
-/// The changes that wait to be written together.
+/// The changes that have not been written yet.
 pub(super) struct PendingChanges<'a> {
     keys: &'a mut Vec<u8>,
     slots: Vec<Slot<'a>>,
-    /// Whether any of them is an offset.
+    /// Whether any pending change saves an offset.
     offsets: bool,
 }
 
-/// A command's changes, collected but not yet accepted.
+/// The conditions of one command whose changes have just been collected, and the sizes from before,
+/// by which those changes can be undone.
 pub(super) struct Collected {
     expected: Vec<Expected>,
     keys_before: usize,
@@ -53,7 +55,8 @@ pub(super) struct Collected {
 }
 
 impl<'a> PendingChanges<'a> {
-    /// Keeps the changes' keys in `keys`, whose memory is reused from chunk to chunk.
+    /// Creates an empty set that stores its keys in `keys`, a buffer that is reused from chunk to
+    /// chunk.
     pub(super) fn new(keys: &'a mut Vec<u8>) -> Self {
         keys.clear();
         Self {
@@ -63,9 +66,12 @@ impl<'a> PendingChanges<'a> {
         }
     }
 
-    /// Adds a command's changes, or none if its message does not parse. If
-    /// [`Collected::is_conditional`], they still have to pass
-    /// [`PendingChanges::keep_if_expected`].
+    /// Adds the changes of `command`. If the result [`Collected::is_conditional`], the caller must
+    /// then check them with [`PendingChanges::keep_if_expected`].
+    ///
+    /// If the command's message does not parse, adds nothing and returns
+    /// `Ok(Err(Applied::Malformed))`. The outer error means that this release does not know the
+    /// command.
     pub(super) fn collect(
         &mut self,
         command: &'a Command,
@@ -81,7 +87,8 @@ impl<'a> PendingChanges<'a> {
         }
     }
 
-    /// Adds a change of the state machine's own: a number under `key`, or none.
+    /// Adds a change to the state machine's own bookkeeping: stores `number` under `key`, or
+    /// deletes the key if it is `None`.
     pub(super) fn put_number(&mut self, key: &[u8], number: Option<u64>) {
         let start = self.keys.len();
         self.keys.extend_from_slice(key);
@@ -91,18 +98,18 @@ impl<'a> PendingChanges<'a> {
         });
     }
 
-    /// The size of the keys that wait.
+    /// Returns the total size of the pending keys.
     pub(super) const fn key_bytes(&self) -> usize {
         self.keys.len()
     }
 
-    /// Adds one change, whatever it expects.
+    /// Adds one change, and ignores its condition.
     pub(super) fn add_unchecked(&mut self, change: Change<'a>) {
         self.add(change, &mut Vec::new());
     }
 
-    /// Whether the state has the offset that one change expects, if any. Nothing is added, and no
-    /// offset may wait to be written.
+    /// Returns whether the database has the offset that `change` expects, or true if it expects
+    /// none. Does not add the change. The caller must have written all pending offsets.
     pub(super) fn is_expected(
         &mut self,
         db: &DB,
@@ -177,16 +184,17 @@ impl<'a> PendingChanges<'a> {
         self.slots.push(Slot { key, value });
     }
 
-    /// Removes the changes that `collected` added.
+    /// Removes the changes of the command that `collected` describes, which must be the last one
+    /// added.
     fn discard(&mut self, collected: &Collected) {
         self.keys.truncate(collected.keys_before);
         self.slots.truncate(collected.slots_before);
         self.offsets = collected.offsets_before;
     }
 
-    /// Keeps a command's changes if the state has the offsets that it expects,
-    /// and removes them all if not. No earlier offset may still wait to be
-    /// written.
+    /// Checks a command's expected offsets against `db`. If all match, keeps its changes and
+    /// returns `Done`. Otherwise removes them all and returns `Conflict`. The caller must have
+    /// written the offsets of all earlier commands.
     pub(super) fn keep_if_expected(
         &mut self,
         db: &DB,
@@ -199,8 +207,8 @@ impl<'a> PendingChanges<'a> {
             let stored = stored.map_err(database::io_error(db.path()))?;
             let found = match &stored {
                 Some(stored) => view::parse_offset(stored).ok_or_else(|| store.damaged(key))?,
-                // An offset that was never saved counts as 0. Otherwise nobody
-                // could expect to be the first to save it.
+                // An offset that was never saved is treated as 0. Otherwise the first save could
+                // not be conditional.
                 None => 0,
             };
             if found != *offset {
@@ -211,7 +219,8 @@ impl<'a> PendingChanges<'a> {
         Ok(Applied::Done)
     }
 
-    /// Takes out the changes before `collected`, to be written first.
+    /// Removes the changes that precede the command of `collected`, and returns them as a write
+    /// batch, to be written before that command is checked.
     pub(super) fn batch_before(&mut self, collected: &mut Collected) -> WriteBatch {
         let rest = self.slots.split_off(collected.slots_before);
         let before = std::mem::replace(&mut self.slots, rest);
@@ -220,14 +229,14 @@ impl<'a> PendingChanges<'a> {
         sorted(self.keys, before)
     }
 
-    /// The keys that are to be deleted.
+    /// Returns the keys of the pending deletions.
     pub(super) fn deleted(&self) -> impl Iterator<Item = &[u8]> {
         let slots = self.slots.iter();
         let deletions = slots.filter(|slot| matches!(slot.value, Value::Deleted));
         deletions.map(|slot| &self.keys[slot.key.clone()])
     }
 
-    /// Takes out all changes, as one write batch.
+    /// Removes all pending changes, and returns them as one write batch.
     pub(super) fn take(&mut self) -> WriteBatch {
         let batch = sorted(self.keys, std::mem::take(&mut self.slots));
         self.keys.clear();
@@ -237,19 +246,19 @@ impl<'a> PendingChanges<'a> {
 }
 
 impl Collected {
-    /// Whether it depends on what the state holds.
+    /// Returns whether the command expects any offset to have a certain value.
     pub(super) fn is_conditional(&self) -> bool {
         !self.expected.is_empty()
     }
 
-    /// Whether offsets from before it still wait to be written.
+    /// Returns whether offsets of earlier commands are still pending.
     pub(super) const fn has_offsets_before(&self) -> bool {
         self.offsets_before
     }
 }
 
-/// The changes as a write batch in key order; of several changes to one key,
-/// only the last.
+/// Builds a write batch from `slots`, in key order. Of several changes to one key, only the last is
+/// kept.
 fn sorted(keys: &[u8], mut slots: Vec<Slot<'_>>) -> WriteBatch {
     slots.sort_by(|a, b| keys[a.key.clone()].cmp(&keys[b.key.clone()]));
     let mut batch = WriteBatch::default();

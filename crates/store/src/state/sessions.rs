@@ -1,4 +1,4 @@
-//! The sessions that one group has applied at this node.
+//! Reads the MQTT sessions from one group's local state. [`View::sessions`] returns the handle.
 
 use std::{io, ops::ControlFlow};
 
@@ -7,12 +7,12 @@ use bytes::Bytes;
 use super::view::View;
 use crate::disk::keys;
 
-/// The applied sessions of one group.
+/// A handle for reading the sessions that one group has applied at this node.
 #[derive(Clone)]
 pub struct Sessions(pub(super) View);
 
 impl Sessions {
-    /// The session of one client. May block on the disk.
+    /// Returns the session of `client_id`, if there is one. May block on the disk.
     ///
     /// # Errors
     /// If the database cannot be read, or the group was shut down.
@@ -22,9 +22,9 @@ impl Sessions {
         self.0.read(&key)
     }
 
-    /// Calls `visit` with every client id and its session, as of one moment and
-    /// in the order of the client ids, until it breaks. Returns how many were
-    /// visited. Blocks: call it from a thread that may.
+    /// Calls `visit` with each client id and its session, in the order of the ids, until `visit`
+    /// breaks. All sessions are read as of one moment. Returns the number visited. Blocks, so call
+    /// it from a thread that may block.
     ///
     /// # Errors
     /// As [`View::subscriptions`].
@@ -32,12 +32,12 @@ impl Sessions {
         &self,
         mut visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
     ) -> io::Result<u64> {
-        // The table's byte comes first; the rest of the key is the client id.
+        // Skip the key's first byte, which names the table. The rest is the client id.
         self.0
             .each(&[keys::SESSIONS], |key, session| visit(&key[1..], session))
     }
 
-    /// The exact number of sessions. Reads them all, and blocks.
+    /// Returns the exact number of sessions. Reads all of them, and blocks the thread.
     ///
     /// # Errors
     /// As [`Sessions::for_each`].

@@ -1,8 +1,8 @@
-//! The read side: what one group has applied at this node.
+//! Reads the records that one group has applied at this node. The services in `meta` answer their
+//! reads from a [`View`].
 //!
-//! A view never goes through Raft. A read of more than one record uses a RocksDB
-//! snapshot, so it shows a single moment however long it takes, and holds one
-//! record at a time in memory however many there are.
+//! A view never goes through Raft, so it may be stale. A scan uses a RocksDB snapshot, and so sees
+//! a single moment however long it takes. It holds only one record in memory at a time.
 
 use std::{io, ops::ControlFlow, sync::Arc};
 
@@ -15,11 +15,11 @@ use crate::disk::{
     keys::{self, Shard},
 };
 
-/// How many records are read between two checks that the group is open and its
-/// state current.
+/// A scan checks after every this many records that the group is still open, and that its state has
+/// not been replaced.
 const CLOSE_CHECK: u64 = 256;
 
-/// What one group has applied at this node.
+/// A handle for reading the records that one group has applied at this node.
 #[derive(Clone)]
 pub struct View(Arc<StateStore>);
 
@@ -28,14 +28,14 @@ impl View {
         Self(store)
     }
 
-    /// The applied sessions.
+    /// Returns a handle for reading the sessions.
     #[must_use]
     pub fn sessions(&self) -> Sessions {
         Sessions(self.clone())
     }
 
-    /// Calls `visit` with every subscription, as of one moment, until it breaks.
-    /// Returns how many were visited. Blocks: call it from a thread that may.
+    /// Calls `visit` with each subscription until `visit` breaks. All subscriptions are read as of
+    /// one moment. Returns the number visited. Blocks, so call it from a thread that may block.
     ///
     /// # Errors
     /// If the database cannot be read, or if meanwhile the group is shut down or
@@ -47,8 +47,8 @@ impl View {
         self.each(&[keys::SUBSCRIPTIONS], |_, subscribe| visit(subscribe))
     }
 
-    /// Calls `visit` with every shard of one consumer group and the group's
-    /// offset in it, as [`View::subscriptions`] does.
+    /// Calls `visit` with each shard of one consumer group, and the group's offset in that shard.
+    /// Otherwise behaves like [`View::subscriptions`].
     ///
     /// # Errors
     /// As [`View::subscriptions`], or if a record is damaged.
@@ -73,7 +73,7 @@ impl View {
         damaged.map_or(Ok(shown), Err)
     }
 
-    /// The value of one key. May block on the disk.
+    /// Returns the value of `key` in the key-value table, if there is one. May block on the disk.
     ///
     /// # Errors
     /// If the database cannot be read, or the group was shut down.
@@ -83,8 +83,8 @@ impl View {
         self.read(&stored)
     }
 
-    /// Calls `visit` with every key that begins with `prefix` and its value, in
-    /// the order of the keys, as [`View::subscriptions`] does.
+    /// Calls `visit` with each key that begins with `prefix` and with its value, in key order.
+    /// Otherwise behaves like [`View::subscriptions`].
     ///
     /// # Errors
     /// As [`View::subscriptions`].
@@ -98,14 +98,15 @@ impl View {
         self.each(&stored, |key, value| visit(&key[1..], value))
     }
 
-    /// The record under `key`.
+    /// Returns the record under `key`, a full database key that includes the table's byte.
     pub(super) fn read(&self, key: &[u8]) -> io::Result<Option<Bytes>> {
         let db = self.0.database.get()?;
         let value = db.get(key).map_err(database::io_error(db.path()))?;
         Ok(value.map(Bytes::from))
     }
 
-    /// Calls `visit` with every record whose key begins with `prefix`.
+    /// Calls `visit` with each record whose full database key begins with `prefix`, until `visit`
+    /// breaks. Returns the number visited.
     pub(crate) fn each(
         &self,
         prefix: &[u8],
@@ -140,12 +141,12 @@ impl View {
     }
 }
 
-/// The stored form of an offset.
+/// Encodes an offset for storage.
 pub(super) const fn stored_offset(offset: u64) -> [u8; 8] {
     offset.to_be_bytes()
 }
 
-/// Reads back what [`stored_offset`] made.
+/// Decodes the result of [`stored_offset`]. Returns `None` if the length is wrong.
 pub(super) fn parse_offset(stored: &[u8]) -> Option<u64> {
     Some(u64::from_be_bytes(stored.try_into().ok()?))
 }

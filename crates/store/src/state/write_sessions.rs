@@ -1,8 +1,18 @@
-//! What a group remembers of the sessions of [`WriteId`]s, so that it applies each write once.
+//! Deduplicates retried writes by their [`WriteId`], so that a group applies each write only once.
+//! `apply` consults this table for every command that has an id.
 //!
-//! The table is part of the replicated state: it is written with the changes that it guards, and
-//! travels in snapshots. When it is full, the oldest session is forgotten. A *horizon* then keeps
-//! out every write that such a session could have applied.
+//! An id names a *write session* and a range of call numbers within it. For each session, the table
+//! stores the *end* of the last applied range. The table is part of the replicated state: it is
+//! written together with the changes that it guards, and is included in snapshots.
+//!
+//! Call numbers derive from the sender's clock, so the session with the lowest end is the oldest.
+//! When the table is full, that session is evicted, and the *horizon* rises to its end. A write of
+//! an unknown session is rejected if it starts below the horizon, since an evicted session may
+//! already have applied it.
+//!
+//! For example, after calls `100..103` of a session are applied, its end is 103, and a retry of
+//! `101..103` is skipped. Once the session is evicted, the horizon is at least 103, and the same
+//! retry is rejected as expired.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -15,32 +25,34 @@ use rocksdb::{DB, IteratorMode, PrefixRange, ReadOptions};
 use super::{pending_changes::PendingChanges, view::parse_offset};
 use crate::disk::{RESTORE, database, keys};
 
-/// How many sessions a group remembers. A proxy has one for each batch in flight. All members
-/// must agree on this, so it is part of the protocol.
+/// The most sessions that a group remembers. A proxy uses one for each batch in flight. All members
+/// must use the same value, so it is part of the protocol.
 pub(crate) const SESSIONS_MAX: usize = 16_384;
 
-/// What is to become of a write with an id.
+/// The decision about a write that has an id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// It is applied.
+    /// The write has not been seen before, and is applied.
     New,
-    /// Another attempt was applied, or its sender has given it up.
+    /// The write is skipped: another attempt was applied, or its sender has given up on it and sent
+    /// a later write.
     Superseded,
-    /// Its session may have been forgotten, so nobody can tell.
+    /// The write is rejected: its session may have been evicted, so whether it was already applied
+    /// is unknown.
     Expired,
 }
 
-/// For each session, the number after the last call that was applied.
+/// The table of write sessions. A session's end is the number after its last applied call.
 #[derive(Debug, Default)]
 pub(crate) struct WriteSessions {
     ends: HashMap<u128, u64>,
     by_age: BTreeSet<(u64, u128)>,
-    /// The greatest end of a forgotten session.
+    /// The highest end of any evicted session.
     horizon: u64,
 }
 
 impl WriteSessions {
-    /// Reads the table of a state database.
+    /// Reads the table from the state database `db`.
     pub(super) fn read(db: &DB) -> io::Result<Self> {
         let mut table = Self::default();
         let mut options = ReadOptions::default();
@@ -66,7 +78,7 @@ impl WriteSessions {
         self.ends.is_empty()
     }
 
-    /// Whether at least `count` sessions have reached the number `from`.
+    /// Returns whether at least `count` sessions have an end of `from` or more.
     pub(crate) fn has_sessions_from(&self, from: u64, count: usize) -> bool {
         self.by_age.range((from, 0)..).take(count).count() == count
     }
@@ -83,7 +95,8 @@ impl WriteSessions {
         }
     }
 
-    /// Remembers that a new write was applied, here and among the `pending` changes.
+    /// Records that the write `id` was applied, and evicts the oldest session if the table is full.
+    /// Adds the same updates to `pending`, so that they are written with the write's own changes.
     pub(super) fn record(&mut self, id: &WriteId, pending: &mut PendingChanges<'_>) {
         self.insert(id.session, id.calls.end);
         pending.put_number(&keys::write_session(id.session), Some(id.calls.end));
