@@ -1,9 +1,9 @@
-//! The `ferry` binary: parses the arguments, runs the command, exits with its code.
+//! The `ferry` binary. It sets the allocator, and leaves everything else to `ferry::cli`.
 
 use mimalloc::MiMalloc;
 
-/// All calls of a batch are freed at once, which costs the system's allocator more CPU: see
-/// `docs/dev/decisions/0009-allocator.md`.
+/// A batch frees all its calls at once, which costs less CPU with mimalloc than with the system's
+/// allocator. See `docs/dev/decisions/0009-allocator.md`.
 #[global_allocator]
 static ALLOCATOR: MiMalloc = MiMalloc;
 

@@ -1,5 +1,5 @@
-//! The paths under which programs reach the proxy's and the store's parts. They are kept for
-//! compatibility, and hidden from the documentation.
+//! Re-exports items of the proxy and the store under the paths that existing programs use. The
+//! paths are kept for compatibility, and hidden from the documentation.
 
 #![allow(missing_docs)]
 

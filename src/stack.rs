@@ -1,5 +1,8 @@
-//! Everything that listens and serves: a sidecar, or a node that answers callers itself.
-//! `assembly` builds the layers that a policy describes.
+//! Starts and drains a [`Stack`]: the listeners, the admin server, and the services behind them.
+//!
+//! A stack is either a *sidecar*, which batches calls as a policy describes, or a *node* of the
+//! store, which has no policy. `ferry proxy` and `ferry node` each run one. The private module
+//! `assembly` builds a sidecar's layers from its policy.
 
 mod assembly;
 mod bypass;
@@ -60,7 +63,7 @@ pub use self::{embedded::open_groups, error::StackError};
 use crate::admin::{Admin, AdminView, Controls};
 pub use ferry_proxy::call::Batches;
 
-/// A process's listeners and what serves behind them: a sidecar, or a node by itself.
+/// A running sidecar or store node, with its listeners and its admin server.
 pub struct Stack {
     servers: Vec<Server>,
     admin: Option<Admin>,
@@ -71,12 +74,13 @@ pub struct Stack {
     refusals: Arc<Refusals>,
 }
 
-/// What a drain had to cut off at its end.
+/// The work that was cut off when a drain ran out of time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DrainReport {
-    /// Connections that were still open.
+    /// The number of connections that were still open.
     pub connections: usize,
-    /// Batches and waiting entries whose calls were not answered.
+    /// The number of batches in flight plus the number of queued entries. It is 0 if no connection
+    /// was cut off, and always for a node.
     pub unanswered: u64,
 }
 
@@ -88,13 +92,13 @@ impl std::fmt::Debug for Stack {
     }
 }
 
-/// Checks whether these places can be listened on, so that no data directory is created for a
-/// process that cannot serve.
+/// Checks that the TCP addresses among `addresses` can be bound. Call it before opening a data
+/// directory, so that a process that cannot serve does not create one.
 ///
-/// A process that was handed its sockets passes, since it uses those.
+/// Skips the check if `LISTEN_FDS` is set, since the process then uses inherited sockets.
 ///
 /// # Errors
-/// If one of them is taken, forbidden, or does not belong to this machine.
+/// If an address is in use, is not permitted, or does not belong to this machine.
 pub fn are_free(addresses: impl IntoIterator<Item = ListenAddress>) -> Result<(), StackError> {
     if Listener::may_inherit() {
         return Ok(());
@@ -108,12 +112,12 @@ pub fn are_free(addresses: impl IntoIterator<Item = ListenAddress>) -> Result<()
 impl Stack {
     /// Starts the sidecar that a policy describes.
     ///
-    /// `groups` are the embedded groups; the caller has to shut them down after
-    /// [`Stack::drain`].
+    /// `groups` are the embedded Raft groups, which the caller must shut down after
+    /// [`Stack::drain`]. If they are `None` and the policy's upstream is embedded, this opens them.
     ///
     /// # Errors
-    /// If an address cannot be listened on, or if the embedded groups have no write for one of
-    /// the methods.
+    /// If an address cannot be listened on, a TLS file or the data directory is unusable, or the
+    /// policy batches a method that is not a write of the embedded store. See [`StackError`].
     pub async fn proxy(
         policy: &Policy,
         groups: Option<Groups>,
@@ -122,9 +126,9 @@ impl Stack {
         Self::of_source(policy, None, groups, metrics).await
     }
 
-    /// Starts the sidecar of a policy that was read from `source`.
+    /// Starts a sidecar like [`Stack::proxy`], for a `policy` that was read from `source`.
     ///
-    /// It is read from there again when its files change, or on request.
+    /// The policy is reloaded from `source` when its files change, or on request.
     ///
     /// # Errors
     /// The same as for [`Stack::proxy`].
@@ -142,7 +146,7 @@ impl Stack {
         let upstreams = move |resolved: &Resolved<'_>| {
             let mut kept = lock(&kept);
             let made = upstreams::of(resolved, service.as_ref(), kept.as_ref())?;
-            // Connections are kept if the next policy names the same endpoints.
+            // Remember the client, so that a reload with the same endpoints keeps its connections.
             if let Forward::Remote(client, tracker) = &made.1 {
                 *kept = Some((client.clone(), tracker.clone()));
             }
@@ -166,14 +170,15 @@ impl Stack {
         .await
     }
 
-    /// Starts the sidecar that a policy describes, but over the caller's own upstream instead
-    /// of the policy's: to embed ferry, or to measure it.
+    /// Starts the sidecar that a policy describes, but sends its batches to `upstream` instead of
+    /// the policy's upstream. Use this to embed ferry, or to benchmark it.
     ///
-    /// Calls that are not batched go to `forward`. The calls of a batch name their method by
-    /// its index among the policy's enforced methods. An `attempt_timeout` counts from the
-    /// moment at which `upstream` reports that a batch was handed over, with
-    /// [`HandedOver::on`](ferry_layers::batch::HandedOver::on); if it never does, no attempt times
-    /// out, and no ghost is counted.
+    /// Calls that are not batched go to `forward`. Each call in a batch identifies its method by an
+    /// index into the policy's enforced methods.
+    ///
+    /// `upstream` should report when it sends a batch, by calling
+    /// [`HandedOver::on`](ferry_layers::batch::HandedOver::on). An `attempt_timeout` starts at that
+    /// moment. Without the report, no attempt times out and no ghost is counted.
     ///
     /// # Errors
     /// If an address cannot be listened on.
@@ -185,12 +190,13 @@ impl Stack {
     ) -> Result<Self, StackError> {
         let upstreams =
             move |_: &Resolved<'_>| Ok((Lanes::single(upstream.clone()), forward.clone()));
-        // ferry does not see that upstream's replies, so it has no evidence for a breaker.
+        // Disable the breakers and run-time tests: they need the upstream's raw replies, which
+        // ferry does not see here.
         let policy = policy.clone().always_merging();
         Self::assemble(&policy, None, Box::new(upstreams), None, None, metrics).await
     }
 
-    /// `groups` are the groups that `/ready` waits for, if there are any.
+    /// Builds a sidecar, and starts serving. `/ready` waits for `groups`, if there are any.
     async fn assemble(
         policy: &Policy,
         source: Option<Source>,
@@ -204,7 +210,7 @@ impl Stack {
         let assembly = Assembly::new(policy, count, upstreams, &readiness, &metrics)?;
         let assembly = Arc::new(assembly);
         let dispatcher = Arc::new(ArcSwap::from_pointee(assembly.dispatcher(policy)?));
-        // Weak, since the dispatcher's own health service holds the readiness.
+        // Use a weak reference to avoid a cycle: the dispatcher's health service holds `readiness`.
         let looked_at = Arc::downgrade(&dispatcher);
         readiness.set_upstream(move || looked_at.upgrade()?.load().forward.client());
         let looked_at = Arc::downgrade(&dispatcher);
@@ -238,6 +244,7 @@ impl Stack {
         Ok(stack)
     }
 
+    /// Starts a server on each listener, and returns a stack without an admin server or a sidecar.
     fn serve<S>(
         listeners: Vec<(Listener, Option<ServerTls>)>,
         dispatcher: Arc<ArcSwap<Dispatcher<S>>>,
@@ -255,8 +262,8 @@ impl Stack {
             let (dispatcher, in_force) = (Arc::clone(&dispatcher), Arc::clone(&dispatcher));
             let http1 = Arc::new(move || in_force.load().router.speaks_http1());
             let (guards, refusals) = (Arc::clone(guards), Arc::clone(&refusals));
-            // Loaded once per call: whatever is swapped later, the call stays with this
-            // dispatcher.
+            // Load the dispatcher once per call, so that a reload does not affect calls in
+            // progress.
             servers.push(if let Some(tap) = tap.clone() {
                 let answer =
                     move |request| Arc::clone(&tap).answer(dispatcher.load_full(), request);
@@ -304,17 +311,17 @@ impl Stack {
         Ok(Admin::on(socket, view))
     }
 
-    /// Whether a caller of the method with this `path` has got its answer from a shared batch.
+    /// Returns whether any call of the method at `path` has been answered from a shared batch.
     pub(crate) fn has_shared_answer(&self, path: &str) -> bool {
         self.sidecar
             .as_ref()
             .is_some_and(|sidecar| sidecar.has_shared_answer(path))
     }
 
-    /// The first TCP address that it listens on.
+    /// Returns the first TCP address on which the stack listens for calls.
     ///
     /// # Panics
-    /// If it listens only on Unix sockets.
+    /// If the stack listens only on Unix sockets.
     #[must_use]
     pub fn local_addr(&self) -> SocketAddr {
         let mut addresses = self.servers.iter().map(Server::address);
@@ -325,68 +332,68 @@ impl Stack {
         address.expect("whoever asks for an address listens on one")
     }
 
-    /// All addresses and sockets that it listens on.
+    /// Returns all TCP addresses and Unix sockets on which the stack listens for calls.
     #[must_use]
     pub fn addresses(&self) -> Vec<String> {
         let addresses = self.servers.iter().map(Server::address);
         addresses.map(ToString::to_string).collect()
     }
 
-    /// The admin address, if there is one.
+    /// Returns the admin address, if there is one.
     #[must_use]
     pub fn admin_addr(&self) -> Option<SocketAddr> {
         self.admin.as_ref().map(Admin::local_addr)
     }
 
-    /// The adaptive limit now, in batches in flight, summed over all groups; 0 for a node.
+    /// Returns the current limit on batches in flight, summed over all groups, or 0 for a node.
     #[must_use]
     pub fn limit(&self) -> u32 {
         let sidecar = self.sidecar.as_ref();
         sidecar.map_or(0, |sidecar| sidecar.assembly.limit())
     }
 
-    /// How many entries were sent upstream although their callers had already left.
+    /// Returns how many entries were sent upstream although their callers had already left.
     #[must_use]
     pub fn ghosts(&self) -> u64 {
         let sidecar = self.sidecar.as_ref();
         sidecar.map_or(0, |sidecar| sidecar.assembly.ghosts())
     }
 
-    /// A sidecar's policy.
+    /// Returns the sidecar's reloadable policy, or `None` for a node.
     pub(crate) fn live_policy(&self) -> Option<&ReloadablePolicy> {
         Some(&self.sidecar.as_ref()?.live)
     }
 
-    /// Reads a sidecar's policy again; `None` for a node, which has no policy.
+    /// Reloads the sidecar's policy, and returns the outcome. Returns `None` for a node, which has
+    /// no policy.
     pub async fn reload(&self, cause: ReloadCause) -> Option<Reload> {
         Some(self.sidecar.as_ref()?.live.reload(cause).await)
     }
 
-    /// Fails `/ready` from now on. Calls are served as before.
+    /// Makes `/ready` fail from now on. Calls are still served.
     pub(crate) fn announce_shutdown(&self) {
         self.readiness.leave();
     }
 
-    /// Resolves when somebody asks for a drain at the admin address.
+    /// Waits until a drain is requested at the admin address.
     pub async fn drain_asked(&self) {
         self.drain_asked.notified().await;
     }
 
-    /// Drains: refuses new connections, sends GOAWAY on open ones, answers the calls that were
-    /// accepted, and after `patience` closes what is left.
+    /// Shuts down gracefully: stops accepting connections, sends GOAWAY on open ones, and answers
+    /// the calls that were accepted. Closes any connection that is still open after `patience`.
     ///
     /// Returns how many connections had to be closed.
     pub async fn drain(self, patience: Duration) -> usize {
         self.finish(patience).await.connections
     }
 
-    /// Drains like [`Stack::drain`], and also reports what was cut off on the
-    /// connections.
+    /// Drains like [`Stack::drain`], and also reports how much work was left unanswered.
     pub async fn finish(self, patience: Duration) -> DrainReport {
         self.finish_until(tokio::time::sleep(patience)).await
     }
 
-    /// Like `finish`, but closes what is left when `over` completes.
+    /// Drains like `finish`, but closes the remaining connections when `over` completes.
     pub(crate) async fn finish_until(self, over: impl Future<Output = ()>) -> DrainReport {
         self.readiness.drain();
         let over = futures_util::FutureExt::shared(over);
@@ -398,7 +405,7 @@ impl Stack {
             unanswered: 0,
         };
         if let Some(sidecar) = &self.sidecar {
-            // Without a cut connection, whatever still waits belongs to callers who have left.
+            // If no connection was cut off, any remaining work belongs to callers who have left.
             if connections > 0 {
                 report.unanswered = sidecar.assembly.unanswered();
             }

@@ -1,6 +1,8 @@
-//! The switch by which an operator takes ferry out of the way, for all methods at once.
+//! The *bypass*: a switch on the admin server that makes ferry forward calls without batching or
+//! the limit. It applies to all rules at once, except those that must stay enforced.
 //!
-//! It is no part of the policy. So it works while the file is broken, and a reload does not undo it.
+//! The switch is not part of the policy. It therefore works while the policy file is invalid, and a
+//! reload does not reset it.
 
 use std::{
     sync::{
@@ -17,13 +19,15 @@ use tokio::{sync::Mutex, time::sleep};
 
 use super::assembly::Assembly;
 
-/// A limit that no load reaches.
+/// A limit that is too high for any load to reach.
 pub(super) const NO_LIMIT: LimitSettings = fixed(1 << 20);
-/// The gap between two batches of a release. Batches that leave together can pass each other.
+/// The pause between two batches while `release` empties the queue. Batches that are sent together
+/// could overtake each other.
 const RELEASE_GAP: Duration = Duration::from_millis(1);
-/// How many batches leave one by one. A longer queue then leaves at once.
+/// How many steps of `release` admit one batch each. The rest of the queue is then sent at once.
 const ORDERED_BATCHES: u32 = 250;
-/// How many gaps that rest may take. Under steady load, or in an outage, the queue may never be empty.
+/// How many further pauses `release` waits for that rest. The wait is bounded because the queue may
+/// never empty under steady load or in an outage.
 const LAST_GAPS: u32 = 50;
 
 const fn fixed(limit: u32) -> LimitSettings {
@@ -37,12 +41,13 @@ const fn fixed(limit: u32) -> LimitSettings {
 #[derive(Debug, Default)]
 pub(super) struct Bypass {
     is_on: Arc<AtomicBool>,
-    /// Held during a switch.
+    /// Held while the switch changes, so that two changes do not overlap.
     turn: Mutex<()>,
 }
 
 impl Bypass {
-    /// What the switch does under this policy. The embedded store is never bypassed.
+    /// Returns the router's bypass rules for the policy `resolved`. The embedded store is never
+    /// bypassed.
     pub(super) fn rules_for(&self, resolved: &Resolved<'_>) -> BypassRules {
         let mut rules = BypassRules::default();
         if matches!(resolved.policy.upstream, Upstream::Remote { .. }) {
@@ -64,8 +69,11 @@ impl Bypass {
 }
 
 impl Assembly {
-    /// Switches the bypass on or off. Waiting calls are released first, so that no later call overtakes them.
-    /// But a rule that stays enforced shares their limit and relies on it, so they then keep waiting.
+    /// Switches the bypass on or off.
+    ///
+    /// Switching it on first releases the queued calls, so that no bypassing call overtakes them.
+    /// That is skipped if any rule stays enforced: releasing raises the shared limit, on which that
+    /// rule relies.
     pub(super) async fn set_bypass(&self, live: &ReloadablePolicy, is_on: bool) {
         let _turn = self.bypass.turn.lock().await;
         if self.bypass.is_on() == is_on {
@@ -79,7 +87,8 @@ impl Assembly {
         }
         self.bypass.is_on.store(is_on, Relaxed);
         if releases {
-            // Some calls were on their way to the queue.
+            // Release the calls that were routed before the switch changed, but queued after the
+            // first release.
             self.release().await;
             self.set_flushing(false);
             self.retune(live.policy().limit);
@@ -91,7 +100,8 @@ impl Assembly {
         }
     }
 
-    /// The paths of the rules of `policy` that the bypass does not affect, each with its reason.
+    /// Returns the path of each rule of `policy` that stays enforced during a bypass, with the
+    /// reason.
     pub(super) fn staying_enforced(&self, policy: &Policy) -> Vec<(String, StaysEnforced)> {
         let resolved = policy.resolve();
         let mut rules = Vec::new();
@@ -106,7 +116,8 @@ impl Assembly {
         rules
     }
 
-    /// Raises the limit step by step, until no call waits.
+    /// Raises the limit step by step until the queue is empty, or the steps run out. The caller
+    /// must restore the limit.
     async fn release(&self) {
         for step in 0..ORDERED_BATCHES + LAST_GAPS {
             if self.waiting() == 0 {

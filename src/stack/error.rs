@@ -1,9 +1,9 @@
-//! The reasons why a policy could not be put into service.
+//! The errors of starting a stack, or of applying a reloaded policy to it.
 
 use ferry_base::transport::{BindError, TlsError};
 use ferry_proxy::telemetry::TracesError;
 
-/// What a command or a policy that needs the store is told in a build without it.
+/// The error message for a command or policy that needs the store, in a build without it.
 pub(crate) const NO_STORE: &str = "this is the sidecar build of ferry, which has no store; use the \
                                    full build (the .deb, or cargo's default features)";
 
@@ -12,16 +12,16 @@ const NO_GROUP: &str = match cfg!(feature = "store") {
     false => NO_STORE,
 };
 
-/// Why nothing was started.
+/// The reason why a stack could not be started, or a policy could not be applied.
 #[derive(Debug, thiserror::Error)]
 pub enum StackError {
     /// An address cannot be listened on.
     #[error(transparent)]
     Listen(#[from] BindError),
-    /// A descriptor that was handed over is not a listening socket.
+    /// An inherited file descriptor is not a listening socket.
     #[error("LISTEN_FDS: {0}; pass sockets that listen, or none")]
     HandedOver(#[source] std::io::Error),
-    /// A socket that was handed over belongs to no listener.
+    /// An inherited socket matches neither a listener's address nor the admin address.
     #[error(
         "LISTEN_FDS: {0}: neither listen nor admin has this address; set one of them to it, or do \
          not pass this socket"
@@ -32,7 +32,7 @@ pub enum StackError {
     ServerTls {
         /// The index of the listener in the policy.
         i: usize,
-        /// What is wrong with its files.
+        /// The problem with the listener's TLS files.
         error: TlsError,
     },
     /// The upstream's TLS has no usable key or certificate.
@@ -48,7 +48,7 @@ pub enum StackError {
     /// The spans cannot be sent to the configured collector.
     #[error(transparent)]
     Traces(#[from] TracesError),
-    /// The embedded groups have no write for a method.
+    /// The policy batches a method that is not a write of the embedded store.
     #[error(
         "method {path}: the embedded groups have no such write; name endpoints in the policy's \
          upstream"

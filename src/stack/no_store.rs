@@ -1,4 +1,5 @@
-//! Takes the place of `embedded/` in a build without the store. Its types have no values.
+//! Replaces `embedded/` in a build without the store. Its types are uninhabited, so the functions
+//! that take them can never be called.
 
 use std::{io, num::NonZeroU32};
 
@@ -7,7 +8,7 @@ use ferry_proxy::{forward::Forward, telemetry::Metrics};
 
 use super::{StackError, upstreams::Lanes};
 
-/// This build has no Raft groups.
+/// An uninhabited placeholder, since this build has no Raft groups.
 #[derive(Clone, Debug)]
 pub enum Groups {}
 
@@ -33,7 +34,7 @@ impl MetaService {
     }
 }
 
-/// Returns `None` for a policy that names endpoints.
+/// Returns `None` if the policy's upstream is remote.
 ///
 /// # Errors
 /// If the policy's upstream is embedded.

@@ -1,24 +1,25 @@
-//! Makes sure that the process may open as many file descriptors as the connections need that
-//! the guards admit.
+//! Reconciles `guards.max_connections` with the process's limit on open files.
 //!
-//! Systems start a process with a low limit, for the sake of programs that cannot handle
-//! more, and let it raise that limit up to a higher one.
+//! A process usually starts with a low soft limit, for the sake of programs that cannot handle
+//! more, and may raise it up to the hard limit. [`raise_limit`] does that. If the limit is still
+//! too low, [`fit_to_limit`] lowers the guard instead.
 
 use ferry_policy::{Guards, Policy};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// Reserved for everything but callers' connections: those to the upstream and to the admin
-/// address, and data files.
+/// The file descriptors that are reserved for everything except clients' connections: connections
+/// to the upstream and to the admin address, and data files.
 const RESERVED: usize = 1_024;
 
-/// How many files `policy` needs for each of `guards.max_connections`: one on each listener, and one
-/// more for an HTTP/1 connection, whose request has a socket to the upstream for itself.
+/// Returns how many file descriptors `policy` needs per unit of `guards.max_connections`. The guard
+/// applies to each listener separately. HTTP/1 doubles the number, because each such request has
+/// its own socket to the upstream.
 pub(crate) fn per_connection(policy: &Policy) -> usize {
     policy.listen.len() * (1 + usize::from(policy.resolve().upstream.http1))
 }
 
-/// Raises the process's limit as far as these `guards` need, at so many `files` per connection.
-/// Logs a warning if that is more than the process may have.
+/// Raises the soft limit as far as `guards` need, given `files` descriptors per connection. Logs a
+/// warning if it cannot be raised that far.
 pub(crate) fn raise_limit(files: usize, guards: &Guards) {
     let needed = guards.most_open().saturating_mul(files);
     let needed = u64::try_from(needed.saturating_add(RESERVED)).unwrap_or(u64::MAX);
@@ -38,8 +39,8 @@ pub(crate) fn raise_limit(files: usize, guards: &Guards) {
     }
 }
 
-/// The `guards` of each listener, with `max_connections` lowered to what the process's limit
-/// leaves. Otherwise a Raft group might fail to open its files, and that stops it for good.
+/// Returns `guards` with `max_connections` lowered to fit the current limit. Otherwise clients
+/// could use up the descriptors, and a Raft group that fails to open a file stops permanently.
 pub(super) fn fit_to_limit(files: usize, guards: &Guards) -> Guards {
     match getrlimit(Resource::Nofile).current {
         Some(limit) => fit_to(limit, files, guards),
@@ -58,7 +59,8 @@ fn fit_to(limit: u64, files: usize, guards: &Guards) -> Guards {
     }
 }
 
-/// The limit to set instead of one that is too low for `needed`.
+/// Returns `limit` with its soft limit raised to `needed`, or to the hard limit if that is lower.
+/// Returns `None` if the soft limit already suffices.
 fn needed_limit(limit: Rlimit, needed: u64) -> Option<Rlimit> {
     limit.current.filter(|now| *now < needed)?;
     let most = limit.maximum.unwrap_or(needed);

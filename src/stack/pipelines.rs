@@ -1,13 +1,16 @@
-//! The call by which `ferry init` asks a node how the members of its store commit. Its request is empty.
+//! The gRPC method by which `ferry init` asks a node whether the store's members are *pipelined*,
+//! so that waiting proposals share a disk sync, or *serial*. The request is empty, and
+//! `embedded/services.rs` serves it.
 
 pub(crate) const PATH: &str = "/ferry.store.v1.Store/Pipelines";
 
-/// The reply. Members that are neither `pipelined` nor `serial` did not say.
+/// The reply, with the numbers of groups and members. A member counts as neither `pipelined` nor
+/// `serial` if it did not answer, or is too old to report its mode.
 #[derive(Clone, Copy, prost::Message)]
 pub(crate) struct Pipelines {
     #[prost(uint32, tag = "1")]
     pub(crate) groups: u32,
-    /// 0 if the node does not know them.
+    /// 0 while the node is not ready, since its list of members may be out of date.
     #[prost(uint64, tag = "2")]
     pub(crate) members: u64,
     #[prost(uint64, tag = "3")]

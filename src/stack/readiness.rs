@@ -1,5 +1,5 @@
-//! Tells whether a call made now would be served. The admin address and `grpc.health.v1` both
-//! report it.
+//! Decides whether the process is ready to serve calls. The admin page `/ready` and
+//! `grpc.health.v1` both report the result.
 
 use std::sync::{
     Arc, OnceLock,
@@ -12,19 +12,19 @@ use super::embedded::{self, Groups};
 
 type UpstreamInForce = Box<dyn Fn() -> Option<RemoteClient> + Send + Sync>;
 
-/// What readiness depends on.
+/// The state that determines readiness: the progress of a shutdown, and the groups or the upstream.
 #[derive(Default)]
 pub(super) struct Readiness {
     draining: AtomicBool,
-    /// The process will drain soon, and serves until then.
+    /// Whether a shutdown has been announced. The process keeps serving until it drains.
     leaving: AtomicBool,
     groups: Option<Groups>,
-    /// Set once there is a dispatcher to ask.
+    /// Returns the current policy's upstream client. It is set once the dispatcher exists.
     upstream: OnceLock<UpstreamInForce>,
 }
 
 impl Readiness {
-    /// For a process over these groups, or over an upstream elsewhere if there are none.
+    /// Creates a readiness that depends on `groups`, or on the remote upstream if that is `None`.
     pub(super) fn of(groups: Option<Groups>) -> Arc<Self> {
         Arc::new(Self {
             groups,
@@ -32,7 +32,8 @@ impl Readiness {
         })
     }
 
-    /// Sets what to ask when there are no groups.
+    /// Sets the function that returns the upstream's client, whose reachability decides if there
+    /// are no groups.
     pub(super) fn set_upstream(
         &self,
         upstream: impl Fn() -> Option<RemoteClient> + Send + Sync + 'static,
@@ -41,28 +42,28 @@ impl Readiness {
         let _ = self.upstream.set(Box::new(upstream));
     }
 
-    /// The client of the upstream, if that is elsewhere.
+    /// Returns the upstream's client, if the upstream is remote.
     pub(super) fn upstream(&self) -> Option<RemoteClient> {
         self.upstream.get()?()
     }
 
-    /// The groups that it depends on, if any.
+    /// Returns the embedded groups, if there are any.
     pub(super) const fn groups(&self) -> Option<&Groups> {
         self.groups.as_ref()
     }
 
-    /// Makes nothing ready from now on.
+    /// Makes both `/ready` and the health service report from now on that the process is draining.
     pub(super) fn drain(&self) {
         self.draining.store(true, Ordering::Relaxed);
     }
 
-    /// Fails `/ready` from now on, so that balancers stop sending calls before the drain. The health
-    /// service does not change, since a sidecar's own application may watch it.
+    /// Makes `/ready` fail from now on, so that load balancers stop sending calls before the drain.
+    /// The health service is unaffected, since a sidecar's own application may be watching it.
     pub(super) fn leave(&self) {
         self.leaving.store(true, Ordering::Relaxed);
     }
 
-    /// Why `/ready` fails; `None` if it succeeds.
+    /// Returns why `/ready` fails, or `None` if it succeeds.
     pub(super) fn why_not(&self) -> Option<String> {
         if self.draining.load(Ordering::Relaxed) {
             return Some("draining".to_owned());
@@ -73,7 +74,7 @@ impl Readiness {
         self.obstacle()
     }
 
-    /// Why the upstream or the groups cannot serve; `None` if they can.
+    /// Returns why the upstream or the groups cannot serve calls, or `None` if they can.
     fn obstacle(&self) -> Option<String> {
         let Some(groups) = &self.groups else {
             return self.upstream()?.unreachable();
@@ -81,7 +82,7 @@ impl Readiness {
         embedded::obstacle(groups)
     }
 
-    /// The readiness of the process, as the health service reports it.
+    /// Returns the state for the health service to report.
     pub(super) fn serving_state(&self) -> ServingState {
         if self.draining.load(Ordering::Relaxed) {
             return ServingState::Draining;

@@ -1,4 +1,5 @@
-//! Keeps a policy with `descriptors: reflection` supplied with its upstream's descriptors.
+//! The task that polls the upstream's descriptors for a policy with `descriptors: reflection`.
+//! `sidecar` runs it. Each read is a *survey*, which `ferry_proxy` defines in `upstream/survey.rs`.
 
 use std::{sync::Weak, time::Duration};
 
@@ -12,23 +13,29 @@ use ferry_proxy::{
 use http::HeaderMap;
 use tokio::time::{Instant, sleep};
 
-/// How often a failed attempt is repeated, a missing release searched for, and a change of the upstream noticed.
+/// The interval of the polling loop, and therefore of retries after a failed read, of searches for
+/// a release, and of checks for a changed upstream.
 const RETRY_EVERY: Duration = Duration::from_secs(1);
-/// How often the descriptors are read again. Until then, calls with new fields are not batched.
+/// The normal interval between two reads. Until the next read, calls with new fields are not
+/// batched.
 const REFRESH_EVERY: Duration = Duration::from_secs(60);
-/// How often the descriptors are read while a rule is stopped or a rollout is under way. It is also
-/// the longest gap between the reads that new connections cause: that gap doubles, so that a fleet
-/// whose connections churn asks seldom.
+/// The interval between two reads while a rule is stopped or a rollout is under way. It also caps
+/// `Schedule::gap`.
 const HURRIED_EVERY: Duration = Duration::from_secs(10);
-/// How long ferry searches for the release that has sent an unknown field. Unless that release is known,
-/// its rollback cannot end the suspension.
+/// How long ferry searches for the release whose reply had a field that the descriptors lack. Such
+/// a reply suspends merging, and a rollback can end the suspension only if that release was found.
 const SEARCH_FOR: Duration = Duration::from_secs(30);
 
-/// When the descriptors are read next. PURE.
+/// Decides when the descriptors are read next. It is pure: the time is an argument.
+///
+/// A new connection causes an early read, with a backoff, so that a fleet whose connections churn
+/// reads rarely. With constant churn, reads happen after 0, 1, 2, 4, 8, 16 and 26 seconds, and then
+/// every 10.
 #[derive(Debug)]
 struct Schedule {
     last_read: Option<Instant>,
-    /// How long after that a new connection is asked.
+    /// The minimum time from `last_read` to a read that a new connection causes. It doubles with
+    /// each read, and is reset after `REFRESH_EVERY` without one.
     gap: Duration,
 }
 
@@ -60,14 +67,16 @@ impl Schedule {
     }
 }
 
-/// Runs for ever, and does nothing while the policy has no use for reflection.
+/// Keeps the descriptors of `live` up to date, and never returns. Idles while the policy does not
+/// use reflection.
 pub(super) async fn keep_reflected(
     live: &ReloadablePolicy,
     dispatcher: &Weak<ArcSwap<Dispatcher<WaitForReady>>>,
     has_lost_field: impl Fn() -> bool,
 ) {
     let mut schedule = Schedule::AT_ONCE;
-    // New connections to known addresses must not delay the read of a restarted replica.
+    // New addresses have their own backoff, so that new connections to known addresses do not delay
+    // the read from a restarted replica.
     let mut for_addresses = Schedule::AT_ONCE;
     let mut upstream = live.policy().upstream.clone();
     let mut last_error = None;
@@ -117,7 +126,8 @@ pub(super) async fn keep_reflected(
     }
 }
 
-/// Judges the policy by each answer to one survey. Fails if any of its reads does.
+/// Runs one survey, and passes each descriptor set to `live`, which checks the policy against it.
+/// If any read failed, returns the last error.
 async fn read(
     live: &ReloadablePolicy,
     client: &RemoteClient,
@@ -137,6 +147,7 @@ async fn read(
     outcome
 }
 
+/// Logs `error`, unless it equals the `last` one.
 fn warn(policy: &Policy, error: String, last: &mut Option<String>) {
     let meanwhile = match policy.reflection().pending.is_empty() {
         true => "the descriptors read before stay in use",

@@ -1,5 +1,5 @@
-//! A sidecar's policy while it runs: put into force, watched for changes, and shown on the
-//! admin pages.
+//! Manages a running sidecar's policy: applies reloads, runs the background tasks that watch its
+//! files and descriptors, and provides the admin pages' controls.
 
 use std::{
     collections::HashSet,
@@ -19,7 +19,7 @@ use tokio::sync::Notify;
 use super::{StackError, assembly::Assembly, open_files, reflection::keep_reflected};
 use crate::admin::{Bypassed, Controls};
 
-/// What callers meet first, and what a reload replaces.
+/// The state that the listeners use for connections and calls, and that a reload replaces.
 pub(super) struct Frontend {
     pub(super) dispatcher: Arc<ArcSwap<Dispatcher<WaitForReady>>>,
     pub(super) guards: Arc<ArcSwap<Guards>>,
@@ -28,8 +28,8 @@ pub(super) struct Frontend {
 }
 
 impl Frontend {
-    /// Loads the TLS files that `policy` names, and returns the closures that put them into
-    /// use.
+    /// Loads the listeners' TLS files that `policy` names. Returns a closure for each, which puts
+    /// the files into use and cannot fail.
     fn secured(&self, policy: &Policy) -> Result<Vec<impl FnOnce() + use<>>, StackError> {
         let both = self.tls.iter().zip(&policy.listen).enumerate();
         let both = both.filter_map(|(i, (tls, listen))| {
@@ -41,7 +41,7 @@ impl Frontend {
     }
 }
 
-/// What a sidecar has and a node has not: a policy that may change.
+/// The part of a stack that only a sidecar has: a reloadable policy, and the layers built from it.
 pub(super) struct Sidecar {
     pub(super) assembly: Arc<Assembly>,
     pub(super) live: Arc<ReloadablePolicy>,
@@ -56,7 +56,8 @@ impl Drop for Sidecar {
 }
 
 impl Sidecar {
-    /// Starts watching the files of `source`. Each reload replaces what `frontend` holds.
+    /// Registers the sidecar's metrics, and starts its background tasks, one of which watches the
+    /// files of `source`. Each reload replaces the contents of `frontend`.
     pub(super) fn new(
         policy: &Policy,
         source: Option<Source>,
@@ -64,7 +65,8 @@ impl Sidecar {
         frontend: Frontend,
         metrics: &Metrics,
     ) -> Result<Self, StackError> {
-        // Weak: the registry may outlive the sidecar, whose batches end with the dispatcher.
+        // Use weak references. The registry may outlive the sidecar, and must not keep the
+        // dispatcher, and thus its batching, alive.
         let (tls, dispatcher) = (frontend.tls.clone(), Arc::downgrade(&frontend.dispatcher));
         let assembled = Arc::downgrade(&assembly);
         CertificateExpiry::register(metrics.registry(), move || {
@@ -78,9 +80,8 @@ impl Sidecar {
         let in_force = Arc::downgrade(&frontend.dispatcher);
         let builder = Arc::clone(&assembly);
         let install = move |policy: &Policy| {
-            // Everything that can fail comes before anything is swapped. The dispatcher comes
-            // last of that, because building it changes the limit for calls behind the old
-            // dispatcher too.
+            // Do all fallible steps before swapping anything. Build the dispatcher last among them,
+            // because that also changes the limit for the old dispatcher's calls.
             let secured = frontend
                 .secured(policy)
                 .map_err(|error| error.to_string())?;
@@ -149,7 +150,7 @@ impl Sidecar {
         dispatcher.is_some_and(|dispatcher| dispatcher.load().has_shared_answer(path))
     }
 
-    /// Checks a token against the one in the current policy.
+    /// Returns a function that checks a token against the current policy's admin token.
     pub(super) fn is_token(&self) -> impl Fn(&[u8]) -> bool + Send + Sync + use<> {
         let live = Arc::clone(&self.live);
         move |told| {
@@ -159,7 +160,7 @@ impl Sidecar {
         }
     }
 
-    /// What the admin pages can see of the sidecar, and do to it.
+    /// Returns the callbacks through which the admin pages inspect and control the sidecar.
     pub(super) fn controls(&self, drain_asked: Arc<Notify>, listeners: Vec<String>) -> Controls {
         let (assembly, watched) = (Arc::clone(&self.assembly), Arc::clone(&self.assembly));
         let reported = Arc::clone(&self.assembly);
@@ -169,7 +170,7 @@ impl Sidecar {
         Controls {
             set_bypass: Box::new(move |is_on| {
                 let (assembly, live) = (Arc::clone(&switched), Arc::clone(&live));
-                // In a task of its own: the caller may hang up, and the limit must be restored.
+                // Spawn a task, so that the limit is restored even if the admin client disconnects.
                 tokio::spawn(async move { assembly.set_bypass(&live, is_on).await })
             }),
             bypass: Box::new(move |policy| {
@@ -189,7 +190,8 @@ impl Sidecar {
     }
 }
 
-/// Warns of unsent calls, and once for each method of a key on which calls queue.
+/// Periodically logs warnings about unsent calls. Also warns, once per method, if calls queue
+/// behind a hot key.
 async fn keep_warning(assembly: &Weak<Assembly>, live: &ReloadablePolicy) {
     let mut warned = HashSet::new();
     loop {

@@ -1,7 +1,8 @@
-//! The sockets of a process: all of them are open before anybody is let in.
+//! Opens all of a process's listening sockets before any of them accepts a connection.
 //!
-//! A socket that was handed over may have clients in line, and another process that serves them. A
-//! process that cannot start must take none of them with it.
+//! An inherited socket may have clients in its backlog, and another process may be serving it too.
+//! If this process accepted those clients and then failed to start, their connections would be
+//! lost.
 
 use std::net::SocketAddr;
 
@@ -11,15 +12,16 @@ use tokio::net::TcpListener;
 
 use super::StackError;
 
-/// Sockets that listen, and from which nobody has been accepted.
+/// Listening sockets that have not accepted any connection yet.
 pub(super) struct Sockets {
-    /// In the order of the policy.
+    /// The listeners for calls, in the policy's order.
     pub(super) listeners: Vec<(Listener, Option<ServerTls>)>,
     pub(super) admin: Option<(TcpListener, SocketAddr)>,
 }
 
 impl Sockets {
-    /// Takes what was handed over, and opens the rest.
+    /// Takes the inherited sockets that match these addresses, and binds the other addresses. Fails
+    /// if an inherited socket is left over.
     pub(super) async fn open(
         listen: &[Listen],
         admin: Option<SocketAddr>,

@@ -1,5 +1,5 @@
-//! Where a policy's batches and its other calls go: to the Raft groups in this process, or to a
-//! service elsewhere.
+//! Builds the destinations of a policy's batches and forwarded calls: either the Raft groups in
+//! this process, or a remote upstream. A sidecar does this at startup and on every reload.
 
 use std::sync::Arc;
 
@@ -19,16 +19,18 @@ use super::{
     embedded::{self, MetaService},
 };
 
-/// The service behind each lane (`pipeline/shard.rs`): one for each Raft group, or a single one if
-/// there are no groups.
+/// The upstream service behind each shard (see `pipeline/shard.rs`). Each embedded Raft group has
+/// one shard, and any other upstream has a single one.
 pub(super) struct Lanes {
     pub(super) services: Vec<Batches>,
-    /// For each method, what decides the group of a call. Not used if there is only one
+    /// For each method, the key that assigns a call to a group. Unused if there is only one
     /// service.
     pub(super) keys: Vec<GroupKey>,
-    /// Whether they lead to another upstream than those of the policy before.
+    /// Whether the upstream shares no endpoint with the previous policy's. The limit then starts
+    /// afresh.
     pub(super) lead_elsewhere: bool,
-    /// Whether they lead to groups that were opened with a pipeline, whatever the policy says.
+    /// Whether the embedded groups are pipelined. The limit then expects group commit, even if the
+    /// policy does not set `upstream.group_commit`.
     pub(super) has_group_commit: bool,
 }
 
@@ -43,8 +45,9 @@ impl Lanes {
     }
 }
 
-/// Builds the upstream that a policy names. `service` is that of the embedded groups, and `kept`
-/// is the client of the previous policy.
+/// Builds the upstream that a policy names. `service` serves the embedded groups, if there are any.
+/// `kept` holds the previous policy's client and leader tracker, which are reused if their settings
+/// are unchanged.
 pub(super) fn of(
     resolved: &Resolved<'_>,
     service: Option<&MetaService>,
@@ -101,7 +104,8 @@ fn batches(
     resolved: &Resolved<'_>,
 ) -> Batches {
     let remote = |method: &&MethodState| {
-        // A policy that retries UNKNOWN expects that after a lost connection.
+        // A lost connection fails an idempotent method's batch with UNAVAILABLE. Keep UNKNOWN
+        // instead if the rule retries that code, since the rule expects it after a lost connection.
         let retry = method.on_error.retry.as_ref();
         let is_idempotent =
             method.route.idempotent && retry.is_none_or(|retry| !retry.on.contains(&Code::Unknown));
@@ -121,7 +125,8 @@ fn batches(
     .into_service()
 }
 
-/// What audits this observed `method`, behind `limit`; `None` if it has no audit.
+/// Returns the sampler that audits the observed `method`, with its batches subject to `limit`.
+/// Returns `None` if the rule has no audit, or the upstream is not remote.
 pub(super) fn sampler(
     resolved: &Resolved<'_>,
     method: &MethodState,

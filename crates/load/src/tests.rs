@@ -1,4 +1,4 @@
-//! The load generator against a real gRPC server on a loopback socket.
+//! Tests the load generator against a real gRPC server on a loopback socket.
 
 mod open_loop;
 
@@ -36,7 +36,7 @@ use super::{
     tally::Progress,
 };
 
-/// What the server does with the n-th call (from 0).
+/// Decides how the server treats a call, given the call's number (from 0).
 type Script = fn(u64) -> Verdict;
 
 enum Verdict {
@@ -56,13 +56,14 @@ struct Seen {
     attempts: HashMap<String, u32>,
 }
 
-/// Speaks the batch form; the generator's legacy form is tested on the bytes.
+/// The test server's service. It decodes only the batch form; other tests check the bytes of the
+/// generator's legacy form.
 struct Stage {
     seen: Arc<Mutex<Seen>>,
     script: Script,
 }
 
-/// Counts callers that leave: dropped before it is answered.
+/// Increments `Seen::left` when dropped. An ignored call holds one until its caller leaves.
 struct Presence(Arc<Mutex<Seen>>);
 
 impl Drop for Presence {
@@ -148,7 +149,7 @@ struct Server {
     address: SocketAddr,
     seen: Arc<Mutex<Seen>>,
     _runtime: Runtime,
-    /// Nobody else gets its port while this is there, even if the server has gone.
+    /// Reserves the port, so that no other test gets it even after the server has stopped.
     _port: TcpSocket,
 }
 
@@ -187,9 +188,9 @@ impl Server {
         }
     }
 
-    /// What it has seen once `enough` of it has: a server learns that a caller
-    /// left after the caller did. A test that never sees it hangs, and is ended
-    /// by its runner.
+    /// Waits until `enough` returns true for the server's counters, and returns them. Waiting is
+    /// needed because the server notices only later that a caller has left. There is no timeout
+    /// other than the test runner's.
     fn seen_when(&self, enough: impl Fn(&Seen) -> bool) -> MutexGuard<'_, Seen> {
         loop {
             let seen = self.seen.lock().unwrap();
@@ -238,7 +239,7 @@ fn every_session_reaches_the_server_once_with_its_own_bytes() {
     }
 }
 
-/// A load whose server goes once it has had a call.
+/// Runs a load, and stops its server after the first call.
 fn cut_short(count: Option<u64>, duration: Option<Duration>) -> Report {
     let server = Server::start(|_| Verdict::Store);
     let plan = LoadPlan {
@@ -248,7 +249,7 @@ fn cut_short(count: Option<u64>, duration: Option<Duration>) -> Report {
     };
     let report = thread::spawn(move || load(plan));
     drop(server.seen_when(|seen| seen.calls > 0));
-    // Its port stays taken, or the load might go on at another test's server.
+    // Keep the port reserved, or the load might reconnect to another test's server.
     drop(server._runtime);
     report.join().unwrap()
 }
@@ -258,10 +259,11 @@ fn cut_short(count: Option<u64>, duration: Option<Duration>) -> Report {
 fn a_load_whose_server_goes_before_its_end_is_cut_short_and_says_so() {
     let loads = [
         (Some(u64::from(u32::MAX)), None),
-        // Shorter than a caller goes on trying, and longer than a machine stands still.
+        // The duration ends before the callers give up reconnecting, but outlasts a stall of the
+        // test machine.
         (None, Some(Duration::from_secs(3))),
     ];
-    // Both at once, since each of them tries for that long.
+    // Run both loads in parallel, since each spends seconds trying to reconnect.
     let loads = loads.map(|(count, duration)| thread::spawn(move || cut_short(count, duration)));
     for report in loads {
         let report = report.join().unwrap();
@@ -275,8 +277,8 @@ fn a_load_whose_server_goes_before_its_end_is_cut_short_and_says_so() {
 
 #[test]
 fn the_legacy_form_is_one_session_a_call() {
-    // To a server of the batch form the old form holds no session, but counts
-    // as a call: the bytes themselves are held against prost elsewhere.
+    // This server decodes a legacy request as a batch without sessions, so only the calls are
+    // counted. Other tests compare the request's bytes with prost's.
     let server = Server::start(|_| Verdict::Store);
     let report = load(plan(server.address));
     assert_eq!(
@@ -395,7 +397,7 @@ fn a_load_ends_at_its_duration_with_every_call_accounted_for() {
     let server = Server::start(|_| Verdict::Store);
     let mut plan = server.batches(3);
     plan.count = None;
-    // Longer than a machine stands still.
+    // Long enough to outlast a stall of the test machine.
     plan.duration = Some(Duration::from_secs(4));
     let report = load(plan);
     assert!(report.success > 0);
@@ -482,7 +484,7 @@ fn a_lost_connection_fails_its_calls_and_the_load_goes_on_over_a_new_one() {
 
 #[tokio::test]
 async fn a_server_that_accepts_a_connection_and_says_nothing_is_given_up() {
-    // The system accepts, as it does for a server that hangs.
+    // The kernel accepts the connection, as it does for a hung server.
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let plan = plan(listener.local_addr().unwrap());
     let started = tokio::time::Instant::now().into_std();
@@ -494,7 +496,7 @@ async fn a_server_that_accepts_a_connection_and_says_nothing_is_given_up() {
     let mut connection = Connection::connect(&plan, &crate::Content::default(), crew)
         .await
         .unwrap();
-    // Not before: a paused clock does not wait for the system to connect.
+    // Pause only after connecting: a paused clock would jump ahead while the kernel connects.
     tokio::time::pause();
     let ended = tokio::time::timeout(Duration::from_secs(600), connection.run(&workload)).await;
     let ended = ended.expect("it ends by itself");
@@ -506,7 +508,7 @@ async fn a_server_that_accepts_a_connection_and_says_nothing_is_given_up() {
 
 #[test]
 fn a_target_without_a_server_is_one_clear_error() {
-    // Nobody else gets this port while the socket is there.
+    // The socket reserves the port, but does not listen on it.
     let kept = ferry_base::transport::bind_tcp(([127, 0, 0, 1], 0).into()).unwrap();
     let address = kept.local_addr().unwrap();
     let told = Load::run(&plan(address), &Progress::default())

@@ -1,4 +1,4 @@
-//! The flags of `ferry bench`.
+//! Tests how `ferry bench` turns its flags into a plan, and chooses among a target's addresses.
 
 use super::*;
 
@@ -13,7 +13,7 @@ fn rate(sessions_per_sec: u32, arrivals: Arrivals) -> Option<Rate> {
 #[test]
 fn of_a_names_addresses_the_one_at_which_a_server_listens_is_called() {
     let server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    // Nobody else gets this port while the socket is there.
+    // The socket reserves the port, but does not listen on it.
     let kept = ferry_base::transport::bind_tcp(([127, 0, 0, 1], 0).into()).unwrap();
     let (here, nowhere) = (server.local_addr().unwrap(), kept.local_addr().unwrap());
     for addresses in [[nowhere, here], [here, nowhere]] {

@@ -1,8 +1,8 @@
-//! Proposes batches to the Raft groups in this process: each batch is one proposal to
-//! its group.
+//! The upstream service for the Raft groups in this process. It turns each batch into one proposal
+//! to the batch's group.
 //!
-//! The merged bytes are the log entry. They are written once, behind the command's
-//! header, and never decoded on the way.
+//! The merged request becomes the log entry. It is written once, directly after the command's
+//! header, and is not decoded on its way to the log.
 
 use std::{sync::Arc, time::Duration};
 
@@ -17,11 +17,12 @@ use ferry_store::{Groups, expired};
 use tonic::Status;
 use tower::service_fn;
 
-/// Proposes batches to the embedded groups. All calls of a batch belong to the same group.
+/// Returns a service that proposes batches to `groups`. All calls of a batch must belong to the
+/// same group.
 ///
-/// `methods` are those of a policy, in the policy's order. A batch that is not applied within
-/// `timeout` fails as DEADLINE_EXCEEDED. It does so only once it has been applied, or after as
-/// long again.
+/// `methods` are a policy's enforced methods, in the policy's order. A batch that is not applied
+/// within `timeout` fails with DEADLINE_EXCEEDED. That error is returned only once the batch has
+/// been applied, or after twice `timeout`, so that the batch keeps its permit meanwhile.
 #[must_use]
 pub fn embedded_upstream(
     groups: Groups,
@@ -31,20 +32,21 @@ pub fn embedded_upstream(
     embedded_batches(groups, methods, timeout.into())
 }
 
-/// [`embedded_upstream`] with a `timeout` that may keep the callers' deadlines.
+/// Returns the service of [`embedded_upstream`], with a `timeout` that can follow the callers'
+/// deadlines.
 pub(crate) fn embedded_batches(
     groups: Groups,
     methods: Vec<(Kind, BatchMethod)>,
     timeout: BatchTimeout,
 ) -> Batches {
     let methods: Arc<[(Kind, BatchMethod)]> = methods.into();
-    // Always ready: the limiter in front keeps the group's queue short.
+    // Always ready: the limiter in front of this service keeps the group's queue short.
     Batches::new(service_fn(move |batch: Batch<Call>| {
         let group = groups.at(batch.requests[0].group).clone();
         let methods = Arc::clone(&methods);
         let earns_receipt = earns_receipt(&groups, &batch.requests[0]);
-        // Merging happens when the future is polled, in the batch's own task: the
-        // worker that seals windows has the next batch to attend to.
+        // Merge inside the future, which runs in the batch's own task. That leaves the worker free
+        // to seal the next batch.
         async move {
             let (kind, method) = &methods[batch.requests[0].method];
             let pruned = match batch.handed_over.has_ghosts() {
@@ -61,7 +63,7 @@ pub(crate) fn embedded_batches(
                 match applied.await {
                     Ok(Applied::Done) => Ok(BatchReply::Same(Bytes::from_static(kind.reply()))),
                     Ok(Applied::Conflict) if id.is_some() => Err(expired()),
-                    // A conditional write is never batched, by the rule of its kind.
+                    // The store's rules never merge a conditional write, so this should not happen.
                     Ok(Applied::Conflict) => Err(from_upstream(Status::internal(
                         "a write with expected_offset cannot be batched",
                     ))),
@@ -83,7 +85,8 @@ pub(crate) fn embedded_batches(
     }))
 }
 
-/// Whether `call` asks for a receipt, and its write id counts in all groups: it may have been split among them.
+/// Returns whether `call` asks for a write receipt, and every group accepts its write id. All
+/// groups matter because the call may have been split among them.
 fn earns_receipt(groups: &Groups, call: &Call) -> bool {
     call.identity.as_deref().is_some_and(|identity| {
         let mut groups = groups.all().iter();
@@ -92,6 +95,7 @@ fn earns_receipt(groups: &Groups, call: &Call) -> bool {
     })
 }
 
+/// Builds the command for `batch`: `header`, followed by the merged request.
 fn command(header: &[u8], method: &BatchMethod, batch: &Batch<Call>) -> Command {
     let pieces = || batch.requests.iter().map(|call| &call.piece);
     let mut merged = BytesMut::with_capacity(header.len() + method.plan.merged_len(pieces()));

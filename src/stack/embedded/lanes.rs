@@ -1,4 +1,4 @@
-//! Where a policy's batches and its other calls go if the Raft groups are in this process.
+//! Connects a policy's batched and forwarded calls to the Raft groups in this process.
 
 use std::sync::Arc;
 
@@ -13,11 +13,12 @@ use crate::stack::{
     upstreams::{Lanes, batch_method},
 };
 
-/// The most bytes of a message that the node's own service takes, unless a method allows more.
+/// The largest message that the store's services accept, in bytes, unless a rule allows more.
 const MESSAGE_MAX: usize = 4 << 20;
 
-/// Sends batches to the groups of the node's own `service`, and all other calls to the service
-/// itself. All policies share it, since it bounds how many listings run at once.
+/// Returns a shard for each Raft group of `service`, and a `Forward` that sends all other calls to
+/// `service` itself. Pass the same `service` after a reload, since it limits how many listings run
+/// at once.
 pub(in crate::stack) fn lanes(
     service: &MetaService,
     methods: &[&MethodState],
@@ -43,8 +44,8 @@ pub(in crate::stack) fn lanes(
         lead_elsewhere: false,
         has_group_commit: groups.is_pipelined(),
     };
-    // The service has to take whatever the dispatcher would have read, also of calls that are
-    // not batched and of methods that are off.
+    // The services must accept any message that the dispatcher does. That includes unbatched calls,
+    // and calls of methods in the mode `off`.
     let bounds = resolved.methods.iter();
     let bounds = bounds.map(|method| method.max_message_bytes);
     let bound = bounds.fold(MESSAGE_MAX, usize::max);
@@ -88,7 +89,7 @@ mod tests {
             };
             MqttServiceClient::new(*routes)
         };
-        // More than a listing reads ahead of its caller.
+        // Create more sessions than a listing reads ahead, so that an unread listing keeps running.
         let sessions = (0..2_000).map(|n| CreateSessionRaw {
             client_id: n.to_string(),
             session: "session".into(),

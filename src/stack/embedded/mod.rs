@@ -1,5 +1,5 @@
-//! The Raft groups in this process, as an upstream. `no_store.rs` takes this module's place in a
-//! build without them.
+//! Opens the Raft groups in this process, and makes them a stack's upstream. In a build without the
+//! store, `no_store.rs` replaces this module.
 
 mod batches;
 mod lanes;
@@ -17,8 +17,8 @@ use ferry_store::GroupSettings;
 use super::StackError;
 pub(crate) use ferry_store::{Groups, meta::MetaService};
 
-/// Opens the embedded groups that a policy asks for; `None` if the policy names endpoints
-/// elsewhere.
+/// Opens the embedded Raft groups that `policy` describes. Returns `None` if its upstream is
+/// remote.
 ///
 /// # Errors
 /// If the groups' directory cannot be used.
@@ -49,10 +49,11 @@ pub async fn open_node(settings: GroupSettings, metrics: &Metrics) -> Result<Gro
     Ok(Groups::open(settings, metrics.registry()).await?)
 }
 
-/// Warns if the memory budget leaves no room for calls beside so many `groups`.
+/// Logs a warning if the memory budget is too small for this number of `groups` and for calls.
 pub(super) fn check_memory_budget(groups: usize) {
-    // Calls are held back above half of the budget, so these are twice what the store takes: the
-    // log's buffers, and each group's memtables, block cache and recent log entries.
+    // These are twice what the store uses, because calls are held back above half of the budget.
+    // The log's buffers are shared. Each group has its own memtables, block cache and recent log
+    // entries.
     const SHARED_MIB: usize = 288;
     const GROUP_MIB: usize = 224;
     let needed = SHARED_MIB + groups * GROUP_MIB;
@@ -67,7 +68,7 @@ pub(super) fn check_memory_budget(groups: usize) {
     }
 }
 
-/// Why some group cannot serve a call now; `None` if all can.
+/// Returns why the first unready group cannot serve calls, or `None` if all groups are ready.
 pub(super) fn obstacle(groups: &Groups) -> Option<String> {
     let mut groups = groups.all().iter().enumerate();
     groups.find_map(|(number, group)| Some(format!("Raft group {number} {}", group.obstacle()?)))

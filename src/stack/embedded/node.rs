@@ -1,4 +1,4 @@
-//! A node that answers callers itself, without a policy.
+//! Builds the stack of a store node, which serves clients directly, without a policy file.
 
 use std::{net::SocketAddr, sync::Arc};
 
@@ -25,8 +25,8 @@ use crate::stack::{
 };
 
 impl Stack {
-    /// Starts a node that answers callers itself: every call is a proposal of its own, without
-    /// windows or a limit.
+    /// Starts a node that serves clients directly. It has no windows and no limit, and never merges
+    /// two calls into one proposal.
     ///
     /// # Errors
     /// If an address cannot be listened on.
@@ -55,7 +55,7 @@ impl Stack {
             router: Router::new(methods.iter().map(|method| &*method.path).zip(0..))
                 .counting(metrics.calls()?),
             methods: assembly::dispatch_methods(&methods, &counters),
-            // No two calls share a proposal here, so metadata need not keep them apart.
+            // Calls never share a proposal here, so other metadata need not separate them.
             metadata: MetadataRules::new(&[WRITE_ID, receipt::KEY], &["*"], OtherMetadata::Alone),
             shed: policy.shed,
             explain: policy.telemetry.explain,

@@ -1,7 +1,8 @@
-//! Server reflection for the store, in v1 and v1alpha, which have the same messages.
+//! Serves gRPC server reflection for the store, in v1 and v1alpha, which have the same messages.
 //!
-//! tonic's server ends the stream at the first unknown name, where the protocol has `error_response`.
-//! So each request goes to it in a call of its own.
+//! tonic's reflection server ends the stream at the first unknown name, although the protocol has
+//! `error_response` for that. This module therefore passes each request to tonic's server in a
+//! separate call, and converts an error into that response.
 
 use std::convert::Infallible;
 
@@ -25,10 +26,10 @@ use tower::service_fn;
 
 use super::services::ENCODINGS;
 
-/// A request holds only a host and a name.
+/// The largest reflection request. It can be small, since a request holds only a host and a name.
 const MAX_REQUEST_BYTES: usize = 16 << 10;
 
-/// Adds both versions to `router`.
+/// Adds the routes for both versions of reflection to `router`.
 pub(super) fn add_to(router: Router) -> Router {
     let server = tonic_reflection::server::Builder::configure()
         .register_encoded_file_descriptor_set(DESCRIPTORS)

@@ -1,4 +1,5 @@
-//! The store's gRPC services, for the calls that are not batched.
+//! Builds the store's gRPC routes, which serve the calls that do not go through the batching
+//! layers.
 
 use std::convert::Infallible;
 
@@ -20,7 +21,8 @@ use crate::stack::pipelines::{self, Pipelines};
 pub(super) const ENCODINGS: [CompressionEncoding; 2] =
     [CompressionEncoding::Gzip, CompressionEncoding::Deflate];
 
-/// Both forms of `CreateSession`, which share no field number.
+/// A `CreateSession` request in either the batch form or the single form. One message can decode
+/// both, because they share no field number.
 #[derive(prost::Message)]
 struct AnySessions {
     #[prost(message, repeated, tag = "1")]
@@ -49,7 +51,8 @@ impl From<AnySessions> for CreateSessionRequest {
     }
 }
 
-/// All methods of `service`, for messages of up to `bound` bytes, and server reflection for them.
+/// Returns the routes for all methods of `service`, and for server reflection. `bound` is the
+/// largest request, in bytes.
 pub(super) fn routes(service: &MetaService, bound: usize) -> Routes {
     let mut mqtt = MqttServiceServer::new(service.clone()).max_decoding_message_size(bound);
     let mut meta = MetaServiceServiceServer::new(service.clone()).max_decoding_message_size(bound);
@@ -60,7 +63,8 @@ pub(super) fn routes(service: &MetaService, bound: usize) -> Routes {
     let router = super::reflection::add_to(Routes::new(mqtt).add_service(meta).into_axum_router());
     let router = add_pipelines(router, service.groups().clone());
 
-    // The generated server knows only the batch form, and the proxy lifts only calls of an enforced rule.
+    // Override `CreateSession` to accept the single form too. The generated server knows only the
+    // batch form, and the proxy lifts only the calls of an enforced rule.
     let service = service.clone();
     let create = service_fn(move |request: tonic::Request<AnySessions>| {
         let service = service.clone();
@@ -76,7 +80,8 @@ pub(super) fn routes(service: &MetaService, bound: usize) -> Routes {
     Routes::from(router.route_service(&path, any_form)).prepare()
 }
 
-/// Adds the method that `ferry init` calls. Reflection leaves it out, since it is not for clients.
+/// Adds the method `Pipelines`, which `ferry init` calls. Reflection does not list it, since it is
+/// not meant for clients.
 fn add_pipelines(router: axum::Router, groups: Groups) -> axum::Router {
     let describe = service_fn(move |_: tonic::Request<()>| {
         let groups = groups.clone();

@@ -1,7 +1,7 @@
-//! `POST /snapshot`: a backup of what a node holds, streamed while it is read. The groups write
-//! it to a pipe from a thread that may block, so the speed of the reader sets the pace.
+//! The admin page `POST /snapshot`, which streams a backup of the node's data. A blocking thread
+//! writes the backup into a bounded channel, so a slow client slows the backup down.
 //!
-//! It is guarded like the pages that change something, because it reveals all data.
+//! The page has the same access control as those that change state, because it reveals all data.
 
 use std::io::{self, Write};
 
@@ -18,10 +18,10 @@ use ferry_store::{Groups, backup::Moment};
 use futures_util::{Stream, StreamExt as _, stream};
 use tokio::sync::mpsc;
 
-/// How many pieces of a backup, of 256 KiB each, may wait for a slow reader.
+/// How many pieces of a backup, of about 256 KiB each, are buffered for a slow client.
 const WAITING: usize = 4;
 
-/// The page, to be merged with the others.
+/// Returns the route for `/snapshot`, which the admin server merges with its own.
 pub(in crate::stack) fn pages(groups: Groups) -> Router {
     Router::new()
         .route("/snapshot", post(snapshot))
@@ -38,15 +38,16 @@ async fn snapshot(State(groups): State<Groups>, asked: Uri) -> Response {
         }
     };
     match save(groups, moment).await {
-        // An error among the pieces ends the connection before the body is complete, so nobody
-        // mistakes a part for the whole.
+        // An error in the stream aborts the response, so the client cannot mistake a partial backup
+        // for a complete one.
         Ok(pieces) => Body::from_stream(pieces).into_response(),
         Err(why) => (StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n")).into_response(),
     }
 }
 
-/// The bytes of a backup, or why there is none. An error among the bytes means that the backup
-/// is incomplete.
+/// Starts a backup, and returns the stream of its bytes. Waits for the first piece, so that an
+/// early failure is returned as `Err`. An error within the stream means that the backup is
+/// incomplete.
 async fn save(
     groups: Groups,
     moment: Moment,
@@ -56,7 +57,7 @@ async fn save(
     tokio::spawn(async move {
         if let Err(error) = groups.save(moment, Pipe(pipe)).await {
             tracing::warn!("a backup is incomplete: {error}");
-            // If this fails, the reader has hung up, and nobody is left to tell.
+            // Sending fails only if the client has disconnected.
             let _ = end.send(Err(io::Error::other(error.to_string()))).await;
         }
     });
@@ -70,7 +71,7 @@ async fn save(
     }
 }
 
-/// The writing end of the pipe. Writing blocks while enough pieces wait to be read.
+/// Adapts the channel to `Write`. A write blocks while `WAITING` pieces are unread.
 struct Pipe(mpsc::Sender<io::Result<Bytes>>);
 
 impl Write for Pipe {

@@ -1,4 +1,4 @@
-//! How commands are read, compared with what prost makes of the same bytes.
+//! Tests how commands are parsed, partly by comparison with prost's decoding of the same bytes.
 
 use prost::Message as _;
 
@@ -165,8 +165,8 @@ fn what_logs_hold_is_read_as_ever() {
 
 #[test]
 fn a_group_s_name_counts_wherever_it_stands_among_its_offsets() {
-    // The offsets come first, then tenant, then group; and in the offset, the
-    // number before the name.
+    // The fields are out of order: the offsets, then the tenant, then the group. Within the
+    // offset's record, the number precedes the shard's name.
     let record = b"\x18\x07\x12\x01s";
     let entry = [
         &[0x12, record.len() as u8][..],
@@ -191,8 +191,8 @@ fn a_group_s_name_counts_wherever_it_stands_among_its_offsets() {
     );
 }
 
-/// The changes that a message of `kind` asks for, as prost reads it; `None` if
-/// prost does not.
+/// Decodes a message of `kind` with prost, and returns its changes. Returns `None` if prost rejects
+/// the message.
 fn reference(kind: Kind, message: &[u8]) -> Option<Vec<Owned>> {
     Some(match kind {
         Kind::CreateSession => CreateSessionRequest::decode(message)
@@ -259,7 +259,7 @@ fn reference(kind: Kind, message: &[u8]) -> Option<Vec<Owned>> {
     })
 }
 
-/// An owned copy of what a change says.
+/// An owned copy of a change's fields.
 #[derive(Debug, PartialEq)]
 struct Owned {
     texts: Vec<Vec<u8>>,
@@ -298,8 +298,8 @@ impl Owned {
     }
 }
 
-/// Bytes that are protobuf more often than noise is: small fields with small
-/// numbers, some of them nested, and the field of the batch form among them.
+/// Generates bytes that are valid protobuf more often than random bytes are: short fields with low
+/// numbers, some of them nested. Field 1000, which the batch form uses, also occurs.
 fn hostile() -> impl proptest::strategy::Strategy<Value = Vec<u8>> {
     use proptest::prelude::*;
     let noise = prop::collection::vec(any::<u8>(), 0..24);
@@ -338,8 +338,8 @@ proptest::proptest! {
                     let changes: Vec<_> = changes.iter().map(Owned::from_change).collect();
                     proptest::prop_assert_eq!(changes, expected);
                 }
-                // The two differ only over protobuf's groups, and over tags and lengths that are
-                // padded to more than five bytes.
+                // ferry rejects only two things that prost accepts: protobuf groups, and tags or
+                // lengths that are padded to more than five bytes.
                 Err(_) => {
                     let padded = |bytes: &[u8]| bytes.iter().all(|byte| *byte >= 0x80);
                     proptest::prop_assert!(

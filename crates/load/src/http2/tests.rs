@@ -1,8 +1,8 @@
-//! The connection against a server that is written frame by frame.
+//! Tests the HTTP/2 client by feeding it a server's frames directly, without a socket.
 
 use super::*;
 
-/// A connection whose server has sent its settings.
+/// Returns a connection that has received the server's SETTINGS, and has nothing to send.
 fn connected() -> Http2 {
     let mut http2 = Http2::new(RequestHead::new(&[(":path", "/a.b/C")]));
     http2
@@ -24,7 +24,7 @@ fn open(http2: &mut Http2, caller: usize) -> u32 {
     http2.open(caller, Bytes::from_static(b"\0\0\0\0\0"))
 }
 
-/// A head, an empty message, trailers with `status` (one digit).
+/// Encodes a reply: headers, an empty message, and trailers. `status` is one ASCII digit.
 fn reply(stream: u32, status: u8) -> Vec<u8> {
     let trailers = [b"\0\x0bgrpc-status\x01", &[status][..]].concat();
     [
@@ -44,7 +44,7 @@ fn received(http2: &mut Http2, bytes: &[u8]) -> Vec<(usize, Verdict)> {
         .collect()
 }
 
-/// The first frame to be sent: kind, flags, stream, payload.
+/// Removes the first outbound frame, and returns its type, flags, stream id and payload.
 fn next_sent(http2: &mut Http2) -> (u8, u8, u32, Bytes) {
     let sent = http2.outbound();
     let length = sent.get_uint(3) as usize;
@@ -105,7 +105,7 @@ fn a_call_that_is_answered_twice_breaks_its_connection() {
     let again = http2.receive(&reply(stream, b'0'), &mut Vec::new());
     let told = again.expect_err("it has its answer").0;
     assert_eq!(told, format!("stream {stream} was answered twice"));
-    // Nor may what was taken back be answered more than once.
+    // A stream that the client has reset must not be answered twice either.
     let mut http2 = connected();
     let stream = open(&mut http2, 0);
     http2.reset(stream);

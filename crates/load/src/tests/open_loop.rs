@@ -1,4 +1,4 @@
-//! A load whose calls leave at their times, whatever becomes of them.
+//! Tests open-loop loads, which send calls on a schedule without waiting for earlier replies.
 
 use super::*;
 
@@ -44,7 +44,7 @@ fn an_open_loop_sends_every_session_once_and_ends_with_its_count() {
 fn calls_that_are_due_before_the_server_has_greeted_are_no_callers_that_wait() {
     let server = Server::start(|_| Verdict::Store);
     let mut plan = server.batches(1);
-    // The first is due at once.
+    // The first call is due at once, before the server's SETTINGS arrive.
     plan.rate = rate(500, Arrivals::Even);
     plan.count = Some(20);
     plan.concurrency = NonZeroU32::new(100).unwrap();
@@ -60,7 +60,7 @@ fn calls_that_were_due_while_there_was_no_connection_were_sent_late() {
     let mut plan = server.batches(1);
     plan.count = Some(20);
     let rate = rate(1_000, Arrivals::Even).unwrap();
-    // A schedule that is half a second old belongs to a connection that was lost.
+    // Start with a schedule that is half a second old, as after a lost connection.
     let started = Instant::now() - Duration::from_millis(500);
     let schedule = crate::arrivals::ArrivalSchedule::new(rate, 1, (0, 1), started);
     let crew = Crew {
@@ -81,8 +81,8 @@ fn calls_that_were_due_while_there_was_no_connection_were_sent_late() {
 
 #[test]
 fn calls_that_a_stall_held_up_count_from_the_time_they_were_to_leave() {
-    // The server stalls at its first call. One caller: those behind it cannot
-    // leave, and in a closed loop they would not have been there to wait.
+    // The server stalls on its first call. The only caller is then busy, so the following calls are
+    // sent late. A closed loop would not count that wait.
     let server = Server::start(|call| match call {
         0 => Verdict::Stall(Duration::from_millis(300)),
         _ => Verdict::Store,
@@ -93,8 +93,8 @@ fn calls_that_a_stall_held_up_count_from_the_time_they_were_to_leave() {
     plan.count = Some(200);
     let open = load(plan.clone());
     assert_eq!(open.success, 200);
-    // Call n was to leave n ms after the start and left after the stall: half
-    // of them waited 200 ms or more.
+    // Call n was due n ms after the start, but was sent only after the 300 ms stall. Half of the
+    // calls therefore waited 200 ms or more.
     assert!(open.latency_ms.p50 >= 199.0, "{:?}", open.latency_ms);
     let waited = |warning: &String| warning.contains("calls were sent late");
     assert!(open.warnings.iter().any(waited), "{:?}", open.warnings);
@@ -107,11 +107,12 @@ fn what_an_open_loop_could_not_send_is_told_when_its_duration_ends() {
     let mut plan = server.batches(5);
     plan.rate = rate(80, Arrivals::Even);
     plan.count = None;
-    // Longer than a machine stands still; so is the time from its end to the first timeout.
+    // Both the duration and the time from its end to the first timeout are long enough to outlast a
+    // stall of the test machine.
     plan.duration = Some(Duration::from_secs(5));
     plan.timeout = Duration::from_secs(10);
     let report = load(plan);
-    // 80 calls of 5 were due, and four callers had one each.
+    // 80 calls of 5 sessions were due, but the four callers sent only one call each.
     assert_eq!((report.timeout, report.total), (20, 20));
     let told = |warning: &String| warning.starts_with("380 sessions were due but not yet sent");
     assert!(report.warnings.iter().any(told), "{:?}", report.warnings);
@@ -124,8 +125,8 @@ fn a_load_that_kept_its_rate_to_the_end_is_not_told_that_it_fell_behind() {
     let mut plan = server.batches(4);
     plan.rate = rate(1, Arrivals::Even);
     plan.count = None;
-    // The second call is due a nanosecond before the end, which is further off than a machine
-    // stands still: the first one has to leave before it.
+    // The second call is due after 4 s, a nanosecond before the end. That leaves enough time to
+    // send the first call even if the test machine stalls.
     plan.duration = Some(Duration::new(4, 1));
     let report = load(plan);
     let behind = |warning: &String| warning.contains("not yet sent");

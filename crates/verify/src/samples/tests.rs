@@ -1,4 +1,4 @@
-//! Placeholders, limits, and the JSON of messages that the descriptors cover in part.
+//! Tests the samples' placeholders and limits, and their conversion between JSON and protobuf.
 
 use ferry_policy::Descriptors;
 use prost_reflect::{DynamicMessage, MessageDescriptor};
@@ -118,7 +118,7 @@ fn files_have_any_line_ends_and_a_limit() {
 #[test]
 fn fields_that_the_descriptors_lack_are_replayed() {
     let kind = request_of("milvus.proto.milvus.MilvusService/Insert");
-    // Field 15 is unknown in the request, in its base, and in its column.
+    // The request, its base and its column each have a field 15, which the descriptors lack.
     let message = b"\x0a\x02\x78\x01\x1a\x01c\x2a\x04\x08\x05\x78\x02\x78\x03";
     let json = to_json(message, &kind);
     assert_eq!(

@@ -1,4 +1,4 @@
-//! The conclusions from recorded trials.
+//! Tests the conclusions that `ferry verify` draws from trials, using `Recorded` results.
 
 mod recorded;
 

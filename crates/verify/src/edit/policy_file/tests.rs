@@ -1,4 +1,4 @@
-//! Tests of the edits, on the layouts that people write.
+//! Tests edits of policy files in the YAML and JSON layouts that people write.
 
 use std::os::unix::fs::{PermissionsExt, symlink};
 
@@ -14,7 +14,7 @@ fn setting(path: &'static str, value: &str, evidence: &str) -> Setting {
     }
 }
 
-/// Applies the setting, and checks that a second time changes nothing.
+/// Applies `setting`, and checks that it reads back and that applying it again changes nothing.
 #[track_caller]
 fn edit(text: &str, selector: &str, setting: &Setting) -> PolicyFile {
     let file = PolicyFile::new(text.into()).with(selector, setting);
@@ -24,7 +24,8 @@ fn edit(text: &str, selector: &str, setting: &Setting) -> PolicyFile {
     file
 }
 
-/// Checks an edit without evidence, also with CRLF, a BOM, and no final newline.
+/// Checks that setting `path` to `value` turns `old` into `new`, also with CRLF, a BOM, or no final
+/// newline. Also checks that an evidence comment can be added, except to JSON, and removed again.
 #[track_caller]
 fn check(selector: &str, path: &'static str, value: &str, old: &str, new: &str) {
     let variants: [fn(&str) -> String; 4] = [
@@ -44,7 +45,7 @@ fn check(selector: &str, path: &'static str, value: &str, old: &str, new: &str) 
     }
 }
 
-/// Checks an edit of the lines that follow a method's selector.
+/// Runs `check` on a policy with one rule. `old` and `new` are the lines after its selector.
 #[track_caller]
 fn check_keys(path: &'static str, value: &str, old: &str, new: &str) {
     let policy = |keys| format!("methods:\n- selector: {GET}\n{keys}");
