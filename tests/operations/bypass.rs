@@ -1,4 +1,5 @@
-//! `POST /bypass` takes ferry out of the way, for every method that can do without it.
+//! Tests `POST /bypass`, which stops batching and limiting calls. Rules that convert calls stay
+//! enforced.
 
 use tonic::Code;
 
@@ -16,7 +17,8 @@ const LIFT: &str = "    lift:
       fields: {client_id: client_id, session: session}
 ";
 
-/// A policy with a limit of 1, whose rule for `CREATE` converts nothing and has `more` keys.
+/// Returns a policy with a limit of 1, and with `REMOVE` under `limited`. The rule for `CREATE` has
+/// the settings in `more` in place of its `lift`.
 fn policy(upstream: &Upstream, more: &str) -> String {
     let limited = format!(
         "limited: [{{selector: {}, queue: {{max_wait: 50s}}}}]\n",

@@ -1,4 +1,4 @@
-//! The metrics and `/debug/recent` say how calls ended for their callers.
+//! Tests that the metrics and `/debug/recent` report how calls ended for their callers.
 
 use ferry::telemetry::names;
 use serde_json::Value;

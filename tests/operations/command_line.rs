@@ -1,5 +1,7 @@
-//! What cannot be done is refused before anything is begun, with an exit code for scripts
-//! and one line on stderr that names the value and the remedy.
+//! Tests the command line: flags, environment variables, `ferry check` and `--print-config`.
+//!
+//! ferry must reject bad input before it starts any work. It exits with a code for scripts, and
+//! prints one line on stderr that names the bad value and the fix.
 
 use std::{
     collections::HashSet,
@@ -15,7 +17,7 @@ use tempfile::TempDir;
 
 use crate::support::{admin, policies, ports::Kept, process::Sidecar, soon, until};
 
-/// Exit codes: the flags make no sense; or they do, but what they ask for cannot be done.
+/// Exit codes: `USAGE` for invalid flags, and `FAILED` for a valid command that cannot be done.
 const USAGE: i32 = 2;
 const FAILED: i32 = 1;
 
@@ -52,7 +54,8 @@ impl Desk {
             .expect("cargo built the binary")
     }
 
-    /// Runs ferry, which must exit with `code` and print one line that contains these words.
+    /// Runs ferry, which must exit with `code` and leave stdout empty. Apart from the start-up
+    /// line, stderr must be one line that contains all `words` and repeats no phrase.
     #[track_caller]
     fn refuses(&self, flags: &[&str], code: i32, words: &[&str]) {
         let output = self.run(flags);
@@ -78,7 +81,7 @@ impl Desk {
     }
 }
 
-/// A policy over an embedded group at `data_dir`, on ports of the system's choice.
+/// Returns a policy with an embedded store in `data_dir`. The OS chooses the ports.
 fn embedded(data_dir: &Path) -> String {
     policies::newest(&format!(
         "listen:\n  - address: 127.0.0.1:0\nadmin: {{address: 127.0.0.1:0}}\n\
@@ -559,7 +562,7 @@ fn a_flag_outranks_its_variable_which_outranks_the_policy_and_print_config_says_
     assert!(!desk.path("ferry-data").exists(), "nothing was begun");
 }
 
-/// Standard output of `ferry` with `flags`, which must succeed.
+/// Runs ferry with `flags`, checks that it succeeds, and returns its stdout.
 fn told(desk: &Desk, flags: &[&str]) -> String {
     let output = desk.run(flags);
     assert!(output.status.success(), "{output:?}");
@@ -634,7 +637,8 @@ fn print_config_names_secrets_by_their_files_and_never_reads_them_out() {
     assert!(!shown.contains(SECRET), "{shown}");
 }
 
-/// Checks that a proxy with this variable ends before anything is begun, and prints these words.
+/// Checks that `ferry proxy` fails if `variable` is set to `value`. It must print the `words`, and
+/// must not create its data directory.
 #[track_caller]
 fn is_refused(variable: &str, value: &str, words: [&str; 2]) {
     let desk = Desk::new();

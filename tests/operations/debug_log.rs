@@ -1,4 +1,4 @@
-//! With debug logging, one search finds each decision about a call.
+//! Tests that the debug log has each decision about a call, and that one search finds them all.
 
 use std::time::Duration;
 
@@ -34,7 +34,8 @@ impl Logged {
         self.line.send(request, old_form(name, b"s")).await
     }
 
-    /// The lines of the call with this `name`, once one of them has the `last` words.
+    /// Returns the log lines of the call whose `x-request-id` is `name`. Waits until one of them
+    /// contains `last`.
     async fn lines_of(&self, name: &str, last: &str) -> Vec<String> {
         let named = format!("call_id={name:?}");
         self.sidecar.until_said(&named).await;
@@ -169,7 +170,9 @@ async fn a_suspension_and_its_calls_are_logged() {
         .await;
 }
 
-/// Has one call leave and one expire while they are `waiting_for` something, behind a held call.
+/// Checks that ferry logs two dropped calls: one that is cancelled, and one that expires. Both wait
+/// behind a call that the upstream holds, and `waiting_for` is what the log must say they waited
+/// for. `change` edits the policy.
 async fn expect_drops(change: fn(String) -> String, waiting_for: &str) {
     let upstream = Upstream::holding().await;
     let logged = Logged::start(&upstream, change).await;

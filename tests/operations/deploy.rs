@@ -1,4 +1,5 @@
-//! Checks that this version of ferry accepts what `deploy/` ships.
+//! Checks the files in `deploy/`: this version of ferry must accept them, and they must agree with
+//! each other.
 
 use std::{
     fs,
@@ -14,7 +15,7 @@ use ferry::{
 use serde_json::Value;
 use tonic::Code;
 
-/// The block under `key: |` of a manifest's ConfigMap, without its indentation.
+/// Returns the block under `key: |` in a manifest's `ConfigMap`, without its indentation.
 fn block(manifest: &str, key: &str) -> String {
     let path = crate::support::root().join("deploy").join(manifest);
     let text = fs::read_to_string(path).expect("the manifest ships with ferry");
@@ -34,7 +35,7 @@ fn read(path: &str) -> String {
     read.unwrap_or_else(|error| panic!("{path}: {error}"))
 }
 
-/// The objects of a manifest that are of this kind.
+/// Returns the objects of this `kind` in a Kubernetes manifest.
 fn objects(manifest: &str, kind: &str) -> Vec<Value> {
     let text = read(&format!("deploy/{manifest}"));
     let objects = text.split("\n---\n").map(|object| {
@@ -349,13 +350,13 @@ fn the_policy_that_observes_is_the_one_for_robustmq_once_its_mode_is_changed() {
     assert_eq!(observe.replace("mode: observe", "mode: enforce"), robustmq);
 }
 
-/// The lines of a systemd unit's section.
+/// Returns the lines of a systemd unit's section. `name` includes the brackets.
 fn section<'a>(unit: &'a str, name: &str) -> Vec<&'a str> {
     let lines = unit.lines().skip_while(|line| *line != name).skip(1);
     lines.take_while(|line| !line.starts_with('[')).collect()
 }
 
-/// The values of a key in a systemd unit's service section.
+/// Returns the values of `key` in a systemd unit's `[Service]` section.
 fn values<'a>(unit: &'a str, key: &str) -> Vec<&'a str> {
     let lines = section(unit, "[Service]").into_iter();
     let pairs = lines.filter_map(|line| line.split_once('='));
@@ -478,7 +479,7 @@ fn prometheus_scrapes_the_kubernetes_pods_as_the_job_that_the_alerts_ask_for() {
     }
 }
 
-/// A container's memory limit as Kubernetes and compose write it, in bytes.
+/// Converts a container's memory limit, in the notation of Kubernetes or Compose, to bytes.
 fn memory(limit: &str) -> usize {
     let digits = limit.trim_end_matches(|unit: char| unit.is_alphabetic());
     let unit = match &limit[digits.len()..] {
@@ -534,7 +535,7 @@ fn the_guards_that_ship_let_clients_hold_no_more_than_their_container_has_room_f
     }
 }
 
-/// The whole number of seconds after `key`, if the line begins with that key.
+/// Parses the whole seconds that follow `key`, if the line begins with that key.
 fn seconds(line: &str, key: &str) -> Option<u64> {
     let value = line.trim().strip_prefix(key)?.trim();
     value.trim_end_matches('s').parse().ok()

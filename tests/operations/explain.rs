@@ -1,6 +1,5 @@
-//! What ferry tells of single calls and batches. A caller that asks learns from its
-//! answer's metadata what became of its call. An operator sees where the time of a slow
-//! batch went, and can have a log line for each call.
+//! Tests what ferry reports about individual calls and batches: the `ferry-explain` header for
+//! callers, and the stages of slow batches and the access log for operators.
 
 use std::{fs, sync::LazyLock};
 
@@ -111,7 +110,7 @@ async fn a_batch_slower_than_the_policys_bound_is_listed_with_its_five_stages() 
     assert!(upstream >= 0.005, "that is where it was held: {seconds}");
 }
 
-/// The log of this test's thread, one JSON object a line.
+/// A file that captures the log of this test's thread, as one JSON object per line.
 struct Log(NamedTempFile);
 
 impl Log {

@@ -1,4 +1,5 @@
-//! ferry's log: nothing stops when nobody reads it, and strangers cannot fill it.
+//! Tests ferry's log and its notifications to systemd. An unread log must not block ferry, and
+//! unauthenticated clients must not be able to flood it.
 
 use std::sync::Arc;
 
@@ -120,7 +121,7 @@ async fn ferry_drains_though_whoever_read_its_log_is_gone() {
     assert_eq!(status.code(), Some(0), "nothing was cut");
 }
 
-/// The hello of a TLS client that gives an IP address as the server's name.
+/// Returns a TLS `ClientHello` whose server name is an IP address.
 fn hello(authority: &Authority) -> Vec<u8> {
     const NAMES: [&str; 2] = ["localhost", "127.0.0.1"];
     let name = NAMES[0].try_into().expect("a DNS name");

@@ -1,4 +1,4 @@
-//! The memory budget of a real process, when its upstream or its clients stall.
+//! Tests the memory budget of a real process whose upstream or clients stall.
 
 use ferry::{telemetry::names, wire::frame::framed};
 use futures_util::future::join_all;
@@ -71,7 +71,8 @@ async fn batches_in_flight_finish_while_unread_answers_fill_the_budget() {
     leave_answers_unread(4).await;
 }
 
-/// A client reads no answer until ferry sheds, with so many batches `in_flight` at a time.
+/// Leaves large replies unread until ferry sheds, with at most `in_flight` batches at a time.
+/// Checks that ferry stays within its budget, and answers every call that it sent upstream.
 async fn leave_answers_unread(in_flight: usize) {
     const CALLS: usize = 100;
     let upstream = Upstream::holding().await;

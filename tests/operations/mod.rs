@@ -1,4 +1,4 @@
-//! Running ferry: its command line, start and shutdown, telemetry and deployment files.
+//! Tests of running ferry: its command line, start and shutdown, telemetry and deployment files.
 
 mod bypass;
 mod calls;

@@ -1,4 +1,4 @@
-//! The metrics show the pace and the queueing delay of each method.
+//! Tests the metrics for each method's pace and queueing delay.
 
 use ferry::telemetry::names::{LIMIT_AT_FLOOR, LIMIT_PACE, LIMIT_QUEUEING_DELAY};
 use tokio::time::{Instant, sleep};
@@ -20,7 +20,8 @@ async fn gauge(served: &Served, name: &str) -> f64 {
     admin::metric(served.admin(), name, &format!("method={CREATE:?}")).await
 }
 
-/// One quick call, and one that takes several times as long.
+/// Makes one fast call and one that takes at least five times as long. Then waits until ferry
+/// reports a queueing delay.
 async fn slow_down(upstream: &Upstream, served: &Served) {
     let line = served.line().await;
     let began = Instant::now();

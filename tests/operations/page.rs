@@ -1,5 +1,5 @@
-//! The live page in a real Chromium, in each state that an operator meets.
-//! FERRY_PICTURES=DIR saves a picture of each.
+//! Tests the live page in a real Chromium, in each state that an operator may see. Set
+//! `FERRY_PICTURES=DIR` to save a screenshot of each state.
 
 use std::{env, net::SocketAddr, path::PathBuf, process::Stdio, time::Duration};
 
@@ -18,10 +18,11 @@ use crate::support::{
     upstream::{Upstream, refusal},
 };
 
-/// True once the page has had two samples and shows a figure.
+/// A JavaScript condition that holds once the page has two samples and so can show a rate.
 const TELLS: &str = "document.getElementById('rate-in').textContent !== '–'";
 
-/// How the page is opened, and what is done with it.
+/// Options for opening the page. `until` is a JavaScript condition to wait for, and `then` is
+/// JavaScript to run once it holds.
 #[derive(Default)]
 struct Look<'a> {
     until: &'a str,
@@ -388,7 +389,7 @@ async fn the_live_page_lists_busy_methods_first_says_why_they_are_unbatched_and_
     assert!(text(&shown, "method-rows").starts_with("MqttService/DeleteSession"));
 }
 
-/// A sidecar in front of `upstream` that has little room for waiting calls, and soon sheds.
+/// Starts a sidecar in front of `upstream` whose queue holds only 1 KiB, so that it soon sheds.
 async fn hurried(upstream: SocketAddr) -> Sidecar {
     let any = SocketAddr::from(([127, 0, 0, 1], 0));
     let policy = policy_file(any, any, &one_at_a_time(upstream));

@@ -1,5 +1,5 @@
-//! A real Prometheus scrapes a real sidecar under load, and answers every query that
-//! `deploy/` ships. scripts/setup installs Prometheus.
+//! Tests the dashboard and the alerts in `deploy/`. One test has a real Prometheus scrape a sidecar
+//! under load and run the dashboard's queries. `scripts/setup` installs Prometheus.
 
 use std::{collections::BTreeSet, fs, net::SocketAddr, path::PathBuf, process::Stdio};
 
@@ -17,7 +17,7 @@ fn shipped(path: &str) -> PathBuf {
     crate::support::root().join("deploy").join(path)
 }
 
-/// The queries of the dashboard, with their panels' titles.
+/// Returns each query of the dashboard as a pair: the panel's title, and the query.
 fn dashboard() -> Vec<(String, String)> {
     let text = fs::read_to_string(shipped("grafana/ferry.json")).expect("the dashboard ships");
     let dashboard: Value = serde_json::from_str(&text).expect("it is JSON");
@@ -32,7 +32,7 @@ fn dashboard() -> Vec<(String, String)> {
     panels.iter().flat_map(of).collect()
 }
 
-/// The metrics in a query: its words that begin as ferry's metrics do.
+/// Returns the metrics that `query` names, taken from its words that begin with `ferry_`.
 fn metrics_of(query: &str) -> BTreeSet<&str> {
     query
         .split(|letter: char| !(letter.is_ascii_alphanumeric() || letter == '_'))
@@ -120,10 +120,10 @@ async fn the_alerts_fire_in_trouble_and_only_then() {
     assert!(test.status.success(), "{said}{complained}");
 }
 
-/// Metrics that have no series until an entry has to go alone, a method is observed
-/// (`tests/batching/observe.rs` looks at those) or limited (`tests/forwarding/limited.rs`),
-/// there is an endpoint (`tests/operations/log.rs`), or ferry has a
-/// certificate (`tests/forwarding/tls.rs`).
+/// Metrics that the scrape in this file need not have. They have no series until an entry is
+/// unbatched, a method is observed (tested in `tests/batching/observe.rs`) or limited
+/// (`tests/forwarding/limited.rs`), the upstream has an endpoint (`tests/operations/log.rs`), or
+/// ferry has a certificate (`tests/forwarding/tls.rs`).
 const LATER: [&str; 9] = [
     names::LIMITED_CALLS,
     names::CERTIFICATE_EXPIRY,

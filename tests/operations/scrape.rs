@@ -1,4 +1,5 @@
-//! What a scrape of `/metrics` costs.
+//! Tests that a scrape of `/metrics` stays small: unused methods have no histograms, and the
+//! response can be compressed.
 
 use std::io::Read;
 

@@ -1,5 +1,5 @@
-//! A rolling restart: one process takes over the sockets of another, as systemd's socket
-//! activation hands them over, and callers never notice.
+//! Tests rolling restarts with socket activation, as systemd does it. Each process inherits the
+//! same listening sockets, so no call may fail.
 
 use std::{
     net::TcpListener as StdListener,
@@ -29,15 +29,14 @@ const CALLERS: usize = 8;
 /// Calls between two restarts.
 const BETWEEN: usize = 100;
 
-/// Makes one call after the other, as a gRPC client does. A call that was certainly not
-/// taken, because its connection went away or its stream was refused, is sent again over
-/// another connection. No other call is.
+/// Makes calls one at a time, and retries as a gRPC client does. A call is resent only if the
+/// server certainly did not accept it: its connection went away first, or its stream was refused.
 struct Caller {
     address: std::net::SocketAddr,
     calls: Option<SendRequest<Bytes>>,
 }
 
-/// What became of one attempt.
+/// The outcome of one attempt.
 enum Attempt {
     Answered(Code),
     NotTaken,
@@ -85,7 +84,8 @@ impl Caller {
     }
 }
 
-/// Whether HTTP/2 says so: the stream is above the GOAWAY's last one, or was refused.
+/// Returns whether HTTP/2 guarantees that the call was not processed: its stream is above the last
+/// stream id of a graceful GOAWAY, or was refused.
 fn not_taken(error: &h2::Error) -> bool {
     (error.is_go_away() && error.is_remote() && error.reason() == Some(Reason::NO_ERROR))
         || error.reason() == Some(Reason::REFUSED_STREAM)

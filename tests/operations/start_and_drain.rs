@@ -1,5 +1,5 @@
-//! The process from start to end. It says when it is ready. On SIGTERM it answers what it
-//! has accepted. After a restart, everything that it acknowledged is there.
+//! Tests the life cycle of the process. It must report when it is ready, answer all accepted calls
+//! after SIGTERM, and still have every acknowledged write after a restart.
 
 use std::{fs, os::unix::fs::MetadataExt as _, process::Stdio, time::Duration};
 
@@ -83,7 +83,8 @@ async fn sent(line: &Line, client_id: &str) -> Call {
         .await
 }
 
-/// Every way to start ferry with Raft groups, in the folder that [`home_of_groups`] makes.
+/// The arguments for each way to start ferry with Raft groups. They need the folder that
+/// [`home_of_groups`] creates.
 const WITH_GROUPS: [&[&str]; 3] = [
     &["proxy", "--policy", "policy.yaml"],
     &[
@@ -125,7 +126,7 @@ async fn shell(command: &str) {
     assert!(done.expect("there is a shell").success(), "{command}");
 }
 
-/// Sends these signals; returns the exit code, and what the process has said.
+/// Sends the `signals` and waits for the process to exit. Returns its exit code and its stderr.
 async fn ended_by(process: Child, signals: &[&str]) -> (Option<i32>, String) {
     for name in signals {
         signal(&process, name).await;

@@ -1,4 +1,4 @@
-//! Spans of batches, as an OpenTelemetry collector receives them. The collector is the test's own.
+//! Tests the spans that ferry exports for batches, with a mock OpenTelemetry collector.
 
 use std::{
     fs,
@@ -33,7 +33,7 @@ use crate::support::{
     upstream::{Upstream, refusal},
 };
 
-/// A collector that takes spans over OTLP, and keeps them.
+/// A mock collector that stores the spans it receives over OTLP.
 struct Collector {
     address: SocketAddr,
     spans: Spans,
@@ -69,7 +69,8 @@ impl Collector {
         Self::on(Server::builder()).await
     }
 
-    /// A collector with a certificate of `authority`, which demands one from its clients, too.
+    /// Starts a collector with mutual TLS. `authority` signs its certificate, and must have signed
+    /// each client's.
     async fn secured(authority: &Authority) -> Self {
         let pem = |name: &str| fs::read(authority.path(name)).expect("it was written");
         authority.sign("collector");
@@ -98,12 +99,12 @@ impl Collector {
         }
     }
 
-    /// The spans that it has received once `served` has drained, which sends the last of them;
-    /// there are to be `count`.
+    /// Drains `served`, which flushes its spans, and returns all spans received. If the drain was
+    /// slow, first waits until there are `count` spans.
     async fn spans_of(self, served: Served, count: usize) -> Vec<Span> {
         let begun = Instant::now();
         soon("it drains", served.stack.drain(Duration::from_secs(60))).await;
-        // A drain waits a second for them. Where the machine stands still, they come after it.
+        // A drain waits only one second for the export. If the machine stalls, spans arrive later.
         if begun.elapsed() >= Duration::from_secs(1) {
             until("the spans come", async || {
                 self.spans.kept.lock().unwrap().len() >= count
@@ -256,8 +257,10 @@ async fn a_policy_may_have_untraced_batches_recorded_too_and_a_failed_one_says_s
     assert_eq!(status.code, StatusCode::Error as i32);
 }
 
-/// Sends a span for every batch to a collector with a certificate of `theirs`, while ferry
-/// trusts `ours`. The collector is to get `count` spans.
+/// Exports the span of one batch over TLS. ferry trusts the CA `ours`, and `theirs` signs the
+/// collector's certificate. `count` is the expected number of spans.
+///
+/// Returns the spans and the `authorization` headers that the collector received.
 async fn traced_inside_tls(
     ours: &Authority,
     theirs: &Authority,

@@ -1,4 +1,4 @@
-//! Runs ferry's commands in a directory of their own.
+//! A test fixture that runs ferry's commands in a temporary directory.
 
 use std::{fs, process::Stdio};
 
@@ -7,7 +7,7 @@ use tokio::process::Command;
 
 use crate::support::WITHIN;
 
-/// A directory in which ferry is run.
+/// A temporary working directory for ferry's commands.
 pub(super) struct Desk(pub(super) TempDir);
 
 pub(super) struct Ran {

@@ -1,4 +1,5 @@
-//! From a running service to a verified policy: `init`, reflection, `verify` and `bench call`.
+//! Tests the steps from a running service to a verified policy: `init`, reflection, `verify` and
+//! `bench call`.
 
 mod users;
 

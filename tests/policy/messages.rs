@@ -1,4 +1,4 @@
-//! What `ferry check` and the proxy say about a policy.
+//! Tests the warnings and errors that `ferry check` and the proxy print about a policy.
 
 use std::{fs, process::Command};
 
@@ -8,7 +8,7 @@ const PROTO: &str = "syntax = 'proto3'; package t;
     service S { rpc Put(Items) returns (Items); } message Items { repeated string items = 1; }";
 const ATOMIC: &str = "on_error: {atomic: true, bisect: [INVALID_ARGUMENT]}";
 
-/// A policy with these keys under `metadata` and in its only `rule`.
+/// Returns a policy with one rule. The arguments are extra settings for `metadata` and the rule.
 fn policy(metadata: &str, rule: &str) -> String {
     policies::newest(&format!(
         "upstream: {{endpoints: ['http://127.0.0.1:1']}}
@@ -20,7 +20,7 @@ methods:
     ))
 }
 
-/// Whether `policy` passes a strict check, and the output on one line.
+/// Runs `ferry check --strict` on `policy`. Returns whether it passed, and its output on one line.
 fn check(policy: &str) -> (bool, String) {
     let home = tempfile::tempdir().unwrap();
     fs::write(home.path().join("t.proto"), PROTO).unwrap();

@@ -1,4 +1,4 @@
-//! Writing, checking and reloading a policy.
+//! Tests of writing, checking and reloading a policy.
 
 mod desk;
 mod first_policy;

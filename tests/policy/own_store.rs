@@ -1,4 +1,4 @@
-//! Policies for legacy clients of ferry's own store: those of `ferry init`, and those written by hand.
+//! Tests policies for legacy clients of ferry's own store, both from `ferry init` and hand-written.
 
 #[cfg(feature = "store")]
 mod barriers;

@@ -1,4 +1,5 @@
-//! The files of the commands, and what they and the proxy say.
+//! Tests the files that `ferry init` and `ferry verify` read and write, and the messages that they
+//! and the proxy print.
 
 use tokio::{io::AsyncWriteExt as _, net::TcpStream};
 

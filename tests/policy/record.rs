@@ -1,4 +1,4 @@
-//! `ferry record`, and what `ferry verify` makes of its samples.
+//! Tests `ferry record`, and how `ferry verify` uses the recorded samples.
 
 mod advice;
 mod forms;
@@ -65,7 +65,7 @@ impl Recording {
         }
     }
 
-    /// Returns its summary.
+    /// Stops the recording with SIGINT, and returns the summary that it prints.
     async fn stop(self) -> String {
         signal(&self.child, "INT").await;
         let output = soon("it ends", self.child.wait_with_output())
@@ -90,7 +90,8 @@ fn recorded(desk: &Desk) -> Vec<Value> {
     lines.filter(|line| line["recorded"] == true).collect()
 }
 
-/// Its roles come in any order, its scores depend slightly on the size of a batch, and its `extra` is of an unknown type.
+/// Implements the mock service. In each result, the roles are shuffled, the score depends slightly
+/// on the size of the batch, and `extra` holds a message of an unknown type.
 fn answer(method: &str, asked: &DynamicMessage, reply: &mut DynamicMessage) -> Code {
     if method != "CheckResources" {
         return Code::Ok;
@@ -155,7 +156,7 @@ impl Checks {
         }
     }
 
-    /// The reply, if the call succeeds.
+    /// Calls `CheckResources`, and returns the reply if the call succeeds.
     async fn check(
         &self,
         line: &Line,

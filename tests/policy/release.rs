@@ -1,4 +1,5 @@
-//! A rolling release behind one address, whose replies gain a lease for each entry.
+//! Tests a rolling release of the upstream, in which old and new replicas share one address. The
+//! new release adds fields to its replies, such as a lease for each entry.
 
 use std::{
     convert::Infallible,
@@ -36,9 +37,9 @@ struct Replicas {
     /// Whether every other new connection reaches the new release.
     is_rolling: AtomicBool,
     requests: AtomicUsize,
-    /// Whether the new release got the latest touch.
+    /// Whether the new release received the latest `Touch*` call.
     was_new: AtomicBool,
-    /// Whether the next touch is answered with a count of 2.
+    /// Whether the next `Touch*` call is answered with a count of 2.
     counts_next: AtomicBool,
 }
 
@@ -101,7 +102,7 @@ impl Replicas {
         request: Request<Incoming>,
     ) -> Result<Response<Body>, Infallible> {
         if request.uri().path().starts_with("/t.S/Touch") {
-            // The new release touches nothing, and a count of 0 has no bytes.
+            // The new release touches nothing, and protobuf does not encode a count of 0.
             self.was_new.store(is_new, SeqCst);
             let counts_received = is_new && request.uri().path().ends_with("Counted");
             request.collect().await.unwrap();
@@ -135,7 +136,8 @@ impl Replicas {
     }
 }
 
-/// Sends legacy calls together. Returns how many got a lease, which must be their own.
+/// Sends concurrent legacy calls, and returns how many got a lease. Checks that no caller gets
+/// another's lease.
 async fn wave(line: &Line) -> usize {
     let calls = (b'a'..b'a' + CALLS).map(async |id| {
         let call = line.send(grpc("/t.S/Save"), framed(&[18, 1, id])).await;
@@ -268,7 +270,8 @@ async fn a_reflected_rule_has_its_warning_logged_once() {
     assert_eq!(ferry.said().matches(WARNING).count(), 1);
 }
 
-/// A proxy whose descriptor file has the count, and which merges touches in pairs.
+/// Starts a proxy that merges `Touch` calls in pairs into the batch method `call`. Its descriptor
+/// file is the new release's, whose replies have a count.
 async fn counting_proxy(replicas: &Arc<Replicas>, call: &str) -> (Sidecar, NamedTempFile) {
     let file = NamedTempFile::with_suffix(".pb").unwrap();
     std::fs::write(&file, descriptor_set(true)).unwrap();

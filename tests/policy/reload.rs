@@ -1,5 +1,5 @@
-//! A policy that changes while calls are under way. A reload takes effect as a whole or not
-//! at all, no call is lost, and each call is served by the rules under which it was let in.
+//! Tests policy reloads while calls are in flight. A reload applies completely or not at all, no
+//! call is lost, and each call keeps the rules under which it was admitted.
 
 use std::{
     collections::HashMap,
@@ -28,12 +28,12 @@ use crate::support::{
     upstream::Upstream,
 };
 
-/// Reloads in one test; every other file is broken.
+/// The number of reloads in the load test. Every second one has a broken file.
 const RELOADS: u64 = 100;
-/// Callers that call all the while.
+/// The number of concurrent callers during those reloads.
 const CALLERS: u64 = 32;
 
-/// A policy file of a test's own.
+/// A policy file in a temporary directory.
 struct PolicyFile {
     home: TempDir,
     upstream: SocketAddr,
@@ -56,7 +56,8 @@ impl PolicyFile {
         format!("{file}    window: {{{window}}}\n")
     }
 
-    /// The policy with this `window`, and with the token of the admin address in the file `token` beside it.
+    /// Returns the policy with this `window`. It reads the admin token from the file `token` in the
+    /// same directory.
     fn with_token(&self, window: &str) -> String {
         let admin = "admin: {address: 127.0.0.1:0";
         let yaml = self.with_window(window);
@@ -380,7 +381,8 @@ async fn until_accepted(admin: SocketAddr, reloads: f64) {
     .await;
 }
 
-/// Writes a revision of a mounted ConfigMap into a folder of its own, and makes it the current one.
+/// Updates a mounted `ConfigMap` as Kubernetes does: writes the revision to a new folder, and then
+/// swaps the `..data` link.
 fn revision(mount: &Path, name: &str, yaml: &str) {
     fs::create_dir(mount.join(name)).expect("it is not there");
     fs::write(mount.join(name).join("policy.yaml"), yaml).expect("it can be written");

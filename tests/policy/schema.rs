@@ -1,4 +1,4 @@
-//! `policies/schema.json`, read by a validator that ferry did not write.
+//! Tests `policies/schema.json` with a third-party validator.
 
 use std::{fs, path::Path};
 
@@ -7,14 +7,15 @@ use serde_json::{Value, json};
 use crate::support::policies;
 use crate::{services::python_client::python, support::root};
 
-/// The policy in `yaml` as JSON, with each value as the loader sees it. Older readers of
-/// YAML take `off` for a boolean; the loader and editors take it for text.
+/// Converts a policy to JSON, reading each value as ferry's loader does. Older YAML parsers read
+/// `off` as a boolean, but the loader and editors read it as a string.
 fn as_json(yaml: &str) -> Value {
     let options = serde_yaml::options! { strict_booleans: true };
     serde_yaml::from_str_with_options(yaml, options).expect("it is YAML")
 }
 
-/// The validator's verdict on each of these policies: empty, or what is wrong with it.
+/// Validates each policy, and returns one line for each: the error, or an empty string if it is
+/// valid.
 async fn judged(policies: &[(String, Value)]) -> Vec<String> {
     let home = tempfile::tempdir().expect("a temporary directory can be made");
     let path = home.path().join("policies.json");

@@ -1,4 +1,5 @@
-//! `ferry init --samples` and `ferry verify --write`, in front of servers with one quirk each.
+//! Tests `ferry init --samples` and `ferry verify --write` against mock servers that each have one
+//! quirk.
 
 mod claims;
 mod lacks;
@@ -33,7 +34,8 @@ fn entry_statuses() -> Value {
     ])
 }
 
-/// A server, and the drafts of `init` for its single methods.
+/// A mock server, with the policy and samples that `init` drafted for it. Only the samples of the
+/// single methods are kept.
 struct Staging {
     notes: Notes,
     desk: Desk,
@@ -51,14 +53,14 @@ impl Staging {
         desk.init(&format!("{flags} --samples samples.jsonl")).await;
         let staging = Self { notes, desk };
         staging.keep_samples(|line| !line.contains("Batch") && !line.contains("notes[0]"));
-        // The tests say themselves which samples set `forward_to`.
+        // Remove `forward_to` from the drafts; a test that needs it writes its own samples.
         let optional = r#", "optional": {"forward_to": "forward_to {{run}}-b"}"#;
         let samples = staging.desk.read("samples.jsonl");
         assert!(samples.contains(optional), "{samples}");
         staging
             .desk
             .write("samples.jsonl", &samples.replace(optional, ""));
-        // Where none does, the owner would be asked about that field of the reply.
+        // If no sample sets it, `verify` would ask the owner about that field of the reply.
         let parts = "      subresponse_field: notes\n";
         staging.edit(
             parts,
@@ -84,7 +86,7 @@ impl Staging {
         self.desk.write("policy.yaml", &policy.replace(old, new));
     }
 
-    /// Replaces the line with the mode of CreateNote.
+    /// Replaces the `mode` line of the rule for `CreateNote` with `lines`.
     fn edit_create(&self, lines: &str) {
         let head = "notes.Notes/CreateNote\n";
         self.edit(
@@ -97,7 +99,7 @@ impl Staging {
         self.notes.state.lock().unwrap().gate = Some(Box::new(gate));
     }
 
-    /// The owner promises that every batch of writes is atomic.
+    /// Runs `verify --write`, with `--atomic` for every batch write method in the policy.
     async fn write(&self) -> Ran {
         let policy = self.desk.read("policy.yaml");
         let mut batches = vec!["BatchCreateNotes", "BatchUpdateNotes", "BatchDeleteNotes"];

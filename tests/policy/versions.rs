@@ -1,4 +1,4 @@
-//! What version 2 changes where a policy sets no key, and what version 1 keeps.
+//! Tests the defaults that differ between versions 1 and 2 of the policy format.
 
 use std::{net::SocketAddr, process::Command, time::Duration};
 

@@ -1,5 +1,6 @@
-//! Runs docs/getting-started.md as printed, and compares what each command says with the page.
-//! Only the addresses, the numbers and what `verify` concludes from its timing may differ.
+//! Runs the commands in docs/getting-started.md, and checks that each prints the lines that the
+//! page shows, in order. Addresses, numbers and the lines that depend on the timing of `verify` may
+//! differ.
 
 use std::{env, fs, path::Path, process::Stdio, sync::LazyLock};
 
@@ -36,7 +37,7 @@ fn steps(page: &str) -> Vec<Step> {
     steps
 }
 
-/// A line without its numbers, their units, and the padding that depends on them.
+/// Removes what varies between runs from `line`: numbers, time units, spaces and table rules.
 fn wording(line: &str) -> String {
     static VARYING: LazyLock<Regex> =
         LazyLock::new(|| Regex::new(r"\d[\d.,]*( ?(µs|ms|s)\b)?|[\s─═]+").unwrap());
@@ -68,7 +69,7 @@ fn assert_says(step: &Step, said: &str) {
     }
 }
 
-/// `line` in a shell in `home`, with the binary under test as `ferry`.
+/// Builds a shell command that runs `line` in `home`, with the binary under test as `ferry`.
 fn shell(line: &str, home: &Path, [service, listen, admin]: &[String; 3]) -> Command {
     let binaries = Path::new(env!("CARGO_BIN_EXE_ferry")).parent().unwrap();
     let path = format!("{}:{}", binaries.display(), env::var("PATH").unwrap());
@@ -87,7 +88,7 @@ fn shell(line: &str, home: &Path, [service, listen, admin]: &[String; 3]) -> Com
     shell
 }
 
-/// Starts a server, and waits until it has said what the page shows.
+/// Starts a server, and waits until it has printed the lines that the page shows.
 async fn serving(step: &Step, mut command: Command) -> Child {
     let mut child = command.spawn().unwrap();
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();

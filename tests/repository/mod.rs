@@ -1,4 +1,5 @@
-//! The manual, the released Rust API, the scripts, and the rules that this repository keeps.
+//! Tests of the repository itself: the manual, the released Rust API, the scripts and the project's
+//! conventions.
 
 mod getting_started;
 mod policy_blocks;

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use crate::support::{authority::Authority, root};
 
-/// A block that has no methods continues this rule.
+/// The rule that is put in front of a block without `methods`. The block may add settings to it.
 const RULE: &str = "\
 methods:
   - selector: shop.Orders/Place
@@ -49,13 +49,14 @@ fn blocks(page: &str) -> Vec<(&str, &str)> {
         .collect()
 }
 
-/// Whether `block` is a rule on a page that prints the definitions for its rules.
+/// Returns whether `block` is a rule on a page that shows the protobuf definitions for its rules.
 fn is_recipe(page: &Path, block: &str) -> bool {
     let has_recipes = page.ends_with("recipes.md") || page.ends_with("legacy-clients.md");
     has_recipes && block.starts_with("methods:")
 }
 
-/// The .proto file for a `recipe`, from the `excerpt` above it and the page's `shared` messages.
+/// Builds the .proto file for a `recipe`, from the `excerpt` above it and the page's `shared`
+/// messages.
 fn recipe_proto(recipe: &str, excerpt: &str, shared: &str) -> String {
     let (_, selector) = recipe.split_once("selector: ").unwrap();
     let (service, _) = selector.split_once('/').unwrap();
@@ -78,7 +79,7 @@ fn example_proto(block: &str) -> String {
     fs::read_to_string(root().join(file)).unwrap()
 }
 
-/// `block` with all that it lacks of a policy.
+/// Completes `block` to a whole policy.
 fn completed(block: &str) -> String {
     if block.starts_with("version:") {
         // No server runs here, so a file has the definitions that it would reflect.

@@ -1,10 +1,9 @@
-//! Tries every command that the README tells a newcomer to type, and those that start ferry
-//! on the page for etcd.
+//! Tests the commands in the README, and those that start ferry in docs/services/etcd.md.
 //!
-//! A command that ends by itself is run as printed. `ferry proxy` runs on free ports and
-//! in front of a stand-in, until it has shown its page and is stopped. The `make` commands
-//! take minutes, so CI runs them itself. A README command of any other kind fails the test,
-//! so that none is added untried.
+//! `ferry check` runs as printed. `ferry proxy` runs on free ports in front of a mock upstream,
+//! until it has served its admin pages. The `make` commands and `cargo install` take minutes, so
+//! they run elsewhere, and `tests/real/test_first_session.py` runs the section "A first session".
+//! Any other README command fails the test, so that none is added untested.
 
 use std::{fs, process::Stdio};
 
@@ -46,10 +45,11 @@ async fn succeeds(command: &mut Command) {
     assert!(output.status.success(), "{command:?}: {told}");
 }
 
-/// Runs the sidecar for etcd. It must say where it listens, show its page and its policy
-/// there, and end well when it is told to.
+/// Runs `ferry proxy` with the policy for etcd. It must log its addresses, serve the live page, the
+/// policy and the metrics, and exit successfully on SIGTERM.
 async fn serve(flags: &[&str]) {
-    // A copy of its policy at the same relative path, so that no real service is called.
+    // Use an edited copy of the policy at the same relative path, so that no real service is
+    // called.
     let (upstream, home) = (Upstream::answering().await, tempfile::tempdir());
     let home = home.expect("a temporary directory can be made");
     let name = flags.last().expect("the command names a policy");

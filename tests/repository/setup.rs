@@ -1,4 +1,4 @@
-//! `scripts/setup`, with a cargo in the PATH that does nothing but note its arguments.
+//! Tests `scripts/setup`, with a mock `cargo` on the `PATH` that only records its arguments.
 
 mod packages;
 

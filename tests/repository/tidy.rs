@@ -1,8 +1,8 @@
-//! The rules of this repository that the compiler does not know: the cores are pure, no machine's
-//! path is committed, and documents name only what exists.
+//! Enforces the conventions that the compiler cannot check. For example, the pure modules use no
+//! clock or I/O, no machine-specific path is committed, and documents name only what exists.
 //!
-//! The checks read the checkout as text. Each is a function from files to faults, and has
-//! tests of its own, in which it must find a planted violation and pass a clean file.
+//! The checks read the checkout as text. Each is a function from files to violations. Their own
+//! tests check that they find a planted violation and pass a clean file.
 
 mod docs;
 mod imports;
@@ -13,7 +13,7 @@ mod words;
 
 use source::File;
 
-/// The whole checkout, read once per test.
+/// Reads all text files of the checkout.
 fn checkout() -> Vec<File> {
     let files = source::read_tree(crate::support::root());
     assert!(
@@ -23,7 +23,7 @@ fn checkout() -> Vec<File> {
     files
 }
 
-/// Fails with every fault at once, one per line.
+/// Fails if there are any `faults`, and lists them one per line.
 #[track_caller]
 fn assert_clean(faults: &[String]) {
     assert!(faults.is_empty(), "\n{}\n", faults.join("\n"));

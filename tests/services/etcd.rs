@@ -1,5 +1,5 @@
-//! The shipped policy for etcd in front of a real etcd: single puts leave as transactions,
-//! and each client gets the answer that etcd itself would have given.
+//! Tests the shipped etcd policy against a real etcd. ferry merges puts into transactions, and each
+//! client must get the reply that etcd itself would have given.
 
 use std::{net::SocketAddr, process::Stdio};
 
@@ -24,7 +24,8 @@ use crate::{
     },
 };
 
-/// Makes concurrent puts over a few connections; every one must succeed.
+/// Makes concurrent puts over four connections, checks that all succeed, and returns their
+/// revisions.
 async fn put_all(address: SocketAddr, puts: &[Put]) -> Vec<i64> {
     let lines = join_all((0..4).map(|_| Line::open(address))).await;
     let calls = puts
@@ -41,7 +42,8 @@ async fn put_all(address: SocketAddr, puts: &[Put]) -> Vec<i64> {
     replies.into_iter().map(revision).collect()
 }
 
-/// The default limit merges only if etcd shows a queue, which depends on the machine.
+/// A text replacement that gives the policy a fixed linger, so that puts always merge. With the
+/// default limit they merge only if they queue at etcd, which depends on the machine.
 const MERGES: (&str, &str) = (
     "max_bytes: 1MiB}",
     "max_bytes: 1MiB, linger: 20ms, close: fixed}",
@@ -217,7 +219,7 @@ async fn if_etcd_stands_still_its_clients_repeat_a_lease_and_never_a_put() {
     assert_eq!(lease.status().code(), Code::Unavailable);
 }
 
-/// A user's token, which etcd issues through the sidecar.
+/// Authenticates as the user `name` through the sidecar, and returns etcd's token.
 async fn token(line: &Line, name: &str) -> String {
     let asked = Authenticate {
         name: name.into(),

@@ -1,4 +1,4 @@
-//! The shipped policies, with other projects' servers and clients.
+//! Tests of the shipped policies with other projects' servers and clients.
 
 mod etcd;
 pub(crate) mod python_client;

@@ -1,5 +1,5 @@
-//! A client that ferry did not write: Python's grpcio against the built
-//! sidecar. The Makefile makes the virtual environment that it runs in.
+//! Tests the ferry binary with a third-party client, Python's grpcio. The Makefile creates the
+//! virtual environment for it.
 
 use std::{env, process::Stdio};
 

@@ -1,5 +1,5 @@
-//! `policies/robustmq.yaml` in front of a meta service that is as particular as the real one: both
-//! generations of clients call it, its leader moves, and some sessions would stop it for good.
+//! Tests `policies/robustmq.yaml` against a mock meta service with the real one's quirks: legacy
+//! and batching clients both call it, its leader moves, and some sessions stop it permanently.
 
 mod heartbeats;
 mod layouts;
@@ -16,7 +16,7 @@ use crate::support::{
     served::{ANY, Served},
 };
 
-/// The shipped policy, in front of `members`.
+/// Starts ferry with the shipped policy, in front of `members`.
 async fn before(members: &[SocketAddr]) -> Served {
     Served::by(&policy(members)).await
 }
@@ -34,7 +34,7 @@ fn shipped(name: &str, members: &[SocketAddr]) -> String {
         ("http://127.0.0.1:1228", members.join(", ")),
         ("127.0.0.1:1229\n\n", format!("{ANY}\n\n")),
         ("attempts: 16", "attempts: 3".to_owned()),
-        // A machine that stands still for seconds must not cause shedding.
+        // A test machine that stalls for seconds must not cause shedding.
         ("max_wait: 5s,", "max_wait: 50s,".to_owned()),
         ("{address: 127.0.0.1:9901}", format!("{{address: {ANY}}}")),
     ] {
@@ -93,7 +93,8 @@ async fn a_leader_that_moves_is_followed_inside_and_its_address_never_told() {
     assert_eq!(one.applied().len(), 0);
     one.leads();
     two.follows(&one.address.to_string());
-    // A forwarded call is the first to hear of it. A delete may be half done then, so it is not sent on.
+    // A forwarded call is the first to hear of it. A delete may be half done then, so it is not
+    // sent on.
     let asked = one.calls();
     assert_eq!(line.delete("first-old").await.code(), Code::Unknown);
     let deleted = line.delete("first-old").await;

@@ -1,5 +1,5 @@
-//! Backups as an operator makes them: with the built binary, from running processes and
-//! from the data directories of stopped ones.
+//! Tests backup and restore with `ferry snapshot`, both from running processes and from the data
+//! directories of stopped ones.
 
 use std::{
     collections::BTreeSet,
@@ -72,7 +72,8 @@ fn refused(output: &Output, words: &[&str]) {
     }
 }
 
-/// A sidecar with the sessions `kept-0` to `kept-199`, and a backup of it that was made under load.
+/// Starts a sidecar, writes the sessions `kept-0` to `kept-199`, and saves a backup under load.
+/// Returns the sidecar and the backup's path.
 async fn saved_under_load(home: &TempDir) -> (Sidecar, PathBuf) {
     let sidecar = Sidecar::with_policy(&policy()).await;
     let loading = Loading::start(sidecar.address, "load-");
@@ -92,7 +93,7 @@ async fn saved_under_load(home: &TempDir) -> (Sidecar, PathBuf) {
     (sidecar, to)
 }
 
-/// A session that is written before the backup: its id and its contents.
+/// Returns the id and the contents of the `n`th session that is written before the backup.
 fn kept(n: u32) -> (String, Vec<u8>) {
     let seed = n.to_string().into_bytes();
     (format!("kept-{n}"), seed.repeat(40))
@@ -248,7 +249,8 @@ async fn a_stopped_sidecar_is_saved_from_its_directory_and_a_running_one_by_its_
     );
 }
 
-/// The data directory that a sidecar of two groups has left behind, and a backup of it.
+/// Kills a sidecar that has one session, and saves a backup from its data directory. Returns the
+/// sidecar's home directory and the backup's path.
 async fn saved_when_stopped(home: &TempDir) -> (TempDir, PathBuf) {
     let sidecar = Sidecar::with_policy(&policy()).await;
     let line = Line::open(sidecar.address).await;
@@ -265,7 +267,7 @@ async fn saved_when_stopped(home: &TempDir) -> (TempDir, PathBuf) {
     (kept, to)
 }
 
-/// A user that no file of a test belongs to.
+/// The uid of the simulated service account. No other file of a test belongs to it.
 const SERVICE: u32 = 64_321;
 
 /// The owners of `path` and of everything below it.

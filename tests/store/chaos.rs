@@ -1,8 +1,9 @@
-//! Random faults in a cluster of real processes under load: nodes are killed, cut off, slowed
-//! down or stopped for a while. Afterwards every node must have everything that was acknowledged.
+//! Injects random faults into a cluster of real processes under load: nodes are killed, cut off,
+//! slowed down or paused. Afterwards every node must have every acknowledged write.
 //!
-//! `make chaos` runs many rounds, and reports how long callers got no answer after a leader
-//! was killed. `make test-all` runs a few rounds, and checks that the harness finds a planted lie.
+//! `make chaos` runs many rounds, and reports how long callers got no answer after a leader was
+//! killed. `make test-all` runs each fault once. It also checks that the harness detects a *lie*: a
+//! log that acknowledges writes without storing them.
 
 use std::{env, time::Duration};
 
@@ -20,13 +21,13 @@ use crate::support::{
 };
 use ferry::raft::crash_point;
 
-/// Rounds of `make chaos`, unless FERRY_CHAOS_ROUNDS says otherwise.
+/// The number of rounds for `make chaos`. `FERRY_CHAOS_ROUNDS` overrides it.
 const ROUNDS: u32 = 30;
 const NODES: [u64; 3] = [1, 2, 3];
 /// Sessions that must be acknowledged while a fault lasts.
 const MEANWHILE: u64 = 200;
 
-/// A fault: what is done to one node, or to all of them.
+/// A fault to inject into one node, or into all of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Deed {
     Kill,
@@ -60,8 +61,8 @@ impl Stage {
         Self::set_with("snapshot_log_bytes: 1MiB\n", Vec::new()).await
     }
 
-    /// Starts the nodes with these `settings`, a sidecar and a load. The nodes have `variables` in
-    /// their environment until they are started again.
+    /// Starts the nodes with these `settings`, a sidecar and a load. The nodes get the environment
+    /// `variables` only on their first start.
     async fn set_with(settings: &str, variables: Vec<(String, String)>) -> Self {
         let mut nodes = Nodes::new();
         nodes.hasty = true;
@@ -116,9 +117,9 @@ impl Stage {
         NODES.into_iter().for_each(|node| self.nodes.start(node));
     }
 
-    /// Ends the load, and lists the acknowledged sessions that each node lacks. If the
-    /// nodes have not all applied the same log within `patience`, each is asked for what it
-    /// has itself, with a stale read.
+    /// Stops the load, and lists the acknowledged sessions that each node lacks. If the nodes have
+    /// not all applied the same log within `patience`, uses stale reads to see each node's own
+    /// state.
     async fn roll_call(self, patience: Duration) -> RollCall {
         let loaded = self.loading.stop();
         let level = time::timeout(patience, self.nodes.until_level(&NODES));
@@ -158,7 +159,8 @@ struct RollCall {
 }
 
 impl RollCall {
-    /// The outcome in a cluster whose logs do not lie: its nodes must be level.
+    /// Checks that all nodes have applied the same log, as they must unless a log lies. Returns the
+    /// load's result and the missing sessions.
     fn honest(self) -> (Loaded, Vec<String>) {
         assert!(self.level, "all nodes apply the same");
         (self.loaded, self.missing)

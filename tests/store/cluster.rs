@@ -1,5 +1,5 @@
-//! What callers and operators may rely on in a cluster of real processes, whatever happens
-//! to its nodes and to the network between them.
+//! Tests the guarantees of a cluster of real processes through membership changes, node failures
+//! and network faults.
 
 use std::{path::Path, process::Output};
 
@@ -23,12 +23,12 @@ use ferry::{
     telemetry::names,
 };
 
-/// Enough sessions to make a snapshot due and to have the log before it purged, and how
-/// many of them are written at once.
+/// Enough sessions to trigger a snapshot and a purge of the log that it covers. They are written
+/// `AT_ONCE` at a time.
 const MANY: usize = 2_800;
 const AT_ONCE: usize = 50;
 
-/// The status of a create that is sent to this node.
+/// Creates a session, and returns the call's status.
 async fn create(line: &Line, client_id: &str) -> tonic::Status {
     let answer = line
         .ask(grpc(CREATE), old_form(client_id, b"session"))
@@ -36,7 +36,7 @@ async fn create(line: &Line, client_id: &str) -> tonic::Status {
     answer.status()
 }
 
-/// The status of a read of one session, with this metadata.
+/// Reads one session with this `metadata`, and returns the call's status.
 async fn read(line: &Line, metadata: &[(&str, &str)]) -> tonic::Status {
     let request = ListSessionRequest {
         client_id: "anybody".into(),

@@ -1,5 +1,5 @@
-//! What callers of a cluster notice when a node, a disk or a network link fails. These tests
-//! run the binary that ships; docs/store/cluster.md has a table of the failures.
+//! Tests what callers of a cluster see when a node, a disk or a network link fails. The tests run
+//! the real binary; docs/store/cluster.md has a table of the failures.
 
 use std::{cell::Cell, num::NonZeroU32, time::Duration};
 
@@ -22,8 +22,8 @@ use ferry::{proto::mqtt::ListSessionRequest, raft::keys, telemetry::names};
 
 const NODES: [u64; 3] = [1, 2, 3];
 
-/// Callers have the time for two elections, but not for a machine that also stands still
-/// for this long: a round in which it did says nothing about ferry.
+/// A stall of the test machine that is longer than this excuses the errors of a round. The callers'
+/// timeout covers two elections, but not such a stall as well.
 const STOOD_STILL: Duration = Duration::from_millis(300);
 const ROUNDS: usize = 5;
 
@@ -41,8 +41,8 @@ async fn has_all(nodes: &Nodes, loaded: &crate::support::load::Loaded) {
     }
 }
 
-/// Checks that one node of three is not ready while the two others are gone, says so once,
-/// and is ready again when one of them is back. `left` chooses the node, given the leader.
+/// Kills two of three nodes. Checks that the survivor is not ready, warns once, and becomes ready
+/// again when another node returns. `left` chooses the survivor, given the leader.
 async fn is_not_ready_alone(left: impl Fn(u64) -> u64) {
     let mut nodes = Nodes::three().await;
     let left = left(nodes.leader(1).await);
@@ -232,8 +232,8 @@ async fn a_leader_that_is_told_to_lead_goes_on_in_its_term() {
     .await;
 }
 
-/// Checks that callers of a sidecar notice nothing of `trouble`. An error is excused only
-/// if the machine itself stood still; then the whole round is repeated.
+/// Checks that a sidecar's callers get no errors while `trouble` runs. An error is excused only if
+/// the test machine stalled, and then the whole round is repeated.
 async fn nobody_notices(
     nodes: &mut Nodes,
     sidecar: &Sidecar,
@@ -393,8 +393,8 @@ async fn a_node_that_stands_still_is_done_without_and_catches_up() {
     .await;
 }
 
-/// Creates a hundred sessions at a node, one after the other. A disk that takes a second
-/// for each sync could not carry that many in the time that a test has.
+/// Creates 100 sessions at a node, one after the other. This times out if each write has to wait
+/// for a disk that takes a second per sync.
 async fn quick_writes(line: &Line, prefix: &str) {
     // The first may have to wait for an election, which is no part of that time.
     line.create_soon(&format!("{prefix}-0"), b"session").await;
@@ -408,7 +408,8 @@ async fn quick_writes(line: &Line, prefix: &str) {
     .await;
 }
 
-/// Gives the leader of these three nodes a disk that can be made slow.
+/// Restarts a follower with a disk that can be made slow, and makes it the leader. Returns the
+/// nodes, the disk and the new leader. The disk is fast at that point.
 async fn led_with_a_slow_disk(mut nodes: Nodes) -> (Nodes, SlowDisk, u64) {
     let disk = SlowDisk::new(nodes.home());
     let leader = nodes.leader(1).await;
@@ -424,7 +425,7 @@ async fn led_with_a_slow_disk(mut nodes: Nodes) -> (Nodes, SlowDisk, u64) {
     nodes.until_level(&NODES).await;
     let transfer = ["transfer".to_owned(), follower.to_string()];
     let transfer = transfer.each_ref().map(String::as_str);
-    // Where disks are slow to take the votes, hasty nodes may elect the third one instead.
+    // Retry: if votes are slow to sync, short election timeouts may elect the third node instead.
     until("the follower leads", async || {
         nodes.cluster(leader, &transfer).await.status.success()
     })

@@ -1,5 +1,6 @@
-//! The other hot writes over a cluster of real processes. They are sent one by one through
-//! the sidecar and read at every node; conditional ones are decided exactly once.
+//! Tests writes of subscriptions, values and offsets on a cluster of real processes. Single calls
+//! through the sidecar must be readable at every node, and each conditional write must be decided
+//! exactly once.
 
 use ferry::proto::meta::{
     ExistsRequest, GetPrefixRequest, GetRequest,

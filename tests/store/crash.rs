@@ -1,11 +1,12 @@
-//! `kill -9` under load, again and again: every acknowledged session must still be there.
+//! Repeatedly crashes a process under load, and checks that every acknowledged session survives.
 //!
-//! `make crash CYCLES=200` runs many cycles, `make test-all` a few. In every second cycle the
-//! process is *armed*: it is not killed, but dies by itself at one of the places of
-//! `ferry::raft::crash_point`, at a random pass of it. Each cycle looks for every session that was
-//! acknowledged since the directory was new. It looks in a process that is not armed,
-//! because an armed one may die at any moment after its start, even before it is ready. The
-//! harness prints its seed, and how long the restarts took.
+//! `make crash CYCLES=200` runs many cycles, and `make test-all` a few. Half of the cycles use
+//! `kill -9`. In the others the process is *armed*: it kills itself at a random place from
+//! `ferry::raft::crash_point`, after passing that place a chosen number of times.
+//!
+//! Each cycle first checks every session that was acknowledged since the directory was created. The
+//! check uses an unarmed process, because an armed one may die at any moment, even before it is
+//! ready. The harness prints its seed, and how long the restarts took.
 
 use std::{
     env,
@@ -25,24 +26,24 @@ use crate::support::{
     served, until,
 };
 
-/// Cycles to run, if the variable does not say how many.
+/// The number of cycles, unless [`CYCLES_VARIABLE`] is set.
 const CYCLES: u32 = 4;
 const CYCLES_VARIABLE: &str = "FERRY_CRASH_CYCLES";
 const SEED_VARIABLE: &str = "FERRY_CRASH_SEED";
 /// In a cycle that is not armed, the process is killed after at most this many sessions.
 const SESSIONS: u64 = 1_500;
-/// How long an armed process may live, and how many sessions it may acknowledge, before it is
-/// killed after all. It must get as far as a snapshot: one is made for every MiB of a group's log.
+/// An armed process that has not died after this time, or after `ARMED_SESSIONS` sessions, is
+/// killed. Both must be enough to reach a snapshot, which is made for every MiB of a group's log.
 const ARMED: Duration = Duration::from_secs(40);
 const ARMED_SESSIONS: u64 = 60_000;
-/// Sessions that a lying log must acknowledge: more than there are callers whose calls may
-/// have been written before it began to lie.
+/// Sessions to acknowledge once the log *lies*, that is, acknowledges writes without storing them.
+/// This exceeds the number of callers, whose calls in flight may have been stored before the lie.
 const LIES: u64 = 200;
-/// Cycles that share a data directory; after them a new one begins.
+/// The number of consecutive cycles that share a data directory.
 const LIFE: u32 = 20;
 
-/// Every call is a proposal of its own, there are two groups, and the log is purged early.
-/// So there are many syncs, applies, snapshots and purges to die in.
+/// Returns a policy with one proposal per call, two groups and an early log purge. That gives many
+/// syncs, applies, snapshots and purges during which the process can crash.
 fn policy() -> String {
     let any = ([127, 0, 0, 1], 0).into();
     let upstream = "  embedded: {data_dir: ferry-data, groups: 2, log_max: 1MiB}";
@@ -55,7 +56,8 @@ fn variable(name: &str) -> Option<u64> {
     Some(value.parse().expect("the variable is a whole number"))
 }
 
-/// A random place to die at, and at which pass; with `soon`, a place that any load passes.
+/// Picks a random crash point, as `PLACE@PASS`. With `soon`, picks only among the places that any
+/// load reaches.
 fn place(random: &mut fastrand::Rng, soon: bool) -> String {
     // Votes are saved before the process listens, and only a cluster writes or installs snapshot
     // files: crates/store/src/tests/crash.rs has the tests for these.
@@ -74,8 +76,8 @@ fn place(random: &mut fastrand::Rng, soon: bool) -> String {
     format!("{place}@{passings}")
 }
 
-/// Kills the process once `sessions` are acknowledged, unless it has died before. An armed
-/// process is meant to die by itself, and has the time `longest` to do so.
+/// Loads the process until `sessions` are acknowledged, it dies, or `longest` has passed, and then
+/// kills it. Returns the load's result, the home directory, and whether the process died by itself.
 async fn die(
     mut sidecar: Sidecar,
     prefix: &str,
@@ -88,7 +90,7 @@ async fn die(
     });
     match longest {
         None => dead.await,
-        // If the place is not reached in time, the cycle counts for no place.
+        // If the crash point is not reached in time, the cycle ends with an ordinary kill.
         Some(longest) => tokio::time::timeout(longest, dead).await.unwrap_or(()),
     }
     let by_itself = sidecar.is_dead();
@@ -148,7 +150,8 @@ async fn killed_under_load_it_has_every_acknowledged_session() {
     assert!(died, "no armed process ever died at its place, seed {seed}");
 }
 
-/// Opens the last directory once more, and compares each acknowledged session byte by byte.
+/// Opens the last data directory in this process, and compares each acknowledged session byte by
+/// byte.
 async fn verify_in_the_groups_own_words(home: &TempDir, loads: &[Loaded]) {
     let mut settings = GroupSettings::new(home.path().join("ferry-data"));
     settings.identity.groups = 2;

@@ -1,4 +1,5 @@
-//! Runs the drill of docs/store/cluster.md in an empty folder, and compares what it prints.
+//! Runs the drill from docs/store/cluster.md in an empty folder, and compares its output with the
+//! page.
 
 use std::{env, fs, net::Ipv4Addr, path::Path, process::Stdio};
 
@@ -44,7 +45,7 @@ fn words(line: &str) -> Vec<&str> {
         .collect()
 }
 
-/// Kills the shell and its background jobs.
+/// Kills the shell and its background jobs when dropped.
 struct Jobs(Pid);
 
 impl Drop for Jobs {

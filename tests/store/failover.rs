@@ -1,4 +1,5 @@
-//! What callers and operators see while a leader is lost, and what a node does with a wrong one.
+//! Tests what callers and operators see when the leader is lost, and what a node does if its leader
+//! lacks committed log entries.
 
 use std::process::Command;
 
@@ -16,7 +17,7 @@ use crate::support::{
 
 const NODES: [u64; 3] = [1, 2, 3];
 
-/// Three nodes with one value, behind a sidecar with the shipped policy.
+/// Starts three nodes behind a sidecar with the shipped policy, and stores one value.
 async fn cluster() -> (Nodes, Sidecar) {
     let nodes = Nodes::three_hasty().await;
     let sidecar = Sidecar::with_policy(&patient(&nodes.policy(NODES))).await;
@@ -45,7 +46,7 @@ async fn reads_wait_out_an_election() {
 
 const PORT_CLOSED: &str = "its port is closed";
 
-/// Three nodes with long election timeouts, and their leader.
+/// Starts three nodes with long election timeouts, and returns them and their leader.
 async fn with_slow_timers() -> (Nodes, u64) {
     let nodes = Nodes::three().await;
     nodes.until_level(&NODES).await;

@@ -1,4 +1,4 @@
-//! Several sidecars with the shipped policy meet a storm at their start, before a serial node.
+//! Tests a burst of calls to several newly started sidecars, in front of a serial node.
 
 use futures_util::future::join_all;
 
@@ -41,8 +41,8 @@ impl Store {
         }
     }
 
-    /// Starts sidecars with `policy`, and calls them while a sync takes a second. Every session must
-    /// be stored. Returns how many batches they sent.
+    /// Starts sidecars with `policy`, and calls them while each sync of the node takes a second.
+    /// Checks that every session is stored, and returns how many batches the sidecars sent.
     async fn storm(&self, policy: &str) -> f64 {
         let sidecars = join_all((0..SIDECARS).map(|_| Sidecar::with_policy(policy))).await;
         let lines = join_all(sidecars.iter().map(|sidecar| Line::open(sidecar.address))).await;

@@ -1,4 +1,4 @@
-//! A node deletes only files that it made.
+//! Tests that a node deletes only files that it created.
 
 use std::{fs, path::Path};
 

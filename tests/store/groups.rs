@@ -1,4 +1,4 @@
-//! Several Raft groups behind one sidecar: each call finds its group, and a call whose
+//! Tests several Raft groups behind one sidecar: each call is routed to its group, and a call whose
 //! entries belong to several groups is split.
 
 use std::collections::HashSet;

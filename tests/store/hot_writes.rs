@@ -1,5 +1,5 @@
-//! RobustMQ's other hot writes through the built-in policy: clients send them one by one,
-//! and few proposals carry them.
+//! Tests RobustMQ's frequent writes other than `CreateSession`, with the built-in policy. Clients
+//! send them one at a time, and ferry must merge them into few proposals.
 
 use ferry::proto::{
     meta::{
@@ -32,7 +32,7 @@ async fn proposals(served: &Served) -> f64 {
     admin::metric(served.admin(), "ferry_raft_write_requests_total", "").await
 }
 
-/// Makes these calls at once, and checks that they share far fewer proposals.
+/// Makes the `calls` concurrently, and checks that they take fewer than half as many proposals.
 async fn coalesced<T>(
     served: &Served,
     calls: impl Iterator<Item = impl Future<Output = T>>,

@@ -1,8 +1,8 @@
-//! Histories of real nodes and sidecars under faults are linearizable, by the checker of Wing, Gong
-//! and Lowe that `todc-utils` has.
+//! Checks that histories of real nodes and sidecars under faults are linearizable, with the
+//! Wing-Gong-Lowe checker from `todc-utils`.
 //!
-//! The sidecars run policies/cluster.yaml. `make test-all` checks histories with every fault and every
-//! procedure of the manual, and `make linearizable` many with random ones.
+//! The sidecars run policies/cluster.yaml. `make test-all` checks histories with every fault and
+//! every procedure of the manual. `make linearizable` checks many histories with random faults.
 
 mod callers;
 mod model;
@@ -30,7 +30,8 @@ async fn a_history_with_every_fault_is_linearizable() {
     stage.assert_replicas_equal().await;
 }
 
-/// Follows procedures on a cluster that keeps its whole log, so that a new node replays it.
+/// Runs each procedure at its node under load. Checks that the history is linearizable and the
+/// replicas are equal. The cluster keeps its whole log, so that a new node replays it.
 async fn assert_linearizable(origin: Origin, procedures: &[(Procedure, u64)]) {
     let mut stage = Stage::set(origin, false).await;
     let callers = stage.callers(1, false);

@@ -1,4 +1,4 @@
-//! A node without a sidecar, which callers call directly.
+//! Tests a single node that clients call directly, without a sidecar.
 
 use std::{fs, process::Stdio};
 
@@ -18,7 +18,7 @@ use crate::support::{
     soon, until,
 };
 
-/// One node that is its own majority.
+/// Starts a cluster of one node.
 async fn one() -> Nodes {
     let mut nodes = Nodes::new();
     nodes.found(&[1]).await;

@@ -1,4 +1,4 @@
-//! What callers and operators see of a change of members.
+//! Tests what callers and operators see when the cluster's membership changes.
 
 use ferry::{proto::meta::GetRequest, telemetry::names};
 use tonic::{Code, Status};
@@ -34,7 +34,8 @@ async fn assert_removed(nodes: &Nodes, node: u64) {
     nodes.until_said(node, REMOVED).await;
 }
 
-/// Waits until `node` reports these members for both groups.
+/// Waits until the gauges of `node` show this many `voters` and `learners` per group, summed over
+/// its two groups.
 async fn until_members(nodes: &Nodes, node: u64, voters: f64, learners: f64) {
     let sum = async |name| admin::metric(nodes.admin(node), name, "").await;
     until("the gauges show the members", async || {

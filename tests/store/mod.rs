@@ -1,4 +1,4 @@
-//! ferry's own Raft store, embedded and as a cluster.
+//! Tests of ferry's own Raft store, embedded and as a cluster.
 
 mod backup;
 mod chaos;

@@ -1,4 +1,4 @@
-//! What a node shows an operator, and the addresses that the operator's commands take.
+//! Tests what a node shows an operator, and the addresses that the operator's commands accept.
 
 use std::process::Output;
 

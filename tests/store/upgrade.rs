@@ -1,6 +1,7 @@
-//! What a release has stored opens whole, and its cluster can be upgraded under load.
+//! Tests that data stored by earlier releases opens intact, and that a cluster of an earlier
+//! release can be upgraded under load.
 //!
-//! tests/stored/README.md says what the archives hold.
+//! tests/stored/README.md describes the archives of that data.
 
 use std::{
     env,
@@ -45,7 +46,8 @@ fn channel(address: SocketAddr) -> Channel {
     endpoint.unwrap().connect_lazy()
 }
 
-/// Compares the store at `address` with what every standalone archive holds.
+/// Checks that the store at `address` has the data that every standalone archive holds, and that it
+/// accepts a write.
 async fn verify(address: SocketAddr) {
     let line = Line::open(address).await;
     let mut meta = MetaServiceServiceClient::new(channel(address));

@@ -1,4 +1,4 @@
-//! What keeps a store healthy over time: comparing replicas, freeing space and watching the disk.
+//! Tests the store's maintenance: comparing replicas, freeing space, and starting on a full disk.
 
 use std::{fs, path::Path};
 

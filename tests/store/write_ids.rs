@@ -1,4 +1,4 @@
-//! What a node does with write ids that are malformed, or come from a wrong clock.
+//! Tests how a node handles write ids that are malformed, or come from a wrong clock.
 
 use ferry::proto::meta::{
     GetRequest, SetRequest, meta_service_service_client::MetaServiceServiceClient,

@@ -1,4 +1,4 @@
-//! The service of `tests/proto/users.proto`, with server reflection.
+//! A mock server for `tests/proto/users.proto`, with server reflection.
 
 use std::{
     collections::BTreeMap,
@@ -21,7 +21,7 @@ use tower::ServiceExt;
 
 use crate::support::{client::messages, described::compiled, root, upstream};
 
-/// Which reflection a server has.
+/// The version of server reflection that the server offers.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Reflection {
     V1,
@@ -121,7 +121,8 @@ impl Users {
         routes.oneshot(request).await
     }
 
-    /// Results come sorted by id. Each write gets the next revision.
+    /// Answers one call. Batch replies are sorted by id, and a saved user's revision is the number
+    /// of users stored before the write.
     fn answer(&self, method: &str, asked: &Value) -> Result<Value, Status> {
         let users = &mut self.state.lock().unwrap().users;
         let mut save = |user: &Value| {

@@ -1,4 +1,5 @@
-//! The barriers that the store's policies show as comments keep the writes of one key in order.
+//! Tests that barriers keep the writes to one key in order. The store's policies ship with their
+//! `barrier` settings commented out, and these tests enable them.
 
 use ferry::proto::mqtt::DeleteSessionRequest;
 use futures_util::future::join_all;
@@ -21,7 +22,8 @@ fn with_barriers(shipped: &str) -> String {
     patient(shipped).replace("# barrier: ", "barrier: ")
 }
 
-/// Sends a create and a delete for each key, in both orders. Only the sessions `kept` must remain.
+/// Sends a create and a delete for each key, without waiting for the replies. A `gone` key gets the
+/// create first and a `kept` key the delete, so only the `kept` sessions should remain.
 async fn send_pairs(line: &Line, prefix: &str) -> Vec<Call> {
     let delete = |client: &str| {
         frame(&DeleteSessionRequest {
@@ -39,7 +41,8 @@ async fn send_pairs(line: &Line, prefix: &str) -> Vec<Call> {
             (CREATE, old_form(&kept, b"kept")),
         ] {
             calls.push(line.send(grpc(path), request).await);
-            // ferry answers this itself, after it has read the call.
+            // ferry rejects this call itself, so the reply shows that it has read the previous
+            // call.
             line.ask(grpc(CREATE), old_form("", b"invalid")).await;
         }
     }
@@ -65,7 +68,8 @@ async fn pairs_keep_their_order_on_a_slow_disk() {
 #[ignore = "slow"]
 async fn pairs_keep_their_order_past_a_frozen_leader() {
     let nodes = Nodes::three_hasty().await;
-    // An attempt at the frozen node outlasts `max_wait`, so only a receipt can release its barriers.
+    // An attempt at the frozen node outlasts `max_wait`, so only a receipt can release its
+    // barriers.
     let policy = with_barriers(&nodes.policy([1, 2, 3]))
         .replace("keep_alive: 3s", "keep_alive: 100s")
         .replace("batch_timeout: 10s", "batch_timeout: 100s")

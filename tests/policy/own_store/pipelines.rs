@@ -1,4 +1,5 @@
-//! ferry knows whether its own store shares its syncs: in the same process, and in `ferry init`.
+//! Tests that ferry adapts its settings to whether its own store uses group commit, both when the
+//! store is embedded and when `ferry init` writes a policy for a node.
 
 use std::{net::SocketAddr, time::Duration};
 
@@ -21,7 +22,7 @@ use crate::support::{
 const SERIAL: &str = "pipeline: serial\n";
 const NEITHER: (bool, u64) = (false, 256);
 
-/// `group_commit` and `limit.max` in the policy that `init` writes for `node`.
+/// Returns `group_commit` and `limit.max` from the policy that `init` writes for `node`.
 async fn keys(node: SocketAddr) -> (bool, u64) {
     let mut init = Command::new(env!("CARGO_BIN_EXE_ferry"));
     init.args(["init", "--enforce", "--upstream", &node.to_string()]);
@@ -56,7 +57,7 @@ async fn init_fits_a_lone_node() {
     }
 }
 
-/// An address that reaches `node` with a delay of 40 ms.
+/// Starts a TCP proxy to `node` that delays requests by 40 ms, and returns its address.
 async fn far_from(node: SocketAddr) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();

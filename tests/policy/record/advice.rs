@@ -1,4 +1,4 @@
-//! What `record` and `verify` advise, and where that leads.
+//! Tests the advice that `record` and `verify` print, and what happens when a user follows it.
 
 use ferry::wire::frame::framed;
 use prost_reflect::{DescriptorPool, DynamicMessage, ReflectMessage as _};
@@ -17,7 +17,8 @@ message Query { repeated string ids = 1; }
 message Word { string id = 1; uint32 length = 2; }
 message Found { repeated Word words = 1; }"#;
 
-/// `GetWords` omits the ids that do not begin with `w`. Both methods refuse an empty one.
+/// Implements the mock service. `GetWords` omits the ids that do not begin with `w`, and both
+/// methods reject an empty id.
 fn answer(method: &str, asked: &DynamicMessage, reply: &mut DynamicMessage) -> Code {
     let asked = json!(asked);
     let mut ids = Vec::from_iter(
@@ -82,7 +83,8 @@ methods:
             .write("samples.jsonl", &Vec::from_iter(lines).join("\n"));
     }
 
-    /// Records a call for each list of ids, with that list as the value of the `header`.
+    /// Records one call for each comma-separated list of ids in `calls`, and returns the summary.
+    /// Each call also carries its list as the value of `header`.
     async fn record(&self, method: &str, calls: &[&str], header: &str) -> String {
         let recording = Recording::start(&self.desk).await;
         for ids in calls {

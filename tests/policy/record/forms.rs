@@ -1,4 +1,5 @@
-//! Recorded writes in their legacy and list forms, and the reads of their records.
+//! Tests how `ferry record` saves writes in their single and batch forms, and the reads that it
+//! adds for the written records.
 
 use super::*;
 
@@ -15,7 +16,8 @@ fn proto(request: &str) -> String {
     [HEAD, SERVICE, TYPES, request].join("\n")
 }
 
-/// A desk with an observed `rule`, for a server that refuses requests without the `needed` field.
+/// Starts a server that rejects requests without the `needed` field. Returns a desk whose policy
+/// has `rule` in observe mode.
 async fn desk_for(proto: &str, rule: &str, needed: &'static str) -> Desk {
     let desk = Desk::new();
     desk.write("server.proto", proto);
@@ -35,7 +37,8 @@ async fn desk_for(proto: &str, rule: &str, needed: &'static str) -> Desk {
     desk
 }
 
-/// Records a client with this `proto`, which calls its first method. Returns the summary.
+/// Records a client that uses this `proto` and sends `requests` to the service's first method.
+/// Returns the summary.
 async fn record(desk: &Desk, proto: &str, requests: &[Value]) -> String {
     desk.write("client.proto", proto);
     let pool = described::compiled(&desk.0.path().join("client.proto"));

@@ -1,4 +1,5 @@
-//! What the ticks and the advice of `verify` claim: large batches, own statuses and old replies.
+//! Tests that the results and the advice of `verify` are accurate for large batches, per-entry
+//! statuses and legacy replies.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,7 +16,8 @@ use tonic::Code;
 use super::{Desk, VERIFY};
 use crate::support::described;
 
-/// Serves `t.S` of `proto`, with a policy of one observed `rule`.
+/// Starts a mock of the service `t.S` in `proto`. Returns a desk whose policy has `rule` in observe
+/// mode.
 pub(super) async fn staged(
     proto: &str,
     rule: &str,
@@ -54,7 +56,7 @@ methods:
     desk
 }
 
-/// Returns the rule after `verify --write`, and the output.
+/// Runs `verify --write`, and returns the resulting rule and the output.
 pub(super) async fn written(desk: &Desk, flags: &str) -> (Value, String) {
     let out = desk
         .succeeds(&format!("{VERIFY} --write {flags}"))
@@ -255,7 +257,7 @@ enum Old {
     FailsInReply,
     FailsOtherwise,
     NeverFails,
-    /// Its reply has only a flag.
+    /// The legacy reply has only a `created` flag.
     Flag,
 }
 
@@ -263,7 +265,7 @@ async fn files(old: Old, more: &str) -> Desk {
     files_with_repeats(old, more, Repeats::Saved).await
 }
 
-/// What the server does with a list that has a path twice.
+/// What the server does with a batch that has the same path twice.
 #[derive(Clone, Copy, PartialEq)]
 enum Repeats {
     Saved,
@@ -465,18 +467,19 @@ const ITEMS: &str = "service S { rpc Get(Request) returns (Reply); }
     message Reply { Result result = 1; repeated Result results = 2; }";
 const GUESSED_KEY: &str = "match: {key: {.: id}, inferred: true}, missing: alone";
 
-/// What a list has for a record that does not exist.
+/// The part that a batch's reply has for a record that does not exist.
 #[derive(Clone, Copy, Debug)]
 enum Miss {
     Omitted,
     Empty,
     EmptyRecord,
-    /// A record with a value, which ferry cannot tell from an answer.
+    /// A record with a placeholder value, which ferry cannot distinguish from a real record.
     Placeholder,
     Status,
 }
 
-/// Verifies a read with old clients. Its rule has these further keys under `reply`.
+/// Verifies a read that has legacy clients, and returns the rule and the output. `reply` holds
+/// extra settings for the rule's `reply` section.
 async fn verify_items(miss: Miss, old: Old, reply: &str) -> (Value, String) {
     let ids = ["a", "b", "c", "d"];
     let rule = format!(

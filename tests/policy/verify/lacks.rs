@@ -1,4 +1,5 @@
-//! What `init` and `verify` do about fields of a caller's reply that a batch cannot supply.
+//! Tests how `init` and `verify` treat fields of a single reply that the batch reply cannot supply
+//! (`reply.lacks`).
 
 use prost_reflect::{DynamicMessage, ReflectMessage as _};
 use serde_json::{Value, json};
@@ -19,7 +20,7 @@ const PROTO: &str = "syntax = 'proto3'; package t;
 const SAMPLES: &str = r#"{"method": "GetUser", "request": {"id": "a"}}
 {"method": "GetUser", "request": {"id": "b"}}"#;
 
-/// Gives the single reply this further field, unless it is empty.
+/// Writes `t.proto`, adding a string `field` to the reply of `GetUser` unless the name is empty.
 fn release(desk: &Desk, field: &str) {
     let line = if field.is_empty() {
         String::new()
@@ -29,7 +30,8 @@ fn release(desk: &Desk, field: &str) {
     desk.write("t.proto", &PROTO.replace("FIELD", &line));
 }
 
-/// Runs `init` with `flags` for a reply with this `field`. The server sets it if it `is_set`.
+/// Starts a server whose single reply has the extra `field`, and runs `init` with `flags`. The
+/// server fills in the field only if `is_set`.
 async fn drafted(field: &'static str, is_set: bool, flags: &str) -> Desk {
     let desk = Desk::new();
     release(&desk, field);
@@ -65,7 +67,7 @@ fn edit(desk: &Desk, old: &str, new: &str) {
     desk.write("policy.yaml", &policy.replacen(old, new, 1));
 }
 
-/// The mode and the accepted fields of GetUser.
+/// Returns `mode` and `reply.lacks` of the rule for `GetUser`.
 fn state(desk: &Desk) -> Value {
     let policy: Value = serde_yaml::from_str(&desk.read("policy.yaml")).unwrap();
     let rule = &policy["methods"][0];

@@ -1,4 +1,5 @@
-//! What `verify` does about a request that has both a list and the fields of one entry.
+//! Tests how `verify` checks a `lift`, for a request that has both a list and the fields of one
+//! entry.
 
 use std::{
     collections::BTreeMap,
@@ -36,7 +37,7 @@ enum Legacy {
     KeepsExisting,
     KeepsIfAsked,
     Patches,
-    /// Its fields have left the request.
+    /// The server's request no longer has the legacy fields, so the call fails.
     Gone,
 }
 

@@ -1,4 +1,5 @@
-//! The service of `tests/proto/notes.proto`, whose batch methods can have the quirks of real ones.
+//! A mock server for `tests/proto/notes.proto`. A [`Quirk`] makes it behave as some real servers
+//! do.
 
 use std::{
     collections::BTreeMap,
@@ -14,10 +15,10 @@ use tonic::Code;
 
 use crate::support::{described, root};
 
-/// The most entries of a batch.
+/// The maximum number of entries in a batch.
 pub(crate) const CAP: usize = 12;
 const LAG: Duration = Duration::from_millis(100);
-/// The id of a note that someone else has stored.
+/// The id of a note that exists from the start, and stands for another user's data.
 pub(crate) const BYSTANDER: &str = "bystander";
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -29,20 +30,21 @@ pub(crate) enum Quirk {
     AssignsIds,
     /// Like `AssignsIds`, and the ids come in reverse order.
     AssignsReversedIds,
-    /// A refused batch keeps the entries before the bad one.
+    /// A failed batch still stores the entries that precede the bad one.
     KeepsEarlier,
     /// Like `KeepsEarlier`, but only once the batch has applied five entries.
     CommitsChunks,
     /// A create replaces a note that exists.
     Upserts,
-    /// Like `Upserts`, and a batch is no transaction: it checks all ids and texts, and then applies
-    /// each entry.
+    /// Like `Upserts`, but a batch is not a transaction: it validates all ids and texts, and then
+    /// applies the entries one by one.
     ChecksThenUpserts,
-    /// A batch of creates also checks first that all ids are new.
+    /// Like `ChecksThenUpserts`, but a create replaces nothing: the batch also checks first that
+    /// all ids are new.
     ChecksThenCreates,
-    /// An invalid write is acknowledged, and then nothing of its batch is stored.
+    /// A request with an invalid create is acknowledged, but none of its entries is stored.
     AnswersFirst,
-    /// An id twice in a batch of updates is refused.
+    /// A batch of updates is rejected if it has an id twice.
     RefusesRepeats,
     /// A batch of deletes skips absent notes.
     SkipsAbsent,
@@ -60,7 +62,7 @@ pub(crate) enum Quirk {
     Lags,
 }
 
-/// It sees each method and request first, and may refuse it.
+/// A hook that sees each call's method and request first. It returns a code to fail the call.
 pub(crate) type Gate = Box<dyn FnMut(&str, &Value) -> Option<Code> + Send>;
 
 #[derive(Default)]

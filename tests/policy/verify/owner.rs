@@ -1,4 +1,5 @@
-//! What only the owner can say: that entries are independent, what a count means, and how a read is marked.
+//! Tests the questions that `verify` leaves to the service's owner: whether entries are
+//! independent, what a count in the reply means, and how a read's parts mark a failure.
 
 use std::{collections::BTreeMap, sync::Mutex};
 
@@ -14,8 +15,11 @@ use super::{
 const INDEPENDENT: &str = "If PutAll refuses one entry inside an OK reply";
 const PROMISES: &str = "--atomic Put --independent Put";
 
-/// A store that refuses a frozen account in the `status` of its part. If it `rolls_back`, it then stores no
-/// entry. Its reply counts the entries whose parts have no status.
+/// Starts a server that rejects an entry with a frozen account in the `status` of its part. If
+/// `rolls_back`, it then stores none of the batch.
+///
+/// `outer` declares extra fields of the reply. Of those, `m` and `accepted` count the valid
+/// entries, and `k` and `invalid` the rejected ones. `keys` holds extra `reply` settings.
 async fn ledger(rolls_back: bool, outer: &'static str, keys: &str) -> Desk {
     let proto = format!(
         "service S {{ rpc Put(Entry) returns (Entry); rpc PutAll(Entries) returns (Reply); rpc Get(Id) returns (Entry); }}
@@ -212,7 +216,8 @@ async fn a_cleared_field_whose_refusals_no_setting_can_read_ends_merging() {
     assert!(!cleared.contains(&json!("lost")), "{rule}");
 }
 
-/// A read whose batch marks the part of the record `secret`, and of one that does not exist.
+/// Starts a server whose batch read marks the record `secret` as `hidden`, and leaves `found` unset
+/// for a missing record. `keys` holds extra `reply` settings, and each of `ids` gets a sample.
 async fn library(keys: &str, ids: &[&str]) -> Desk {
     let proto = "service S { rpc Get(Id) returns (Doc); rpc GetAll(Ids) returns (Reply); }
          message Id { string id = 1; } message Ids { repeated Id all = 1; } message Doc { string id = 1; bool draft = 2; }
@@ -259,7 +264,8 @@ async fn a_read_is_asked_about_the_fields_that_no_caller_gets() {
     let (rule, out) = written(&desk, "--refusals Get=none").await;
     assert_eq!(rule["mode"], "observe", "{out}");
 
-    // The mark has no status, so only a resend can give `secret` the one that the proxy's pass compares.
+    // The mark has no status, so only a resend can give `secret` the one that the proxy's pass
+    // compares.
     let (rule, out) = written(&desk, "--refusals Get=results.hidden:false").await;
     assert_eq!(rule["mode"], "enforce", "{out}");
     assert_eq!(rule["reply"]["status"], json!({"ok": [0]}));

@@ -1,4 +1,5 @@
-//! `verify` at a service whose keys have two fields and cannot be invented, so that only recordings test it.
+//! Tests `verify` against a service whose keys have two fields. The server rejects writes with
+//! invented keys, so only recorded samples can test it.
 
 use std::{
     collections::BTreeMap,
@@ -133,7 +134,7 @@ impl Theatre {
     }
 }
 
-/// Drafts that are refused or find nothing, and then recordings.
+/// Returns the samples: first drafts that are rejected or find nothing, then recorded calls.
 fn samples() -> String {
     let mut lines = Vec::new();
     for (method, row) in [
@@ -153,7 +154,7 @@ fn samples() -> String {
     Vec::from_iter(lines.iter().map(Value::to_string)).join("\n")
 }
 
-/// The rules after `verify --write`, and its output.
+/// Runs `verify --write` against a server with this `quirk`. Returns the rules and the output.
 async fn verified(quirk: Quirk) -> (Value, String) {
     verified_from(RULES, quirk).await
 }

@@ -1,4 +1,5 @@
-//! `verify` enforces a write only if it knows every field in which a batch could report a refusal.
+//! Tests that `verify` enforces a write only if it knows every field in which the batch reply could
+//! report a rejected entry.
 
 use std::{collections::BTreeMap, sync::Mutex};
 
@@ -12,8 +13,9 @@ use super::{
 
 const QUESTION: &str = "Can PutAll report a refused entry in";
 
-/// A store whose parts have these `fields`, with the values `stored` or `refused`. It refuses a frozen
-/// account, which only a sample can provoke. The reply has the further fields `outer`.
+/// Starts a server that rejects entries with a frozen account, which only a sample can provoke.
+/// Each part has the extra `fields`, with the values in `stored` or in `refused`. `outer` declares
+/// extra fields of the reply.
 async fn ledger(fields: &str, [stored, refused]: [Value; 2], outer: &str) -> Desk {
     let proto = format!(
         "import 'google/protobuf/duration.proto';
@@ -70,7 +72,8 @@ pub(super) fn write_samples(desk: &Desk, accounts: &[&str]) {
     desk.write("samples.jsonl", &lines);
 }
 
-/// The rule after a run with these `answers` and both promises, which must enforce it.
+/// Runs `verify --write` with `--atomic`, `--independent` and one `--refusals` for each of the
+/// `answers`. Checks that the rule is enforced, and returns it.
 async fn enforced(desk: &Desk, answers: &[&str]) -> Value {
     let flags = String::from_iter(answers.iter().map(|it| format!(" --refusals Put={it}")));
     let (rule, out) = written(desk, &format!("--atomic Put --independent Put{flags}")).await;

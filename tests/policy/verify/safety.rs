@@ -1,10 +1,12 @@
-//! What a write needs before `ferry verify --write` enforces it, and what an enforced one keeps.
+//! Tests the conditions under which `ferry verify --write` enforces a write, and what it does to a
+//! write that is already enforced.
 
 use serde_json::json;
 
 use super::{Staging, VERIFY, entry_statuses, notes::Quirk};
 
-/// Two creates with these further `fields`, and their reads.
+/// Writes samples for two creates and their reads. The second create has the extra JSON `fields`
+/// after its `request`.
 fn set_samples(staging: &Staging, fields: &str) {
     let lines = r#"{"method": "CreateNote", "request": {"id": "{{run}}-@", "text": "@"}FIELDS}
 {"method": "GetNote", "request": {"id": "{{run}}-@"}}

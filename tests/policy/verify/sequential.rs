@@ -1,4 +1,4 @@
-//! When `verify` lets writes to one key merge.
+//! Tests when `verify` lets writes to the same key share a batch (`on_duplicate_key: sequential`).
 
 use std::{
     collections::HashMap,
@@ -28,12 +28,12 @@ const PROMISE: &str = "--sequential PostAll";
 enum Repeats {
     InSequence,
     Refused,
-    /// Each gets the last one's value of this field.
+    /// The account's first entry gets its last entry's value for this field.
     GetFinal(&'static str),
     StoredOnce,
     StoredBackwards,
     SwapTickets,
-    /// It keeps their order, but not that of the accounts.
+    /// The reply is sorted by account, and keeps the order within each account.
     Grouped,
 }
 

@@ -1,4 +1,6 @@
-//! Each reason of `ferry verify` has a step that cures it, or says that none does. The scenarios are in `steps.yaml`.
+//! Tests the advice of `ferry verify`. With each problem that it reports (a *reason*), it must
+//! print a *step* that fixes the problem, or say that no setting does. The scenarios are in
+//! `steps.yaml`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,13 +19,13 @@ use crate::{
     support::{described, root},
 };
 
-/// The most entries of a batch that the server takes.
+/// The maximum number of entries that the server accepts in a batch.
 const CAP: usize = 12;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Scenarios {
-    /// What each scenario begins with.
+    /// The inputs that each scenario edits.
     base: Inputs,
     scenarios: Vec<Scenario>,
 }
@@ -58,7 +60,7 @@ struct Scenario {
     given: Edits,
     reason: String,
     step: String,
-    /// What a user does who follows the step; `None` if nothing cures the reason.
+    /// The edits that the step asks for, or `None` if the problem has no fix.
     then: Option<Edits>,
 }
 
@@ -90,7 +92,7 @@ enum Quirk {
     IgnoresOldForm,
 }
 
-/// The server. Its replies have every field that a scenario's descriptors may add.
+/// The mock server. Its replies have every field that a scenario's descriptors may add.
 #[derive(Default)]
 struct Rows {
     rows: BTreeMap<String, Value>,
@@ -229,7 +231,8 @@ impl Inputs {
         }
     }
 
-    /// The output of `ferry verify` at a new server. The policy is then as that has left it.
+    /// Runs `ferry verify` against a new server, and returns its output. Updates `self.policy` to
+    /// what the command left in the file.
     async fn verify(&mut self, quirk: Quirk) -> Result<String, String> {
         let desk = Desk::new();
         desk.write("rows.proto", &self.proto);
@@ -270,7 +273,8 @@ impl Inputs {
 }
 
 impl Scenario {
-    /// Fails with what is wrong with this scenario's advice.
+    /// Checks that `verify` prints the reason and the step, and that following the step removes the
+    /// reason.
     async fn check(&self, base: &Inputs) -> Result<(), String> {
         let Self { reason, step, .. } = self;
         let mut inputs = base.with(&self.given);

@@ -1,4 +1,5 @@
-//! The troubles of a staging server are no evidence.
+//! Tests that `verify` does not mistake a staging server's outages, rate limits or replica lag for
+//! evidence about batching.
 
 use tonic::Code;
 

@@ -1,4 +1,4 @@
-//! The page for commands, flags and environment variables.
+//! Generates the reference page for commands, flags and environment variables.
 
 use std::{collections::BTreeSet, process};
 
@@ -12,7 +12,7 @@ fn describe(command: &Command, path: &[&str], page: &mut String, all: &mut BTree
     let about = command.get_long_about().or(command.get_about());
     let about = about.map(ToString::to_string).unwrap_or_default();
     *page += &format!("## `{}`\n\n{}\n\n", path.join(" "), sentence(&about));
-    // The binary adds the variables to the flags, so its help has the last word on their names.
+    // The binary attaches the variables to the flags, so check their names against its help.
     let mut ferry = process::Command::new(env!("CARGO_BIN_EXE_ferry"));
     let help = ferry.args(&path[1..]).arg("--help").output();
     let help = String::from_utf8(help.expect("cargo built it").stdout).expect("help is text");

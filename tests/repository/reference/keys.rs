@@ -1,4 +1,5 @@
-//! The pages for the keys of a policy and of a node file, and checks of their defaults and examples.
+//! Generates the reference pages for the settings of a policy and of a node file, and checks the
+//! documented defaults and examples.
 
 use std::{collections::BTreeMap, path::Path};
 
@@ -98,7 +99,8 @@ fn yaml(text: &str) -> Value {
     serde_yaml::from_str_with_options(text, options).expect(text)
 }
 
-/// A table for each section of the file, in the order of the declarations. A repeated table becomes a link.
+/// Renders a table for each section of the file, in declaration order. A table that repeats an
+/// earlier one becomes a link.
 fn page(rows: &[KeyRow], schema: &Value) -> String {
     let keys = keys(schema);
     let mut sections: Vec<(&str, Vec<Vec<String>>)> = Vec::new();
@@ -142,7 +144,8 @@ fn page(rows: &[KeyRow], schema: &Value) -> String {
     page
 }
 
-/// Fails unless writing each literal default changes nothing, in the first of `files` that accepts it.
+/// Checks that setting a key to its documented default changes nothing. Each literal default is
+/// tried in the first of `files` that accepts it.
 fn assert_defaults(
     rows: &[KeyRow],
     files: &[Value],
@@ -164,7 +167,8 @@ fn assert_defaults(
     }
 }
 
-/// The place of the key `path` in `file`; `None` if it is in a list that the file lacks.
+/// Returns the value at `path` in `file`, creating it if needed. Returns `None` if the path leads
+/// through a list that the file lacks.
 fn slot<'a>(file: &'a mut Value, path: &str) -> Option<&'a mut Value> {
     path.split('.')
         .try_fold(file, |at, step| match step.strip_suffix("[]") {
@@ -185,7 +189,7 @@ fn the_node_page_is_current() {
     keep_current("node.md", &page(&rows, &NodeFile::schema()));
 }
 
-/// Policies that together have a place for most keys.
+/// Returns policies to which most settings can be added, each to at least one of them.
 fn bases() -> [Value; 4] {
     let remote = json!({
         "version": policies::NEWEST,

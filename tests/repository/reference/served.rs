@@ -1,4 +1,5 @@
-//! The pages for what the admin address serves: its routes, and the metrics of real processes.
+//! Generates the reference pages for the admin routes and the metrics. The types and labels of the
+//! metrics are scraped from real processes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -35,8 +36,8 @@ async fn scrape(sidecar: &Sidecar, scraped: &mut Scraped) {
     }
 }
 
-/// Sidecars that together have a series of every metric: a remote upstream with a certificate,
-/// the same in observe mode, and the embedded store.
+/// Starts and calls three sidecars that together export every metric: one with a remote upstream
+/// and a certificate, one in observe mode, and one with the embedded store.
 async fn exercised(upstream: &Upstream, authority: &Authority) -> [Sidecar; 3] {
     authority.sign("ferry");
     let (cert, key) = (authority.path("ferry.pem"), authority.path("ferry.key"));

@@ -1,4 +1,5 @@
-//! What set-up reports and installs, on a mock machine that has no real package manager.
+//! Tests which packages the setup scripts report and install, on a mock machine that has no real
+//! package manager.
 
 use std::{
     env, fs,
@@ -14,7 +15,7 @@ use crate::support::root;
 const POLICY: &str = "usr/sbin/policy-rc.d";
 const WANTS: &str = "etc/systemd/system/multi-user.target.wants";
 
-/// Enables and starts each server, as Debian's packages do.
+/// A mock `apt-get` that enables and starts each server, as Debian's packages do.
 const APT_GET: &str = r#"
     for package; do
         case $package in etcd-server | prometheus | nginx | haproxy | postgresql)
@@ -68,8 +69,9 @@ impl Machine {
         self.0.path().join(below)
     }
 
-    /// A shell writes the program. If this process did, another test's child could inherit the
-    /// open file, and running it would fail with ETXTBSY.
+    /// Creates a mock program at `path` that runs `script`. A shell writes the file: if this
+    /// process did, another test's child could inherit the open file, and running the program would
+    /// fail with ETXTBSY.
     fn mock(&self, path: &str, script: &str) {
         let write = r#"printf '#!/bin/sh\n%s\n' "$0" >"$1" && chmod +x "$1""#;
         let mut shell = Command::new("sh");

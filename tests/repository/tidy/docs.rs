@@ -1,11 +1,11 @@
-//! Checks that what the documents name exists: metrics and paths.
-//! Also that the tests exist which the Makefile runs by name.
+//! Checks that the metrics and paths named in the documents exist, as do the tests that the
+//! Makefile runs by name.
 
 use std::collections::BTreeSet;
 
 use super::source::{File, words};
 
-/// Names that begin like a metric's and are none.
+/// Names that begin with `ferry_` but are not metrics.
 const NOT_METRICS: [&str; 4] = [
     "ferry_layers", // log targets
     "ferry_proxy",
@@ -13,7 +13,7 @@ const NOT_METRICS: [&str; 4] = [
     "ferry_impatient", // a leg of `ferry demo --output json`
 ];
 
-/// The endings that a histogram's series have beside its name.
+/// The suffixes that a histogram's series add to its name.
 const SERIES: [&str; 3] = ["_bucket", "_sum", "_count"];
 
 /// Paths in these folders must exist if a document names them.
@@ -36,7 +36,7 @@ fn is_document(file: &File) -> bool {
     root || file.path.starts_with("docs/") || file.path.starts_with("deploy/")
 }
 
-/// Metrics in documents, dashboards and alerts that `names.rs` does not have.
+/// Reports metrics that documents, dashboards or alerts name but `names.rs` does not define.
 pub(super) fn metrics(files: &[File]) -> Vec<String> {
     let is_names = |file: &&File| file.path == "crates/base/src/telemetry/names.rs";
     let names = files.iter().find(is_names).map_or("", |file| &file.text);
@@ -67,11 +67,11 @@ pub(super) fn metrics(files: &[File]) -> Vec<String> {
 #[derive(Clone, Copy)]
 enum Run {
     Always,
-    /// Ignored unless somebody asks for it.
+    /// The test is `#[ignore]`d, and runs only on request.
     ByHand,
 }
 
-/// The functions with a test's attribute.
+/// Returns the name of each test in `file`, and when it runs.
 fn tests_in(file: &File) -> Vec<(&str, Run)> {
     let mut tests = Vec::new();
     // What the attributes so far say of the function that follows them.
@@ -91,8 +91,8 @@ fn tests_in(file: &File) -> Vec<(&str, Run)> {
     tests
 }
 
-/// Names in the Makefile's `cargo test` and `scripts/dev test` commands that match no test which
-/// the command would run. cargo would then run none, and succeed.
+/// Reports filters in the Makefile's `cargo test` and `scripts/dev test` commands that match no
+/// test which the command would run. cargo would then run nothing, and succeed.
 pub(super) fn asked_tests(files: &[File]) -> Vec<String> {
     let integration = files.iter().filter_map(|file| {
         let within = |folder| file.path.strip_prefix(folder);
@@ -135,7 +135,7 @@ fn function_name(line: &str) -> Option<&str> {
     (names.next()? == "fn").then(|| names.next())?
 }
 
-/// Paths that a document names in back quotes and that do not exist.
+/// Reports paths that a document names in backticks but that do not exist.
 pub(super) fn paths(files: &[File]) -> Vec<String> {
     let exists = |path: &str| {
         let folder = format!("{}/", path.trim_end_matches('/'));
@@ -160,7 +160,7 @@ fn is_path(name: &str) -> bool {
     name.chars().all(plain) && FOLDERS.iter().any(|folder| name.starts_with(folder))
 }
 
-/// What stands between two `quote`s on the same line.
+/// Returns the text between each pair of `quote` characters on the same line.
 fn quoted(text: &str, quote: char) -> impl Iterator<Item = &str> {
     text.lines()
         .flat_map(move |line| line.split(quote).skip(1).step_by(2))

@@ -1,13 +1,15 @@
-//! Holds ARCHITECTURE.md's order of folders against the code.
+//! Checks that modules import each other only in the order that ARCHITECTURE.md's table gives.
 
 use regex::Regex;
 
 use super::source::{File, words};
 
-/// Below this folder, the table lists single files too. A cycle could pass through an unlisted one.
+/// Below this folder, the table must list single files as well as folders, since an import cycle
+/// could pass through an unlisted file.
 const LISTS_FILES: &str = "crates/verify/";
 
-/// Modules that use one which the table does not list after them, and names that it has in vain.
+/// Reports modules that use a module listed before or beside them. Also reports modules that the
+/// table lacks, and names in the table that match no module.
 pub(super) fn order(files: &[File]) -> Vec<String> {
     let row = Regex::new(r"(?m)^\| `(\S+/)` \| (.*→.*) \|$").unwrap();
     let page = files.iter().find(|file| file.path == "ARCHITECTURE.md");
@@ -57,7 +59,8 @@ fn module_of(path: &str) -> Vec<&str> {
     names.filter(|name| !["", "mod"].contains(name)).collect()
 }
 
-/// The paths from `crate` or `super` that the `code` of `module` names, and all their beginnings.
+/// Returns each path in `code` that starts with `crate` or `super`, and all its prefixes, relative
+/// to the crate's root. `module` is the path of the module that holds the code.
 fn paths<'a>(code: &'a str, module: &[&'a str]) -> Vec<Vec<&'a str>> {
     static TOKEN: std::sync::LazyLock<Regex> =
         std::sync::LazyLock::new(|| Regex::new(r"\w+|::\{|::|\S").unwrap());

@@ -1,17 +1,17 @@
-//! Keeps the README short, and the manual current: sound links, and no dates.
+//! Checks that the README is short, and that the manual has no broken links and no dates.
 
 use std::path::{Component, Path, PathBuf};
 
 use super::source::File;
 
-/// The README is read from top to bottom.
+/// The README's maximum length. It must be short enough to read from top to bottom.
 const README_LINES: usize = 150;
 
 fn pages(files: &[File]) -> impl Iterator<Item = &File> {
     files.iter().filter(|file| file.path.ends_with(".md"))
 }
 
-/// The bounds on length that are exceeded.
+/// Reports a README that is longer than [`README_LINES`].
 pub(super) fn lengths(files: &[File]) -> Vec<String> {
     let mut faults = Vec::new();
     let readme = pages(files).find(|file| file.path == "README.md");
@@ -22,7 +22,8 @@ pub(super) fn lengths(files: &[File]) -> Vec<String> {
     faults
 }
 
-/// Dates outside the changelog. The manual describes the present; history is in the commits.
+/// Reports dates outside the changelog. The manual describes the present; history is in the
+/// commits.
 pub(super) fn dates(files: &[File]) -> Vec<String> {
     let date = regex::Regex::new(r"\b20\d\d-\d\d-\d\d\b").expect("a valid pattern");
     let manual = pages(files).filter(|file| file.path != "CHANGELOG.md");
@@ -32,8 +33,8 @@ pub(super) fn dates(files: &[File]) -> Vec<String> {
         .collect()
 }
 
-/// Relative links to a file or a heading that does not exist. `exists` is asked about targets
-/// that are not among `files`, such as pictures and folders.
+/// Reports relative links to a file or a heading that does not exist. `exists` is called for
+/// targets that are not among `files`, such as pictures and folders.
 pub(super) fn links(files: &[File], exists: impl Fn(&Path) -> bool) -> Vec<String> {
     let link = regex::Regex::new(r"\]\(([^):\s]+)\)").expect("a valid pattern");
     let mut faults = Vec::new();
@@ -53,7 +54,7 @@ pub(super) fn links(files: &[File], exists: impl Fn(&Path) -> bool) -> Vec<Strin
     faults
 }
 
-/// The path in the checkout that `target` means on the page `from`.
+/// Resolves the link `target` on the page `from` to a path in the checkout.
 fn resolve(from: &str, target: &str) -> PathBuf {
     let mut path = PathBuf::from(from);
     if !target.is_empty() {

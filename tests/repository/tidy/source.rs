@@ -1,9 +1,9 @@
-//! Reads the checkout, and reduces Rust to what the checks look at: code without comments,
-//! quoted text and test modules. Also checks that the limit's constants have comments.
+//! Reads the checkout for the other checks, and strips comments, string and character literals and
+//! test modules from Rust source. Also checks that the limit's constants have comments.
 
 use std::{fs, path::Path, process::Command};
 
-/// One committed text file.
+/// A text file of the checkout.
 pub(super) struct File {
     /// Relative to the checkout, separated by `/`.
     pub(super) path: String,
@@ -25,7 +25,7 @@ impl File {
         self.path.contains("src/") && self.path.ends_with(".rs") && !test
     }
 
-    /// The production code alone, line for line: see [`code_of`].
+    /// Returns only the production code, with its line numbers unchanged: see [`code_of`].
     pub(super) fn code(&self) -> String {
         code_of(&self.text)
     }
@@ -43,8 +43,8 @@ pub(super) fn read_tree(root: &Path) -> Vec<File> {
     files
 }
 
-/// The files that git tracks, and new Rust files, because those are compiled before git
-/// knows them. Whatever else lies about, such as the output of `make test`, does not count.
+/// Lists the files that git tracks, and untracked Rust files, which are compiled even before they
+/// are added. Other untracked files, such as the output of `make test`, are left out. Returns
 /// `None` if there is no repository, or no git.
 fn known_to_git(root: &Path) -> Option<Vec<String>> {
     if !root.join(".git").exists() {
@@ -62,7 +62,7 @@ fn known_to_git(root: &Path) -> Option<Vec<String>> {
     Some(paths)
 }
 
-/// Never committed, so never read: version control, builds, data, caches.
+/// Names to skip when git cannot list the files: version control, builds, data and caches.
 const SKIPPED: [&str; 5] = [".git", "target", "ferry-data", "__pycache__", ".venv"];
 
 fn found_below(root: &Path) -> Vec<String> {
@@ -99,7 +99,7 @@ pub(super) fn code_of(text: &str) -> String {
     code
 }
 
-/// Where the test module begins. It is the last item of a file.
+/// Returns the offset of the test module, which is assumed to be the file's last item.
 fn test_module(bare: &str) -> Option<usize> {
     bare.match_indices("#[cfg(test)]")
         .map(|(at, _)| at)
@@ -137,8 +137,8 @@ fn blank_comments_and_quotes(text: &str) -> String {
     out
 }
 
-/// Whether the `r` at `at` ends a word, as in `for`, and so opens no raw string. In `br"…"`
-/// it does open one.
+/// Returns whether the `r` at `at` continues a word, as in `for`, and so cannot open a raw string.
+/// The `b` of `br"…"` does not count as a word.
 fn follows_word(chars: &[char], at: usize) -> bool {
     let before = |back: usize| at.checked_sub(back).map(|i| chars[i]);
     let word = |c: char| c.is_alphanumeric() || c == '_';
@@ -214,7 +214,8 @@ mod tests {
     use super::super::{assert_clean, checkout};
     use super::*;
 
-    /// Constants of the limit's production code that have no comment on the line above them.
+    /// Reports constants in the limit's production code that have no comment on the line above
+    /// them.
     fn uncommented_constants(files: &[File]) -> Vec<String> {
         let mut faults = Vec::new();
         for file in files {
@@ -236,7 +237,7 @@ mod tests {
         faults
     }
 
-    /// Whether `line` begins a `const` item, which a `const fn` is not.
+    /// Returns whether `line` begins a `const` item other than a `const fn`.
     fn declares_constant(line: &str) -> bool {
         let mut rest = words(line).skip_while(|word| ["pub", "crate", "super"].contains(word));
         rest.next() == Some("const") && rest.next().is_some_and(|name| name != "fn")

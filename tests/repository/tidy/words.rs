@@ -1,4 +1,5 @@
-//! What can be checked in a single file: its first line, doc comments, leftovers, and paths of one machine.
+//! Checks that look at one file at a time: module comments, doc comments that depend on a
+//! neighbour, markers of unfinished work, and machine-specific paths.
 
 use super::source::File;
 
@@ -24,7 +25,7 @@ const MACHINE_PATHS: [&str; 5] = [
 /// Openings by which a doc comment refers to the one before it.
 const BACK_REFERENCES: [&str; 5] = ["The same", "Does the same", "That of", "Those ", "Likewise"];
 
-/// Rust files that do not begin with `//!`.
+/// Reports Rust files that do not begin with a module comment.
 pub(super) fn reasons(files: &[File]) -> Vec<String> {
     let rust = files.iter().filter(|file| file.path.ends_with(".rs"));
     rust.filter(|file| !file.text.starts_with("//! "))
@@ -32,7 +33,8 @@ pub(super) fn reasons(files: &[File]) -> Vec<String> {
         .collect()
 }
 
-/// Doc comments that begin by referring to a neighbour, which rustdoc and tooltips do not show.
+/// Reports doc comments that begin by referring to a neighbouring item, which rustdoc and tooltips
+/// do not show beside them.
 pub(super) fn back_references(files: &[File]) -> Vec<String> {
     let mut faults = Vec::new();
     for file in files.iter().filter(|file| file.path.ends_with(".rs")) {
@@ -54,12 +56,12 @@ pub(super) fn back_references(files: &[File]) -> Vec<String> {
     faults
 }
 
-/// Work that somebody put off.
+/// Reports markers of unfinished work.
 pub(super) fn leftovers(files: &[File]) -> Vec<String> {
     found(files, &LEFTOVERS, "do it or file it")
 }
 
-/// Paths of a single machine, and registries other than the default.
+/// Reports machine-specific paths, and sources in `Cargo.lock` other than the default registry.
 pub(super) fn places(files: &[File]) -> Vec<String> {
     let mut faults = found(files, &MACHINE_PATHS, "is one machine's path");
     let lock = files.iter().find(|file| file.path == "Cargo.lock");

@@ -1,4 +1,5 @@
-//! `upstream.broadcast`: a broker's heartbeat reaches the member that counts it.
+//! Tests `upstream.broadcast`: a broker's heartbeat must reach the metadata leader, whichever
+//! member that is.
 
 use std::path::Path;
 

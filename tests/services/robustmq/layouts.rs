@@ -1,4 +1,4 @@
-//! `upstream.validate`: no caller can send RobustMQ a value that stops it.
+//! Tests `upstream.validate`, which keeps callers from sending RobustMQ a value that would stop it.
 
 use std::io::Write as _;
 
@@ -27,7 +27,8 @@ pub(super) fn subscribe(value: &[u8]) -> Bytes {
     })
 }
 
-/// Every prefix of `value`, the value with more bytes, and the value with each byte changed.
+/// Returns variants of `value`: every non-empty prefix, the value with trailing bytes, and the
+/// value with each byte replaced in turn.
 fn damaged(value: &[u8]) -> Vec<Vec<u8>> {
     let mut all: Vec<_> = (1..=value.len()).map(|end| value[..end].to_vec()).collect();
     all.push([value, b"more"].concat());

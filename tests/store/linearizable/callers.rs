@@ -23,14 +23,15 @@ use super::model::{History, Operation, Step};
 use crate::support::until_counted;
 
 const CALLERS: usize = 12;
-/// Most callers wait out a fault. The others leave batches that are still being retried.
+/// The callers' timeouts. Most callers wait out a fault, and the others abandon batches that are
+/// still being retried.
 const TIMEOUTS: [Duration; 3] = [
     Duration::from_secs(8),
     Duration::from_secs(8),
     Duration::from_millis(700),
 ];
-/// After so many answers all callers move to fresh registers. That bounds the unknown outcomes
-/// on each, in which the checker's work is exponential.
+/// All callers move to fresh registers after this many successful calls. That bounds the number of
+/// unknown outcomes per register, in which the checker's running time is exponential.
 const GENERATION: u64 = 400;
 
 type Client = MetaServiceServiceClient<Channel>;
@@ -65,7 +66,7 @@ impl Callers {
         Self(shared, callers)
     }
 
-    /// Waits until so many `more` calls have succeeded.
+    /// Waits until `more` further calls have succeeded.
     pub(super) async fn until_answered(&self, more: u64) {
         let answered = || self.0.answered.load(SeqCst);
         until_counted("calls succeed", answered() + more, answered).await;
@@ -86,7 +87,7 @@ struct Caller {
     chance: fastrand::Rng,
     timeout: Duration,
     stale: bool,
-    /// The offset that it read last.
+    /// The offset that this caller read last, which its next swap expects.
     offset: u64,
 }
 

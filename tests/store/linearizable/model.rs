@@ -1,4 +1,5 @@
-//! The specification: each key and each offset is a register, in which 0 stands for nothing.
+//! The sequential specification for the linearizability checker. Each key and each offset is a
+//! register, in which 0 means that there is no value.
 
 use std::collections::BTreeMap;
 
@@ -44,7 +45,8 @@ impl Specification for Register {
     }
 }
 
-/// A step, and when it began and ended. One whose outcome is unknown never ends.
+/// A step with the logical times of its call and its return. If its outcome is unknown, `returned`
+/// is `u64::MAX`.
 #[derive(Debug)]
 pub(super) struct Operation {
     pub(super) called: u64,
@@ -55,7 +57,7 @@ pub(super) struct Operation {
 /// Operations, each with the name of its register.
 pub(super) type History = Vec<(String, Operation)>;
 
-/// A register whose operations are not linearizable, with those operations.
+/// Returns the name and the operations of the first register that is not linearizable, if any.
 pub(super) fn violated(history: History) -> Option<String> {
     let mut registers = BTreeMap::<_, Vec<_>>::new();
     for (name, operation) in history {

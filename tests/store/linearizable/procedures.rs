@@ -1,4 +1,4 @@
-//! What docs/store/cluster.md tells operators to do, and the mistakes that it warns of.
+//! Runs the operator's procedures from docs/store/cluster.md, and the mistakes that it warns of.
 
 use ferry::proto::meta::SetRequest;
 use tokio::{process::Command, time};
@@ -19,7 +19,7 @@ use crate::support::{
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Origin {
     Founded,
-    /// Node 1 founded it alone, and its file still says so.
+    /// Node 1 founded the cluster alone, and its node file still lists no other member.
     Grown,
     /// Node 1 was restored from a backup.
     Restored,
@@ -59,7 +59,8 @@ async fn snapshot(nodes: &Nodes, arguments: [&str; 5]) {
     Nodes::done(&command.current_dir(nodes.home()).output().await.unwrap());
 }
 
-/// Writes 4 MiB, so that a new node takes a while to get past the membership of this moment.
+/// Writes 4 MiB, so that a new node that replays the log stays at the current membership for a
+/// while.
 async fn write_ballast(nodes: &Nodes, node: u64) {
     let line = nodes.line(node).await;
     for _ in 0..16 {
@@ -76,7 +77,7 @@ async fn write_ballast(nodes: &Nodes, node: u64) {
     }
 }
 
-/// Starts a node without `members`, and adds it.
+/// Starts `node` without `members`, and has the node `asked` add it to the cluster.
 async fn add(nodes: &mut Nodes, node: u64, asked: u64) {
     nodes.configure(node, &[], "ferry");
     nodes.start(node);
@@ -86,16 +87,17 @@ async fn add(nodes: &mut Nodes, node: u64, asked: u64) {
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Procedure {
-    /// Remove, empty, add, promote.
+    /// The node is removed, wiped, added again and promoted.
     Replace,
-    /// Like `Replace`, but the node is killed while it catches up, and restarts cut off from the others.
+    /// Like `Replace`, but the node is killed while it catches up, and restarts cut off from the
+    /// others.
     ReplaceAndCrash,
     /// The other two nodes are removed, and later added with empty directories.
     ShrinkAndGrow,
     /// The node restarts with an empty directory and its old file, without having been removed.
     LoseVolume,
-    /// The node is removed while it is down, and starts with its old data while another one is
-    /// being replaced. Those two are a majority of the members that it remembers.
+    /// The node is removed while it is down, and starts with its old data while another node is
+    /// being replaced. Those two are a majority of the membership that the removed node remembers.
     ReviveRemoved,
 }
 
@@ -108,7 +110,8 @@ pub(super) const PROCEDURES: [Procedure; 5] = [
 ];
 
 impl Stage {
-    /// Follows a procedure at a node, and waits until all three are voters and serve the `callers`.
+    /// Runs a procedure at `node`, and waits until all three nodes are voters and serve the
+    /// `callers`.
     pub(super) async fn follow(&mut self, procedure: Procedure, node: u64, callers: &Callers) {
         let others @ [asked, third] = Nodes::other_than(node);
         callers.until_answered(100).await;
@@ -162,7 +165,7 @@ impl Stage {
         self.nodes.kill(node).await;
         self.nodes.wipe(node);
         self.nodes.start(node);
-        // Longer than a founder listens for its former cluster.
+        // Wait for longer than a founder looks for its former cluster.
         time::sleep(FAULT_LASTS * 3 / 2).await;
         self.nodes.until_not_ready(node, "cluster remove").await;
         let gate = self.nodes.gate(node).to_string();

@@ -1,4 +1,4 @@
-//! Three nodes, two sidecars, and the faults that they suffer.
+//! The cluster for the linearizability tests: three nodes, two sidecars, and the faults to inject.
 
 use std::{env, net::SocketAddr, time::Duration};
 
@@ -13,9 +13,9 @@ use crate::support::{
 };
 
 pub(super) const NODES: [u64; 3] = [1, 2, 3];
-/// Longer than an election.
+/// How long a fault lasts. It is longer than an election.
 pub(super) const FAULT_LASTS: Duration = Duration::from_secs(2);
-/// Names another binary for the nodes, such as a release.
+/// The environment variable that selects another binary for the nodes, such as a release.
 const BINARY: &str = "FERRY_HISTORY_BINARY";
 
 #[derive(Clone, Copy, Debug)]
@@ -39,7 +39,7 @@ pub(super) const FAULTS: [Fault; 5] = [
 pub(super) struct Stage {
     pub(super) nodes: Nodes,
     sidecars: [Sidecar; 2],
-    /// The links between the first sidecar, as 0, and the nodes.
+    /// The links between the first sidecar, which has the number 0 here, and the nodes.
     links: Faults,
     /// Whether the nodes purge their logs early, so that a new node installs a snapshot.
     pub(super) purges: bool,
@@ -74,7 +74,7 @@ impl Stage {
     }
 
     pub(super) async fn assert_replicas_equal(&self) {
-        // A release has no such command.
+        // The other binary may be a release that has no `cluster check`.
         if env::var_os(BINARY).is_some() {
             return;
         }
