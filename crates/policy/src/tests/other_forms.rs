@@ -1,5 +1,6 @@
-//! Batch methods that take more, or less, than a list of callers' requests, in the shapes that
-//! public services have: which policies load, which are refused, and how a plan is described.
+//! Tests batch methods whose request is not just a list of the callers' requests, in shapes that
+//! public services use. Checks which policies load, which are rejected, and how a plan is
+//! described.
 
 use std::fs;
 
@@ -54,7 +55,7 @@ message Mark { Failure failure = 1; }
 message Failure { int32 code = 1; string message = 2; }
 "#;
 
-/// The policy for a method of `PROTO` with these keys.
+/// Loads a policy with one rule, for `method` of `PROTO`, that has the settings in `keys`.
 fn shop(method: &str, keys: &str) -> Result<Policy, String> {
     let folder = tempfile::tempdir().expect("a temporary directory can be made");
     fs::write(folder.path().join("shop.proto"), PROTO).expect("it is writable");
@@ -194,7 +195,7 @@ fn callers_whose_reply_is_empty_need_nothing_but_a_status_from_their_batch() {
     let Ok(Scan::Merge(piece)) = plan.scan(&Bytes::from_static(b"\x12\x01k")) else {
         panic!("must merge");
     };
-    // The code of the first is 5; the second has an empty status.
+    // The first part's status has the code 5, and the second part's status is empty.
     let reply = Bytes::from_static(b"\x0a\x04\x0a\x02\x08\x05\x0a\x02\x0a\x00");
     let Ok(Parts::Each(parts)) = plan.split(&reply, [&piece, &piece]) else {
         panic!("must split");

@@ -1,5 +1,5 @@
-//! How one call could harm the others in its batch, with descriptors of any kind. Each way is
-//! detected when the call is scanned, or refused when the policy loads.
+//! Tests the ways in which one call could harm the others in its batch, such as a missing required
+//! field. ferry must detect each when it scans the call, or reject the policy when it loads.
 
 use std::fs;
 
@@ -18,7 +18,7 @@ service Store {
 }
 "#;
 
-/// Requests with a oneof at the top level and in their entries.
+/// Messages with oneofs, both at the top level of a request and in its entries.
 const CHOICES: &str = r#"
 message Sets { repeated Set sets = 1; oneof who { string user = 3; string team = 2; } oneof how { bool fast = 5; } optional string note = 6; }
 message Set { string key = 1; oneof value { string text = 3; bytes raw = 4; Place place = 5; } optional string by = 6; }
@@ -29,7 +29,7 @@ message Dones { repeated Done done = 1; }
 message Old { string key = 11; oneof value { string text = 12; string by = 13; } }
 "#;
 
-/// Requests with required fields.
+/// Messages with proto2's required fields.
 const REQUIRED: &str = r#"
 message Sets { repeated Set sets = 1; required string shop = 2; optional Set like = 3; }
 message Set { required string key = 1; optional Place place = 2; optional string by = 3; }
@@ -40,7 +40,8 @@ message Dones { repeated Done done = 1; }
 message Old { optional string by = 11; }
 "#;
 
-/// The policy for a method with these messages, and their descriptors.
+/// Loads a policy with one rule, for `method` of `STORE`, that has the settings in `keys`. Also
+/// returns the descriptors of the service and its `messages`.
 fn store(
     (syntax, messages): (&str, &str),
     method: &str,
@@ -59,6 +60,7 @@ fn store(
     (policy.map_err(|faults| faults.to_string()), pool)
 }
 
+/// Encodes a length-delimited field. `number` must be below 16, and `value` shorter than 128 bytes.
 fn len(number: u8, value: impl AsRef<[u8]>) -> Vec<u8> {
     let value = value.as_ref();
     [&[number << 3 | 2, value.len() as u8], value].concat()
@@ -100,7 +102,7 @@ fn what_a_oneof_outside_the_entries_says_to_its_caller_it_says_to_the_upstream()
             "{scan:?}"
         );
     }
-    // One member of a oneof as often as it likes, one member of each oneof, or none at all.
+    // A call merges if it sets at most one field of each oneof, even if it repeats that field.
     let (fast, note) = (&[5 << 3, 1][..], &len(6, "n"));
     let sound = [
         [&user[..], &set, &user].concat(),
@@ -154,7 +156,7 @@ fn a_message_without_what_its_proto_requires_poisons_no_batch() {
     let shop = len(2, "");
     let set = |rest: &[u8]| [len(1, [&len(1, "")[..], rest].concat()), shop.clone()].concat();
     let place = |place: Vec<u8>| set(&len(2, place));
-    // Being there is enough: the field may be empty.
+    // A required field must be present, but may be empty.
     for sound in [
         set(b""),
         place(len(1, "")),
@@ -175,7 +177,7 @@ fn a_message_without_what_its_proto_requires_poisons_no_batch() {
         let told = scan(&policy, &message).expect_err(field);
         assert!(told.starts_with(&format!("{field}: is missing")), "{told}");
     }
-    // A field that is required, and that makes a call go alone if it is empty.
+    // With this rule, an empty key makes the call unbatched, but a missing key is still an error.
     let keys = "batched_field: sets, unbatchable_if: [{field: sets.key, is: empty}]";
     let policy = store(("proto2", REQUIRED), "Set", keys)
         .0
@@ -227,7 +229,8 @@ fn a_value_that_an_enumeration_of_proto2_does_not_have_poisons_no_batch() {
     let policy = policy.expect("it is sound");
     let set = |size| len(1, [1 << 3, size]);
     assert_eq!(piece(&policy, &set(2)).entries(), 1);
-    // To C++ and Java, the required field is then missing.
+    // C++ and Java treat an unknown enum value as an unknown field, so to them the required field
+    // is missing.
     let unknown = scan(&policy, &set(7));
     assert!(
         matches!(unknown, Ok(Scan::Alone(Reason::UnknownField, _))),

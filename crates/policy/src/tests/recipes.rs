@@ -1,4 +1,5 @@
-//! The calls that the recipes for public services keep out of batches.
+//! Tests the recipes for public services in `policies/recipes`, mainly which calls they keep out of
+//! batches.
 
 use std::{fs, path::PathBuf};
 
@@ -7,7 +8,8 @@ use ferry_layers::wire::{Piece, Reason, Scan, records};
 
 use super::*;
 
-/// A recipe, with the descriptors of `tests/real/proto`, and the gateway's policy for it.
+/// Loads the recipe `name` with its descriptors from `tests/real/proto`. Returns that policy, and
+/// the gateway's policy that is derived from it.
 fn tiers(name: &str) -> [Policy; 2] {
     let root = PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").unwrap()).join("../..");
     let yaml = fs::read_to_string(root.join(format!("policies/recipes/{name}.yaml"))).unwrap();
@@ -34,7 +36,7 @@ fn len(number: u8, value: &[u8]) -> Vec<u8> {
     record
 }
 
-/// The request as a part of a batch, or `None` if `unbatchable_if` applies to it.
+/// Scans `request` into a piece that can merge. Returns `None` if `unbatchable_if` applies to it.
 fn piece(method: &Method, request: &[u8]) -> Option<Piece> {
     match method.plan.scan(&request.to_vec().into()) {
         Ok(Scan::Merge(piece)) => Some(piece),
@@ -43,7 +45,7 @@ fn piece(method: &Method, request: &[u8]) -> Option<Piece> {
     }
 }
 
-/// A Qdrant query whose innermost prefetch, `depth` levels down, has these `fields`.
+/// Returns a Qdrant query whose innermost prefetch, `depth` levels down, has the given `fields`.
 fn prefetching(depth: usize, fields: &[u8]) -> Vec<u8> {
     let inner = (1..depth).fold(fields.to_vec(), |inner, _| len(1, &inner));
     // A harmless prefetch comes first.

@@ -1,4 +1,5 @@
-//! A running policy whose upstream gets new releases.
+//! Tests how a running policy reacts when reflection shows new releases of the upstream: which
+//! rules stop, and when they resume.
 
 use std::{
     cell::Cell,
@@ -40,6 +41,7 @@ const SAVE: &str = "/t.S/Save";
 
 const BETWEEN_READS: Duration = Duration::from_millis(8_500);
 
+/// A replacement in `PROTO` or `POLICY`: the old text and the new text.
 type Edit = [&'static str; 2];
 const OWN_ZONE: Edit = ["message Row {", "message Row { string zone = 9;"];
 const BATCH_ZONE: Edit = ["message Parts {", "message Parts { string zone = 9;"];
@@ -52,7 +54,7 @@ const NO_BATCH_METHOD: Edit = ["rpc GetAll", "rpc Other"];
 const ACCEPT_HOST: Edit = ["reply: {", "reply: {lacks: [host], "];
 const SUCCESS: Edit = ["message Part {", "message Part { bool success = 8;"];
 
-/// An address, and a connection to it.
+/// An upstream address, and the id of a connection to it.
 type Link = (&'static str, u64);
 const FIRST: Link = ("a", 0);
 
@@ -108,7 +110,8 @@ impl Proxy {
         self.reads_on(service, &[FIRST]).await;
     }
 
-    /// A moment later, the first of the `open` connections is asked.
+    /// Advances the time by `BETWEEN_READS`, and simulates a reflection read on the first of the
+    /// `open` connections. The read returns `PROTO` with the edits in `service`.
     async fn reads_on(&self, service: &[Edit], open: &[Link]) {
         self.gets(descriptor_set(service), open).await;
     }
@@ -120,13 +123,14 @@ impl Proxy {
         self.live.reflect(self.now.get(), set, from, open).await;
     }
 
-    /// Repeats `reads_on` for half a minute.
+    /// Calls `reads_on` four times, which takes 34 s of simulated time.
     async fn keeps_reading(&self, service: &[Edit], open: &[Link]) {
         for _ in 0..4 {
             self.reads_on(service, open).await;
         }
     }
 
+    /// Rewrites the policy file with the given edits, and returns whether a reload accepts it.
     async fn accepts(&self, policy: &[Edit]) -> bool {
         fs::write(&self.file, edited(POLICY, policy)).unwrap();
         self.live.reload(ReloadCause::Signal).await.accepted
@@ -469,7 +473,8 @@ async fn what_no_rule_reads_makes_no_release_but_a_new_rule_may_use_it() {
 
 #[tokio::test]
 async fn a_stop_lasts_as_long_as_a_connection_shows_its_release() {
-    // The canary has an address of its own, which then vanishes, or it is behind a balancer.
+    // The canary either has its own address, which later disappears, or shares an address with the
+    // old release behind a load balancer.
     for canary in [("b", 1), ("a", 1)] {
         let proxy = Proxy::start(&[], &[]).await;
         proxy.reads_on(&[LEASES], &[canary, FIRST]).await;

@@ -1,11 +1,13 @@
-//! `init` enforces a method only if each of its fields has a role.
+//! Tests the doubts that keep a rule of `ferry init` in observe mode, such as a field whose role is
+//! unknown. Also tests the keys and status fields that it infers.
 
 use super::inferred::{first, inferred};
 
 const LIST: &str = "rpc GetUsers(In) returns (Out);";
 const TWINS: &str = "rpc GetUser(Id) returns (User); rpc GetUsers(In) returns (Out);";
 
-/// The doubts about the first of `methods`, if its messages have these further fields.
+/// Returns the doubts about the first inferred rule, or an empty string if it has none.
+/// `in_request` and `in_reply` are extra fields for the messages `In` and `Out`.
 fn doubts(methods: &str, in_request: &str, in_reply: &str) -> String {
     let types = format!(
         "message In {{ repeated string ids = 1; {in_request} }}
@@ -364,7 +366,8 @@ fn a_scope_that_no_call_can_fill_is_a_doubt() {
     assert!(first(methods, types).unwrap().starts_with("mode: enforce"));
 }
 
-/// Whether `init` doubts that each entry of the first of `methods` has one part.
+/// Returns whether `ferry init` suspects that the reply has a part for each element of a list
+/// inside an entry, instead of one for each entry. `in_entry` and `in_part` are extra fields.
 fn may_follow_list(methods: &str, in_entry: &str, in_part: &str) -> bool {
     let types = format!(
         "message Door {{ string gate_id = 1; }} message Wing {{ repeated Door doors = 1; }}

@@ -1,4 +1,5 @@
-//! A policy resolves to one route for each method, also after a program has changed it.
+//! Tests that a policy resolves to one route for each method, also after code has modified the
+//! loaded policy.
 
 use super::*;
 

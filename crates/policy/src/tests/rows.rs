@@ -1,5 +1,5 @@
-//! Columns and tensors, under the shipped policies: a model of each server answers a call
-//! directly and in a batch, and both answers must be equal.
+//! Tests the merging of columns and tensors under the shipped Milvus and KServe policies. With a
+//! model of each server, a batched call must get the same answer as a direct call.
 
 use std::path::Path;
 
@@ -22,9 +22,11 @@ fn list(message: &DynamicMessage, path: &str) -> Vec<Value> {
     at(message, path).as_list().unwrap().to_vec()
 }
 
-/// A row: its id, and its text unless that is null. Its vectors follow from the id.
+/// A row's id and its nullable text. The row's vectors are derived from the id.
 type Row = (i64, Option<u8>);
 
+/// Returns a Milvus insert request for `rows` in text format. Its float vectors have `dim`
+/// dimensions.
 fn insert(rows: &[Row], dim: usize) -> String {
     let each = |of: &dyn Fn(&Row) -> String| rows.iter().map(of).collect::<String>();
     format!(
@@ -42,7 +44,8 @@ fn insert(rows: &[Row], dim: usize) -> String {
     )
 }
 
-/// Reads the rows, and checks that the request is exactly what they make.
+/// Returns the rows of an insert `request`, and asserts that `insert` builds the same request from
+/// them.
 fn stored(batched: &Batched, request: &DynamicMessage) -> Vec<Row> {
     let columns = messages(request, "fields_data");
     let mut texts = list(&columns[1], "scalars.string_data.data").into_iter();
@@ -63,6 +66,7 @@ fn stored(batched: &Batched, request: &DynamicMessage) -> Vec<Row> {
     rows
 }
 
+/// Returns the model's reply to an insert of `rows`. A row fails if its id is a multiple of 3.
 fn inserted(rows: &[Row]) -> String {
     let ids: String = rows.iter().map(|(id, _)| format!("data: {id} ")).collect();
     let index = |(index, (id, _)): (usize, &Row)| match id % 3 {
@@ -74,7 +78,8 @@ fn inserted(rows: &[Row]) -> String {
     format!("status {{}} IDs {{ int_id {{ {ids} }} }} {indexes} insert_cnt: {count} timestamp: 7")
 }
 
-/// A request or a reply whose `tensors` have these rows: one of numbers, one of texts.
+/// Returns a KServe request or reply in text format, with two tensors for `rows`: one with `width`
+/// numbers per row, and one with a string per row. The last argument is `INPUTS` or `OUTPUTS`.
 fn tensors(rows: &[u8], width: usize, raw: bool, (tensors, contents): (&str, &str)) -> String {
     let each = |of: &dyn Fn(&u8) -> String| rows.iter().map(of).collect::<String>();
     let text = |row: &u8| "x".repeat(usize::from(*row % 4));

@@ -1,4 +1,4 @@
-//! Which samples `init` drafts, and which of them wait for the user.
+//! Tests which samples `ferry init` drafts, and which of them get a `todo` for the user to resolve.
 
 use serde_json::{Value, json};
 
@@ -115,7 +115,7 @@ fn a_create_that_no_batched_method_needs_has_a_todo() {
     }
 }
 
-/// The drafts for an item with these `fields` after its id and title.
+/// Returns the drafts for a service whose `Item` has the given `fields` after its id and title.
 fn with_fields(fields: &str) -> Drafts {
     let types = format!("message Item {{ string id = 1; string title = 2; {fields} }}");
     Drafts::new(&[WRITES, GETS], &types)

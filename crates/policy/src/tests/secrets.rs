@@ -1,4 +1,4 @@
-//! Errors show no variable's value, no header value and no credentials.
+//! Tests that policy errors reveal no environment variable's value, header value or credentials.
 
 use super::*;
 use crate::yaml::spelling::TEST_VARIABLE;

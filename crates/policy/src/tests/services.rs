@@ -1,4 +1,5 @@
-//! Services that ferry has never seen, by the descriptors that come with them.
+//! Tests policies for services that are not built into ferry, whose descriptors come from .proto
+//! files or compiled descriptor sets.
 
 use std::fs;
 
@@ -20,8 +21,8 @@ message Address { string town = 1; }"#;
 const SHOP: &str = "version: 1\nupstream: {endpoints: [http://127.0.0.1:1]}\ndescriptors: [DESCRIPTORS]\nmethods:\n\
     - {selector: shop.Orders/METHOD, batched_field: orders, entry_key: [id], require: [id, to], LIFT}\n";
 
-/// A folder with the .proto files of a policy. One of them imports the other from the folder's
-/// root.
+/// Creates a folder with two .proto files. `shop/orders.proto` imports `shop/common.proto` by its
+/// path from the folder's root.
 fn shop() -> tempfile::TempDir {
     let folder = tempfile::tempdir().expect("a temporary directory can be made");
     fs::create_dir(folder.path().join("shop")).expect("it is empty");
@@ -53,7 +54,8 @@ fn a_service_that_nobody_here_has_seen_is_described_by_its_proto_file() {
         .map(|field| field.name.as_str())
         .collect();
     assert_eq!(others, ["shop", "notes"]);
-    // id and to.town, lifted; in the second message the town is not UTF-8.
+    // Both requests are in the single form, with `id` and `to.town`. In the second, the town is not
+    // valid UTF-8.
     let scan = |message: &'static [u8]| plan.scan(&Bytes::from_static(message));
     assert!(matches!(
         scan(b"\x2a\x01i\x32\x03\x0a\x01t"),
@@ -64,8 +66,8 @@ fn a_service_that_nobody_here_has_seen_is_described_by_its_proto_file() {
         error.to_string().starts_with("to.town: not valid UTF-8"),
         "{error}"
     );
-    // A gift holds an order, whose type holds gifts. Only the id of the entry itself is
-    // required.
+    // The entry's `gifts` hold another `Order`, which lacks `to`. The call still merges, since
+    // `require` applies only to the entry itself.
     let gift = b"\x22\x0f\x0a\x01i\x12\x00\x2a\x08\x0a\x01g\x12\x03\x0a\x01j";
     assert!(
         matches!(scan(&gift[..17]), Ok(Scan::Merge(_))),
@@ -275,7 +277,8 @@ fn a_single_form_that_would_lose_a_field_is_refused_whichever_file_is_listed_fir
     }
 }
 
-/// A service whose file imports another and protobuf's own, each from a root of its own.
+/// Creates a folder with two import roots, `service` and `common`. The service's file imports a
+/// file from `common`, and protobuf's `descriptor.proto`.
 fn two_roots() -> tempfile::TempDir {
     let folder = tempfile::tempdir().expect("a temporary directory can be made");
     let orders = r#"syntax = "proto3"; package shop;
@@ -288,7 +291,8 @@ fn two_roots() -> tempfile::TempDir {
     for (name, text) in [
         ("service/shop/orders.proto", orders),
         ("common/money/coin.proto", coin),
-        // Newer ones have syntax that the compiler does not know.
+        // ferry must use its built-in copy of this file, since newer versions have syntax that its
+        // compiler cannot parse.
         ("service/google/protobuf/descriptor.proto", "syntax = [];"),
     ] {
         let file = folder.path().join(name);
@@ -363,7 +367,7 @@ fn a_misspelt_name_hides_none_of_the_faults_behind_it() {
     let rest = ["PlaceAll", "batched_field", "orders", "id", "receipts"];
     for (selector, own) in [
         ("shop.Orders/Plcae", "Place"),
-        // Without its package.
+        // The selector lacks its package.
         ("Orders/Place", "shop.Orders"),
     ] {
         assert_eq!(meant(selector), [&["endpoints", own][..], &rest].concat());

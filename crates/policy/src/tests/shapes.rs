@@ -1,6 +1,7 @@
-//! Whatever shape a reply has, and in whatever order, each caller gets what a direct call gets.
+//! Tests that each caller gets the same answer as from a direct call, whatever the shape of the
+//! batch's reply and the order of its parts.
 //!
-//! The reference is a model of a store: the key of a call alone decides its answer.
+//! The reference is a model of a store, in which a call's answer depends only on its key.
 
 use proptest::prelude::*;
 use prost_reflect::DynamicMessage;
@@ -23,7 +24,8 @@ fn record(key: u64) -> String {
     format!("name: 'k{key}' body: 'of {key}'")
 }
 
-/// Odd keys are texts and even ones numbers, in one oneof; 0 is a key too.
+/// Returns the point for `key` in text format. Odd keys are strings and even keys are numbers, in
+/// the same oneof. 0 is a valid key.
 fn point(key: u64) -> String {
     match key % 2 {
         0 => format!("number: {key}"),
@@ -36,7 +38,7 @@ fn key_of(point: &DynamicMessage) -> u64 {
     uuid.unwrap_or_else(|_| at(point, "number").as_u64().unwrap())
 }
 
-/// An entry as the server gets it.
+/// An entry as the server receives it.
 struct Entry {
     index: usize,
     key: u64,
@@ -59,15 +61,16 @@ fn entries(request: &DynamicMessage) -> Vec<Entry> {
     keys.into_iter().enumerate().map(entry).collect()
 }
 
-/// A batch method, and how it answers.
+/// A batch method, the rule's `reply` settings for it, and a model of its replies.
 struct Shape {
     call: &'static str,
     reply: &'static str,
-    /// What it adds to its reply for an entry; with the record, or with its failure.
+    /// Returns the text that the server adds to its reply for an entry that succeeds.
     found: fn(&Entry) -> String,
-    /// `None` if it has no failures: invalid keys are found, or absent.
+    /// Returns the text for an entry that fails. `None` if the method cannot report failures, in
+    /// which case invalid keys succeed.
     failed: Option<fn(&Entry) -> String>,
-    /// Whether it answers in any order, and leaves absent keys out.
+    /// Whether the server shuffles its parts and omits absent keys.
     reorders: bool,
 }
 
@@ -156,7 +159,7 @@ const SHAPES: [Shape; 13] = [
         reorders: true,
     },
     PARALLEL,
-    // Statuses that the policy does not name.
+    // The reply has statuses, but the rule has no `status_field`.
     Shape {
         reply: "subresponse_field: records",
         ..PARALLEL
@@ -292,7 +295,8 @@ proptest! {
         };
         let server = |mut keys: Vec<u64>| {
             keys.retain(|key| !is_absent(*key));
-            // With equal reads sent once, a batch may be sorted although a call is not.
+            // Sort only for writes. Equal reads are sent once, so a batch may already be sorted
+            // although one of its calls is not. ferry then could not see that the server sorts.
             if !read {
                 keys.sort_by_key(|key| std::cmp::Reverse(*key));
             }

@@ -1,10 +1,11 @@
-//! Files as people type them mean the same as in their canonical spelling.
+//! Tests that the alternative spellings in a policy file mean the same as the canonical ones, and
+//! how variables are expanded.
 
 use std::{fs, io::Write as _};
 
 use super::*;
 
-/// What `yaml` means, without its text.
+/// Loads `yaml`, and returns the policy's debug output without its source text.
 fn meaning(yaml: &str) -> String {
     let mut policy = load(yaml).unwrap_or_else(|faults| panic!("{faults}"));
     policy.text = "".into();

@@ -1,4 +1,4 @@
-//! The policies of a gateway and its sidecars.
+//! Tests how a policy is split into one for a gateway and one for its sidecars.
 
 use std::{fs, path::PathBuf};
 

@@ -1,4 +1,5 @@
-//! Changes that no caller can see: retired request fields, and fields that only a batch's reply has.
+//! Tests changes of a service that no caller can see: retired request fields, and fields that only
+//! the batch method's reply has.
 
 use std::{fs, path::Path, sync::Arc};
 
@@ -43,7 +44,7 @@ fn descriptor_set(proto: &str) -> Arc<[u8]> {
     set.encode_to_vec().into()
 }
 
-/// The policy with these further `keys`, as `ferry check` loads it.
+/// Loads `POLICY` with the extra settings in `keys` against `proto`, as `ferry check` does.
 fn load(proto: &str, keys: &str) -> Result<Policy, String> {
     Source::new("policy.yaml".into(), AddressOverrides::default())
         .with_reflected(Some(descriptor_set(proto)))
@@ -51,13 +52,15 @@ fn load(proto: &str, keys: &str) -> Result<Policy, String> {
         .map_err(|faults| faults.to_string())
 }
 
-/// The policy with these `keys` in a proxy that has read these `releases`; `None` if its rule is stopped.
+/// Returns the policy of a proxy that has read each of the `releases` on a separate connection, or
+/// `None` if its rule is stopped. `keys` are extra settings for the rule.
 async fn running(releases: &[&str], keys: &str) -> Option<Arc<Policy>> {
     let reads = Vec::from_iter(releases.iter().copied().zip(0..));
     after_reads(&reads, keys).await
 }
 
-/// Like `running`, but each of the `reads` names a release and the connection that showed it.
+/// Returns the policy of a proxy after the reflection `reads`, or `None` if its rule is stopped.
+/// Each read is a release's .proto text and the id of the connection that returned it.
 async fn after_reads(reads: &[(&str, u64)], keys: &str) -> Option<Arc<Policy>> {
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(&file, POLICY.replace("KEYS", keys)).unwrap();
@@ -106,7 +109,7 @@ enum Outcome {
 
 const EMPTY: Outcome = Outcome::Copy(Bytes::new());
 
-/// What two callers get if their batch has this `reply`.
+/// Returns the outcome for a batch of two calls that gets the given `reply`.
 fn outcome(policy: &Policy, reply: &'static str) -> Outcome {
     let plan = &policy.methods[0].plan;
     let Ok(Scan::Merge(piece)) = plan.scan(&PLAIN_CALL.into()) else {

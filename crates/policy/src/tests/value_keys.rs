@@ -1,4 +1,4 @@
-//! `entry_key: [.]`: a string or a number is its own key.
+//! Tests `entry_key: [.]`, with which an entry that is a string or a number is its own key.
 
 use bytes::Bytes;
 use ferry_layers::wire::{Reason, Scan};
@@ -19,7 +19,8 @@ const APART: &str = "entry_key: [.], on_duplicate_key: next_batch, sort: true";
 const DROP: &str =
     "selector: s.S/Drop, call: s.S/DropAll, batched_field: names, lift: {fields: {name: names}}";
 
-/// The policy with these `methods` for the services of `proto`.
+/// Loads a policy for the services in `proto`. Each of the `methods` holds the settings of one
+/// rule.
 pub(super) fn policy_of(proto: &str, methods: &[&str]) -> Result<Policy, String> {
     let home = tempfile::tempdir().unwrap();
     std::fs::write(home.path().join("s.proto"), proto).unwrap();

@@ -1,4 +1,5 @@
-//! Scan, merge and split under plans that policies make, compared with real decoders.
+//! Compares the scanning, merging and splitting of messages with real protobuf decoders. Most plans
+//! come from policies.
 
 mod reference;
 mod reference_forms;

@@ -1,4 +1,5 @@
-//! Scan and merge, compared with prost, which really decodes and encodes.
+//! Compares scanning and merging with a full decode by prost. Also has the strategies and helpers
+//! that the other modules share.
 
 use ferry_base::proto::mqtt::{CreateSessionRaw, CreateSessionRequest, OldCreateSession};
 use proptest::prelude::*;
@@ -6,8 +7,8 @@ use prost::Message as _;
 
 use super::*;
 
-/// CreateSession with nothing required, so that prost and the plan agree on
-/// what is acceptable: whatever decodes.
+/// Returns a plan for `CreateSession` without required fields or length limits, so that the plan
+/// and prost agree on which requests are valid.
 fn create_session() -> Plan {
     let mut shape = shape();
     shape.messages.truncate(2);
@@ -20,7 +21,8 @@ fn create_session() -> Plan {
     Plan::new(shape).expect("the shape is sound")
 }
 
-/// A record encoded in any way that is legal: padded tags and lengths too.
+/// Encodes a length-delimited record. Its tag and its length are padded to the given `widths` in
+/// bytes, which protobuf allows.
 pub(super) fn record(number: u32, value: &[u8], widths: (usize, usize)) -> Vec<u8> {
     let tag = varint(u64::from(number) << 3 | 2, widths.0);
     [tag, varint(value.len() as u64, widths.1), value.to_vec()].concat()
@@ -30,8 +32,8 @@ pub(super) fn widths() -> impl Strategy<Value = (usize, usize)> {
     prop_oneof![4 => Just((1, 1)), 1 => (1..=5_usize, 1..=5_usize)]
 }
 
-/// Some records of a client id (`id`) and a session (`id + 1`), in any order
-/// and number, at least one.
+/// Generates one to three records, each a client id (field `id`) or a session (field `id + 1`), in
+/// any order.
 fn session(id: u32) -> impl Strategy<Value = Vec<u8>> {
     let client_id = ("\\PC{0,40}", widths()).prop_map(move |(v, w)| record(id, v.as_bytes(), w));
     let state = (prop::collection::vec(any::<u8>(), 0..300), widths())
@@ -52,12 +54,13 @@ fn request() -> impl Strategy<Value = Vec<u8>> {
     ]
 }
 
-/// Valid requests with a few bytes changed, cut off or put in, and pure noise.
+/// Generates corrupted `CreateSession` requests and random bytes.
 fn hostile() -> impl Strategy<Value = Vec<u8>> {
     hostile_edits(request())
 }
 
-/// Messages from `valid` with a few bytes changed, cut off or put in, and pure noise.
+/// Generates random bytes, and messages from `valid` with up to three edits. An edit changes a
+/// byte, inserts a byte, or truncates the message.
 pub(super) fn hostile_edits(
     valid: impl Strategy<Value = Vec<u8>>,
 ) -> impl Strategy<Value = Vec<u8>> {
@@ -80,14 +83,14 @@ pub(super) fn hostile_edits(
     prop_oneof![3 => mutated, 1 => prop::collection::vec(any::<u8>(), 0..80), 1 => tags]
 }
 
-/// Whether a number in these bytes is so long that some decoders would not take it as a tag or
-/// a length. prost does.
+/// Returns whether `bytes` may contain a varint of more than five bytes. prost accepts such a tag
+/// or length, but some decoders do not, so ferry rejects it.
 pub(super) fn has_long_number(bytes: &[u8]) -> bool {
     let goes_on = |byte: &u8| *byte >= 0x80;
     bytes.windows(5).any(|number| number.iter().all(goes_on))
 }
 
-/// Whether a message was refused for such a number.
+/// Returns whether a message was rejected for a tag or length of more than five bytes.
 pub(super) fn is_long(error: &ScanError) -> bool {
     let why = match error {
         ScanError::Malformed { why, .. } => Some(why),
@@ -96,7 +99,8 @@ pub(super) fn is_long(error: &ScanError) -> bool {
     matches!(why, Some(Malformed::Prefix { .. }))
 }
 
-/// What a server that knows both forms would read in these bytes.
+/// Returns the entries that a server which accepts both the single and the batch form would read
+/// from `bytes`, or `None` if they do not decode.
 fn decoded(bytes: &[u8]) -> Option<Vec<CreateSessionRaw>> {
     let batch = CreateSessionRequest::decode(bytes).ok()?;
     let old = OldCreateSession::decode(bytes).ok()?;

@@ -1,5 +1,5 @@
-//! Wrapping and splitting, compared with prost-reflect, which really decodes, builds and
-//! encodes: etcd's Put and Txn as in the shipped policy.
+//! Compares wrapping and splitting with messages that prost-reflect decodes and builds. Uses etcd's
+//! `Put` and `Txn` under the shipped policy.
 
 use std::{
     path::Path,
@@ -17,13 +17,14 @@ use super::{
 
 const ETCD: &str = include_str!("../../../../policies/etcd.yaml");
 
-/// The shipped plan.
+/// The plan for `Put` in the shipped policy.
 static PLAN: LazyLock<Arc<Plan>> = LazyLock::new(|| {
     let policy = Policy::load(ETCD, Path::new("etcd.yaml"));
     policy.expect("a test loads it").methods.remove(0).plan
 });
 
-/// One pool for all, since messages of two pools are never equal.
+/// etcd's descriptors. All tests share one pool, since messages from different pools never compare
+/// equal.
 static POOL: LazyLock<DescriptorPool> = LazyLock::new(|| {
     DescriptorPool::decode(ferry_base::proto::ETCD).expect("the build script wrote it")
 });
@@ -41,8 +42,8 @@ fn decoded(name: &str, bytes: impl bytes::Buf) -> Option<DynamicMessage> {
     DynamicMessage::decode(kind(name), bytes).ok()
 }
 
-/// Some records of a key and a value, in any order and number, the key last
-/// and not empty.
+/// Generates a `PutRequest`: up to two key or value records in any order, followed by a non-empty
+/// key.
 fn put_request() -> impl Strategy<Value = Vec<u8>> {
     let bytes = |least| prop::collection::vec(any::<u8>(), least..200);
     let any = (1..=2_u32, bytes(0), widths()).prop_map(|(n, v, w)| record(n, &v, w));
@@ -58,8 +59,8 @@ fn header() -> impl Strategy<Value = Vec<u8>> {
     })
 }
 
-/// A sub-response: a put's reply with or without a header, and what else etcd
-/// says in it, in any order.
+/// Generates one element of a transaction's `responses`: a put's reply with up to two header
+/// records and an optional previous value, which comes first or last.
 fn response() -> impl Strategy<Value = Vec<u8>> {
     let headers = prop::collection::vec(header().prop_map(|header| len(1, header)), 0..3);
     let previous = prop::option::of(prop::collection::vec(any::<u8>(), 0..40));
@@ -85,7 +86,7 @@ fn reply(responses: usize) -> impl Strategy<Value = Vec<u8>> {
     })
 }
 
-/// The transaction that consists of these puts.
+/// Returns the transaction that consists of the given `puts`.
 fn transaction(puts: &[Vec<u8>]) -> DynamicMessage {
     let mut transaction = DynamicMessage::new(kind("TxnRequest"));
     let operations = puts.iter().map(|put| {
@@ -98,8 +99,8 @@ fn transaction(puts: &[Vec<u8>]) -> DynamicMessage {
     transaction
 }
 
-/// What each of `count` callers is to hear. `None` if the reply is not a success of that many
-/// puts.
+/// Returns the reply that each of `count` callers should get. Returns `None` unless `reply` is a
+/// successful transaction of `count` puts.
 fn answers(reply: &[u8], count: usize) -> Option<Vec<DynamicMessage>> {
     let reply = decoded("TxnResponse", reply)?;
     if reply.get_field_by_name("succeeded")?.as_bool() != Some(true) {
@@ -132,8 +133,9 @@ fn answers(reply: &[u8], count: usize) -> Option<Vec<DynamicMessage>> {
     answers.filter(|answers| answers.len() == count)
 }
 
-/// Whether `reply` has headers that the reference cannot fill in: they have fields that it
-/// does not know, or zeros that were written, which it takes for absent.
+/// Returns whether `answers` may fill in the headers of `reply` wrongly. That is so if the outer
+/// header has unknown fields, or if the reply is not minimally encoded: it may then have explicit
+/// zeros, which `answers` treats as absent.
 fn is_odd(reply: &[u8]) -> bool {
     decoded("TxnResponse", reply).is_some_and(|message| {
         let header = message.get_field_by_name("header");
@@ -155,7 +157,7 @@ fn parts(plan: &Plan, reply: Vec<u8>, count: usize) -> Option<Vec<Bytes>> {
     match plan.split(&Bytes::from(reply), vec![&piece; count]) {
         Ok(Parts::Each(parts)) => {
             assert_eq!(parts.len(), count, "one part each");
-            // A part that is no put's reply is an error.
+            // A part is an error if it is not the reply to a put.
             parts.into_iter().collect::<Result<_, _>>().ok()
         }
         Ok(Parts::Same(_)) => panic!("the policy splits"),
@@ -216,7 +218,8 @@ proptest! {
         let expected = answers(&reply, count);
         let (long, odd) = (has_long_number(&reply), is_odd(&reply));
         let ours = parts(&plan(), reply, count);
-        // A part that is malformed inside is left to its caller to find.
+        // A reply that does not decode may still split, since ferry leaves errors inside a part for
+        // the caller to detect.
         if let Some(expected) = expected.filter(|_| ours.is_some() || !long) {
             let parts = ours.expect("what decodes to a success splits");
             let parts: Option<Vec<_>> =

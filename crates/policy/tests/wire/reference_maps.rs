@@ -1,4 +1,5 @@
-//! Sorted maps, compared with prost-reflect, which really decodes them.
+//! Tests that sorting the maps of a request lets equal maps share a batch, and does not change what
+//! prost-reflect decodes.
 
 use std::{
     fs,
@@ -23,7 +24,7 @@ message Shelf { map<string, string> labels = 2; }
 message Done {}
 "#;
 
-/// The plan for `PROTO` as a policy makes it, and the descriptors.
+/// The plan that a policy builds for `PROTO`, and the descriptors of `PROTO`.
 static LOG: LazyLock<(Arc<Plan>, DescriptorPool)> = LazyLock::new(|| {
     let folder = tempfile::tempdir().expect("a temporary directory can be made");
     fs::write(folder.path().join("log.proto"), PROTO).expect("it is writable");
@@ -49,19 +50,21 @@ fn scanned(others: &[u8]) -> (Vec<u8>, Piece) {
     }
 }
 
-/// Up to `most` of these records, in any order.
+/// Generates a concatenation of fewer than `most` records.
 fn some(record: impl Strategy<Value = Vec<u8>>, most: usize) -> impl Strategy<Value = Vec<u8>> {
     prop::collection::vec(record, 0..most).prop_map(|records| records.concat())
 }
 
-/// A label of few names, whose key and value can be absent, repeated or in any order.
+/// Generates an element of `labels`. Its key and value may be absent, repeated or in any order, and
+/// keys often collide.
 fn label() -> impl Strategy<Value = Vec<u8>> {
     let part = (1..=2_u32, "[ab]{0,2}", widths());
     let part = part.prop_map(|(number, text, widths)| record(number, text.as_bytes(), widths));
     (some(part, 4), widths()).prop_map(|(label, widths)| record(2, &label, widths))
 }
 
-/// A shelf of few numbers, some of them with padding or more bits than they should have.
+/// Generates an element of `shelves`, with one of three keys. A key's varint may be padded, or have
+/// a bit set beyond the 32 that an `int32` keeps.
 fn shelf() -> impl Strategy<Value = Vec<u8>> {
     let number = (
         0..3_u64,

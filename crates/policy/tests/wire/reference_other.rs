@@ -1,6 +1,6 @@
-//! The rarer forms of requests and replies, compared with prost-reflect, which really decodes,
-//! builds and encodes: lists inside other messages, entries that are no messages, and requests of
-//! which another method's request takes some fields.
+//! Compares the rarer forms of requests and replies with messages that prost-reflect decodes and
+//! builds. Covers lists inside nested messages, entries that are not messages, and requests whose
+//! fields are lifted into another method's request.
 
 use std::{collections::BTreeMap, fs, sync::LazyLock};
 
@@ -39,7 +39,7 @@ message Result { uint32 number = 1; string id = 2; }
 "#;
 const REPLY: &str = "reply: {subresponse_field: results, fill: {to: to, of: of}}";
 
-/// The .proto as a pool, and the plan of each method.
+/// The descriptors of `PROTO`, and the plan of each method.
 static SHOP: LazyLock<(DescriptorPool, Vec<Plan>)> = LazyLock::new(|| {
     let folder = tempfile::tempdir().expect("a temporary directory can be made");
     let proto = folder.path().join("shop.proto");
@@ -74,7 +74,7 @@ static SHOP: LazyLock<(DescriptorPool, Vec<Plan>)> = LazyLock::new(|| {
     (pool, plans.collect())
 });
 
-/// The methods, by their place in the policy.
+/// The methods' indexes in the policy.
 const PLACE: usize = 0;
 const SEND: usize = 1;
 const DROP: usize = 2;
@@ -86,7 +86,7 @@ fn kind(name: &str) -> MessageDescriptor {
     kind.expect("it is described")
 }
 
-/// What callers of a method send, and what a batch of them is.
+/// Returns the message types of a call to `method` and of its batch request.
 fn requests(method: usize) -> (MessageDescriptor, MessageDescriptor) {
     let names = [
         ("Order", "Basket"),
@@ -99,7 +99,7 @@ fn requests(method: usize) -> (MessageDescriptor, MessageDescriptor) {
     (kind(sent), kind(batch))
 }
 
-/// A call to `method` that may share a batch.
+/// Returns a minimal call to `method` that can merge.
 fn plain(method: usize) -> Bytes {
     let order = len(2, "a");
     Bytes::from(match method {
@@ -108,14 +108,14 @@ fn plain(method: usize) -> Bytes {
     })
 }
 
-/// Some records of a message's known fields, in any order and number.
+/// Generates up to six records of the fields of `kind`, in any order and with repetitions.
 fn message(kind: &MessageDescriptor) -> BoxedStrategy<Vec<u8>> {
     let fields = kind.fields().map(|field| one(&field)).collect::<Vec<_>>();
     let records = prop::collection::vec(Union::new(fields), 0..7);
     records.prop_map(|records| records.concat()).boxed()
 }
 
-/// A record of this field. Few values are possible, so that many calls share a partition.
+/// Generates a record of `field`. It has few possible values, so that many calls share a partition.
 fn one(field: &FieldDescriptor) -> BoxedStrategy<Vec<u8>> {
     use prost_reflect::Kind as Of;
     let number = field.number();
@@ -128,7 +128,7 @@ fn one(field: &FieldDescriptor) -> BoxedStrategy<Vec<u8>> {
     (value, widths()).prop_map(record).boxed()
 }
 
-/// Some calls of one method.
+/// Generates a method's index and several calls to that method.
 fn calls() -> impl Strategy<Value = (usize, Vec<Vec<u8>>)> {
     (PLACE..=CANCEL).prop_flat_map(|method| {
         let call = message(&requests(method).0);
@@ -141,14 +141,14 @@ fn get(message: &DynamicMessage, name: &str) -> Value {
     value.expect("it is described").into_owned()
 }
 
-/// Moves a field that is there to another message.
+/// Copies the field `name` to another message, if it is set.
 fn copy(from: &DynamicMessage, name: &str, to: &mut DynamicMessage) {
     if from.has_field_by_name(name) {
         to.set_field_by_name(name, get(from, name));
     }
 }
 
-/// The message at the end of `path`, which is made if it is not there.
+/// Returns the nested message at `path`, creating it if it is absent.
 fn within<'a>(message: &'a mut DynamicMessage, path: &[&str]) -> &'a mut DynamicMessage {
     path.iter().fold(message, |message, name| {
         let field = message.descriptor().get_field_by_name(name);
@@ -158,7 +158,7 @@ fn within<'a>(message: &'a mut DynamicMessage, path: &[&str]) -> &'a mut Dynamic
     })
 }
 
-/// The entries of a call to `method`, as its batch has them.
+/// Returns the entries that a call to `method` adds to its batch.
 fn entries(method: usize, call: &DynamicMessage) -> Vec<Value> {
     match method {
         PLACE => {
@@ -178,7 +178,7 @@ fn entries(method: usize, call: &DynamicMessage) -> Vec<Value> {
     }
 }
 
-/// What a call to `method` says beside its entries, as its batch has it.
+/// Returns the batch request for a call to `method`, without its entries.
 fn beside(method: usize, call: &DynamicMessage) -> DynamicMessage {
     let mut batch = DynamicMessage::new(requests(method).1);
     match method {
@@ -199,7 +199,7 @@ fn beside(method: usize, call: &DynamicMessage) -> DynamicMessage {
     batch
 }
 
-/// The batch of these calls, built the slow way.
+/// Builds the expected batch request for `calls` with prost-reflect.
 fn batch(method: usize, calls: &[DynamicMessage]) -> DynamicMessage {
     let mut batch = beside(method, &calls[0]);
     let all = calls
@@ -216,7 +216,7 @@ fn batch(method: usize, calls: &[DynamicMessage]) -> DynamicMessage {
     batch
 }
 
-/// What `bytes` decode to, encoded again: zeros that were written count as absent.
+/// Decodes `bytes` and encodes them again, so that explicit zeros compare equal to absent fields.
 fn read(kind: MessageDescriptor, bytes: impl bytes::Buf) -> Option<Vec<u8>> {
     let message = DynamicMessage::decode(kind, bytes).ok()?;
     Some(message.encode_to_vec())
@@ -241,7 +241,7 @@ proptest! {
     #[ignore = "slow"]
     fn calls_of_every_form_merge_to_the_batch_that_they_should_be((method, calls) in calls()) {
         let (plan, (sent, batched)) = (&SHOP.1[method], requests(method));
-        // Otherwise this test would also pass if every call went alone.
+        // Without this check, the test would also pass if every call were unbatched.
         prop_assert!(matches!(plan.scan(&plain(method)), Ok(Scan::Merge(_))));
         let mut partitions: BTreeMap<Bytes, (Vec<Piece>, Vec<DynamicMessage>)> = BTreeMap::new();
         for call in calls {
