@@ -1,4 +1,4 @@
-//! Backups: what is saved, what a restore brings back, and what is refused.
+//! Tests backups: what they contain, what a restore brings back, and which restores are refused.
 
 use std::{
     fs,
@@ -25,7 +25,7 @@ async fn groups(path: &Path) -> Groups {
     Groups::open(settings, &Registry::new()).await.unwrap()
 }
 
-/// Writes sessions, each to the group that it belongs to.
+/// Writes `session` under each of the `ids`, to the group that owns the id.
 async fn write(groups: &Groups, ids: impl IntoIterator<Item = String>, session: &str) {
     for id in ids {
         let group = groups.of(&[id.as_bytes()]);
@@ -45,7 +45,7 @@ fn target(groups: u32) -> RestoreTarget {
     }
 }
 
-/// A backup file with the two sessions of a standalone group.
+/// Backs up a standalone group with two sessions, and returns the path of the backup file.
 async fn small_backup(home: &Path) -> std::path::PathBuf {
     let group = open(&home.join("from")).await;
     let sessions = create(&[("a", "1"), ("b", "2")]);
@@ -68,7 +68,7 @@ async fn a_backup_of_several_groups_is_restored_whole_and_takes_writes_again() {
     let home = tempfile::tempdir().unwrap();
     let (from, into) = (home.path().join("from"), home.path().join("into"));
     let saved = groups(&from).await;
-    // Several blocks for each group.
+    // Large enough to fill several blocks in each group.
     let large = "x".repeat(20_000);
     write(&saved, (0..120).map(|n| format!("{n:03}")), &large).await;
     let path = home.path().join("backup");
@@ -91,7 +91,7 @@ async fn a_backup_of_several_groups_is_restored_whole_and_takes_writes_again() {
     assert!(!from.join("group-0/saving-0").exists(), "the copy is gone");
 }
 
-/// Lets nothing through until it is opened.
+/// A writer that blocks until `open` is called.
 #[derive(Clone, Default)]
 struct Gate(Arc<(Mutex<State>, Condvar)>);
 
@@ -143,19 +143,19 @@ async fn writes_go_on_while_a_backup_is_read_slowly_and_are_not_in_it() {
     tokio::task::spawn_blocking(move || asked.wait_until_asked())
         .await
         .unwrap();
-    // The backup is stuck now: its reader takes nothing.
+    // The backup is now blocked on the gate.
     write(&saved, (0..50).map(|n| format!("after-{n}")), "2").await;
     gate.open();
     let contents = backup.await.unwrap().unwrap();
     assert_eq!(contents.records.iter().sum::<u64>(), 1);
-    // It holds nothing of the running databases, which therefore close at once.
+    // The backup holds no reference to the running databases, so they close at once.
     saved.shutdown().await.unwrap();
     let path = home.path().join("backup");
     fs::write(&path, &gate.0.0.lock().unwrap().written).unwrap();
     assert_eq!(read(&path).unwrap(), contents);
 }
 
-/// A user that no file of a test belongs to.
+/// A user id that owns none of the tests' files. It stands for the user that the service runs as.
 const SERVICE: u32 = 64_321;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -163,7 +163,8 @@ async fn a_save_that_root_gives_up_leaves_nothing_that_the_service_may_not_remov
     let home = tempfile::tempdir().unwrap();
     let from = home.path().join("from");
     open(&from).await.shutdown().await.unwrap();
-    // Only root can give files away. What another user makes here is that user's anyway.
+    // Only root can change the owner. For any other user, all files here have the same owner
+    // anyway.
     chown(&from, Some(SERVICE), None).ok();
     let service = fs::metadata(&from).unwrap().uid();
     let other = home.path().join("other");
@@ -189,7 +190,7 @@ async fn a_damaged_backup_is_refused_by_name_and_leaves_no_directory() {
     let path = small_backup(home.path()).await;
     let whole = fs::read(&path).unwrap();
     let (bent_path, into) = (home.path().join("bent"), home.path().join("into"));
-    // Every byte flipped once, every truncation, and one byte too many.
+    // Flip a bit in each byte in turn, truncate at every length, and append one byte.
     let bent = (0..whole.len()).map(|at| {
         let mut bent = whole.clone();
         bent[at] ^= 0x10;
@@ -245,7 +246,7 @@ async fn a_restore_that_did_not_end_is_never_taken_for_a_new_directory() {
     let path = small_backup(home.path()).await;
     let into = home.path().join("into");
     restore(&path, &into, &target(1)).unwrap();
-    // The header is written last.
+    // Simulate an interrupted restore, which lacks the header because that is written last.
     fs::remove_file(into.join("HEADER")).unwrap();
     let refused = Group::open(GroupSettings::new(&into), &Registry::new()).await;
     let told = refused.unwrap_err().to_string();

@@ -1,4 +1,5 @@
-//! Nodes that are behind the others: what they get, and what they cost a leader.
+//! Tests nodes that lag behind their cluster: how they catch up, when they are ready, and how much
+//! log the leader keeps for them.
 
 use std::{collections::BTreeMap, fs, ops::Range, path::Path, time::Duration};
 
@@ -31,11 +32,11 @@ use crate::{
     types::{Entry, Types, Vote},
 };
 
-/// How many sessions make a founder's first group purge its log once, and not a
-/// second time.
+/// The number of sessions after which a founder's first group has purged its log exactly once.
 const PURGED: usize = 160;
 
-/// The only node of a cluster, with that many sessions in its first group.
+/// Starts a single-node cluster, writes `PURGED` sessions to its first group, and waits until that
+/// group has purged its log.
 async fn purged(home: &Path) -> Member {
     let mut settings = GroupSettings::new(home);
     settings.log_bytes_max = 1 << 20;
@@ -67,7 +68,7 @@ async fn a_node_is_ready_though_its_log_never_is_without_an_entry_that_is_not_co
     let led = async {
         let mut next = 0;
         while !route.has_recovered() {
-            // As under load: each append says that the one before it is committed.
+            // As under load, each append commits only the previous log entry.
             let before = (next > 0).then(|| log_id(next - 1));
             let append = AppendEntriesRequest {
                 vote: Vote::new_committed(1, 1),
@@ -83,7 +84,7 @@ async fn a_node_is_ready_though_its_log_never_is_without_an_entry_that_is_not_co
     follower.shutdown().await.unwrap();
 }
 
-/// What the first leader appends first.
+/// Returns the first append of the first leader, which holds one log entry with `payload`.
 fn first(payload: PayloadOf<Types>) -> AppendEntriesRequest<Types> {
     AppendEntriesRequest {
         vote: Vote::new_committed(1, 1),
@@ -100,7 +101,7 @@ fn first(payload: PayloadOf<Types>) -> AppendEntriesRequest<Types> {
 async fn a_founder_that_lost_its_groups_does_not_found_them_again() {
     let (log, _kept) = Log::kept(Level::ERROR);
     let (one, two) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    // All that it still has is the cluster's id.
+    // The founder has lost everything except the cluster's id.
     let identity = PeerIdentity::open(one.path(), "ferry", 1).unwrap();
     let id = identity.generate_id().unwrap().unwrap();
     let other = node(two.path(), 2, BTreeMap::new()).await;
@@ -131,8 +132,8 @@ async fn a_voter_that_hears_nobody_stays_in_its_term() {
     let members = Membership::new(vec![[1, 2].into()], BTreeMap::from(nodes)).unwrap();
     let append = first(EntryPayload::Membership(members));
     group.raft().append_entries(append).await.unwrap().unwrap();
-    // Time for several elections. A higher term would unseat the leader of the others, once
-    // this node is back.
+    // Wait for several election timeouts. If the node raised its term, it would depose the other
+    // nodes' leader when it reconnects.
     sleep(Duration::from_millis(500)).await;
     assert_eq!(group.status(0).term, 1);
     cut_off.shutdown().await.unwrap();
@@ -144,7 +145,7 @@ async fn a_write_is_in_doubt_if_the_leader_is_lost_after_it_was_sent_there() {
     let address = leader.local_addr().unwrap().to_string();
     tokio::spawn(async move {
         while let Ok((called, _)) = leader.accept().await {
-            // It hangs up as soon as a call has come.
+            // Close the connection as soon as a call arrives.
             if let Ok(mut connection) = h2::server::handshake(called).await {
                 connection.accept().await;
             }
@@ -152,7 +153,7 @@ async fn a_write_is_in_doubt_if_the_leader_is_lost_after_it_was_sent_there() {
     });
     let home = tempfile::tempdir().unwrap();
     let mut settings = GroupSettings::new(home.path());
-    // Nobody stands for election meanwhile.
+    // The timeouts are long enough that no election starts during the test.
     settings.timing = Timing {
         heartbeat: Duration::from_millis(100),
         election_min: Duration::from_secs(30),
@@ -169,7 +170,7 @@ async fn a_write_is_in_doubt_if_the_leader_is_lost_after_it_was_sent_there() {
     group.raft().append_entries(append).await.unwrap().unwrap();
     let route = group.leader_route().unwrap();
     soon(|| route.has_recovered()).await;
-    // What a leader says first, before anything is committed in its term.
+    // Send the first heartbeat of a new term, in which nothing is committed yet.
     let elected = AppendEntriesRequest {
         vote: Vote::new_committed(2, 1),
         prev_log_id: Some(log_id(0)),
@@ -180,7 +181,7 @@ async fn a_write_is_in_doubt_if_the_leader_is_lost_after_it_was_sent_there() {
     let metrics = group.raft().metrics();
     soon(|| metrics.borrow_watched().cluster_committed.is_none()).await;
     assert!(matches!(route.leader(), Leader::Remote(..)));
-    // It may be in the log: whoever proposes it again may undo what came after it.
+    // The write may be in the leader's log, so a retry could overwrite a later write.
     let answer = group.propose(create(&[("a", "1")]), 1).await;
     let is_unknown = matches!(answer, Err(ProposeError::Unknown(_)));
     assert!(is_unknown, "{answer:?}");
@@ -195,13 +196,14 @@ async fn a_follower_that_gets_none_of_what_is_committed_is_not_ready_until_it_do
     let follower = started(settings, 2, BTreeMap::new()).await;
     let group = follower.groups().at(0);
     let nodes = [1, 2].map(|node| (node, BasicNode::new(NOWHERE)));
-    // It has no vote, so it never stands for election.
+    // The node is a learner, so it never starts an election.
     let members = Membership::new(vec![[1].into()], BTreeMap::from(nodes)).unwrap();
     let blank = |index| Entry {
         log_id: log_id(index),
         payload: EntryPayload::Blank,
     };
-    // How many entries it is sent, the last one that is committed, and what it says then.
+    // Each step has the number of log entries to send, the commit index, and the expected reason
+    // why the node is not ready. The reason is empty if the node is ready.
     for (sent, committed, told) in [(1, 0, ""), (1, 9, "has applied nothing"), (10, 9, "")] {
         let led = async {
             loop {
@@ -222,8 +224,8 @@ async fn a_follower_that_gets_none_of_what_is_committed_is_not_ready_until_it_do
     follower.shutdown().await.unwrap();
 }
 
-/// A node whose disk hangs: it takes every call and answers none, but its
-/// connections live. Returns its address.
+/// Starts a mock of a node whose disk hangs, and returns its address. The mock keeps its
+/// connections open and accepts every call, but never answers.
 async fn mute() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -265,7 +267,8 @@ async fn a_peer_that_never_answers_does_not_have_the_leader_keep_all_of_its_log(
     founder.shutdown().await.unwrap();
 }
 
-/// Adds a node, and waits until it has this many sessions.
+/// Adds a new node to the cluster, waits until its first group has the given number of `sessions`,
+/// and shuts it down.
 async fn catches_up(founder: &Member, sessions: usize) {
     let home = tempfile::tempdir().unwrap();
     let newcomer = node(home.path(), 2, BTreeMap::new()).await;
@@ -303,7 +306,8 @@ async fn a_node_whose_state_was_ahead_of_its_log_sends_a_snapshot_of_that_state(
     let applied = store.position().applied.unwrap().index;
     crash_image(home.path(), image.path());
     founder.shutdown().await.unwrap();
-    // As if others had committed what this node's slow disk had not written yet.
+    // Cut off the log's end, as if other nodes had committed log entries that this node's slow disk
+    // had not written yet.
     let log = rocksdb::DB::open_default(image.path().join("log")).unwrap();
     for index in applied - LOST..=applied {
         log.delete(keys::entry(0, index)).unwrap();

@@ -1,4 +1,5 @@
-//! What an operator asks of a cluster, tested with nodes in this process.
+//! Tests cluster administration, such as adding, promoting and removing nodes, with all nodes in
+//! this process. Other test modules use its helpers to start nodes.
 
 use std::{
     cell::Cell,
@@ -32,13 +33,14 @@ use crate::{
     tests::sent::Log,
 };
 
-/// Only a failing test waits this long.
+/// The timeout for events that must happen. Only a failing test waits this long.
 pub(crate) const WITHIN: Duration = Duration::from_secs(60);
 
-/// An address at which nobody listens.
+/// An address on which nothing listens.
 pub(crate) const NOWHERE: &str = "127.0.0.1:1";
 
-/// A node with two groups, of a cluster that these members found.
+/// Starts node `number` with two groups. `members` lists the cluster's founders, and is empty for a
+/// node that waits to be added.
 pub(crate) async fn node(home: &Path, number: u64, members: BTreeMap<u64, String>) -> Member {
     started(GroupSettings::new(home), number, members).await
 }
@@ -77,12 +79,13 @@ pub(crate) async fn soon(mut is_so: impl FnMut() -> bool) {
     tokio::time::timeout(WITHIN, waited).await.unwrap();
 }
 
-/// The only node of a cluster, which leads its groups.
+/// Starts a single-node cluster, and waits until the node leads its groups.
 async fn founder(home: &Path) -> Member {
     founder_of(GroupSettings::new(home)).await
 }
 
-/// The only node of a cluster with these settings, once it leads its groups.
+/// Starts a single-node cluster with the given settings, and waits until the node leads its groups.
+/// Its address in the membership is `NOWHERE`, so other nodes cannot call it.
 pub(crate) async fn founder_of(groups: GroupSettings) -> Member {
     let founder = started(groups, 1, BTreeMap::from([(1, NOWHERE.to_owned())])).await;
     soon(|| founder.groups().is_ready()).await;
@@ -111,7 +114,8 @@ async fn add_voter(founder: &Member, newcomer: &Member) {
     service(founder).promote(promote).await.unwrap();
 }
 
-/// How many sets of voters a group has.
+/// Returns the number of voter sets in the group's membership: two during a joint consensus,
+/// otherwise one.
 fn configs(group: &Group) -> usize {
     let metrics = group.raft().metrics();
     let now = metrics.borrow_watched();
@@ -139,7 +143,7 @@ fn whoever_asks_how_things_stand_never_stops_a_node_that_is_at_work() {
         asking.join().unwrap()
     };
     let asked = runtime.block_on(async { tokio::time::timeout(WITHIN, asked).await });
-    // A runtime that stands still would not end by itself either.
+    // Dropping a deadlocked runtime would hang the test.
     runtime.shutdown_background();
     assert_eq!(asked.ok(), Some(true));
 }
@@ -147,7 +151,7 @@ fn whoever_asks_how_things_stand_never_stops_a_node_that_is_at_work() {
 #[tokio::test]
 async fn a_node_is_not_taken_in_before_a_leader_has_agreed() {
     let (one, two) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    // It belongs to a cluster, but no other node of it is there.
+    // This node belongs to a cluster, but no other node of that cluster is running.
     let left = node(one.path(), 1, BTreeMap::new()).await;
     let asked = service(&left);
     asked.peers.identity().adopt("a").unwrap();
@@ -267,14 +271,15 @@ async fn whoever_hears_only_a_leader_without_a_majority_is_soon_not_ready() {
 #[ignore = "slow"]
 async fn a_node_that_hears_its_leader_but_cannot_call_it_is_soon_not_ready() {
     let (one, two) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    // Its address is nowhere, but it calls the others.
+    // The founder's address is `NOWHERE`: it can call other nodes, but they cannot call it.
     let founder = founder(one.path()).await;
     let newcomer = node(two.path(), 2, BTreeMap::new()).await;
     add(&founder, &newcomer).await;
     let group = newcomer.groups().at(0);
     soon(|| group.is_ready()).await;
     let told = |why: String| why.contains("this node cannot reach");
-    // Where the machine stands still, the leader may seem silent, and a later call has to find out.
+    // Retry, since the leader may seem silent while the machine stalls. Only a later call then
+    // finds that it is unreachable.
     let calls = async {
         while !group.obstacle().is_some_and(told) {
             let refused = group.propose(create(&[("a", "1")]), 1).await;
@@ -337,7 +342,7 @@ async fn leadership_that_is_sent_to_where_it_is_stays_and_stops_nothing() {
 #[ignore = "slow"]
 async fn a_leader_that_nobody_takes_over_from_takes_writes_again() {
     let (one, two) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    // Its address is nowhere, so whoever is to take over cannot ask for its vote.
+    // The founder's address is `NOWHERE`, so its successor cannot request its vote.
     let founder = founder(one.path()).await;
     let newcomer = node(two.path(), 2, BTreeMap::new()).await;
     add_voter(&founder, &newcomer).await;
@@ -365,7 +370,7 @@ async fn a_learner_that_does_not_answer_is_not_made_the_voter_that_everybody_wai
     let address = NOWHERE.to_owned();
     let learner = Learner { node: 2, address };
     group.change_here(Change::Add(learner)).await.unwrap();
-    // If it were made, the change would wait for the other voter for ever.
+    // Use a timeout, since an accepted promotion would wait for the new voter for ever.
     let promoted = tokio::time::timeout(WITHIN, group.change_here(Change::Promote(2))).await;
     let refused = promoted.unwrap().unwrap_err();
     assert!(refused.message().contains("it is unreachable"), "{refused}");
@@ -378,7 +383,7 @@ async fn a_learner_that_does_not_answer_is_not_made_the_voter_that_everybody_wai
 async fn a_learner_that_lacks_most_of_the_log_is_not_promoted() {
     let home = tempfile::tempdir().unwrap();
     let mut settings = GroupSettings::new(home.path());
-    // A refusal takes two of the longest election timeouts.
+    // Use short timeouts, since the refusal takes twice `election_max`.
     settings.timing = HASTY;
     let founder = founder_of(settings).await;
     let group = founder.groups().at(0);
@@ -395,7 +400,8 @@ async fn a_learner_that_lacks_most_of_the_log_is_not_promoted() {
     founder.shutdown().await.unwrap();
 }
 
-/// Appends the first of the two log entries by which nodes up to 0.1.1 change a voter.
+/// Puts `group` into a joint consensus of the two voter sets in `sides`. That is the first of the
+/// two log entries with which nodes up to version 0.1.1 change a voter.
 async fn make_joint(group: &Group, sides: [&[u64]; 2]) {
     let members = group
         .raft()
@@ -414,14 +420,14 @@ async fn make_joint(group: &Group, sides: [&[u64]; 2]) {
     soon(|| configs(group) == 2).await;
 }
 
-/// A founder whose first group is between two sets of voters, and a newcomer that
-/// is in the second set. It was not there when the change began, and is now.
+/// Returns a founder whose first group is in a joint consensus, and a newcomer that is only in the
+/// second voter set. The newcomer was unavailable when the change began, but now answers.
 async fn joint(one: &Path, two: &Path) -> (Member, Member) {
     let founder = founder(one).await;
     let newcomer = node(two, 2, BTreeMap::new()).await;
     let id = service(&founder).peers.identity().id().unwrap();
     let group = founder.groups().at(0);
-    // Without the id it is a stranger, and answers nothing.
+    // The newcomer refuses the leader's calls until it has the cluster's id.
     let address = newcomer.peer_addr().to_string();
     let learner = Learner { node: 2, address };
     group.change_here(Change::Add(learner)).await.unwrap();
@@ -437,7 +443,8 @@ async fn a_promotion_that_was_cut_off_is_shown_and_ended_by_another() {
     let (founder, newcomer) = joint(one.path(), two.path()).await;
     let group = founder.groups().at(0);
     assert!(group.status(0).joint);
-    // A promotion waits for a majority for one election, and a slow disk may take the log later.
+    // Wait for the commit first. A promotion waits only one election timeout for a majority, and a
+    // slow disk may need longer to store the log.
     soon(|| {
         let now = group.status(0);
         now.committed_index == now.last_log_index
@@ -523,7 +530,7 @@ async fn a_voter_without_which_no_majority_answers_is_not_removed() {
     add_voter(&founder, &newcomer).await;
     newcomer.shutdown().await.unwrap();
     let group = founder.groups().at(0);
-    // The newcomer is silent now, and without node 1 it would be the only voter.
+    // The newcomer is down, and would be the only voter without node 1.
     soon(|| !group.is_ready()).await;
     let refused = group.change_here(Change::Remove(1)).await.unwrap_err();
     assert!(refused.message().contains("cannot be removed"), "{refused}");
@@ -545,7 +552,7 @@ async fn a_node_that_was_added_to_part_of_the_groups_may_be_added_again() {
         asked.add(Request::new(AddRequest { address }))
     };
 
-    // First a member that has lost its data, then one that is known at another
+    // `add` must refuse a member that has lost its data, and then a member that is known at another
     // address.
     let group = founder.groups().at(0);
     let put = async |address: &str| {
@@ -555,7 +562,8 @@ async fn a_node_that_was_added_to_part_of_the_groups_may_be_added_again() {
     };
     put(&address).await;
     assert_eq!(add().await.unwrap_err().code(), Code::AlreadyExists);
-    // What `add` does before it finds a group without a leader.
+    // Give the newcomer the cluster's id, like an `add` that then fails at a group without a
+    // leader.
     let id = route.peers().identity().id().unwrap();
     join(route.peers(), Some(2), &address, &id, &[])
         .await
@@ -612,7 +620,7 @@ async fn a_node_that_is_removed_and_added_at_another_address_may_keep_its_data()
     let founder = founder(one.path()).await;
     let asked = service(&founder);
     for time in ["first", "second"] {
-        // Each start gives it another port.
+        // The node gets a new port at each start.
         let moved = node(two.path(), 2, BTreeMap::new()).await;
         add_voter(&founder, &moved).await;
         let group = founder.groups().at(0);
@@ -667,7 +675,7 @@ async fn a_node_whose_file_names_only_nodes_that_were_replaced_is_told_to_change
     let (log, _kept) = Log::kept(Level::WARN);
     let (one, two) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     founder(one.path()).await.shutdown().await.unwrap();
-    // Node 7 was a first member, and node 2 takes its place.
+    // Node 7 is listed as a founder, and node 2 replaces it.
     let members = [1, 7].map(|node| (node, NOWHERE.to_owned()));
     let left = node(one.path(), 1, BTreeMap::from(members)).await;
     soon(|| left.groups().is_ready()).await;

@@ -1,9 +1,9 @@
-//! The process dies at every named place, and what it leaves is complete.
+//! Tests that a crash at any crash point loses no acknowledged write.
 //!
-//! A child process, which is this test binary again, writes three sessions at a
-//! time with one value, says on stderr what was acknowledged, and dies where
-//! `FERRY_FAIL` says. What it leaves is opened here: every acknowledged write
-//! must be there, and no write in part.
+//! The test binary runs itself as a child process. Each write of the child sets three sessions to
+//! the same value. The child prints the acknowledged writes to stderr, and aborts at the crash
+//! point in `FERRY_FAIL`. The parent then opens the data directory: every acknowledged write must
+//! be there, and no write may be partly applied.
 
 use std::{
     collections::BTreeMap,
@@ -32,16 +32,17 @@ use crate::{
 };
 
 const DIRECTORY: &str = "FERRY_TEST_CHILD_DIRECTORY";
-/// Keys that are written again and again, with three sessions each.
+/// The number of keys that the child keeps overwriting. Each key has three sessions.
 const KEYS: u64 = 40;
-/// Writes under way at once.
+/// The number of concurrent writes.
 const WIDTH: u64 = 16;
-/// How many writes a child makes if nothing ends it before.
+/// The number of writes after which a child exits if it has not crashed.
 const WRITES: u64 = 20_000;
-/// SIGABRT, with which the process ends at a place whose time has come.
+/// SIGABRT, the signal that ends the process at a crash point.
 const ABORTED: i32 = 6;
 
-/// A snapshot every hundred log entries or so, and a log with small buffers.
+/// Opens a group that can reach the crash point `place`. It has small log buffers, and a snapshot
+/// is due about every 30 log entries.
 async fn open(home: &Path, place: &str) -> Group {
     match writes_a_file(place) {
         true => open_member(home, 4 << 10).await,
@@ -49,7 +50,8 @@ async fn open(home: &Path, place: &str) -> Group {
     }
 }
 
-/// Whether only a member of a cluster passes this place.
+/// Returns whether the crash point `place` is in the writing of a snapshot file, which only a
+/// member of a cluster does.
 fn writes_a_file(place: &str) -> bool {
     let places = [crash_point::SNAPSHOT_HALF, crash_point::SNAPSHOT_WHOLE];
     places.iter().any(|known| place.starts_with(known))
@@ -60,7 +62,7 @@ fn value(group: &Group, id: &str) -> Option<u64> {
     Some(std::str::from_utf8(&session).unwrap().parse().unwrap())
 }
 
-/// The value of a key's three sessions, which must all be the same.
+/// Returns the value of the three sessions of `key`. Panics if they differ.
 fn whole(group: &Group, key: u64) -> Option<u64> {
     let three = ["a", "b", "c"].map(|part| value(group, &format!("{key}-{part}")));
     assert!(
@@ -70,7 +72,7 @@ fn whole(group: &Group, key: u64) -> Option<u64> {
     three[0]
 }
 
-/// Not a test of its own: the process that dies.
+/// Writes until the process aborts at its crash point. This is a child process, not a test.
 #[tokio::test]
 #[ignore = "run by the tests of this file"]
 async fn write_until_the_place_has_come() {
@@ -82,7 +84,7 @@ async fn write_until_the_place_has_come() {
         &env::var(crash_point::VARIABLE).unwrap(),
     )
     .await;
-    // Numbers go on where the previous process ended.
+    // Start above the numbers that the previous child wrote.
     let begin = (0..KEYS).filter_map(|key| whole(&group, key)).max();
     let begin = begin.map_or(0, |highest| highest + WIDTH);
     for round in 0..WRITES / WIDTH {
@@ -114,7 +116,8 @@ fn child(test: &str, home: &Path, armed: &str) -> Output {
         .unwrap()
 }
 
-/// The highest acknowledged number of each key. The last line may be torn.
+/// Records the highest acknowledged number of each key in `into`. Ignores an incomplete last line
+/// of the child's output.
 fn acknowledged(output: &Output, into: &mut BTreeMap<u64, u64>) {
     let told = String::from_utf8_lossy(&output.stderr).into_owned();
     let whole_lines = told.rsplit_once('\n').map_or("", |(lines, _)| lines);
@@ -127,8 +130,8 @@ fn acknowledged(output: &Output, into: &mut BTreeMap<u64, u64>) {
     }
 }
 
-/// Acknowledged writes that are lost: neither they nor a later one of their key
-/// is there.
+/// Returns the numbers of the lost writes. An acknowledged write is lost if its key has neither
+/// that value nor a later one.
 fn lost(group: &Group, acknowledged: &BTreeMap<u64, u64>) -> Vec<u64> {
     let mut lost = Vec::new();
     for key in 0..KEYS {
@@ -153,7 +156,8 @@ async fn wherever_the_process_dies_no_acknowledged_write_is_lost_and_none_is_hal
         .iter()
         .filter(|p| !p.starts_with("install"))
     {
-        // A standalone node saves a vote only once, when it begins.
+        // Vote crash points need a new directory, since a standalone node saves a vote only at its
+        // first start.
         let new = tempfile::tempdir().unwrap();
         let mut own = BTreeMap::new();
         let (home, written) = match place.starts_with("vote") {
@@ -225,14 +229,16 @@ async fn the_harness_finds_a_log_that_acknowledges_what_it_does_not_write() {
     );
 }
 
-/// Not a test of its own: the process that lies.
+/// Writes until it is killed, to a log that acknowledges writes without storing them. This is a
+/// child process, not a test.
 #[tokio::test]
 #[ignore = "run by the_harness_finds_a_log_that_acknowledges_what_it_does_not_write"]
 async fn lie_until_killed() {
     let Some(directory) = env::var_os(DIRECTORY) else {
         return;
     };
-    // No snapshot is made, so what the log does not write is nowhere.
+    // With the default settings, no snapshot flushes the state in time, so a write that the log
+    // skips is lost.
     let settings = GroupSettings::new(Path::new(&directory));
     let group = Group::open(settings, &Registry::new()).await.unwrap();
     for number in 0.. {
@@ -245,8 +251,7 @@ async fn lie_until_killed() {
     }
 }
 
-/// Sessions in the snapshot that is installed: enough for several blocks of the
-/// file.
+/// The number of sessions in the installed snapshot, which is enough to fill several blocks.
 const SENT: u64 = 100;
 
 async fn apply(machine: &mut StateMachine, index: u64, id: &str, session: &str) {
@@ -258,7 +263,8 @@ async fn apply(machine: &mut StateMachine, index: u64, id: &str, session: &str) 
     machine.apply(entries).await.unwrap();
 }
 
-/// Not a test of its own: the process that dies while it installs a snapshot.
+/// Installs a snapshot until the process aborts at its crash point. This is a child process, not a
+/// test.
 #[tokio::test]
 #[ignore = "run by wherever_an_install_dies_the_state_is_the_old_or_the_new_one"]
 async fn install_until_the_place_has_come() {

@@ -1,4 +1,5 @@
-//! What is on disk stays bounded and complete, and an error names what is damaged.
+//! Tests that the data directory stays bounded in size, and that a damaged or incomplete one is
+//! refused with an error that names the problem.
 
 use std::{
     collections::BTreeSet,
@@ -19,14 +20,14 @@ use crate::group::{
     backup::{Moment, RestoreTarget, restore},
 };
 
-/// How the header marks a directory that was laid out completely.
+/// The text in `HEADER` that marks a data directory as completely created.
 const WHOLE: &str = "\"layout\": \"whole\"";
 
 fn size_of(path: &Path) -> u64 {
     let Ok(entries) = fs::read_dir(path) else {
         return 0;
     };
-    // A file may be gone by the time it is looked at: RocksDB cleans up.
+    // RocksDB may delete a file before its metadata is read.
     let sizes = entries.flatten().map(|entry| match entry.metadata() {
         Ok(found) if found.is_dir() => size_of(&entry.path()),
         Ok(found) => found.len(),
@@ -56,9 +57,9 @@ async fn the_disk_stays_bounded_under_endless_overwrites_of_the_same_keys() {
     }
     assert_eq!(group.sessions().count().unwrap(), WIDTH as u64);
     group.shutdown().await.unwrap();
-    // The state is half a MiB, what is flushed at once 8 MiB, and there is a
-    // snapshot. The log has four buffers of 1 MiB, what a snapshot leaves, and what
-    // waits for compaction. All of it together is a small part of what was written.
+    // The disk holds the state of 0.5 MiB, and its flushes of up to 8 MiB each. It also holds about
+    // 4 MiB of write-ahead files, the log entries that a purge keeps, and data that awaits
+    // compaction. The total is a small fraction of the 200 MiB written.
     let written = written as u64;
     assert!(
         largest * 3 < written,
@@ -71,7 +72,7 @@ async fn a_snapshot_is_made_when_the_log_weighs_enough_however_few_entries_it_ha
     let home = tempfile::tempdir().unwrap();
     let group = open_with(home.path(), |settings| settings.log_bytes_max = 4 << 20).await;
     let session = "x".repeat(256 << 10);
-    // Twice what the log may weigh.
+    // Write twice `log_bytes_max`.
     for _ in 0..32 {
         let applied = group.propose(create(&[("a", &session)]), 1).await;
         assert_eq!(applied, Ok(Applied::Done));
@@ -118,7 +119,7 @@ async fn a_state_database_with_a_damaged_file_is_refused_by_name() {
     let mut tables = tables.filter(|path| path.extension().is_some_and(|kind| kind == "sst"));
     let table = tables.next().expect("a shutdown flushes");
     let mut bytes = fs::read(&table).unwrap();
-    // In the middle of the records, which opening does not have to read.
+    // Damage the middle of the records, which RocksDB need not read to open the database.
     let middle = bytes.len() / 2;
     bytes[middle] ^= 0xff;
     fs::write(&table, bytes).unwrap();
@@ -134,7 +135,7 @@ async fn a_state_database_with_a_damaged_file_is_refused_by_name() {
     assert!(told.contains(&state.display().to_string()), "{told}");
 }
 
-/// A directory with one acknowledged session in it, closed.
+/// Creates a data directory with one acknowledged session, and closes it.
 async fn written(path: &Path) {
     let group = super::open(path).await;
     let applied = group.propose(create(&[("a", "1")]), 1).await;
@@ -142,7 +143,7 @@ async fn written(path: &Path) {
     group.shutdown().await.unwrap();
 }
 
-/// Every file and folder below a directory.
+/// Returns the paths of all files and folders below a directory.
 fn names(below: &Path) -> BTreeSet<PathBuf> {
     let mut found = BTreeSet::new();
     for entry in fs::read_dir(below).unwrap() {
@@ -160,7 +161,7 @@ async fn refused(path: &Path) -> String {
     opened.unwrap_err().to_string()
 }
 
-/// Removes the mark which says that the directory was laid out completely.
+/// Rewrites the header to say that the creation of the directory has not finished.
 fn unmark(home: &Path) {
     let header = home.join("HEADER");
     let text = fs::read_to_string(&header).unwrap();
@@ -193,7 +194,7 @@ async fn a_directory_that_lost_its_log_or_a_state_is_refused_by_name_and_nothing
     }
 }
 
-/// Copies everything below a directory except the files of one kind.
+/// Copies a directory tree, except for the files with the extension `kind`.
 fn copied_without(kind: &str, from: &Path, to: &Path) {
     for path in names(from) {
         let target = to.join(path.strip_prefix(from).unwrap());
@@ -210,7 +211,7 @@ fn copied_without(kind: &str, from: &Path, to: &Path) {
 async fn a_copy_that_left_out_the_end_of_the_log_is_refused_by_name() {
     let (home, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     written(home.path()).await;
-    // As `rsync --exclude '*.log'` does.
+    // This imitates `rsync --exclude '*.log'`.
     copied_without("log", home.path(), copy.path());
     let before = names(copy.path());
     let told = refused(copy.path()).await;
@@ -244,7 +245,7 @@ async fn a_whole_directory_without_its_mark_is_marked_when_it_opens_and_refused_
 async fn a_state_whose_current_file_is_gone_is_never_begun_again_nor_deleted() {
     let home = tempfile::tempdir().unwrap();
     written(home.path()).await;
-    // So the header does not tell, and the group itself has to notice.
+    // Without the mark, the header's check passes, so the group itself must notice the loss.
     unmark(home.path());
     let group = home.path().join("group-0");
     fs::remove_file(group.join("CURRENT")).unwrap();
@@ -257,7 +258,8 @@ async fn a_state_whose_current_file_is_gone_is_never_begun_again_nor_deleted() {
 
 #[tokio::test]
 async fn a_directory_whose_layout_did_not_end_is_laid_out_to_its_end() {
-    // In the order in which they are made: a crash leaves the first of them.
+    // The parts are created in this order. Each case simulates a crash after `made`, by removing
+    // the parts from `from` on.
     for (made, from) in [("HEADER", "log"), ("log", "group-0"), ("group-0", "none")] {
         let home = tempfile::tempdir().unwrap();
         super::open(home.path()).await.shutdown().await.unwrap();

@@ -1,4 +1,4 @@
-//! What a group promises its callers.
+//! Tests the guarantees that a `Group` gives its callers.
 
 use std::{sync::Arc, time::Duration};
 
@@ -29,7 +29,7 @@ fn family(registry: &Registry, name: &str) -> MetricFamily {
         .unwrap()
 }
 
-/// How many observations a histogram has, and their sum.
+/// Returns the count and the sum of the observations in the histogram `name`.
 fn observed(registry: &Registry, name: &str) -> (u64, f64) {
     let family = family(registry, name);
     let histogram = family.get_metric()[0].get_histogram();
@@ -61,7 +61,7 @@ async fn what_is_proposed_is_applied_and_read_back() {
 async fn a_command_that_does_not_parse_applies_nothing_and_stops_nobody() {
     let home = tempfile::tempdir().unwrap();
     let group = open(home.path()).await;
-    // One good session, then one that is cut off.
+    // A valid session, followed by a truncated one.
     let bad = encoded(Kind::CreateSession, b"\x0a\x06\x0a\x01x\x12\x01y\x0a\x20");
     let (bad, good) = tokio::join!(
         group.propose(bad, 2),
@@ -95,7 +95,8 @@ async fn a_proposal_enters_the_line_when_it_is_made_and_stays_when_its_caller_le
 async fn writes_that_come_faster_than_the_disk_takes_them_are_refused_before_memory_runs_out() {
     let home = tempfile::tempdir().unwrap();
     let group = open(home.path()).await;
-    // All share this memory, and none is taken meanwhile: this test has the only thread.
+    // The clones share one buffer. No proposal is processed meanwhile, since the test never yields
+    // the runtime's only thread.
     let large = encoded(Kind::CreateSession, &vec![0; 32 << 20]);
     let refused = (0..20).find_map(|_| group.propose(large.clone(), 1).now_or_never());
     assert!(
@@ -109,7 +110,7 @@ async fn a_group_whose_disk_hung_for_half_an_hour_goes_on_when_the_disk_does() {
     let home = tempfile::tempdir().unwrap();
     let group = open(home.path()).await;
     let hung = group.log().hang();
-    // The core waits until the vote is on the disk.
+    // Ending the term saves a vote, so the Raft core blocks on the disk.
     let raft = group.raft().clone();
     let vote = tokio::spawn(async move { end_term(&raft, 2).await });
     tokio::time::pause();
@@ -160,8 +161,8 @@ async fn the_full_pipeline_makes_many_proposals_durable_with_one_sync() {
 async fn ghosts_are_the_entries_proposed_after_their_caller_had_left() {
     let home = tempfile::tempdir().unwrap();
     let group = open_serial(home.path(), &Registry::new()).await;
-    // All are in line before the first is taken, since this test has the only
-    // thread.
+    // All proposals are queued before the first is processed, since the test occupies the runtime's
+    // only thread.
     let stayed = group.propose(create(&[("first", "1")]), 1);
     drop(group.propose(create(&[("a", "1"), ("b", "2")]), 2));
     drop(group.propose(create(&[("c", "3")]), 1));
@@ -253,7 +254,7 @@ async fn a_group_that_has_stopped_refuses_each_write_since_none_reaches_its_log(
     for pipeline in [Pipeline::Full, Pipeline::Serial] {
         let home = tempfile::tempdir().unwrap();
         let group = open_with(home.path(), |settings| settings.pipeline = pipeline).await;
-        // As happens by itself when its log cannot be written.
+        // Stop the Raft core, as a failed log write would.
         group.raft().shutdown().await.unwrap();
         for _ in 0..2 {
             let late = group.propose(create(&[("late", "s")]), 1).await;
@@ -273,7 +274,8 @@ async fn a_group_is_closed_although_somebody_left_who_waited_for_the_end_of_its_
     assert!(raft.shutdown().now_or_never().is_none());
     let core = raft.wait(None);
     core.metrics(|_| false, "it ends").await.unwrap_err();
-    // openraft panics in the next one who asks the core, and after that in whoever ends it.
+    // The first wait for the core's end was cancelled above. A request to the stopped core waits
+    // for that end again, and so does the group's shutdown, which must still succeed.
     let asked = tokio::spawn(async move { raft.trigger().heartbeat().await });
     asked.await.ok();
     group.shutdown().await.unwrap();
@@ -369,7 +371,7 @@ async fn proposals_from_many_tasks_are_each_answered_once() {
                         group.propose(create(&[(&id, &id)]), 1).await,
                         Ok(Applied::Done)
                     );
-                    // An answer means that the write can be read, here and now.
+                    // An acknowledged write must be readable on this node at once.
                     assert_eq!(group.sessions().get(id.as_bytes()).unwrap().unwrap(), id);
                 }
             })
@@ -379,7 +381,7 @@ async fn proposals_from_many_tasks_are_each_answered_once() {
         task.await.unwrap();
     }
     assert_eq!(group.sessions().count().unwrap(), 1_000);
-    // It is not shut down: what a crash would leave has all of it.
+    // Even without a shutdown, the files on disk must hold every write.
     let image = tempfile::tempdir().unwrap();
     crash_image(home.path(), image.path());
     assert_eq!(open(image.path()).await.sessions().count().unwrap(), 1_000);

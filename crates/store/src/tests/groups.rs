@@ -1,4 +1,4 @@
-//! What several groups of one node promise together.
+//! Tests the guarantees of `Groups`, the Raft groups that share one node.
 
 use std::{collections::BTreeSet, path::Path};
 

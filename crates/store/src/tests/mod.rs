@@ -1,4 +1,5 @@
-//! Tests that need more than one file of the module, on a real disk.
+//! The store's tests that span several modules and use a real disk. This file has their shared
+//! helpers.
 
 use std::{
     collections::BTreeMap,
@@ -46,7 +47,7 @@ mod store;
 mod suite;
 mod tables;
 
-/// A log id of the one leader that all of these tests have.
+/// Returns the log id for `index` in term 1, with node 1 as the leader.
 pub(crate) fn log_id(index: u64) -> LogId {
     LogId::new(
         LeaderId {
@@ -57,14 +58,14 @@ pub(crate) fn log_id(index: u64) -> LogId {
     )
 }
 
-/// Elections that take no longer than a fifth of a second.
+/// Short timeouts, with which an election starts within 200 ms.
 const HASTY: Timing = Timing {
     heartbeat: Duration::from_millis(20),
     election_min: Duration::from_millis(100),
     election_max: Duration::from_millis(200),
 };
 
-/// The state below `home`, and what applies log entries to it.
+/// Opens the state in `home`, and starts a state machine for it with an unlimited `log_bytes_max`.
 fn machine(home: &Path) -> (Arc<StateStore>, StateMachine) {
     let store = Arc::new(StateStore::open(home).unwrap());
     let (machine, _gone) =
@@ -138,7 +139,7 @@ async fn open_member(path: &Path, log_bytes_max: u64) -> Group {
     })
     .await;
     let members = BTreeMap::from([(1, BasicNode::default())]);
-    // It fails if it was done before.
+    // Ignore the error, which occurs if an earlier start has initialized the group.
     group.raft().initialize(members).await.ok();
     let recovered = group
         .raft()
@@ -150,7 +151,7 @@ async fn open_member(path: &Path, log_bytes_max: u64) -> Group {
     group
 }
 
-/// Writes so many sessions at once; each must be acknowledged.
+/// Writes the given number of `sessions` concurrently, and asserts that each is acknowledged.
 async fn fill(group: &Group, sessions: u64) {
     let proposals: Vec<_> = (0..sessions)
         .map(|n| group.propose(create(&[(&n.to_string(), "session")]), 1))
@@ -160,7 +161,7 @@ async fn fill(group: &Group, sessions: u64) {
     }
 }
 
-/// All sessions, as text, in order.
+/// Returns all client ids and their sessions as text, in key order.
 pub(crate) fn listed(group: &Group) -> Vec<(String, String)> {
     let mut all = Vec::new();
     let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
@@ -174,9 +175,9 @@ pub(crate) fn listed(group: &Group) -> Vec<(String, String)> {
     all
 }
 
-/// Copies a data directory as a crash would leave it, while its databases are
-/// open. Work that goes on after the last answer (a purge, a compaction) is
-/// waited for, so that all files are of one moment.
+/// Copies a data directory while its databases are open, which gives the files that a crash would
+/// leave. Retries until no file changes during the copy, since a purge or a compaction may still be
+/// running.
 pub(crate) fn crash_image(from: &Path, to: &Path) {
     for _ in 0..600 {
         let before = files(from);
@@ -190,7 +191,7 @@ pub(crate) fn crash_image(from: &Path, to: &Path) {
     panic!("{} was still written to after a minute", from.display());
 }
 
-/// Every file below a directory, with its length and its time of modification.
+/// Returns the length and modification time of every file below a directory.
 fn files(below: &Path) -> io::Result<BTreeMap<PathBuf, (u64, SystemTime)>> {
     let mut found = BTreeMap::new();
     for entry in fs::read_dir(below)? {

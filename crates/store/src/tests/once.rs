@@ -1,4 +1,5 @@
-//! A write with an id takes effect once, and a write that expands is refused or applied in pieces.
+//! Tests that a write with a `WriteId` is applied only once. Also tests commands that expand into
+//! very large keys: a new one is refused, and one that is already in the log is applied in pieces.
 
 use std::{ops::Range, sync::Arc};
 
@@ -23,7 +24,8 @@ use crate::{
     types::Entry,
 };
 
-/// An attempt for these `calls` of a `session`, which writes `sessions`.
+/// Returns a command that creates `sessions`. Its write id has the write `session` and the call
+/// numbers in `calls`.
 fn attempt(session: u128, calls: Range<u64>, sessions: &[(&str, &str)]) -> Command {
     let header = Command::header_with(Kind::CreateSession, Some(&WriteId { session, calls }));
     let plain = create(sessions);
@@ -111,9 +113,11 @@ async fn a_full_table_forgets_its_oldest_session_and_keeps_out_its_retries_after
     assert_eq!(stored(&store, "b").as_deref(), Some("fresh"));
 }
 
+/// The length of the consumer group's name in bytes. Every offset's key repeats the name.
 const NAME: usize = 60_000;
 
-/// Saves `offset` in so many `partitions` of a group with a long name.
+/// Returns a command that saves `offset` in the given number of `partitions`, for a consumer group
+/// with a long name.
 fn offsets(partitions: u32, offset: u64, expected_offset: Option<u64>) -> Command {
     let record = |partition| SaveOffsetDataRequestOffset {
         partition,
@@ -160,7 +164,7 @@ async fn such_a_command_in_an_old_log_is_applied_whole_also_after_a_crash_betwee
     apply(&mut machine, 1, commands).await;
     assert_eq!(saved(&store), [1; 600], "the second one expected another");
 
-    // What a crash leaves after the first piece of entry 4.
+    // Recreate the state after a crash that followed the first piece of log entry 4.
     apply(&mut machine, 3, vec![offsets(30, 3, None)]).await;
     let mut begun = rocksdb::WriteBatch::default();
     begun.put(keys::IN_PIECES, 4_u64.to_be_bytes());

@@ -1,4 +1,4 @@
-//! What other nodes, and strangers, can do to a node over the wire.
+//! Tests the connections between nodes: identity checks, size limits, TLS, and calls that fail.
 
 use std::{
     collections::BTreeMap,
@@ -35,10 +35,10 @@ use crate::{
     network::{PeerIdentity, Peers, Traffic, never_sent, secured},
 };
 
-/// How long to wait for an answer that has to come, on a busy machine.
+/// The timeout for an answer that must come. It is long enough for a busy machine.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A node of a cluster, as its peers see it.
+/// A node's Raft service, and a channel to it.
 struct Node {
     identity: Arc<PeerIdentity>,
     service: IdentityCheck,
@@ -68,7 +68,7 @@ async fn node() -> Node {
 }
 
 impl Node {
-    /// Makes a call to `method` whose message never comes.
+    /// Starts a call to `method` without ever sending its message, and returns the error status.
     async fn begin<M, R>(&self, method: &'static str, call: Request<()>) -> Status
     where
         M: prost::Message + Default + 'static,
@@ -128,8 +128,8 @@ async fn a_question_that_is_as_long_as_a_write_is_refused_also_to_a_member() {
     assert!(written.unwrap().into_inner().outcome.is_some());
 }
 
-/// Makes another authority, and a certificate of it for this machine. The files
-/// replace those that were there.
+/// Creates a new CA, and a certificate for 127.0.0.1 that it signs. Overwrites the earlier files in
+/// `home`.
 fn certificates(home: &Path) -> PeerTls {
     let key = rcgen::KeyPair::generate().unwrap();
     let mut of_authority = rcgen::CertificateParams::new(Vec::new()).unwrap();
@@ -176,12 +176,12 @@ async fn a_certificate_that_is_replaced_is_used_for_the_next_connection_at_both_
     let before = peers();
     assert!(greets(&before, Traffic::Control).await);
 
-    // An end with the new files and one with the old ones do not accept each
-    // other.
+    // A peer with the new certificates and a peer with the old ones reject each other.
     certificates(home.path());
     let after = peers();
     until(async || greets(&after, Traffic::Control).await).await;
-    // The listener has the new files by now, so a caller needs them too.
+    // The listener now uses the new certificates, so the old client must reload them to open a new
+    // connection.
     until(async || greets(&before, Traffic::Append).await).await;
     assert!(
         greets(&before, Traffic::Control).await,
@@ -189,7 +189,7 @@ async fn a_certificate_that_is_replaced_is_used_for_the_next_connection_at_both_
     );
 }
 
-/// Waits until something becomes true, and fails if it does not.
+/// Waits until `is_true` returns true. Panics after `ANSWER_TIMEOUT`.
 async fn until(mut is_true: impl AsyncFnMut() -> bool) {
     let came = async {
         while !is_true().await {
@@ -219,7 +219,7 @@ async fn calls_that_are_given_up_while_a_node_stands_still_cost_the_others_no_co
         let called = calls.clone().send_request(call.unwrap(), true);
         called.unwrap().0
     };
-    // The node runs on this thread: until the test waits for something, it stands still.
+    // The node runs on this thread, so it is stalled until the test yields.
     let given_up: Vec<_> = (0..GROUPS_MAX).map(|_| call()).collect();
     assert!(poll!(&mut connection).is_pending());
     drop(given_up);
@@ -233,12 +233,11 @@ async fn calls_that_are_given_up_while_a_node_stands_still_cost_the_others_no_co
 #[tokio::test]
 async fn a_write_that_is_sent_to_a_node_that_still_opens_is_refused_and_not_in_doubt() {
     let (home, sending) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    // A node that opens the directory blocks here until the other end of the
-    // pipe is closed.
+    // Make the header a FIFO, so that the node blocks in reading it until the write end is closed.
     let header = home.path().join("HEADER");
     let made = Command::new("mkfifo").arg(&header).status().unwrap();
     assert!(made.success());
-    // The system gives this port only to those that ask for it by number.
+    // Reserve a port. While this socket is bound, only an explicit bind can get the same port.
     let kept = bind_tcp(([127, 0, 0, 1], 0).into()).unwrap();
     let peer = kept.local_addr().unwrap();
     let settings = MemberSettings {
@@ -268,7 +267,7 @@ async fn a_call_to_a_peer_that_does_not_shake_hands_was_never_sent() {
     let home = tempfile::tempdir().unwrap();
     let identity = Arc::new(PeerIdentity::open(home.path(), "ferry", 1).unwrap());
     let tls = certificates(home.path());
-    // The system accepts the connection, but nobody answers the handshake.
+    // The kernel accepts the connection, but nothing answers the TLS handshake.
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = silent.local_addr().unwrap();
     let peers = Peers::new(identity, Some(&tls), Timing::default(), address).unwrap();

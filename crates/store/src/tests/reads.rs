@@ -1,5 +1,4 @@
-//! How long a read waits until it is known to be no older than any acknowledged
-//! write.
+//! Tests how long a linearizable read waits for a majority to confirm the leader.
 
 use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
 
@@ -20,7 +19,7 @@ use crate::{
     tests::cluster::{founder_of, node, service},
 };
 
-/// Carries connections on to `to`, until it is dropped.
+/// Forwards the connections that `gate` accepts to `to`. Dropping the future closes them.
 async fn carry(gate: &TcpListener, to: SocketAddr) {
     let mut ways = JoinSet::new();
     while let Ok((mut caller, _)) = gate.accept().await {
@@ -36,7 +35,8 @@ async fn carry(gate: &TcpListener, to: SocketAddr) {
 async fn a_read_waits_for_a_majority_that_is_back_within_two_elections() {
     let (one, two) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let mut settings = GroupSettings::new(one.path());
-    // Two election timeouts are longer than a busy machine stands still.
+    // The read times out after twice `election_max`, which must outlast any stall of a busy
+    // machine.
     settings.timing = Timing {
         heartbeat: Duration::from_millis(100),
         election_min: Duration::from_secs(8),
@@ -59,8 +59,8 @@ async fn a_read_waits_for_a_majority_that_is_back_within_two_elections() {
         () = carry(&gate, other.peer_addr()) => unreachable!("it goes on"),
         () = joined => {}
     }
-    // Longer than openraft waits by itself, and shorter than an election
-    // timeout.
+    // Keep the majority away for longer than openraft's default wait, which is the lease of 6 s,
+    // but for less than an election timeout.
     let reading = tokio::spawn(async move { group.linearize().await });
     tokio::time::sleep(Duration::from_millis(6_400)).await;
     assert!(!reading.is_finished(), "it gave up");

@@ -1,4 +1,4 @@
-//! What is left after a crash, a restart, a snapshot.
+//! Tests which state survives a crash or a restart, and how snapshots are made and installed.
 
 use std::sync::{Arc, atomic::Ordering};
 
@@ -48,7 +48,7 @@ fn applied(position: &Position) -> Option<u64> {
 async fn the_later_of_two_equal_keys_in_one_batch_wins() {
     let home = tempfile::tempdir().unwrap();
     let (store, mut machine) = machine(home.path());
-    // So many that an unstable sort would not keep their order.
+    // Use enough equal keys that an unstable sort would reorder them.
     let many: Vec<_> = (0..200)
         .map(|n| ("same", if n == 199 { "last" } else { "early" }))
         .collect();
@@ -181,7 +181,7 @@ async fn reopened_without_knowing_what_was_committed_it_has_every_acknowledged_s
     fill(&group, COUNT).await;
     let image = tempfile::tempdir().unwrap();
     crash_image(home.path(), image.path());
-    // The committed position is never synced, so a power failure may take it.
+    // The commit index is written without a sync, so a power failure may lose it.
     let log = rocksdb::DB::open_default(image.path().join("log")).unwrap();
     log.delete(keys::hard_state(0, HardState::Committed))
         .unwrap();
@@ -215,7 +215,7 @@ async fn an_installed_snapshot_is_the_whole_state_and_survives_a_crash() {
     let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let (sender, mut sending) = machine(from.path());
     let large = "x".repeat(10_000);
-    // Enough for several blocks.
+    // Write enough to fill several blocks.
     let entries = (1..=100).map(|at| entry(at, create(&[(&format!("{at:03}"), &large)])));
     apply(&mut sending, entries.collect()).await;
     let mut builder = sending.try_create_snapshot_builder(true).await.unwrap();
@@ -253,7 +253,7 @@ async fn a_damaged_snapshot_is_refused_and_leaves_the_state_as_it_was() {
     let (receiver, mut receiving) = machine(to.path());
     apply(&mut receiving, vec![entry(5, create(&[("kept", "1")]))]).await;
     let (before, bent_path) = (receiver.position(), from.path().join("bent"));
-    // Every byte flipped once, and every seventh truncation.
+    // Flip a bit in each byte in turn, and truncate at every seventh length.
     let bent = (0..whole.len()).map(|at| {
         let mut bent = whole.clone();
         bent[at] ^= 0x10;
@@ -278,7 +278,7 @@ async fn writes_go_on_while_a_snapshot_is_made_and_are_not_in_it() {
     let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let (sender, mut sending) = machine(from.path());
     apply(&mut sending, vec![entry(1, create(&[("before", "1")]))]).await;
-    // The moment is fixed when the builder is returned, not when it is awaited.
+    // The snapshot's contents are fixed when the builder is created, not by `build_snapshot`.
     let mut builder = sending.try_create_snapshot_builder(true).await.unwrap();
     apply(&mut sending, vec![entry(2, create(&[("after", "2")]))]).await;
     let Snapshot { meta, snapshot } = builder.build_snapshot().await.unwrap();
@@ -351,7 +351,7 @@ async fn a_snapshot_is_no_larger_than_the_room_it_waits_for_however_alike_its_ke
     builder.build_snapshot().await.unwrap();
     let made = std::fs::metadata(store.snapshot_path()).unwrap().len();
     let room = store.stored_bytes().max(store.snapshot_bytes());
-    // Beside the records there are a head and checksums.
+    // The margin is for the file's header and checksums.
     assert!(made < room + 4_096, "{made} bytes, {room} were asked for");
 }
 

@@ -1,5 +1,5 @@
-//! What a leader sends to another node over a real connection: snapshots and
-//! heartbeats.
+//! Tests the snapshots and heartbeats that a leader sends to another node over a real connection.
+//! Also has `Log`, with which other tests capture log messages.
 
 use std::{
     collections::BTreeMap,
@@ -67,7 +67,7 @@ async fn snapshot(home: &Path) -> std::path::PathBuf {
 
 type PeerNetwork = <NetworkFactory as RaftNetworkFactory<Types>>::Network;
 
-/// A node that takes part in a cluster, but is the only member of its group.
+/// Node 1, which is the only member of its group, and the clients with which node 2 calls it.
 pub(crate) struct Receiver {
     group: Group,
     network: PeerNetwork,
@@ -105,7 +105,7 @@ pub(crate) async fn receiver() -> Receiver {
 }
 
 impl Receiver {
-    /// Sends the file at `path`, as a leader that the node has to follow.
+    /// Sends the snapshot file at `path` as the leader of term 900, which the node must follow.
     async fn send(&mut self, path: &Path) -> Result<(), String> {
         let (meta, snapshot) = SnapshotFile::open(path).unwrap().unwrap();
         let option = RPCOption::new(std::time::Duration::from_secs(20));
@@ -142,14 +142,15 @@ async fn a_snapshot_that_is_damaged_where_it_comes_from_is_refused_and_its_recei
     assert_eq!(sessions.count().unwrap(), 21);
 }
 
-/// What this test's thread logs.
+/// The captured log messages of the test's thread.
 pub(crate) struct Log(NamedTempFile);
 
 impl Log {
-    /// Captures it from now on, until the guard is dropped.
+    /// Captures this thread's messages of `level` or more severe, until the guard is dropped.
     pub(super) fn kept(level: Level) -> (Self, DefaultGuard) {
-        /// Hears nothing. Where there is one subscriber alone, tracing asks only the thread that
-        /// first comes by a line whether anybody wants it, and that may be another test's.
+        /// A second subscriber, which discards everything. With only one subscriber, `tracing`
+        /// decides whether a callsite is enabled by asking the first thread that reaches it. That
+        /// thread may belong to another test, which has no subscriber.
         static OTHER: LazyLock<Dispatch> = LazyLock::new(|| {
             let deaf = tracing_subscriber::fmt().with_max_level(LevelFilter::OFF);
             Dispatch::new(deaf.finish())
@@ -168,15 +169,15 @@ impl Log {
     }
 }
 
-// On one thread, since the log is captured per thread.
+// Use a single thread, since messages are captured per thread.
 #[tokio::test(flavor = "current_thread")]
 async fn a_node_that_lost_what_it_had_acknowledged_is_named_with_the_remedy() {
     let (log, _kept) = Log::kept(Level::ERROR);
     let mut receiver = receiver().await;
-    // Left to itself, the node elects itself again in the term between.
+    // Skip term 901, in which the node may elect itself again.
     for term in [900, 902] {
-        // openraft names the last entry that the node acknowledged to this
-        // leader.
+        // In a heartbeat, openraft sets `prev_log_id` to the last log entry that the node
+        // acknowledged to this leader.
         let heartbeat = AppendEntriesRequest {
             vote: Vote::new_committed(term, 2),
             prev_log_id: Some(log_id(500)),

@@ -1,5 +1,5 @@
-//! Snapshots while they are made: they take bounded memory, and are in nobody's
-//! way.
+//! Tests that snapshots take bounded memory, and do not block writes, reads or a shutdown. Also
+//! tests how failed and damaged snapshots are handled.
 
 use std::{
     fs,
@@ -26,7 +26,7 @@ use crate::{
     types::{Entry, Types},
 };
 
-/// Only a failing test waits this long.
+/// The timeout for events that must happen. Only a failing test waits this long.
 const WITHIN: Duration = Duration::from_secs(60);
 
 async fn apply(machine: &mut StateMachine, index: u64, session: &str) {
@@ -79,8 +79,8 @@ async fn writes_go_on_while_a_snapshot_is_being_written() {
     let home = tempfile::tempdir().unwrap();
     let (store, mut machine) = machine(home.path());
     apply(&mut machine, 1, "before").await;
-    // A file that takes nothing until somebody reads it, so the snapshot is
-    // stuck.
+    // Make the snapshot's temporary file a FIFO, so that the snapshot blocks until the test reads
+    // it.
     let pipe = home.path().join("snapshot.new");
     let made = Process::new("mkfifo").arg(&pipe).status();
     assert!(made.unwrap().success());
@@ -96,7 +96,7 @@ async fn writes_go_on_while_a_snapshot_is_being_written() {
         written
     });
     let builder = building.expect("whoever builds a snapshot does not wait for its file");
-    // It fails in the end, because a pipe cannot be synced.
+    // The snapshot finally fails, because a FIFO cannot be synced.
     builder.unwrap().build_snapshot().await.unwrap_err();
     let written = reader.join().unwrap();
     assert!(written.starts_with(b"FERRYSN1"));
@@ -109,7 +109,7 @@ async fn a_snapshot_that_is_being_written_is_given_up_when_its_group_is_closed()
     let home = tempfile::tempdir().unwrap();
     let (store, mut machine) = machine(home.path());
     apply(&mut machine, 1, "before").await;
-    // As above, it is stuck until somebody reads the file.
+    // The FIFO blocks the snapshot until the test reads it.
     let pipe = home.path().join("snapshot.new");
     let made = Process::new("mkfifo").arg(&pipe).status();
     assert!(made.unwrap().success());
@@ -119,7 +119,7 @@ async fn a_snapshot_that_is_being_written_is_given_up_when_its_group_is_closed()
     let given_up = builder.unwrap().build_snapshot().await.unwrap_err();
     assert!(given_up.to_string().contains("aborted"), "{given_up}");
     assert_eq!(reader.join().unwrap(), b"");
-    // Nothing holds the database any more, so the group can be closed.
+    // The aborted snapshot has released the database, so closing it succeeds.
     store.database.close().unwrap();
 }
 
@@ -136,7 +136,7 @@ async fn a_snapshot_that_has_filled_the_disk_is_not_left_in_the_way_of_the_next_
     assert!(!unfinished.exists());
 }
 
-/// What another node sends: one session, as of log entry 900.
+/// Returns a snapshot as another node would send it: one session, as of log entry 900.
 async fn sent(home: &Path) -> SnapshotOf<Types, SnapshotFile> {
     let (_, mut sending) = machine(home);
     apply(&mut sending, 900, "sent").await;
@@ -198,7 +198,7 @@ async fn a_snapshot_that_is_being_written_gives_way_to_one_that_is_installed() {
     let Snapshot { meta, snapshot } = sent(from.path()).await;
     let (store, mut machine) = machine(to.path());
     apply(&mut machine, 1, "old").await;
-    // As above, it is stuck until somebody reads the file.
+    // The FIFO blocks the snapshot until the test reads it.
     let pipe = temporary(&store.snapshot_path());
     let made = Process::new("mkfifo").arg(&pipe).status();
     assert!(made.unwrap().success());
@@ -206,7 +206,8 @@ async fn a_snapshot_that_is_being_written_gives_way_to_one_that_is_installed() {
     let installed = machine.install_snapshot(&meta, snapshot).await;
     let reader = std::thread::spawn(move || fs::read(pipe).unwrap());
     installed.unwrap();
-    // openraft would take an error for the end of the group.
+    // The superseded build must still succeed, since openraft treats an error as fatal for the
+    // group.
     let built = builder.build_snapshot().await.unwrap();
     assert_eq!(reader.join().unwrap(), b"", "it was given up");
     assert_eq!(built.meta, meta);
@@ -215,7 +216,7 @@ async fn a_snapshot_that_is_being_written_gives_way_to_one_that_is_installed() {
     assert!(!to.path().join("state-1").exists(), "nobody reads it");
 }
 
-/// How many tables the database in `folder` has been flushed to.
+/// Returns the number of SST files of the database in `folder`.
 fn tables(folder: &Path) -> usize {
     let files = fs::read_dir(folder)
         .unwrap()
@@ -228,27 +229,26 @@ fn tables(folder: &Path) -> usize {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_group_is_closed_in_the_midst_of_a_snapshot() {
     let home = tempfile::tempdir().unwrap();
-    // More than founding the group takes, so that no snapshot begins before the
-    // pipe is there.
+    // `log_bytes_max` exceeds the log that founding the group writes, so no snapshot starts before
+    // the FIFO exists.
     let group = open_member(home.path(), 64 << 10).await;
     let state = group.store();
     let pipe = temporary(&state.snapshot_path());
-    // As above, a snapshot is stuck until somebody reads its file.
+    // The FIFO blocks the snapshot until the test reads it.
     let made = Process::new("mkfifo").arg(&pipe).status();
     assert!(made.unwrap().success());
     let folder = state.database.get().unwrap().path().to_owned();
     fill(&group, 15_000).await;
     let begins = async {
-        // A new database has none.
+        // A new database has no SST file, so the first one shows that the snapshot has started.
         while tables(&folder) == 0 {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     };
     let begun = tokio::time::timeout(WITHIN, begins).await;
     begun.expect("the snapshot flushes the state");
-    // The pipe is read only once the group is being closed. It is then read
-    // again and again, so that a snapshot that was not given up is not stuck for
-    // ever.
+    // Read the FIFO only once the group is closing. Then keep reading it, so that a snapshot that
+    // was not aborted does not hang the test.
     let (read, was_read) = std::sync::mpsc::channel();
     std::thread::spawn(move || {
         for _ in 0..WITHIN.as_millis() {
@@ -292,8 +292,8 @@ async fn a_snapshot_whose_head_is_damaged_is_made_anew_when_its_group_opens() {
     let path = group.store().snapshot_path();
     group.shutdown().await.unwrap();
     let whole = fs::read(&path).unwrap();
-    // Damage in its first bytes, in the length of its head and in the head; and
-    // a file cut off there.
+    // Damage the magic bytes, the header's length and the header, and then truncate the file within
+    // the header.
     for damaged in [0, 10, 20].map(Some).into_iter().chain([None]) {
         let mut bent = whole.clone();
         match damaged {
@@ -319,7 +319,8 @@ async fn a_standalone_node_purges_its_log_without_a_snapshot_file_and_removes_an
     group.shutdown().await.unwrap();
     assert!(path.exists());
 
-    // With the default of 1 GiB, it purges after 16 MiB.
+    // A standalone node makes a snapshot after 16 MiB of log, although `log_bytes_max` defaults to
+    // 1 GiB.
     let group = super::open(home.path()).await;
     let mut ends = group.store().snapshot_ends.subscribe();
     let session = "x".repeat(1 << 20);

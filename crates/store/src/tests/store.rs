@@ -1,5 +1,5 @@
-//! What the log store owes its caller: order, durability, and clear errors
-//! about damage.
+//! Tests the log store's guarantees: the order of writes, durability, and clear errors about
+//! damage.
 
 use std::{path::Path, sync::Arc, time::Duration};
 
@@ -181,7 +181,7 @@ async fn entries_that_have_left_memory_are_read_from_disk() {
     let home = tempfile::tempdir().unwrap();
     let (_log, mut store) = log(home.path());
     let large = "x".repeat(1 << 20);
-    // More than is kept in memory.
+    // Append more than the 32 MiB that the log keeps in memory.
     for index in 0..50 {
         store.blocking_append([entry(index, &large)]).await.unwrap();
     }
@@ -249,7 +249,7 @@ async fn a_missing_entry_is_an_error_and_never_skipped() {
     assert!(error.contains("group 0 at index 2 is missing"), "{error}");
 }
 
-/// The write-ahead log of the database, which holds everything recent.
+/// Returns the path of the database's largest write-ahead file, which holds the recent writes.
 fn write_ahead_log(home: &Path) -> std::path::PathBuf {
     let files = std::fs::read_dir(home)
         .unwrap()

@@ -1,4 +1,4 @@
-//! openraft's own test suite, over the stores as they run in production.
+//! Runs openraft's storage test suite against the production log store and state machine.
 
 use std::sync::Arc;
 
@@ -27,8 +27,8 @@ struct Home {
 
 impl Drop for Home {
     fn drop(&mut self) {
-        // The suite has dropped its handles by now; a test that had not would
-        // hang here.
+        // The suite has dropped its handles by now. If a database were still in use, `close` would
+        // time out and fail.
         self.log.close().unwrap();
         self.state.database.close().unwrap();
     }

@@ -1,5 +1,5 @@
-//! What the tables besides the sessions promise, within one write batch and across
-//! restarts.
+//! Tests the tables other than sessions, and how commands are applied: within one write batch,
+//! after a crash, and if they come from a newer version.
 
 use std::ops::ControlFlow;
 
@@ -45,7 +45,7 @@ fn unset(key: &str) -> Command {
     encoded(Kind::Delete, &request.encode_to_vec())
 }
 
-/// Saves one offset of the group `g`.
+/// Returns a command that saves one offset for the consumer group `g`.
 fn save(shard_name: &str, offset: u64, expected_offset: Option<u64>) -> Command {
     let record = SaveOffsetDataRequestOffset {
         shard_name: shard_name.into(),
@@ -73,7 +73,7 @@ fn offsets(group: &Group) -> Vec<(String, u64)> {
     all
 }
 
-/// Proposes all at once, so that they are applied in few write batches.
+/// Proposes all `commands` at once, so that they are applied in few write batches.
 async fn all_at_once(group: &Group, commands: Vec<Command>) -> Vec<Applied> {
     let proposals = commands.into_iter().map(|c| group.propose(c, 1));
     let outcomes = join_all(proposals.collect::<Vec<_>>()).await;
@@ -106,8 +106,8 @@ async fn an_expectation_sees_what_was_proposed_before_it_in_the_same_write_batch
     let group = open(home.path()).await;
     let (mut commands, mut expected) = (Vec::new(), Vec::new());
     for n in 0..300 {
-        // Unconditional; a right guess; a wrong one, which must leave nothing; a value
-        // between them.
+        // Each round has an unconditional save, a save that expects the right offset, a save that
+        // expects a stale one and must change nothing, and a write to another table.
         commands.push(save("s", 10 * n + 1, None));
         commands.push(save("s", 10 * n + 2, Some(10 * n + 1)));
         commands.push(save("s", 10 * n + 3, Some(10 * n + 1)));
@@ -121,7 +121,7 @@ async fn an_expectation_sees_what_was_proposed_before_it_in_the_same_write_batch
     }
     assert_eq!(all_at_once(&group, commands).await, expected);
     assert_eq!(offsets(&group), [("s".to_owned(), 2_992)]);
-    // What a crash leaves is applied again, with the same result.
+    // After a crash, replaying the log must give the same result.
     let image = tempfile::tempdir().unwrap();
     crash_image(home.path(), image.path());
     let again = open(image.path()).await;
@@ -174,8 +174,8 @@ async fn a_log_entry_from_the_future_stops_the_replica_and_leaves_its_state() {
 async fn what_is_written_before_the_rest_of_its_entries_says_how_far_it_goes() {
     let home = tempfile::tempdir().unwrap();
     let (store, mut machine) = machine(home.path());
-    // The second save needs what the first has written; the third entry stops the replica, as
-    // a crash would.
+    // The second save reads the first one's offset, which forces an early write. The third log
+    // entry then stops the replica, as a crash would.
     let future = Command::from_encoded(b"\x01\x7fwhatever".to_vec().into());
     let commands = vec![save("s", 1, Some(0)), save("s", 2, Some(1)), future];
     apply(&mut machine, commands).await.unwrap_err();

@@ -1,4 +1,5 @@
-//! Bits and sectors are swept through a file that RocksDB wrote.
+//! Tests the detection of damage by flipping bits, zeroing sectors and truncating a write-ahead
+//! file that RocksDB wrote.
 
 use std::sync::Arc;
 
@@ -16,7 +17,8 @@ use crate::{
     types::Entry,
 };
 
-/// A log, its file, and where each append ends in that.
+/// A closed log database, with the path and contents of its write-ahead file. `ends` has the offset
+/// in that file at which each append ends.
 struct Written {
     home: tempfile::TempDir,
     path: PathBuf,
@@ -24,7 +26,8 @@ struct Written {
     ends: Vec<usize>,
 }
 
-/// Appends an entry of each size, and marks each but the last as committed.
+/// Writes a log with one log entry for each of the session `sizes`, and marks all but the last as
+/// committed.
 async fn written(sizes: &[usize]) -> Written {
     let home = tempfile::tempdir().unwrap();
     let log = LogDatabase::open(home.path(), BUFFER_BYTES, log_metrics()).unwrap();
@@ -54,7 +57,8 @@ async fn written(sizes: &[usize]) -> Written {
 }
 
 impl Written {
-    /// Opens the log with these `bytes` in its file, and counts its entries.
+    /// Replaces the write-ahead file with `bytes`, opens the log, and returns the number of its
+    /// entries.
     async fn reopened(&self, bytes: &[u8]) -> io::Result<usize> {
         fs::write(&self.path, bytes)?;
         let log = LogDatabase::open(self.home.path(), BUFFER_BYTES, log_metrics())?;
@@ -71,7 +75,8 @@ async fn every_flipped_bit_is_damage() {
     for bit in 0..bytes.len() * 8 {
         bytes[bit / 8] ^= 1 << (bit % 8);
         let found = condition(&bytes, None);
-        // The last record may begin with zeros up to a sector's end by chance.
+        // The last record may by chance have only zeros up to the end of a sector, which looks like
+        // a torn write.
         let is_doubtful = bit / 8 >= last && lacks_sector(&bytes, last);
         assert!(
             matches!(found, Condition::Damaged(_)) || is_doubtful,
@@ -93,7 +98,7 @@ async fn a_lost_sector_is_damage_if_a_later_write_is_there_and_torn_in_the_last_
             let found = condition(&lost, None);
             assert!(matches!(found, Condition::Damaged(_)), "{start}: {found:?}");
         } else {
-            // What had been synced stays.
+            // A power failure does not lose the synced part of the sector.
             lost[start.max(synced)..end].fill(0);
             let found = condition(&lost, None);
             assert!(

@@ -1,4 +1,5 @@
-//! What a node answers, with groups of its own on a real disk.
+//! Tests `MetaService` on a standalone node with a real disk. This file covers sessions and
+//! listings, and has the shared helpers.
 
 mod writes;
 
@@ -38,8 +39,8 @@ use super::{
 };
 use crate::group::GroupSettings;
 
-/// How often a test looks for what another thread is about to do. Only a
-/// failing test needs so many looks.
+/// The most times that a test polls for another thread's progress. Only a failing test reaches this
+/// limit.
 const WAITS_MAX: usize = 10_000;
 
 struct Node {
@@ -47,8 +48,8 @@ struct Node {
 }
 
 thread_local! {
-    /// These outlive the test's runtime, which closes the databases. RocksDB stalls the flushes of
-    /// all tests for a second whenever one of them finds its directory gone.
+    /// The data directories. They must outlive the test's runtime, which closes the databases. If a
+    /// database finds its directory gone, RocksDB stalls the flushes of all tests for a second.
     static HOMES: std::cell::RefCell<Vec<tempfile::TempDir>> = Default::default();
 }
 
@@ -67,7 +68,7 @@ async fn node_of(groups: u32) -> Node {
     }
 }
 
-/// A node with 2,000 sessions.
+/// Returns a node with 2,000 sessions.
 async fn full_node() -> Node {
     let node = node().await;
     let ids: Vec<String> = (0..2_000).map(|n| format!("{n:05}")).collect();
@@ -118,7 +119,7 @@ impl Node {
             .await
     }
 
-    /// A listing of all sessions, of which the first has been read.
+    /// Starts a listing of all sessions, and reads the first one.
     async fn begun(&self) -> Listing<ListSessionReply> {
         let request = Request::new(ListSessionRequest::default());
         let listing = self.service.list_session(request).await.unwrap();
@@ -211,10 +212,10 @@ async fn a_bad_entry_refuses_the_batch_and_is_named() {
 async fn a_listing_that_nobody_reads_holds_a_bounded_number_of_sessions() {
     let node = full_node().await;
     let unread = node.begun().await;
-    // The rest waits for the caller, while writes and other listings go on.
+    // The rest of the listing waits for its caller, but blocks neither writes nor other listings.
     node.create(&[("later", "session")]).await.unwrap();
     assert_eq!(node.list("").await.len(), 2_001);
-    // It shows the moment at which it began, whatever was written since.
+    // The listing shows the state at its start, without the later write.
     assert_eq!(unread.count().await, 1_999);
 }
 
@@ -234,7 +235,7 @@ async fn a_listing_that_nobody_reads_holds_a_bounded_number_of_bytes() {
     });
     let mut unread = listing.await.unwrap();
     unread.next().await.unwrap().unwrap();
-    // Meanwhile it reads on, as far as it may.
+    // Give the listing time to read as far ahead as it may.
     tokio::time::sleep(Duration::from_millis(100)).await;
     let read = read.load(Ordering::SeqCst);
     assert!(read <= 2, "{read} MiB for a caller that has taken one");
@@ -249,7 +250,7 @@ async fn a_caller_that_leaves_its_listing_makes_room_for_another() {
     assert_eq!(node.list("").await.len(), 2_000);
 }
 
-/// As many listings as may run. Only the first session of each has been read.
+/// Starts the maximum number of listings, and reads only the first session of each.
 async fn unread(node: &Node) -> Vec<Listing<ListSessionReply>> {
     let mut unread = Vec::new();
     for _ in 0..LISTINGS_MAX {
@@ -265,9 +266,9 @@ async fn a_listing_that_finds_no_place_is_refused_in_time_and_told_what_to_do() 
     tokio::time::pause();
     let request = Request::new(ListSessionRequest::default());
     let mut refused = node.service.list_session(request);
-    // It must have begun to wait before its time runs out.
+    // Poll once to start the call's timeout before the clock advances.
     assert!(futures_util::poll!(&mut refused).is_pending());
-    // Tokio's clock counts whole milliseconds.
+    // Add a millisecond, which is the resolution of tokio's timers.
     tokio::time::advance(LISTING_WAIT + Duration::from_millis(1)).await;
     let polled = futures_util::poll!(&mut refused);
     let Poll::Ready(Err(status)) = polled else {
@@ -282,7 +283,8 @@ async fn a_listing_whose_caller_reads_nothing_ends_and_says_so() {
     let node = full_node().await;
     let unread = unread(&node).await;
     tokio::time::pause();
-    // Each listing has a thread of its own, which begins to wait at any time.
+    // Advance the clock repeatedly, since each listing runs on its own thread and may start to wait
+    // at any time.
     for _ in 0..WAITS_MAX {
         if node.service.listings.running() == 0 {
             break;
@@ -295,7 +297,8 @@ async fn a_listing_whose_caller_reads_nothing_ends_and_says_so() {
     assert_eq!(node.list("").await.len(), 2_000);
     for listing in unread {
         let replies: Vec<_> = listing.collect().await;
-        // A listing that was cut off must never pass for a complete one.
+        // An aborted listing must end with an error, so that it cannot be mistaken for a complete
+        // one.
         let (last, before) = replies.split_last().unwrap();
         assert_eq!(last.as_ref().unwrap_err().code(), Code::Aborted);
         assert!(before.iter().all(Result::is_ok) && before.len() < 1_999);
@@ -307,7 +310,7 @@ async fn listings_read_at_a_trickle_end_and_make_room() {
     let node = full_node().await;
     let (mut trickled, mut told) = (unread(&node).await, Vec::new());
     tokio::time::pause();
-    // One record a minute, just before the listing would give up on its caller.
+    // Read one record every 59 s. That avoids `LISTING_STALL`, but uses up the wait budget.
     for _ in 0..WAITS_MAX {
         if node.service.listings.running() == 0 {
             break;
@@ -371,14 +374,13 @@ async fn what_was_read_and_nobody_has_taken_yet_is_bounded() {
     for _ in 0..4 * READS_MAX {
         let read = Arc::clone(&read);
         let found = blocking(move || Ok(read.fetch_add(1, Ordering::SeqCst)));
-        // Connections are polled like this. Otherwise tokio's own budget would
-        // be the bound here.
+        // Connections are also polled unconstrained. Otherwise tokio's cooperative budget would
+        // limit the reads here.
         let mut found = Box::pin(unconstrained(found));
         taken += usize::from(poll!(&mut found).is_ready());
         reads.push(found);
     }
-    // Meanwhile no caller has a turn, and there are threads enough for all
-    // reads.
+    // No caller is polled during this sleep, and there are enough blocking threads for all reads.
     tokio::time::sleep(Duration::from_millis(100)).await;
     let waiting = read.load(Ordering::SeqCst) - taken;
     assert!(waiting <= READS_MAX, "{waiting} wait to be taken");

@@ -1,5 +1,5 @@
-//! Subscriptions, offsets, keys and values: each family is written and read
-//! back over several groups, with conditions and in both forms.
+//! Tests that subscriptions, offsets and key-value pairs are written and read back. Covers several
+//! Raft groups, conditional writes, and both the single and the batch form.
 
 use super::*;
 
@@ -11,7 +11,7 @@ fn subscription(client_id: &str, path: &str, subscribe: &str) -> SetSubscribeRaw
     }
 }
 
-/// An offset of the shard `s`.
+/// Returns an offset record for the shard `s`.
 fn offset(offset: u64, expected_offset: Option<u64>) -> SaveOffsetDataRequestOffset {
     SaveOffsetDataRequestOffset {
         shard_name: "s".into(),
@@ -44,14 +44,14 @@ impl Node {
         all
     }
 
-    /// Whether it was committed.
+    /// Saves `offsets`, and returns whether they were committed.
     async fn save(&self, offsets: Vec<SaveOffsetData>) -> Result<bool, Status> {
         let request = Request::new(SaveOffsetDataRequest { offsets });
         let reply = self.service.save_offset_data(request).await?;
         Ok(reply.into_inner().committed)
     }
 
-    /// The offset of the shard `s`.
+    /// Returns the saved offset of the consumer `group`, which must have at most one.
     async fn offset(&self, group: &str) -> Option<u64> {
         let request = Request::new(GetOffsetDataRequest {
             tenant: "t".into(),
@@ -75,7 +75,7 @@ impl Node {
         self.service.set(Request::new(request)).await.map(drop)
     }
 
-    /// The value, and whether there is one.
+    /// Returns the value of `key`, and whether the key exists.
     async fn value(&self, key: &str) -> (String, bool) {
         let key = key.to_owned();
         let found = self
@@ -187,7 +187,7 @@ async fn of_a_conditional_call_all_is_saved_or_nothing() {
     assert!(!node.save(both(7, 4, 3)).await.unwrap());
     assert_eq!(node.offset("one").await, Some(3));
     assert_eq!(node.offset("other").await, Some(3));
-    // All expectations are judged before any offset is saved.
+    // All expected offsets are checked before any offset is saved.
     let twice = offsets_of("one", vec![offset(4, Some(3)), offset(5, Some(3))]);
     assert!(node.save(vec![twice]).await.unwrap());
     assert_eq!(node.offset("one").await, Some(5));
@@ -211,7 +211,7 @@ async fn of_callers_that_expect_the_same_offset_exactly_one_is_told_that_it_was_
     }
 }
 
-/// The stored offset at the beginning of a round.
+/// Returns the stored offset at the start of `round`.
 const fn round_start(round: u64) -> u64 {
     round * 100
 }
