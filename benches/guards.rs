@@ -1,4 +1,5 @@
-//! What each attack costs the other callers. It needs the attacks of the tests, so it is compiled with them.
+//! Measures how much each attack of `support::hostile` slows the other callers. This file uses the
+//! tests' support code, so tests/forwarding/guards/cost.rs includes it as a module.
 
 use std::{
     net::SocketAddr,
@@ -15,7 +16,7 @@ use crate::support::{
     upstream::Upstream,
 };
 
-/// How the callers of one leg fared.
+/// The result of a *leg*: one timed run of the well-behaved callers, with or without an attack.
 struct Leg {
     p99: Duration,
     calls: usize,
@@ -25,7 +26,7 @@ const CALLERS: usize = 8;
 const LEG: Duration = Duration::from_secs(1);
 const ROUNDS: usize = 3;
 
-/// Runs a leg: each caller has a connection of its own, and makes one call after the other.
+/// Runs a leg, in which each caller makes calls in a closed loop on its own connection.
 async fn leg(address: SocketAddr) -> Leg {
     let mut callers = Vec::new();
     for caller in 0..CALLERS {

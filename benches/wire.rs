@@ -1,5 +1,5 @@
-//! What it costs to handle the bytes alone: nanoseconds an entry to scan a call's message,
-//! and to merge 100 messages into one.
+//! Measures the cost of handling messages, without sockets: the nanoseconds per entry to scan a
+//! call's message, and to merge 100 messages into one.
 
 use std::{
     hint::black_box,

@@ -1,7 +1,8 @@
-//! CPU time per item of the builder's service and of `tower-batch-control`, around an echo.
+//! Compares the CPU time per item of ferry's `batch::Builder` and of `tower-batch-control`, each
+//! wrapped around a service that echoes its items.
 //!
-//! Both apply backpressure. The clock is paused, so a linger costs no wall time. Rounds alternate,
-//! so that other load on the machine affects both alike.
+//! Both apply backpressure. The clock is paused, so a linger costs no wall time. The two are
+//! measured alternately, so that other load on the machine affects both alike.
 
 #![allow(clippy::print_stdout)]
 
@@ -29,7 +30,7 @@ fn cpu_time() -> Duration {
     time.try_into().expect("CPU time is not negative")
 }
 
-/// CPU time per item, with `callers` in a closed loop.
+/// Returns the CPU time per item that `service` needs for `callers` in a closed loop.
 async fn measure<S>(service: S, callers: u32) -> Duration
 where
     S: Service<Item, Response = u32, Error: Debug, Future: Send> + Clone + Send + 'static,
@@ -57,7 +58,8 @@ async fn ferry(callers: u32) -> Duration {
     measure(service, callers).await
 }
 
-/// The peer leaves it to its service to collect items and to return each result.
+/// Measures `tower-batch-control`, whose inner service must collect the items and return each
+/// result itself.
 async fn peer(callers: u32) -> Duration {
     let mut waiting = Vec::new();
     let echo = service_fn(move |control| match control {

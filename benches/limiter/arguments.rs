@@ -1,4 +1,4 @@
-//! The simulator's flags.
+//! Parses the simulator's command line, and supplies its defaults.
 
 use std::{num::NonZeroUsize, ops::Range, path::PathBuf, thread};
 
@@ -20,9 +20,9 @@ Prints the scoreboard. For a single rule, it also lists the scenarios that are n
                  benches/limiter/direct/cases.yaml with direct calls [--seeds 5]
   --case NAME    with --direct: run only this case (may be repeated)";
 
-/// The first seed of the scoreboard in the documents. No constant was tuned on those seeds.
+/// The first seed of the published scoreboard. No constant of the limiter was tuned on these seeds.
 const PUBLISHED_FIRST_SEED: u64 = 600_001;
-/// The defaults of `--seeds`.
+/// The default of `--seeds` for the scoreboard. `DIRECT_SEEDS` is the default with `--direct`.
 const SCOREBOARD_SEEDS: u64 = 100;
 const DIRECT_SEEDS: u64 = 5;
 
@@ -55,7 +55,7 @@ impl Arguments {
                 "--direct" => arguments.direct = Some(value()?.into()),
                 "--case" => arguments.cases.push(value()?),
                 "--help" => arguments.help = true,
-                // `cargo bench` adds this.
+                // `cargo bench` passes this flag to every benchmark.
                 "--bench" => {}
                 _ => return Err(format!("{flag}: no such flag\n\n{HELP}")),
             }

@@ -1,12 +1,12 @@
-//! Writes the scoreboard into docs/dev/limiter.md and results.md.
+//! Implements `--write-docs`, which writes the scoreboard into docs/dev/limiter.md and results.md.
 
 use std::{fs, path::Path};
 
 use super::scoreboard::Board;
 
-/// The manual's page, which gets the comparison of rules.
+/// The page of the manual that receives the comparison of rules.
 const SUMMARY: &str = "docs/dev/limiter.md";
-/// The page that gets the worth of each mechanism.
+/// The page that receives the scores of the default rule without each of its mechanisms.
 const RESULTS: &str = "benches/limiter/results.md";
 /// The rules that the manual compares.
 const COMPARED: [&str; 3] = ["little", "gradient2", "envoy"];
@@ -28,7 +28,7 @@ fn update(file: &Path, generated: &str) -> Result<(), String> {
     fs::write(file, text).map_err(named)
 }
 
-/// Replaces what stands between the markers in `text`.
+/// Returns `text` with the part between the markers replaced by `generated`.
 fn splice(text: &str, generated: &str) -> Result<String, String> {
     let parts = text.split_once(BEGIN).and_then(|(before, rest)| {
         let (_, after) = rest.split_once(END)?;

@@ -1,8 +1,9 @@
-//! Random variation of costs and delays.
+//! Lognormal jitter for the simulated costs and delays.
 
 use std::f64::consts::TAU;
 
-/// Draws a factor whose mean is 1, whatever `deviation` is.
+/// Draws a lognormal factor with a mean of 1. `deviation` is the standard deviation of its
+/// logarithm.
 pub(crate) fn lognormal(rng: &mut fastrand::Rng, deviation: f64) -> f64 {
     if deviation <= 0.0 {
         return 1.0;

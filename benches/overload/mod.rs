@@ -1,10 +1,9 @@
-//! How much of its capacity an upstream still uses well under three times the load that it
-//! can carry.
+//! Measures an upstream's goodput behind ferry, at loads of up to three times its capacity.
 //!
-//! Callers, sidecar and upstream talk over real sockets. The callers do not wait for each
-//! other, and give up after a second (`--deadline`). The upstream has a known capacity. Two figures count:
-//! how much was answered in time, compared with what the upstream could have done, and how
-//! much the upstream did for callers who had stopped waiting.
+//! The callers, the sidecar and the upstream talk over real sockets. The load is an open loop, and
+//! each caller gives up after `--deadline`, by default a second. The upstream has a known capacity.
+//! The two main figures are the goodput as a fraction of that capacity, and the share of the
+//! upstream's work that was wasted on callers who had left.
 
 use std::{num::NonZeroU32, path::Path, time::Duration};
 
@@ -35,17 +34,18 @@ pub(crate) struct Arguments {
     deadline: Duration,
 }
 
-/// The time that the upstream takes for an entry, so it carries 5,000 a second.
+/// The upstream's time per entry, which gives it a capacity of 5,000 entries per second.
 const AN_ENTRY: Duration = Duration::from_micros(200);
-/// The entries of a full batch. It takes 20 ms, a fiftieth of what callers wait by default.
+/// The entries of a full batch. Such a batch takes 20 ms, or 1/50 of the default deadline.
 const FULL_BATCH: u32 = 100;
 /// The loads, as multiples of the upstream's capacity.
 const LOADS: [f64; 3] = [0.8, 1.5, 3.0];
-/// The least that a measurement lasts. It begins with a cold sidecar, which has to find its limit.
+/// The minimum length of a measurement, since the sidecar starts cold and must find its limit.
 const SUSTAINED: Duration = Duration::from_secs(15);
-/// Callers, enough for every call to have one of its own, and connections.
+/// The numbers of callers and of connections. There are enough callers that no call has to wait for
+/// a free one.
 const CROWD: (u32, u32) = (20_000, 8);
-/// The goal: the part of the capacity that is still used well at the highest load.
+/// The target for the goodput at the highest load, as a fraction of the capacity.
 const GOODPUT: f64 = 0.95;
 /// How long callers that are still connected may take to leave.
 const DRAIN_PATIENCE: Duration = Duration::from_secs(5);
@@ -53,13 +53,12 @@ const DRAIN_PATIENCE: Duration = Duration::from_secs(5);
 /// The figures of one round at one load.
 #[derive(Clone, Copy, Debug)]
 struct Round {
-    /// Entries answered in time, as a part of what the upstream could have done meanwhile.
+    /// The entries that were answered in time, as a fraction of the upstream's capacity.
     goodput: f64,
     p99: f64,
-    /// Calls that were refused or given up, as a part of all calls.
+    /// The share of calls that were refused or timed out.
     unserved: f64,
-    /// Entries that the upstream worked on although nobody waited for them any more, as a
-    /// part of all that it worked on.
+    /// The share of the upstream's entries whose callers got no answer in time.
     in_vain: f64,
 }
 

@@ -1,5 +1,5 @@
-//! An upstream of known capacity. It works on one batch after the other, takes the same time
-//! for every entry, and counts what it did.
+//! The upstream of the overload benchmark. It has a known capacity, because it serves one batch at
+//! a time and takes a fixed time per entry. It counts the entries that it receives.
 
 use std::{
     convert::Infallible,
@@ -31,13 +31,13 @@ pub(crate) struct Slow {
     work: Arc<Mutex<Work>>,
 }
 
-/// What it has done.
+/// The upstream's work so far.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Work {
-    /// Entries that it was sent.
+    /// The number of entries received.
     pub(crate) entries: u64,
     free_at: Option<Instant>,
-    /// By how much the last answer was late: tokio's timers count whole milliseconds.
+    /// How late the last answer was sent, since tokio's timers count whole milliseconds.
     late: Duration,
 }
 
@@ -66,7 +66,8 @@ impl Slow {
         slow
     }
 
-    /// The policy of a sidecar in front of it, with batches of at most `full_batch` entries.
+    /// Returns the policy of a sidecar in front of this upstream, with at most `full_batch` entries
+    /// per batch.
     pub(crate) fn policy(&self, full_batch: u32) -> String {
         format!(
             "version: 2\nlisten: [{{address: 127.0.0.1:0}}]\nadmin: off\n\
@@ -80,7 +81,7 @@ impl Slow {
         )
     }
 
-    /// What it has done so far.
+    /// Returns a snapshot of the work so far.
     pub(crate) fn work(&self) -> Work {
         self.work.lock().expect("no holder panics").clone()
     }

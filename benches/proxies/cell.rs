@@ -1,5 +1,6 @@
-//! The comparisons that are made. They differ in the calls in flight, the size of the
-//! messages, whether a call is one message or a stream, and the upstream behind the proxy.
+//! Defines the *cells* of the proxy benchmark. A cell is one workload under which the proxies are
+//! compared. Cells differ in the number of calls in flight, the message size, whether calls are
+//! unary or streams, and the upstream.
 
 use std::fmt;
 
@@ -18,11 +19,11 @@ const SMALL: usize = 256;
 const LARGE: usize = 64 << 10;
 const CROWDS: [(u32, u32); 3] = [(16, 10), (4, 100), (1, 1)];
 
-/// One comparison of all sides.
+/// One workload under which the sides are compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct Cell {
     pub(crate) part: Part,
-    /// Connections, and streams on each.
+    /// The number of connections, and of streams on each.
     pub(crate) crowd: (u32, u32),
     /// The size of a message, in each direction.
     pub(crate) bytes: usize,
@@ -49,7 +50,7 @@ pub(crate) enum Part {
 }
 
 impl Cell {
-    /// The comparisons of a part.
+    /// Returns the cells of `part`.
     pub(crate) fn of(part: Part) -> Vec<Self> {
         let cell = |crowd, bytes, messages, upstream| Self {
             part,
@@ -73,7 +74,8 @@ impl Cell {
         }
     }
 
-    /// The sides that are compared. Batching takes part only where a call is one small entry.
+    /// Returns the sides that are compared in this cell. Batching applies only if a call is one
+    /// small entry.
     pub(crate) fn sides(self) -> Vec<Side> {
         let takes_part = |side: &Side| match side {
             Side::Batching => !matches!(self.part, Part::Large | Part::Streams),
@@ -94,7 +96,7 @@ impl Cell {
         }
     }
 
-    /// The body of a call. Each of its messages is a session in the older single form.
+    /// Returns the body of a call. Each of its messages is a session in the single form.
     pub(crate) fn body(self) -> Vec<u8> {
         let client_id = b"bench-client-0001";
         let mut message = vec![0x12, client_id.len() as u8];
@@ -103,18 +105,18 @@ impl Cell {
         framed(&message).repeat(self.messages as usize)
     }
 
-    /// Message bytes of a call, as the upstream counts them.
+    /// Returns the total size of a call's messages, without their gRPC prefixes.
     pub(crate) const fn message_bytes(self) -> u64 {
         self.bytes as u64 * self.messages
     }
 
-    /// The bytes that a session takes up in a batch: its own, one level further down.
+    /// Returns the size of a session inside a batch, where it is a nested message.
     pub(crate) const fn entry_bytes(self) -> u64 {
         // One byte for the tag, two for the length.
         self.bytes as u64 + 3
     }
 
-    /// The bytes of a call's whole answer, frames included.
+    /// Returns the size of a call's whole reply, including the gRPC prefixes.
     pub(crate) const fn reply_bytes(self) -> u64 {
         match self.upstream {
             Kind::Node => 5,

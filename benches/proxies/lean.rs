@@ -1,11 +1,11 @@
-//! An upstream that costs next to nothing, so that the proxy is what is measured. It
-//! implements by hand as much of HTTP/2 as proxies and `h2load` use.
+//! An upstream that uses almost no CPU, so that the benchmark measures the proxy. It implements by
+//! hand the subset of HTTP/2 that the proxies and `h2load` use.
 //!
-//! It does not read headers, so it accepts any path and any metadata. It answers each gRPC
-//! message, as soon as it is complete, with a message of a fixed length, and sends status 0
-//! when the request has ended. So a unary call gets one reply, and a stream of sixteen
-//! messages gets sixteen. It respects flow control in both directions, and answers everything
-//! that came with one read in one write.
+//! It does not read headers, so it accepts any path and any metadata. It answers each complete gRPC
+//! message with a message of a fixed length, or in echo mode returns the request's bytes. It sends
+//! status 0 when the request has ended. A unary call therefore gets one reply, and a stream of 16
+//! messages gets 16. It respects flow control in both directions, and sends the replies to all
+//! frames of one read in one write.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -61,7 +61,7 @@ struct Counts {
     message_bytes: AtomicU64,
 }
 
-/// Serves until its input is closed. Without `reply_bytes`, the reply is the request.
+/// Serves until stdin is closed. If `reply_bytes` is `None`, it echoes each request.
 pub(crate) async fn serve(reply_bytes: Option<usize>) -> anyhow::Result<()> {
     let listener = TcpListener::bind(SocketAddr::from((Ipv4Addr::LOCALHOST, 0))).await?;
     let counts = Arc::new(Counts::default());

@@ -1,5 +1,5 @@
-//! One measurement: start a fresh upstream and a fresh proxy, make one call with a real gRPC
-//! client, warm up, run the load, and check the counts.
+//! Takes one measurement of the proxy benchmark. It starts a fresh upstream and a fresh proxy,
+//! makes one call with a real gRPC client, warms up, runs the load, and checks the counts.
 
 use std::{
     net::SocketAddr,
@@ -45,15 +45,16 @@ const PROBE: Duration = Duration::from_secs(10);
 pub(crate) struct Figures {
     pub(crate) calls: u64,
     pub(crate) calls_per_second: f64,
-    /// CPU time in microseconds a call.
+    /// The proxy's CPU time per call, in microseconds. The next field has the upstream's.
     pub(crate) proxy_cpu_us: f64,
     pub(crate) upstream_cpu_us: f64,
-    /// Only with one call at a time.
+    /// The median latency. It is measured only in the cell with one call at a time.
     pub(crate) p50_us: Option<f64>,
     pub(crate) peak_mib: f64,
-    /// Calls in one batch, on average; 1 without batching.
+    /// The mean number of calls per upstream request, which is 1 without batching.
     pub(crate) calls_per_batch: f64,
-    /// How much of its core the proxy used, and how much of theirs load and upstream used.
+    /// The utilisation of the proxy's core. `load_busy` is that of the core which the load
+    /// generator and the upstream share.
     pub(crate) proxy_busy: f64,
     pub(crate) load_busy: f64,
 }
@@ -67,8 +68,8 @@ pub(crate) struct Bench {
 }
 
 impl Bench {
-    /// Measures a side with the proxy on one core, and upstream and load on the other. In front
-    /// of a node, all share all cores.
+    /// Measures `side`, with the proxy on one core, and the upstream and the load on the other. If
+    /// the upstream is a `ferry node`, no process is pinned.
     pub(crate) fn measure(&self, cell: Cell, side: Side) -> Result<Figures> {
         let home = tempfile::tempdir_in(&self.folder)?;
         let pinned = |core| (cell.upstream != Kind::Node).then_some(core);

@@ -1,17 +1,20 @@
-//! ferry compared with the proxies that one would use otherwise (nginx, HAProxy and Envoy),
-//! each as a sidecar with one core.
+//! Compares ferry with nginx, HAProxy and Envoy, each running as a sidecar. Each contender is
+//! called a *side*.
 //!
-//! The proxy has one core. The upstream and the load share the other; the load is `h2load`,
-//! which shares no code with any of them. One upstream costs next to nothing, so that the proxy
-//! is the limit. Another is a plain tonic server, because the upstream's work is what batching
-//! saves. The third is `ferry node`, which syncs each write; there nothing is pinned, and each
-//! proxy has one thread. The sides of a comparison take turns in an order that rotates from
-//! round to round, each with a fresh proxy and a fresh upstream.
+//! The proxy has one core, and the upstream and the load share the other. The load comes from
+//! `h2load`, which shares no code with any of the proxies. Only the part `keyed` uses the generator
+//! of `ferry bench`, because each of its calls needs its own key.
 //!
-//! `h2load` takes a gRPC error for an answer, so three things are checked. A call by a real
-//! client must have succeeded before. The replies must have exactly as many bytes as the
-//! upstream's (an error has none). And the upstream must have counted each call once, with
-//! all its bytes.
+//! There are three upstreams. The lean one uses almost no CPU, so that the proxy is the bottleneck.
+//! A plain tonic server shows how much of the upstream's work batching saves. The third is
+//! `ferry node`, which syncs each write; with it, nothing is pinned, and each proxy has one thread.
+//! The sides run in an order that rotates from round to round, each with a fresh proxy and a fresh
+//! upstream.
+//!
+//! `h2load` counts a gRPC error as a success, so the benchmark makes three checks. First, a call by
+//! a real client must succeed. Second, the replies must have exactly the expected size, since an
+//! error has no body. Third, the upstream's counters must show that each call arrived once, as far
+//! as that upstream can tell.
 
 use anyhow::Result;
 use clap::ValueEnum;

@@ -1,10 +1,10 @@
-//! The proxies, each configured as one would run it on one core.
+//! Configures and starts the proxies under test, each as one would run it on one core.
 //!
-//! All speak HTTP/2 without TLS on both sides, keep their upstream connections open, write no
-//! access log, and serve calls with one thread (nginx with one process). Limits on streams,
-//! on requests per connection and on the size of a body are raised beyond what the load
-//! needs; everything else has its default. nginx does not multiplex calls to the upstream, so
-//! it opens a connection for each call in flight, and keeps all of them.
+//! All of them speak HTTP/2 without TLS on both sides, keep their upstream connections open, write
+//! no access log, and serve calls on one thread (nginx in one process). The limits on streams, on
+//! requests per connection and on body size are raised beyond what the load needs; everything else
+//! has its default. nginx does not multiplex calls to the upstream, so it opens a connection for
+//! each call in flight, and keeps all of them open.
 
 use std::{
     fs,
@@ -30,7 +30,7 @@ use crate::harness::{
 const PATIENCE: Duration = Duration::from_secs(20);
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// What stands between the load and the upstream.
+/// A contender: the proxy between the load and the upstream, if any.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Side {
@@ -158,7 +158,7 @@ impl Proxy {
         cpu_of(self.process.0.id())
     }
 
-    /// The most memory that the process has used at any time, in MiB.
+    /// Returns the process's peak resident memory, in MiB.
     pub(crate) fn peak_mib(&self) -> Result<f64> {
         memory_mib(self.process.0.id(), "VmHWM")
     }

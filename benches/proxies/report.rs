@@ -1,4 +1,5 @@
-//! The report of a run: medians of the rounds for all sides, and their ratios.
+//! Formats the results of the proxy benchmark: each side's medians over the rounds, and its ratios
+//! to the fastest other proxy and to direct calls.
 
 use std::{collections::BTreeMap, fmt::Write as _};
 
@@ -9,7 +10,7 @@ use super::{cell::Cell, measure::Figures, proxy::Side};
 use crate::harness::flags::median;
 
 const PEERS: [Side; 3] = [Side::Haproxy, Side::Nginx, Side::Envoy];
-/// A core that is busier than this is the limit.
+/// The utilisation above which a core is considered the bottleneck.
 const BUSY: f64 = 0.95;
 
 /// The result of a run.
@@ -48,8 +49,8 @@ fn of(rounds: &[Figures], figure: Figure) -> f64 {
     median(rounds.iter().map(figure).collect())
 }
 
-/// The median of the rounds' ratios, since the sides of a round are measured right after each
-/// other.
+/// Returns the median of the per-round ratios. The sides of a round are measured back to back, so
+/// they see similar conditions.
 fn ratio(rounds: &[Figures], others: &[Figures], figure: Figure) -> f64 {
     let pairs = rounds.iter().zip(others);
     median(

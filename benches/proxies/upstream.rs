@@ -1,5 +1,5 @@
-//! The upstreams behind the proxies: their kinds, what they count, and the benchmark's side
-//! of their process.
+//! Starts the upstreams of the proxy benchmark as child processes, and reads their counters. Also
+//! implements the hidden subcommand `serve`, which the lean and the tonic upstream run in.
 
 use std::{net::SocketAddr, path::Path, thread, time::Duration};
 
@@ -44,7 +44,7 @@ pub(crate) struct Serve {
     reply_bytes: usize,
 }
 
-/// What a server has counted since it began.
+/// A server's counters since its start.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Counted {
     /// Calls whose request has ended.
@@ -67,13 +67,14 @@ impl Serve {
     }
 }
 
-/// A reply of `bytes` bytes, at least 2. Its only field is one that RobustMQ's schema does not
-/// have, so every client decodes it without an error.
+/// Returns a reply of `bytes` bytes, which must be at least 2. Its only field is unknown to
+/// RobustMQ's schema, so every client decodes it without an error.
 pub(crate) fn reply(bytes: usize) -> Vec<u8> {
     filled(0x7a, bytes)
 }
 
-/// A message of exactly `bytes` bytes, filled by one field with this `tag`.
+/// Returns a message of `bytes` bytes, which consists of one length-delimited field with this
+/// `tag`.
 pub(crate) fn filled(tag: u8, bytes: usize) -> Vec<u8> {
     let mut message = vec![tag];
     let mut length = bytes.saturating_sub(2);
@@ -93,7 +94,8 @@ pub(crate) enum Upstream {
 }
 
 impl Upstream {
-    /// Starts an upstream on `core`; or a node on all cores, with its data in `home`.
+    /// Starts an upstream that is pinned to `core`. A `ferry node` is not pinned, and keeps its
+    /// data in `home`.
     pub(crate) fn start(kind: Kind, reply_bytes: usize, core: usize, home: &Path) -> Result<Self> {
         let Some(name) = kind.to_possible_value() else {
             return Served::start(Path::new(THIS_BUILD), "node", home).map(Self::Node);
@@ -124,8 +126,8 @@ impl Upstream {
         }
     }
 
-    /// Waits until `whole` accepts what the upstream has counted, and returns that. Fails if
-    /// it never does.
+    /// Polls the upstream's counters until `whole` accepts them, and returns them. Fails after
+    /// `COUNT_PATIENCE` polls.
     pub(crate) fn counted_when(&mut self, whole: impl Fn(&Counted) -> bool) -> Result<Counted> {
         for _ in 0..COUNT_PATIENCE {
             let counted = self.counted()?;

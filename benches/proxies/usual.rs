@@ -1,5 +1,5 @@
-//! An upstream like most services: a plain tonic server that decodes each call into strings
-//! and bytes, takes the sessions, and answers. Batching saves most of this work.
+//! An upstream that resembles most services: a plain tonic server that decodes each call into
+//! strings and bytes, counts its sessions, and answers. Batching saves most of this work.
 
 use std::{
     convert::Infallible,
@@ -65,7 +65,7 @@ struct Reply {
     padding: bytes::Bytes,
 }
 
-/// Serves until its input is closed.
+/// Serves until stdin is closed.
 pub(crate) async fn serve(reply_bytes: usize) -> anyhow::Result<()> {
     let listener = TcpListener::bind(SocketAddr::from((Ipv4Addr::LOCALHOST, 0))).await?;
     let sessions = Sessions {

@@ -1,9 +1,10 @@
-//! RocksDB used by hand: what the disk and the library allow without Raft, sockets or a separate
-//! log. As many threads as ferry has callers each write a batch and sync the write-ahead log.
+//! The baseline of the store benchmark, which writes to RocksDB directly. It shows what the disk
+//! and the library allow without Raft, sockets or a separate log. There is one thread for each
+//! caller of the batched load. Each thread writes a batch and syncs the write-ahead log, and
 //! RocksDB combines their syncs.
 //!
-//! The options are RocksDB's defaults, without compression (which the build does not have) and
-//! with two background jobs.
+//! The options are RocksDB's defaults, except that there are two background jobs and no
+//! compression, which this build lacks.
 
 use std::{
     path::Path,

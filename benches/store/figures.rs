@@ -1,4 +1,5 @@
-//! What is measured of one long load, from outside the process that takes it.
+//! Measures one long load by observing the process that stores it: the rate, CPU time, memory and
+//! disk usage.
 
 use std::{
     fs,
@@ -13,7 +14,7 @@ use serde::Serialize;
 use super::{VALUE_BYTES, sessions};
 use crate::harness::child::{cpu_of, memory_mib, written_by};
 
-/// The load is cut into this many parts.
+/// The number of equal parts of the load for which the rate and the memory are recorded.
 pub(super) const PARTS: u64 = 10;
 const PAUSE: Duration = Duration::from_millis(10);
 
@@ -30,7 +31,7 @@ pub(super) struct Figures {
     pub(super) write_amplification: f64,
     pub(super) space_amplification: f64,
     pub(super) disk_mb: f64,
-    /// These two are not measured of RocksDB.
+    /// This field and `read_us` are `None` for the RocksDB baseline.
     pub(super) restart_ms: Option<f64>,
     pub(super) read_us: Option<f64>,
 }
@@ -42,7 +43,7 @@ pub(super) struct Part {
     pub(super) memory_mib: f64,
 }
 
-/// Of a call, in milliseconds.
+/// The latencies of calls, in milliseconds.
 #[derive(Debug, Serialize)]
 pub(super) struct Latency {
     pub(super) p50: f64,
@@ -50,8 +51,8 @@ pub(super) struct Latency {
     pub(super) max: f64,
 }
 
-/// Runs `load`, which writes `count` sessions through `process` into `home`. `done` tells how
-/// many it has written so far.
+/// Runs and measures `load`, which writes `count` sessions through the process with the id
+/// `process` into `home`. `done` returns how many have been written so far.
 pub(super) fn watch(
     process: u32,
     home: &Path,

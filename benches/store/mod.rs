@@ -1,8 +1,9 @@
-//! Ten million sessions into an empty store, in batches of 100 and as single calls.
+//! The store benchmark. It writes sessions, by default ten million, into an empty store, both in
+//! batches of 100 and as single calls.
 //!
-//! This build, a released one and RocksDB used by hand take turns. The ferries run as
-//! `ferry proxy` with the built-in policy, and share all cores with the load. After the load,
-//! each is restarted, and sessions are read back at random and compared.
+//! Up to three *sides* run in turn: this build, a released build, and RocksDB used directly. Each
+//! build runs as `ferry proxy` with the built-in policy, and shares all cores with the load. After
+//! the load, the build is restarted, and random sessions are read back and checked.
 
 use std::{fs, path::PathBuf};
 
@@ -24,7 +25,7 @@ mod through_ferry;
 
 use report::Compared;
 
-/// As long as the client ids of `ferry bench create-session`.
+/// The prefix of the client ids, which is as long as that of `ferry bench create-session`.
 const PREFIX: &str = "bench-0123456789ab-";
 const VALUE_BYTES: usize = 250;
 

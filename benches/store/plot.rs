@@ -1,5 +1,5 @@
-//! Draws the report as an SVG, with a column for each load: the rate along the load at the top,
-//! and the other figures as bars below it.
+//! Draws the store benchmark's results as an SVG, with a column for each load. A column shows the
+//! rate over the course of the load, and below it bars for some of the other figures.
 
 use std::path::Path;
 

@@ -1,4 +1,5 @@
-//! The table of one load: a column for each side, and this build's ratio to the second side.
+//! Formats the results of one load as a table, with a column for each side and one for this build's
+//! ratio to the second side.
 
 use comfy_table::{Table, presets::UTF8_FULL_CONDENSED};
 use serde::Serialize;
@@ -39,7 +40,7 @@ pub(super) const ROWS: [(&str, usize, Figure); 13] = [
     ("failed sessions", 0, |of| Some(of.failed as f64)),
 ];
 
-/// The median of a figure over the rounds; `None` if it was not measured.
+/// Returns the median of `figure` over the rounds, or `None` if it was not measured.
 pub(super) fn of(rounds: &[Figures], figure: impl Fn(&Figures) -> Option<f64>) -> Option<f64> {
     rounds.iter().map(figure).collect::<Option<_>>().map(median)
 }

@@ -1,4 +1,5 @@
-//! One ferry's turn: the load, a restart, and reads.
+//! Measures one build of ferry in the store benchmark: runs the load, times restarts, and reads
+//! sessions back.
 
 use std::{collections::HashSet, net::SocketAddr, path::Path, time::Instant};
 

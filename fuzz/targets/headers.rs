@@ -1,7 +1,8 @@
-//! Feeds hostile frames to the filter that reads header blocks.
+//! Fuzzes `FrameFilter`, which repairs HTTP/2 header blocks, with arbitrary frames.
 //!
-//! It must not panic, and must give the same bytes however they arrive. What it has passed must
-//! pass a second filter unchanged, unless that escapes an escape.
+//! The filter must not panic, and its output must not depend on the size of the reads. Its output
+//! must also pass a second filter unchanged, unless it contains the escape character `~`, which
+//! could be escaped again.
 
 #![no_main]
 
@@ -31,7 +32,8 @@ use tokio::io::AsyncReadExt as _;
 
 const MAX_HEADER_BYTES: u32 = 4 << 10;
 
-/// All that comes out of the filter if `sent` arrives in pieces of this size.
+/// Returns the filter's whole output for `sent`, when it is read in pieces of `piece` bytes.
+/// Returns `None` if the filter fails.
 fn filtered(sent: &[u8], piece: usize) -> Option<Vec<u8>> {
     let mut filter = FrameFilter::of_server(sent, MAX_HEADER_BYTES);
     let (mut all, mut buffer) = (Vec::new(), vec![0; piece]);

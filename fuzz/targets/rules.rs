@@ -1,4 +1,5 @@
-//! Plans whose replies are matched by key, index or id, report errors, or have rows.
+//! Further plans for the `wire` fuzzer. They match replies by position, key, index or id, report
+//! errors inside replies, or batch the rows of a table.
 
 use ferry::wire::{
     Field, Kind, Lift, LiftedField, Made, Plan, ReplyShape, Shape, SplitShape, WireType, Wrap,

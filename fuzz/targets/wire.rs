@@ -1,8 +1,8 @@
-//! Feeds hostile bytes to the scanner, the merger and the splitter.
+//! Fuzzes the scanning, merging and splitting of messages with arbitrary bytes.
 //!
-//! None of them may panic. Besides, every entry that a scan lets through must be in the merged
-//! message, and a reply must be split into exactly as many parts as there were pieces, or not at
-//! all.
+//! None of them may panic. In addition, the merged message must hold every entry that the scans
+//! accepted, although equal reads may be sent once. If a reply is split, there must be exactly one
+//! part for each merged piece.
 
 #![no_main]
 

@@ -1,7 +1,9 @@
-//! Envoy's gradient controller. Every 100 ms the limit is multiplied by 1.25·minRTT divided
-//! by the median latency (bounded by 0.5 and 2), and the square root of the result is added
-//! as headroom. To measure minRTT the limit is held at 3 for 50 samples, at the start and
-//! every 60 s.
+//! A model of Envoy's gradient controller, which the scoreboard compares with ferry's limit.
+//!
+//! Every 100 ms, the limit is multiplied by the gradient: 1.25 × minRTT / the median latency,
+//! clamped to the range 0.5 to 2. The square root of the result is added as headroom. For example,
+//! with a minRTT of 8 ms and a median of 20 ms, a limit of 32 becomes 16 + 4 = 20. To measure
+//! minRTT, the limit is held at 3 for 50 samples, at the start and every 60 s.
 
 use std::time::{Duration, Instant};
 

@@ -1,14 +1,15 @@
-//! The limiters that are compared: those that ship with ferry, and a model of Envoy's.
-//! The model follows Envoy's published description, parameters and first limit, within ferry's bounds.
+//! Builds the limiters that the scoreboard compares: those that ship with ferry, and a model of
+//! Envoy's. The model follows Envoy's published description, parameters and initial limit, but
+//! stays within ferry's default bounds.
 
 mod envoy;
 
 use ferry_layers::limit::{Algorithm, LimitSettings, Limiter};
 
-/// The names of all rules, ferry's own first.
+/// The names of the rules that can be graded, with ferry's default first.
 pub(crate) const NAMES: [&str; 5] = ["little", "envoy", "gradient2", "vegas", "aimd"];
 
-/// Makes the limiter of this name in [`NAMES`].
+/// Returns the limiter called `name`, which must be one of [`NAMES`].
 pub(crate) fn limiter(name: &str) -> Limiter {
     let settings = LimitSettings::default();
     if name == "envoy" {
@@ -22,7 +23,7 @@ pub(crate) fn limiter(name: &str) -> Limiter {
     })
 }
 
-/// A limit that never moves.
+/// Returns a limiter with the constant limit `max`.
 pub(crate) fn fixed(max: u32) -> Limiter {
     Limiter::new(LimitSettings {
         algorithm: Algorithm::Fixed,

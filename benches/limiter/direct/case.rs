@@ -1,4 +1,4 @@
-//! A case as its file describes it.
+//! The format of the cases in a `--direct` file, such as cases.yaml.
 
 use std::collections::BTreeMap;
 
@@ -23,26 +23,27 @@ pub(crate) struct Case {
 pub(super) struct Upstream {
     pub(super) workers: Option<std::num::NonZeroUsize>,
     pub(super) net_ms: f64,
-    /// It begins to work only after this time.
+    /// The upstream starts working only this long after the start of the run.
     pub(super) cold_ms: f64,
     /// A quota, beyond which batches get RESOURCE_EXHAUSTED.
     pub(super) entries_per_s: Option<f64>,
 }
 
-/// The calls of one kind.
+/// One kind of call: its arrivals, its costs and its deadline.
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct Load {
     /// Calls share batches if their methods and partitions are equal.
     pub(super) method: u8,
     pub(super) partition: u32,
-    /// Each call draws one of so many further partitions.
+    /// Each call adds a random offset from 0 to this number to `partition`.
     pub(super) partitions: u32,
-    /// Its method has no batch form.
+    /// Whether the method has no batch form, so that each call is sent unbatched.
     pub(super) limited: bool,
-    /// Each pool has workers of its own.
+    /// The upstream's worker pool that serves these calls. Each pool has its own workers.
     pub(super) pool: u8,
-    /// Arrivals: a closed loop, a Poisson process, or bursts.
+    /// The number of callers in a closed loop. The other kinds of arrival are a Poisson process
+    /// (`rate` per second) and bursts (`burst` calls at intervals of `every_s`).
     pub(super) callers: u32,
     pub(super) rate: f64,
     pub(super) burst: u32,
@@ -53,12 +54,12 @@ pub(super) struct Load {
     pub(super) entry_ms: f64,
     pub(super) jitter: Option<f64>,
     pub(super) deadline_s: Option<f64>,
-    /// All of its calls get RESOURCE_EXHAUSTED.
+    /// Whether the upstream answers every call with RESOURCE_EXHAUSTED.
     pub(super) refused: bool,
     pub(super) expect: Expect,
 }
 
-/// Bounds that replace those which follow from the direct calls.
+/// A load's own bounds, which override those derived from the direct calls.
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct Expect {

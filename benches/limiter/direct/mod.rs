@@ -1,5 +1,5 @@
-//! Compares calls through ferry with the same calls made directly, for upstreams with costly entries
-//! and for several kinds of call at once.
+//! Implements `--direct`, which compares calls through ferry with the same calls made directly. The
+//! cases cover upstreams with costly entries, and several kinds of call at once.
 
 mod case;
 mod run;
@@ -9,7 +9,8 @@ use std::{collections::BTreeMap, fs, ops::Range, path::Path};
 use self::case::{Case, Expect};
 use crate::scoreboard::Seen;
 
-/// The worst figures that count as no worse than `direct`.
+/// Returns the worst figures that are still accepted as no worse than `direct`. Bounds in `expect`
+/// take precedence.
 fn bounds(direct: &Seen, expect: Expect) -> Seen {
     Seen {
         goodput: expect.goodput_x.unwrap_or(0.85) * direct.goodput,
@@ -26,7 +27,8 @@ pub(crate) fn read(file: &Path) -> Result<BTreeMap<String, Case>, String> {
     cases.map_err(|error| format!("{}: {error}", file.display()))
 }
 
-/// For each load, whether ferry kept the bounds, and a line with the figures.
+/// Runs `case` directly and through ferry. For each load, returns whether ferry stayed within the
+/// bounds, and a line with the figures.
 pub(crate) fn compare(case: &Case, seed: u64) -> Vec<(bool, String)> {
     let (from, to) = (case.warmup_s.unwrap_or(5.0), case.seconds.unwrap_or(15.0));
     let ferries = case.ferries.map_or(1, usize::from);
@@ -39,7 +41,8 @@ pub(crate) fn compare(case: &Case, seed: u64) -> Vec<(bool, String)> {
     loads.collect()
 }
 
-/// Prints the cases with these `names`, or all. Returns whether ferry kept every bound.
+/// Runs and prints the cases called `names`, or all cases if `names` is empty. Returns whether
+/// ferry stayed within every bound.
 #[allow(clippy::print_stdout)] // the benchmark's result
 pub(crate) fn print(file: &Path, names: &[String], seeds: Range<u64>) -> Result<bool, String> {
     let (mut cases, mut held) = (read(file)?, true);

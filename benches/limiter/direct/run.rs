@@ -1,4 +1,5 @@
-//! Runs a case on tokio's paused clock, directly or through the layers that ship.
+//! Runs a `--direct` case on tokio's paused clock, either directly or through ferry's real batch
+//! and limit layers.
 
 use std::{
     collections::BTreeMap,
@@ -21,17 +22,17 @@ use crate::jitter::lognormal;
 
 /// How long a caller in a closed loop pauses after an error.
 const BACK_OFF: Duration = Duration::from_millis(50);
-/// A quota can be saved up for so many seconds.
+/// The burst allowance of the upstream's quota, in seconds of its rate.
 const QUOTA_BURST: f64 = 0.25;
 
-/// When a call was made, and its latency if it succeeded, in seconds.
+/// A call's start time, and its latency if it succeeded, both in seconds.
 pub(super) type Made = (f64, Option<f64>);
 
 #[derive(Clone, Copy)]
 struct Call {
     load: Load,
     partition: u32,
-    /// Its cost, relative to the load's mean.
+    /// The call's cost, relative to its load's mean.
     scale: f64,
     deadline: Instant,
 }
@@ -39,14 +40,14 @@ struct Call {
 struct Server {
     shape: Upstream,
     start: Instant,
-    /// When each busy worker of each pool is free.
+    /// For each pool, the times at which its busy workers become free.
     pools: BTreeMap<u8, Vec<Instant>>,
-    /// The second up to which the quota is spent.
+    /// The time up to which the quota has been used, in seconds since the start.
     spent: f64,
 }
 
 impl Server {
-    /// When a batch that arrives now is answered, and whether it succeeds.
+    /// Schedules a batch that arrives now. Returns when it is answered, and whether it succeeds.
     fn book(&mut self, calls: &[Call]) -> (Instant, bool) {
         let (now, net, first) = (Instant::now(), millis(self.shape.net_ms), calls[0]);
         let second = (now - self.start).as_secs_f64();
@@ -94,7 +95,7 @@ struct Rules {
 }
 
 impl Coalesce<Call> for Rules {
-    /// The method, whether it is limited, and the partition.
+    /// The method, whether the method is `limited`, and the load's partition number.
     type Partition = (u8, bool, u32);
 
     fn partition(&self, call: &Call) -> Self::Partition {
@@ -159,7 +160,8 @@ impl World {
         ((made - self.start).as_secs_f64(), latency)
     }
 
-    /// A caller that begins at the second `from`, and calls again `until` another.
+    /// Runs one caller, which starts at the second `from` and keeps calling until the second
+    /// `until`. It always makes at least one call.
     async fn caller(
         self: Arc<Self>,
         load: Load,
@@ -196,7 +198,7 @@ impl World {
     }
 }
 
-/// The calls of each load, through so many `ferries`.
+/// Runs `case` through `ferries` proxies, or directly if that is 0. Returns the calls of each load.
 pub(super) fn run(case: &Case, ferries: usize, seconds: f64, seed: u64) -> Vec<Vec<Made>> {
     let mut runtime = tokio::runtime::Builder::new_current_thread();
     let runtime = runtime.enable_time().start_paused(true).build();

@@ -1,10 +1,12 @@
-//! What callers saw, and how that compares with the better of direct calls and the best fixed limit.
+//! Summarises the calls of a run, and grades them against a *baseline*: the best result among
+//! direct calls and the fixed limits.
 
 use std::fmt;
 
 use super::fleet::Made;
 
-/// What the callers of one load saw. Latencies are those of the calls that succeeded.
+/// The goodput, share of failed calls and latencies of one load. The latencies cover only
+/// successful calls.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Seen {
     pub(crate) goodput: f64,
@@ -14,7 +16,7 @@ pub(crate) struct Seen {
 }
 
 impl Seen {
-    /// For the calls that were made between these seconds.
+    /// Summarises the calls that started between the seconds `from` and `to`.
     pub(crate) fn of(made: &[Made], from: f64, to: f64) -> Self {
         let made = made.iter().filter(|(at, _)| (from..to).contains(at));
         let mut took: Vec<f64> = made.clone().filter_map(|(_, took)| *took).collect();
@@ -66,7 +68,7 @@ pub(super) struct Graded {
     pub(super) bounds: Seen,
 }
 
-/// The best that could be done without an adaptive rule.
+/// The best result without an adaptive rule, and the result of direct calls.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Baseline {
     pub(super) direct: Seen,
@@ -74,7 +76,8 @@ pub(crate) struct Baseline {
 }
 
 impl Baseline {
-    /// Failures decide first, then goodput, then the median. Direct calls win a near tie.
+    /// Picks the best of `direct` and `fixed`: first by failures, then by goodput, and then by
+    /// median latency. Direct calls win a near tie.
     pub(super) fn of(direct: Seen, fixed: &[Seen]) -> Self {
         let weighted = fixed.iter().map(|seen| (*seen, 1.0));
         let mut all: Vec<(Seen, f64)> = [(direct, 0.95)].into_iter().chain(weighted).collect();
@@ -90,7 +93,8 @@ impl Baseline {
         }
     }
 
-    /// The worst figures that are good. Where direct calls succeed, they bound the latency too.
+    /// Returns the worst figures that are still graded good. If direct calls succeed, their
+    /// latencies tighten the bounds, provided that the best result meets those tighter bounds too.
     pub(super) fn bounds(&self) -> Seen {
         let Self { direct, best } = self;
         let mut bounds = Seen {

@@ -1,10 +1,11 @@
-//! A group commit whose sync also writes the entries, so that all of its requests end together.
+//! Models an upstream with a group commit whose sync also writes the entries, so all requests of
+//! one sync finish together. `fleet` uses it if the upstream has `log` set.
 
 use std::mem;
 
 use super::server::Request;
 
-/// Holds requests with their numbers.
+/// The requests that wait for a sync or are in the current one, each with its request number.
 #[derive(Debug, Default)]
 pub(super) struct Log {
     waiting: Vec<(usize, Request)>,
@@ -16,7 +17,8 @@ impl Log {
         self.waiting.push((number, request));
     }
 
-    /// Starts a sync of all waiting requests, unless one is running. Returns its length in seconds.
+    /// Starts a sync of all waiting requests, and returns its duration in seconds. Returns `None`
+    /// if a sync is running or no request waits.
     pub(super) fn start_sync(&mut self) -> Option<f64> {
         if !self.syncing.is_empty() {
             return None;

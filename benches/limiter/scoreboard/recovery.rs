@@ -1,4 +1,5 @@
-//! Grades a run after a disturbance, against sidecars that were restarted at its end. All times are in seconds.
+//! Grades the row `recovery`. It compares the calls after a disturbance with those of sidecars that
+//! were restarted when the disturbance ended. All times are in seconds.
 
 use super::{
     fleet::{self, Path},
@@ -6,18 +7,19 @@ use super::{
     scenario::Scenario,
 };
 
-/// The time after the disturbance from which a good run fails no calls.
+/// The time after the disturbance by which a good run has stopped failing calls.
 const SOON: f64 = 30.0;
-/// The time after the disturbance at which a run that still fails calls is stuck.
+/// The time after the disturbance at which a run that still fails calls is graded as collapsed.
 const LATE: f64 = 120.0;
-/// For how long calls are counted from each of those times.
+/// The length of the interval that is measured from `SOON` and from `LATE`.
 const SPAN: f64 = 20.0;
-/// How long a run goes on after the disturbance.
+/// How long a run continues after the disturbance.
 pub(super) const AFTERMATH: f64 = LATE + SPAN;
-/// A run fails calls if it loses more than this share.
+/// A run is considered failing if more than this share of an interval's calls fail.
 const MAY_FAIL: f64 = 0.02;
 
-/// Grades a `scenario` whose disturbance lasts until `end`. Failures count only where a restart has none.
+/// Grades a `scenario` whose disturbance lasts until `end`. A failing interval lowers the grade
+/// only if that interval does not also fail with restarted sidecars.
 pub(super) fn grade(scenario: &Scenario, end: f64, path: Path<'_>, seed: u64) -> Graded {
     let run = |scenario: &Scenario| {
         let record = fleet::run(scenario, path, seed);

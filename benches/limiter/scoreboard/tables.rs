@@ -1,4 +1,5 @@
-//! The scoreboard as Markdown: rules side by side, and the default rule without each mechanism.
+//! Formats the scoreboard as Markdown tables. One compares the rules, and the other shows the
+//! default rule with each of its mechanisms disabled in turn.
 
 use std::{fmt::Write as _, ops::Range};
 
@@ -7,7 +8,7 @@ use ferry_layers::limit::{LimitSettings, Limiter, Little, Mechanism};
 use super::{Contender, Drawn, Row, draw, score};
 use crate::anchors;
 
-/// The scenarios of some rows.
+/// The drawn scenarios of the selected rows.
 pub(crate) struct Board {
     seeds: Range<u64>,
     rows: Vec<(Row, Vec<Drawn>)>,
@@ -42,7 +43,8 @@ impl Board {
         line
     }
 
-    /// Direct calls, a fixed limit of 1, and the rules with these `names`.
+    /// Returns the table that compares direct calls, a fixed limit of 1, and the rules called
+    /// `names`.
     pub(crate) fn rules(&self, names: &[&str]) -> String {
         let mut table = self.heading("rule");
         table += &self.line("direct calls", None);
@@ -64,7 +66,7 @@ impl Board {
         table
     }
 
-    /// A line for `little` under the policy that `change` gives each scenario.
+    /// Returns the table line for `little`, after `change` has modified each scenario's policy.
     fn variant(&self, name: &str, change: fn(&Drawn) -> Drawn) -> String {
         let changed = |(row, drawn): &(Row, Vec<Drawn>)| (*row, drawn.iter().map(change).collect());
         let board = Self {
@@ -87,7 +89,7 @@ impl Board {
         table
     }
 
-    /// A line for each scenario in which the rule of this `name` is not good.
+    /// Returns a line for each scenario in which the rule `name` is not graded good.
     pub(crate) fn misses(&self, name: &str) -> String {
         let mut lines = String::new();
         for (row, drawn) in &self.rows {

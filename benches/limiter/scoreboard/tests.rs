@@ -1,4 +1,4 @@
-//! Single scenarios in which the default rule must keep its promises.
+//! Tests the default rule in individual scenarios, mainly of cold starts, overload and deadlines.
 
 mod lone;
 mod pipelines;
@@ -11,7 +11,7 @@ mod upstreams;
 
 use super::*;
 
-/// What each load of the scenario in this YAML sees.
+/// Runs the scenario in `yaml` with the default rule, and returns the figures of each load.
 fn seen(yaml: &str) -> Vec<Seen> {
     let path = Path::Sidecars {
         limiter: &|| anchors::limiter("little"),

@@ -1,17 +1,18 @@
-//! How long a sidecar keeps the permit of a request whose callers have left. All times are in seconds.
+//! Computes how long a simulated sidecar keeps the permit of a request whose callers have left. All
+//! times are in seconds.
 //!
 //! This is a model of the proxy's `call/usual_time.rs`, `pipeline/cancel.rs` and `route/turn.rs`.
 
 /// The latency that is assumed before the first answer.
 const FIRST_GUESS: f64 = 1.0;
-/// Each slower answer raises the least latency by this factor.
+/// Each slower answer raises the minimum latency by at most this factor.
 const RISE: f64 = 1.0 + 1.0 / 256.0;
 /// The weight of the newest latency in the mean.
 const GAIN: f64 = 0.25;
-/// The most least latencies that a typical call takes.
+/// The cap on a typical call's latency, as a multiple of the minimum latency.
 const MAX_TYPICAL_OF_LEAST: f64 = 4.0;
 
-/// The least and the mean latency of one method's recent answers.
+/// The minimum and the mean latency of one method's recent answers.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct UsualTime {
     least: Option<f64>,
@@ -19,7 +20,8 @@ pub(super) struct UsualTime {
 }
 
 impl UsualTime {
-    /// An answer that is quicker than `shortcut_below` has skipped the work.
+    /// Records an answer that arrived after `took`. An answer faster than `shortcut_below` is
+    /// ignored, because it skipped the upstream's work.
     pub(super) fn on_answer(&mut self, took: f64, shortcut_below: f64) {
         if took < shortcut_below {
             return;
@@ -33,19 +35,21 @@ impl UsualTime {
         self.mean = Some(self.mean.map_or(took, |mean| mean + GAIN * (took - mean)));
     }
 
-    /// Whether a request that was cancelled after `took` counts as a timeout.
+    /// Returns whether a request that was cancelled after `took` is treated as a timeout, because
+    /// it ran longer than the minimum latency.
     pub(super) fn is_outlasted(&self, took: f64) -> bool {
         took > self.least.unwrap_or(FIRST_GUESS)
     }
 
-    /// The further time for a `limited` call that was given up after `took`.
+    /// Returns how much longer a `limited` call keeps its permit if its caller left after `took`.
     pub(super) fn rest_of_call(&self, took: f64, batch_timeout: f64) -> f64 {
         let longest = MAX_TYPICAL_OF_LEAST * self.least.unwrap_or(FIRST_GUESS);
         let typical = self.mean.unwrap_or(FIRST_GUESS).min(longest);
         (typical.min(batch_timeout) - took).max(0.0)
     }
 
-    /// The further time for a batch that was given up after `took`.
+    /// Returns how much longer a batch keeps its permit if its callers left after `took`. A batch
+    /// that has outlasted the mean is assumed to need twice `took`, which also raises the mean.
     pub(super) fn rest_of_batch(&mut self, took: f64, batch_timeout: f64) -> f64 {
         let mut lasts = self.mean.unwrap_or(FIRST_GUESS);
         if took >= lasts {

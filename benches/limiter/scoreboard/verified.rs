@@ -1,4 +1,5 @@
-//! Gives a scenario the keys that `ferry verify --write` would write for an idle copy of its upstream.
+//! Simulates `ferry verify --write`: runs its survey against an idle copy of a scenario's upstream,
+//! and adds the resulting settings to the scenario.
 
 use std::time::Duration;
 
@@ -10,7 +11,8 @@ use super::{
     scenario::{Load, Scenario, Upstream, Verified},
 };
 
-/// `scenario` under a verified policy. Each number of a profile is wrong by a factor of its own, up to `error`.
+/// Returns `scenario` with a verified policy. Each number of a profile is multiplied by its own
+/// random factor between 1/`error` and `error`.
 pub(super) fn scenario(scenario: &Scenario, error: f64, seed: u64) -> Scenario {
     let mut rng = Rng::with_seed(!seed).fork();
     let mut verified = scenario.clone();
@@ -38,7 +40,8 @@ fn distorted(exact: Profile, error: f64, rng: &mut Rng) -> Profile {
     )
 }
 
-/// The staging server has the costs with which the scenario begins, and no pauses, incidents, quotas or slow calls.
+/// Surveys `method` on a staging server. That server has the scenario's initial costs, and no
+/// pauses, incidents, quotas or slow calls.
 fn measure(scenario: &Scenario, method: usize, rng: &mut Rng) -> Option<Measured> {
     let mut loads = scenario.loads.iter().filter(|load| load.method == method);
     let main = loads.next()?;
@@ -67,7 +70,8 @@ fn measure(scenario: &Scenario, method: usize, rng: &mut Rng) -> Option<Measured
     survey.measured()
 }
 
-/// The latencies of a step's requests, and the time of all. `None` if one fails.
+/// Runs one step of the survey, and returns the latency of each request and the step's duration.
+/// Returns `None` if a request fails.
 fn run(
     upstream: Upstream,
     call: &Load,
@@ -83,7 +87,7 @@ fn run(
         deadline_s: Survey::TIME.as_secs_f64(),
         ..Load::default()
     };
-    // The entries of a batch vary independently.
+    // The costs of a batch's entries vary independently, so their jitter partly averages out.
     load.jitter = call.jitter * (call.fixed_ms + call.entry_ms * calls.sqrt()) / load.service_ms();
     let staging = Scenario {
         upstream,

@@ -1,4 +1,5 @@
-//! Draws a healthy load with tight timeouts, and a disturbance that ends. All times are in seconds.
+//! Draws the scenarios of the row `recovery`: a healthy load with tight timeouts, and a temporary
+//! disturbance. All times are in seconds.
 
 use super::{Dice, Load, Scenario};
 use crate::scoreboard::{
@@ -9,19 +10,20 @@ use crate::scoreboard::{
     seen_by_load, verified,
 };
 
-/// The least time of a single call.
+/// The shortest service time of a call.
 const MIN_SERVICE: f64 = 0.1;
 /// The longest timeout.
 const MAX_TIMEOUT: f64 = 15.0;
-/// The fewest calls a second.
+/// The lowest rate, in calls per second.
 const MIN_RATE: f64 = 15.0;
-/// `cheap_entries` is true if an entry adds at most this fraction of a call.
+/// A policy may declare `cheap_entries` only if an entry adds at most this fraction of a call's
+/// time.
 const CHEAP: f64 = 0.02;
-/// How long direct calls are tried, to see that the load is healthy.
+/// The duration of the run with direct calls that checks whether the load is healthy.
 const TRIAL: f64 = 30.0;
-/// The calm time before a disturbance that is not there from the start.
+/// The undisturbed time before a disturbance that does not begin with the run.
 const CALM: f64 = 20.0;
-/// The delay of a reply that never comes.
+/// The delay that stands for a reply that never arrives.
 const FOREVER: f64 = 1e3;
 /// A burst adds this multiple of the load.
 const BURST: usize = 9;
@@ -30,7 +32,7 @@ const BURST: usize = 9;
 enum Disturbance {
     /// A slow start, in which each reply is delayed beyond the timeout.
     Loading,
-    /// A slow start of that kind, which lasts at most 5 s.
+    /// Like `Loading`, but lasts at most 5 s.
     BriefLoading,
     /// A slow start, in which the work itself outlasts the timeout.
     WarmingUp,
@@ -42,11 +44,11 @@ enum Disturbance {
     Burst,
     QuickSpell,
     SlowSpell,
-    /// Some replies never come.
+    /// Some replies never arrive.
     Hung,
-    /// The server was quicker at first.
+    /// The server is faster at first, and then slows down permanently.
     SlowerForGood,
-    /// The server was slower at first, but in time.
+    /// The server is slower at first, though within the timeout, and then speeds up permanently.
     QuickerForGood,
 }
 
@@ -90,8 +92,8 @@ impl Policy {
 }
 
 impl Dice {
-    /// Consecutive seeds take the disturbances in turn, and then the policies. Returns the scenario, and
-    /// the second at which its disturbance ends.
+    /// Draws a scenario, and returns it with the second at which its disturbance ends. Consecutive
+    /// seeds cycle through the disturbances, and each cycle uses the next policy.
     pub(in crate::scoreboard) fn disturbed(&mut self, seed: u64) -> (Scenario, f64) {
         let kinds = Disturbance::ALL.len();
         let disturbance = Disturbance::ALL[seed as usize % kinds];
@@ -123,7 +125,8 @@ impl Dice {
         (scenario, end)
     }
 
-    /// A load with a timeout of 1.5 to 10 calls. `None` if it is too light, or direct calls queue or fail.
+    /// Draws a healthy load whose timeout is 1.5 to 10 times its service time. Returns `None` if it
+    /// must be drawn again, for example because it is too light, or direct calls queue or fail.
     fn try_tight(&mut self, policy: Policy, seed: u64) -> Option<Scenario> {
         let mut scenario = self.healthy();
         let mut load = scenario.loads[0];
@@ -152,7 +155,7 @@ impl Dice {
         is_healthy(&load, &direct).then_some(scenario)
     }
 
-    /// Returns the second at which the disturbance ends.
+    /// Adds `disturbance` to `scenario`, and returns the second at which it ends.
     fn disturb(&mut self, scenario: &mut Scenario, disturbance: Disturbance) -> f64 {
         use Disturbance::*;
         let from_s = match disturbance {

@@ -1,10 +1,10 @@
-//! Draws a lasting overload of calls that cannot merge.
+//! Draws the row `unmerged`: a lasting overload of calls that cannot merge.
 
 use super::{Dice, Load, Scenario, Upstream};
 
-/// A run's length, in deadlines.
+/// The duration of a run, in multiples of its deadline.
 const DEADLINES: f64 = 12.0;
-/// With this number of identities, hardly two calls have the same.
+/// A number of identities so large that two calls almost never share one.
 const TOKEN_EACH: u32 = 1_000_000;
 
 impl Dice {

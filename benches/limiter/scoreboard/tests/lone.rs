@@ -1,4 +1,4 @@
-//! A proxy that is declared to have its upstream to itself.
+//! Tests the default rule under `proxies: 1`, which declares that no other proxy uses the upstream.
 
 use super::*;
 

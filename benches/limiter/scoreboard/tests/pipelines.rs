@@ -1,7 +1,9 @@
-//! The default rule beside a good fixed limit, at rates of full batches that no drawn scenario reaches.
+//! Compares the default rule with a good fixed limit, at rates of full batches that no drawn
+//! scenario reaches.
 //!
-//! A call has several entries, which keeps runs short. A batch is full at 100 unless stated.
-//! Only the upstream has jitter, and it finishes requests whose callers have left.
+//! Each call has several entries, which keeps the runs short. A full batch has 100 entries unless a
+//! test sets `max_entries`. Only the upstream has jitter, and it finishes requests whose callers
+//! have left.
 
 use std::sync::atomic::AtomicBool;
 
@@ -10,11 +12,11 @@ use ferry_layers::batch::QueueSettings;
 use super::{fleet::Record, *};
 
 const SEEDS: u64 = 3;
-/// Callers who send no deadline, and outwait any run.
+/// Keys for callers who send no deadline, and wait longer than any run lasts.
 const PATIENT: &str = "untold: true, deadline_s: 60";
-/// A log that carries up to 238,000 entries a second.
+/// The costs of a log that carries up to 238,000 entries a second.
 const SYNC: &str = "fixed_ms: 1.8, entry_ms: 0.0042";
-/// Workers that carry 111,000, 91,000 and 20,000 entries a second.
+/// The costs of workers that carry 111,000, 91,000 and 20,000 entries a second, respectively.
 const QUICK: &str = "fixed_ms: 0.5, entry_ms: 0.004";
 const SLOWER: &str = "fixed_ms: 0.6, entry_ms: 0.005";
 const RAFT: &str = "fixed_ms: 3, entry_ms: 0.02";
@@ -46,13 +48,13 @@ fn run(
 #[derive(Debug, Default)]
 struct Figures {
     goodput: f64,
-    /// Of calls, including their wait in ferry.
+    /// The p99 latency of calls, including their wait in ferry, in milliseconds.
     p99: f64,
-    /// The median of batches.
+    /// The median round trip of batches, in milliseconds.
     round_trip: f64,
 }
 
-/// The figures of the replies that arrive in these `seconds`, as means over the seeds.
+/// Returns the figures of the replies that arrive during `seconds`, averaged over the seeds.
 fn measure(
     keys: &str,
     limiter: Contender<'_>,
@@ -86,7 +88,7 @@ fn default_rule(keys: &str, seconds: &Range<f64>) -> Figures {
     measure(keys, &|| anchors::limiter("little"), None, seconds, SEEDS)
 }
 
-/// The default rule's figures, divided by those of a fixed `limit`.
+/// Returns the default rule's figures divided by those of a fixed `limit`.
 fn against_fixed(keys: &str, limit: u32, seconds: Range<f64>) -> Figures {
     against_fixed_on(SEEDS, keys, limit, seconds)
 }
@@ -135,7 +137,7 @@ fn a_pause_is_not_congestion() {
     assert!((0.93..=1.05).contains(&ratio.goodput), "{ratio:?}");
 }
 
-/// At 60 % of its capacity.
+/// The load is 60 % of the server's capacity.
 #[test]
 #[ignore = "slow"]
 fn a_parallel_server_gets_all_the_batches_that_callers_need() {
@@ -158,7 +160,7 @@ fn a_light_load_does_not_wait_for_the_next_sync() {
     assert!(ratio.p99 < 1.4, "{ratio:?}");
 }
 
-/// Not even when nothing waits behind it.
+/// The batch must not miss the sync even if no other call waits behind it.
 #[test]
 #[ignore = "slow"]
 fn a_full_batch_does_not_miss_a_sync() {
@@ -277,7 +279,7 @@ fn sidecars_get_their_share_beside_a_fixed_limit() {
     assert!(carried[0] < 1.1 * least, "{carried:?}");
 }
 
-/// Between 10 % and 80 % of the capacity.
+/// The load swings between 10 % and 80 % of the capacity.
 #[test]
 #[ignore = "slow"]
 fn callers_do_not_pile_up_in_a_crowd_whose_load_swings() {
@@ -290,7 +292,8 @@ fn callers_do_not_pile_up_in_a_crowd_whose_load_swings() {
     assert!(ratio.p99 < 2.2, "{ratio:?}");
 }
 
-/// At three times the capacity. Each sidecar would gain by sending more, until every reply is late.
+/// The load is three times the capacity. Each sidecar would gain by sending more, until every reply
+/// is late.
 #[test]
 #[ignore = "slow"]
 fn an_overloaded_fleet_meets_very_short_deadlines() {
@@ -303,7 +306,7 @@ fn an_overloaded_fleet_meets_very_short_deadlines() {
     assert!(goodput > 0.7 * capacity, "{goodput}");
 }
 
-/// At 1.5 times the capacity.
+/// The load is 1.5 times the capacity.
 #[test]
 #[ignore = "slow"]
 fn an_overloaded_fleet_keeps_the_goodput_of_a_serial_core() {
@@ -354,7 +357,7 @@ fn refusals_leave_most_of_the_goodput() {
     assert!(seen.failed < 0.05, "{seen}");
 }
 
-/// At 0.6 and 3 times the capacity.
+/// The load is 0.6 and 3 times the capacity.
 #[test]
 #[ignore = "slow"]
 fn calls_whose_callers_left_are_not_sent() {

@@ -1,8 +1,8 @@
-//! Incidents that the default rule must get over without a restart.
+//! Tests that the default rule recovers from incidents without a restart.
 
 use super::*;
 
-/// The policies that are true of any parallel server.
+/// Policy settings that are valid for any parallel server.
 const POLICIES: [&str; 3] = ["", "linger_ms: 5,", "proxies: 1,"];
 /// Batched and `limited` calls, with and without a deadline.
 const CALLS: [&str; 4] = [
@@ -12,7 +12,7 @@ const CALLS: [&str; 4] = [
     "limited: true, untold: true,",
 ];
 
-/// Asserts that a `load` fails hardly a call in the 20 s from the second `from`.
+/// Asserts that under 2 % of the calls of `load` fail in the 20 s that start at the second `from`.
 fn assert_recovers(keys: &str, incident: &str, load: &str, from: f64) {
     let until = from + 20.0;
     let yaml = format!(

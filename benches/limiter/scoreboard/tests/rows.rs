@@ -1,8 +1,8 @@
-//! The grades of a small sample of each row.
+//! Checks the grades of a small sample of scenarios from the scoreboard's rows.
 
 use super::*;
 
-/// The documents have the figures for many seeds. These few show a rule that is broken.
+/// The published figures use many more seeds. This sample is enough to detect a broken rule.
 #[test]
 #[ignore = "searches the baselines of 120 scenarios, which takes minutes"]
 fn most_of_many_seeds_are_good_and_few_collapse() {

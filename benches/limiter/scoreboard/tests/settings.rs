@@ -1,4 +1,4 @@
-//! The default rule under a linger or a `max_wait` that is written by hand.
+//! Tests the default rule with a fixed linger or an explicit `max_wait` in the policy.
 
 use ferry_layers::limit::Profile;
 
@@ -170,7 +170,8 @@ fn a_lingers_batch_grows_with_its_bursts_at_a_slow_server() {
     }
 }
 
-/// Bursts of these `sizes`, 6 s apart, in which each call has the keys of `call`.
+/// Runs bursts of the given `sizes`, 6 s apart, with a linger of 50 ms. `call` holds further YAML
+/// keys for each burst's load.
 fn bursts(sizes: &[usize], call: &str, profile: Option<Profile>) -> Record {
     let burst = |(place, size)| {
         let from_s = 6 * place;
@@ -196,7 +197,7 @@ fn batch_sizes(record: &Record) -> Vec<usize> {
     record.batches.iter().map(|batch| batch.calls).collect()
 }
 
-/// The places of the bursts in which a call failed.
+/// Returns the indices of the bursts in which a call failed.
 fn failed_bursts(record: &Record) -> Vec<usize> {
     let has_failed = |burst: &usize| record.calls[*burst].iter().any(|call| call.1.is_none());
     (0..record.calls.len()).filter(has_failed).collect()

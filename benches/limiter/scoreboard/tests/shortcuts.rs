@@ -1,4 +1,5 @@
-//! Replies that skip the work: cache hits, quick errors and pings.
+//! Tests the default rule with replies that skip the upstream's work: cache hits, quick errors and
+//! pings.
 
 use super::{super::fleet::Record, *};
 
@@ -20,7 +21,8 @@ fn record_with_seed(yaml: &str, seed: u64) -> Record {
     fleet::run(&serde_yaml::from_str(yaml).unwrap(), path, seed)
 }
 
-/// Under each policy, the calls between these seconds fare about as they do directly.
+/// Asserts, for each policy, that no call between the seconds `from` and `to` fails, and that their
+/// median latency stays below 1.25 times `work_ms`.
 fn assert_unharmed(shortcuts: &str, rate: u32, work_ms: f64, from: f64, to: f64) {
     for (keys, load) in POLICIES {
         let yaml = format!(

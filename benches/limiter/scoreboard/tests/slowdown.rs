@@ -1,8 +1,8 @@
-//! An upstream that becomes slower after 8 s, and stays so.
+//! Tests the default rule at an upstream that becomes permanently slower after 8 s.
 
 use super::*;
 
-/// What the calls see that are made 40 to 50 s after the change.
+/// Returns the figures of the calls that start 40 to 50 s after the slowdown.
 fn after_slowdown(keys: &str, load: &str, quick_ms: u32, slow_ms: u32) -> Seen {
     seen(&format!(
         "{{{keys}, seconds: 58, loads: [{{{load}, from_s: 48, fixed_ms: {slow_ms}}}, \

@@ -1,8 +1,9 @@
-//! The modelled upstreams do what their keys say.
+//! Tests that the modelled upstreams behave as their settings specify.
 
 use super::*;
 
-/// The latencies of direct calls in whole seconds, in the order of their replies. A failure counts as 0.
+/// Returns the latencies of direct calls in whole seconds, in the order of their replies. A failed
+/// call gives 0.
 fn latencies(upstream: &str, arrivals: &str) -> Vec<u32> {
     let yaml = format!(
         "{{seconds: 30, upstream: {{{upstream}}}, \

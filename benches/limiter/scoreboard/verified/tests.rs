@@ -1,4 +1,4 @@
-//! What the survey finds, and what the default rule makes of it.
+//! Tests the results of the survey of `ferry verify`, and how the default rule behaves with them.
 
 use super::*;
 use crate::{
@@ -10,7 +10,8 @@ fn parse(keys: &str) -> Scenario {
     serde_yaml::from_str(&format!("{{{keys}}}")).unwrap()
 }
 
-/// What the first load of `production` sees under the policy that was verified at `staging`.
+/// Returns the figures of the first load of `production`, under a policy that was verified at
+/// `staging`.
 fn seen(staging: &str, production: &str) -> Seen {
     seen_by_all(staging, production)[0]
 }
@@ -143,7 +144,8 @@ fn a_fleet_does_not_multiply_the_concurrency() {
     }
 }
 
-/// Workers that take `fixed_ms` a request. The samples' entries cost next to nothing.
+/// Returns the keys of a staging scenario whose `workers` take `fixed_ms` per request, and whose
+/// sample entries cost almost nothing.
 fn small_samples(workers: u32, fixed_ms: u32) -> String {
     format!(
         "upstream: {{workers: {workers}}}, loads: [{{fixed_ms: {fixed_ms}, entry_ms: 0.05, jitter: 0.02}}]"
