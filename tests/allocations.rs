@@ -1,4 +1,5 @@
-//! Bounds the allocations of a batched call. The proxy has the test's thread, and only that one is counted.
+//! Tests that a batched call makes few allocations. Only the test's own thread is counted, so the
+//! proxy runs on it, and the client and the upstream run on another.
 
 #![allow(clippy::unwrap_used)]
 

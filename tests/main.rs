@@ -1,6 +1,7 @@
-//! The integration tests, by subject. A folder's name is the filter that runs it, as in
-//! `make test-all FILTER=store::`. They are one binary, because each binary links RocksDB again.
-//! Without the feature `store`, as in `make check`, only the tests of the sidecar run.
+//! The integration tests, in a folder for each subject. A folder's name is the filter that runs it,
+//! as in `make test-all FILTER=store::`. They form one binary, because each further binary would
+//! link RocksDB again. Without the feature `store`, as in `make check`, only the sidecar's tests
+//! run.
 
 // Tests that watch a real process have only the real clock.
 #![allow(clippy::disallowed_methods)]

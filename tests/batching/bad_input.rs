@@ -1,6 +1,6 @@
-//! Bad calls and bad connections. Whoever sends one is told what is wrong: the value, the
-//! bound and the remedy. Meanwhile good calls, on the same connection and on another, are
-//! answered and kept.
+//! Tests malformed calls and connections. A bad call must get an error that names the value, the
+//! bound and the fix. Meanwhile, good calls on the same connection and on another must be answered
+//! and stored.
 
 use bytes::Bytes;
 use ferry::{proto::mqtt::OldCreateSession, raft::command::NAME_MAX, wire::frame::framed};
@@ -20,9 +20,9 @@ use crate::support::{
 
 const SESSION: &[u8] = b"a session that must be kept";
 
-/// Does something bad on one connection while two good calls are half sent, one on that
-/// connection and one on another. Then it finishes these, makes two more, and checks that
-/// these four are kept and nothing else.
+/// Runs `bad` while two good calls are half sent, one on the connection that `bad` gets and one on
+/// another. Then finishes both calls, makes two more, and asserts that exactly these four sessions
+/// were stored.
 async fn among_good_calls<T>(bad: impl AsyncFnOnce(&Served, &Line) -> T) -> T {
     let served = Served::embedded().await;
     let (same, other) = (served.line().await, served.line().await);
@@ -43,7 +43,7 @@ async fn among_good_calls<T>(bad: impl AsyncFnOnce(&Served, &Line) -> T) -> T {
     outcome
 }
 
-/// A good call of which half has been sent, and the rest of its body.
+/// Sends the first half of a good call, and returns the call and the rest of its body.
 async fn begun(line: &Line, client_id: &str) -> (Call, Bytes) {
     let mut body = old_form(client_id, SESSION);
     let mut call = line.begin(grpc(CREATE)).await;
@@ -51,12 +51,14 @@ async fn begun(line: &Line, client_id: &str) -> (Call, Bytes) {
     (call, body)
 }
 
-/// Checks that CreateSession with this body is refused with this status, in these words.
+/// Asserts that a `CreateSession` call with this `body` fails with `code`, and that the error
+/// message contains all of `words`.
 async fn refused(body: Bytes, code: Code, words: &[&str]) {
     let answer = among_good_calls(async |_, line| line.ask(grpc(CREATE), body).await).await;
     told(&answer, code, words);
 }
 
+/// Asserts that `answer` has this `code`, and that its message contains all of `words`.
 fn told(answer: &Answer, code: Code, words: &[&str]) {
     let status = answer.status();
     assert_eq!(status.code(), code, "{status}");
@@ -267,7 +269,7 @@ async fn metadata_past_its_bound_ends_no_other_call() {
     }
 }
 
-/// Sends `bytes`, and returns everything that comes back until the other side hangs up.
+/// Sends `bytes` on a new connection, and returns everything that arrives until ferry closes it.
 async fn say(served: &Served, bytes: &[u8]) -> Vec<u8> {
     let mut socket = TcpStream::connect(served.address())
         .await

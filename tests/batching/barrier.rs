@@ -1,5 +1,6 @@
-//! Methods that the policy declares to conflict: a call waits for earlier calls of the
-//! other method on its key, queued or in flight, and for nothing else.
+//! Tests `barrier`, which declares that two methods conflict. A call must wait for earlier calls of
+//! the other method that have its key, whether they are queued or in flight, and for no other
+//! calls.
 
 use std::fs;
 
@@ -13,7 +14,7 @@ use crate::support::{
     upstream::{REMOVE, Upstream},
 };
 
-/// A second method, of another service, whose entries look like CreateSession's.
+/// A second method, in another service, whose entries look like those of `CreateSession`.
 const PROTO: &str = r#"syntax = "proto3";
 package test;
 service Sessions { rpc Remove(Many) returns (Done); }
@@ -22,7 +23,7 @@ message One { string client_id = 1; bytes session = 2; }
 message Done {}
 "#;
 
-/// A sidecar that may have four batches in flight, so that no call here waits for a permit.
+/// Starts a sidecar with a limit of four batches, so that no call waits for a permit.
 async fn served(upstream: &Upstream) -> (Served, TempDir) {
     served_with(upstream, str::to_owned).await
 }
@@ -48,6 +49,7 @@ async fn served_with(upstream: &Upstream, edit: fn(&str) -> String) -> (Served, 
     (Served::by(&edit(&policy)).await, home)
 }
 
+/// Returns the method and the client ids of each batch that `upstream` has received.
 fn seen(upstream: &Upstream) -> Vec<String> {
     let batches = upstream.batches().into_iter();
     let named = batches.map(|batch| {

@@ -1,4 +1,5 @@
-//! A request with both a list and the field of one entry is rewritten only when it merges.
+//! Tests a request type that has both a list and the field of a single entry. ferry must lift such
+//! a request only when it merges the call.
 
 use std::{
     fs,

@@ -1,4 +1,5 @@
-//! The first calls of a write in front of a slow server. The simulator does not see the proxy's checks.
+//! Tests that the first calls of a write merge in front of a slow server. The simulator cannot test
+//! this, because it does not run the proxy's own checks.
 
 use ferry::wire::frame::framed;
 
@@ -15,7 +16,8 @@ const PUT: &str = "/records.Records/Put";
 const PUT_ALL: &str = "/records.Records/PutAll";
 const CALLS: usize = 20;
 
-/// The default limit, held at one batch so that the order is certain.
+/// Starts a sidecar with the default algorithm, capped at one batch in flight so that the order of
+/// batches is deterministic.
 async fn in_front_of(upstream: &Upstream, lone_call: &str) -> Sidecar {
     Sidecar::with_policy(&policies::newest(&format!(
         "upstream: {{endpoints: [http://{}], limit: {{max: 1}}, batch_timeout: 100s}}\n\

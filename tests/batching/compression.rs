@@ -1,4 +1,4 @@
-//! `upstream.compression`, before a server that notes how each request was encoded.
+//! Tests `upstream.compression`, in front of a server that records the encoding of each request.
 
 use std::{
     convert::Infallible,
@@ -36,13 +36,14 @@ static SESSION: [u8; 20_000] = [7; 20_000];
 enum Server {
     Decodes,
     RejectsBatches,
-    /// It lacks the encodings, and lists those that it has.
+    /// The server supports neither encoding, and lists its own in `grpc-accept-encoding`.
     Lists,
-    /// It lacks them and says so only in words, as grpc-go does.
+    /// The server supports neither encoding, and says so only in its error message, as grpc-go
+    /// does.
     Words,
-    /// It applies a request, and then fails with such words.
+    /// The server applies a request, and then fails with the error for an unsupported encoding.
     FailsAfterWork,
-    /// Like `FailsAfterWork`, and it lists no encoding but identity, as a proxy in front of such a
+    /// Like `FailsAfterWork`, but also sends the header of `Lists`, as a proxy in front of such a
     /// server may.
     ListsAfterWork,
 }
@@ -82,8 +83,9 @@ async fn answer(server: Server, request: Request<Incoming>, handled: &Mutex<Hand
     }
 }
 
-/// Makes one call in each of these `encodings` at once, and expects `code` for all. Returns what was handled.
-/// Calls after "then" wait for the answers to those before it.
+/// Makes one concurrent call for each of `encodings`, and asserts that all get `code`. The item
+/// "then" makes the later calls wait for the earlier ones' answers. Returns the number of calls and
+/// the encoding of each handled request, sorted, as in "1 deflate, 2 gzip".
 async fn run(server: Server, version: u8, setting: &str, encodings: &[&str], code: Code) -> String {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (address, handled) = (

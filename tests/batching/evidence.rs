@@ -1,4 +1,6 @@
-//! ferry checks its own merging: replies in doubt, tested guesses, breakers, audits, shared errors.
+//! Tests how ferry checks its own merging: replies in doubt, guessed keys, breakers, audits, and
+//! errors of shared batches. This file has the scripted server and the helpers that the submodules
+//! share.
 
 mod audits;
 mod breakers;
@@ -46,7 +48,8 @@ const BY_KEY: &str =
     "reply: {subresponse_field: records, match: {key: {.: id}}, missing: NOT_FOUND}";
 const BY_POSITION: &str = "reply: {subresponse_field: records, match: position}";
 
-/// A server whose messages are JSON to the test.
+/// A gRPC server that a test scripts with a closure, which takes and returns messages as JSON. The
+/// server records every request.
 struct Server {
     address: SocketAddr,
     service: ServiceDescriptor,
@@ -61,6 +64,7 @@ fn in_json(message: &DynamicMessage) -> Value {
         .unwrap()
 }
 
+/// Returns the ids in a request of either the single or the batch method.
 fn ids(request: &Value) -> Vec<String> {
     serde_json::from_value(
         request
@@ -71,6 +75,7 @@ fn ids(request: &Value) -> Vec<String> {
     .unwrap()
 }
 
+/// Returns `count` single requests, whose ids are `prefix` followed by 0, 1 and so on.
 fn keys(prefix: &str, count: usize) -> Vec<Value> {
     (0..count)
         .map(|n| json!({"id": format!("{prefix}{n}")}))
@@ -85,7 +90,8 @@ impl Server {
         Self::start_with(proto, Code::Internal, answer).await
     }
 
-    /// A server that answers a request without a whole message with `if_cut_short`.
+    /// Starts a server that returns the status `if_cut_short` for a truncated request, such as
+    /// ferry's probe.
     async fn start_with(
         proto: &Path,
         if_cut_short: Code,
@@ -126,7 +132,8 @@ impl Server {
         Self::start(&root().join("tests/proto/records.proto"), answer).await
     }
 
-    /// Answers each id with `record`, which is told whether it is in a batch. `order` gets the batch's.
+    /// Starts a server that answers each id by calling `record` with the id and whether the batch
+    /// method was called. `order` may then rearrange the records of a reply.
     async fn of_each(
         mut record: impl FnMut(&str, bool) -> Answer + Send + 'static,
         order: fn(&mut [Value]),
@@ -147,7 +154,8 @@ impl Server {
         .await
     }
 
-    /// ferry in front of it, where calls that are made together share a batch.
+    /// Starts ferry in front of this server, with a rule that consists of the settings in `method`.
+    /// A fixed linger makes concurrent calls share a batch.
     async fn behind(&self, method: &[&str]) -> Sidecar {
         self.behind_version(policies::NEWEST, method).await
     }
@@ -160,6 +168,8 @@ impl Server {
         ))).await
     }
 
+    /// Sends `requests` concurrently to the method `name` at the address `at`, and returns their
+    /// answers.
     async fn ask(&self, at: SocketAddr, name: &str, requests: &[Value]) -> Vec<Answer> {
         let (line, method) = (
             Line::open(at).await,
@@ -184,7 +194,8 @@ impl Server {
         .await
     }
 
-    /// Asserts that `requests` get the direct answers. Returns what the server got from `ferry`.
+    /// Asserts that `requests` get the same answers through `ferry` as directly. Returns the
+    /// requests that the server received from `ferry`.
     async fn same(&self, ferry: &Sidecar, name: &str, requests: &[Value]) -> Vec<Value> {
         let direct = self.ask(self.address, name, requests).await;
         self.take_seen();
@@ -209,6 +220,7 @@ fn echo(id: &str, _: bool) -> Answer {
     Ok(json!({"id": id, "body": format!("for {id}")}))
 }
 
+/// Returns the first method's section of `/plan`.
 async fn plan(ferry: &Sidecar) -> Value {
     let (_, text) = admin::fetch(ferry.admin, "/plan").await.unwrap();
     serde_json::from_str::<Value>(&text).unwrap()["methods"][0].take()

@@ -1,5 +1,6 @@
-//! One identity that floods takes neither the permits nor the queue from others, and a method with
-//! a priority goes first. One permit makes the order at the upstream the order of the queue.
+//! Tests that an identity which floods ferry takes neither the permits nor the queue from others,
+//! and that a method with a higher priority goes first. The limit is one permit, so the upstream
+//! receives the calls in the order in which the scheduler picks them.
 
 use tonic::Code;
 
@@ -9,7 +10,8 @@ use crate::support::{
     upstream::{REMOVE, Upstream},
 };
 
-/// Identities are hashed into 255 flows, so one of several may share the flooder's.
+/// The other identities. There are several, because identities are hashed into 255 flows, and any
+/// one of them may share the flooder's flow.
 const OTHERS: [&str; 5] = ["a", "b", "c", "d", "e"];
 const FLOOD: u32 = 40;
 
@@ -22,7 +24,8 @@ async fn call(line: &Line, path: &str, identity: &str, bytes: usize) -> Call {
     line.send(request, body).await
 }
 
-/// A sidecar whose only permit is held. `keys` are those of the batched method.
+/// Starts a sidecar, and takes its only permit with a call that the upstream holds. `keys` are
+/// settings of the batched method, and `limited` those of the limited one.
 async fn held(keys: &str, limited: &str) -> (Upstream, Served, Line, Call) {
     let upstream = Upstream::holding().await;
     let keys = format!("{keys}\nlimited: [{{selector: test.Sessions/Remove, {limited}}}]");
@@ -34,7 +37,8 @@ async fn held(keys: &str, limited: &str) -> (Upstream, Served, Line, Call) {
     (upstream, served, line, first)
 }
 
-/// Answers all calls. Returns who was served, in order, after the first.
+/// Answers all calls. Returns the first client id of each request in order, omitting the request
+/// that held the permit.
 async fn order(upstream: &Upstream, calls: Vec<Call>) -> Vec<String> {
     upstream.answer_all();
     for call in calls {

@@ -1,7 +1,8 @@
-//! Thirty seconds after an incident, a running ferry does as well as a restarted one.
+//! Tests that 30 s after an incident, a running ferry does as well as a restarted one.
 //!
-//! Each row is a fault of the server, at ferry's start or later, followed by a healthy server. The
-//! whole sidecar runs between a client and that server, over Unix sockets and in virtual time.
+//! Each row of `incidents!` is a fault of the server that begins at ferry's start or later, after
+//! which the server is healthy. A whole sidecar runs between a client and that server, over Unix
+//! sockets and in virtual time.
 
 mod scene;
 mod server;
@@ -15,11 +16,11 @@ use self::{
     server::{Capacity, Fault},
 };
 
-/// When a fault begins, if not at the start.
+/// The start time of a fault that does not begin with the run.
 const LATER: Duration = Duration::from_secs(6);
 /// How long ferry may need to recover.
 const RECOVERY: Duration = Duration::from_secs(30);
-/// The share of calls that may fail afterwards.
+/// The share of calls that may fail after the recovery.
 const MAX_FAILED: f64 = 0.02;
 /// The longest pushback that ferry may ask for.
 const MAX_PUSHBACK: Duration = Duration::from_secs(3);
@@ -28,7 +29,7 @@ const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-/// One worker, which carries its load only in batches.
+/// A serial server, which can carry its load only in batches.
 const SERIAL: Scene = Scene {
     capacity: Capacity {
         workers: 1,
@@ -45,7 +46,7 @@ const SERIAL_WITHOUT_DEADLINES: Scene = Scene {
     sends_deadline: false,
     ..SERIAL
 };
-/// A model server, whose callers wait for only two of its latencies.
+/// A model server, whose callers time out after only twice its latency.
 const MODEL: Scene = Scene {
     capacity: Capacity {
         workers: 1_000,
@@ -60,7 +61,7 @@ const MODEL_WITH_LINGER: Scene = Scene {
     rule: "window: {linger: 5ms}",
     ..MODEL
 };
-/// Each entry is costly, so only small batches are answered in time.
+/// A server with costly entries, which answers only small batches in time.
 const COSTLY: Scene = Scene {
     capacity: Capacity {
         workers: 1_000,
@@ -71,7 +72,7 @@ const COSTLY: Scene = Scene {
     calls_per_second: 20.0,
     ..SERIAL_WITHOUT_DEADLINES
 };
-/// A slow, parallel server behind a method that is only limited.
+/// A slow, parallel server whose method is limited but not batched.
 const LIMITED: Scene = Scene {
     capacity: Capacity {
         workers: 1_000,
@@ -93,6 +94,8 @@ const SERIAL_AND_LIMITED: Scene = Scene {
     ..SERIAL
 };
 
+/// Runs `scene` with a `fault` that starts at `begins` and lasts `seconds`, and asserts that ferry
+/// recovers.
 async fn recovers(scene: Scene, fault: Fault, begins: Duration, seconds: u64) {
     let ends = begins + Duration::from_secs(seconds);
     let calls = scene
@@ -109,7 +112,7 @@ async fn recovers(scene: Scene, fault: Fault, begins: Duration, seconds: u64) {
     );
 }
 
-/// Each row becomes two tests: `at_start` and `later`.
+/// Generates two tests for each row: `at_start` and `later`.
 macro_rules! incidents {
     ($($name:ident: $scene:expr, $fault:expr, $seconds:expr;)*) => {$(
         mod $name {

@@ -1,4 +1,5 @@
-//! A window with a size and a time, under the default limit.
+//! Tests a window with `max_entries` and a `linger` under the default limit, which may hold calls
+//! beyond their linger.
 
 use std::time::Duration;
 

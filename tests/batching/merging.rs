@@ -1,5 +1,5 @@
-//! What `ferry proxy` is for: the calls of old and new clients are kept, and only calls
-//! that may share a batch do.
+//! Tests the core of `ferry proxy`: the calls of both legacy and new clients are stored, and calls
+//! share a batch only if they may.
 
 use std::{io::Write as _, net::SocketAddr};
 
@@ -59,8 +59,8 @@ async fn of_two_sessions_of_one_client_the_later_stays() {
     assert_eq!(line.list("").await.len(), 2);
 }
 
-/// Sends these calls while the upstream is busy, so that calls which may share a batch do.
-/// Returns the batches that followed.
+/// Sends `calls`, each a client id and its metadata, while the upstream is busy, so that all calls
+/// which can merge do. Returns the batches in which they arrived.
 async fn gathered(calls: &[(&str, &[(&str, &str)])]) -> Vec<Seen> {
     let heads = calls
         .iter()
@@ -70,7 +70,7 @@ async fn gathered(calls: &[(&str, &[(&str, &str)])]) -> Vec<Seen> {
     gathered_before(&upstream, &served, heads.collect()).await
 }
 
-/// Like `gathered`, for calls with these heads, sent through `served` to `upstream`.
+/// Like `gathered`, but takes whole request heads, and sends them through `served` to `upstream`.
 async fn gathered_before(
     upstream: &Upstream,
     served: &Served,
@@ -130,7 +130,8 @@ async fn calls_with_different_credentials_never_share_a_batch_and_each_batch_car
     assert!(batches.iter().all(|batch| batch.clients.len() == 5));
 }
 
-/// Makes two calls, addressed to two hosts, and returns the batches in which they came.
+/// Makes three calls that are addressed to two hosts, and returns the batches in which they
+/// arrived.
 async fn addressed(served: impl AsyncFn(SocketAddr) -> Served) -> Vec<Seen> {
     let to = |host: &str| {
         let mut head = grpc(CREATE);
@@ -370,7 +371,7 @@ async fn a_single_form_that_goes_alone_is_lifted_whatever_the_reason() {
     assert_eq!(embedded.line().await.list("old").await.len(), 1);
 }
 
-/// The frame in `body`, with its one message compressed.
+/// Returns the gRPC frame `body` with its message compressed by gzip.
 fn gzipped(body: &[u8]) -> Bytes {
     let mut into = GzEncoder::new(Vec::new(), Compression::best());
     into.write_all(&body[HEADER..]).expect("a Vec takes all");

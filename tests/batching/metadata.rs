@@ -1,4 +1,5 @@
-//! Unknown headers do not stop batching, and those that keep calls apart are named.
+//! Tests that unknown headers do not prevent batching, and that ferry names the headers which keep
+//! calls apart.
 
 use crate::support::{
     admin,

@@ -1,4 +1,4 @@
-//! Calls that share batches: who shares with whom, each caller's answer, overload and fairness.
+//! Tests of batching: which calls share a batch, each caller's answer, overload and fairness.
 
 #[cfg(feature = "store")]
 mod bad_input;

@@ -1,5 +1,5 @@
-//! Methods that are observed: ferry passes their calls on unchanged, and reports which
-//! batches they would have made. Also modes that change at run time.
+//! Tests observe mode, in which ferry forwards a method's calls unchanged and reports the batches
+//! that they would have formed. Also tests changing a method's mode at run time.
 
 use bytes::Bytes;
 use serde_json::Value;
@@ -14,10 +14,10 @@ use crate::support::{
     upstream::Upstream,
 };
 
-/// Windows that close by their size alone for as long as a test lasts.
+/// Settings with a linger so long that, during a test, windows close only when they are full.
 const BY_SIZE: &str = "max_entries: 50, linger: 9s, close: fixed}\n    queue: {max_wait: 10s";
 
-/// A sidecar with the shipped policy in front of `upstream`, and with such windows.
+/// Starts a sidecar in front of `upstream`, with policies/observe.yaml and these `window` settings.
 async fn observing(upstream: &Upstream, window: &str) -> Served {
     let path = crate::support::root().join("policies/observe.yaml");
     let shipped = std::fs::read_to_string(path).expect("the policy is shipped");

@@ -1,10 +1,8 @@
-//! More load than the upstream can carry, over real sockets. Callers who are served are
-//! served in time, the others cost the upstream nothing, and patient callers are all
-//! served, however many there are.
+//! Tests overload over real sockets. Calls that time out in the queue must cost the upstream
+//! nothing, and callers without a deadline must all be served, however many there are.
 //!
-//! These tests count what the upstream does in vain, and time nothing, since a hundred
-//! other tests run beside them. How much of the upstream's capacity is used is for a
-//! benchmark to say (docs/performance.md).
+//! These tests count the upstream's wasted work, but time nothing, since many other tests run
+//! beside them. A benchmark measures the goodput (docs/performance.md).
 
 use std::{collections::HashSet, net::SocketAddr};
 

@@ -1,6 +1,6 @@
-//! Services whose batch method takes more than a list of callers' requests, in
-//! the shapes that public services have: each caller gets its own answer, and
-//! the service finds in a batch what it demands.
+//! Tests services whose batch request is more than a list of the callers' requests, in shapes that
+//! public services use. Each caller must get its own answer, and each batch must have the fields
+//! that the service requires.
 
 use std::{
     fs,
@@ -69,7 +69,7 @@ methods:
     batched_field: cancels.ids
     reply: {subresponse_field: ids}
 ";
-/// Calls that wait at once.
+/// The number of concurrent calls.
 const CALLS: usize = 200;
 
 fn text(message: &DynamicMessage, name: &str) -> String {
@@ -82,7 +82,7 @@ fn list(message: &DynamicMessage, name: &str) -> Vec<Value> {
     value.as_list().expect("a list").to_vec()
 }
 
-/// A message of the type that `like` has under `field`, if that is one.
+/// Returns a message of the type of `like`'s `field`, with the string fields in `set`.
 fn made(like: &DynamicMessage, field: &str, set: &[(&str, &str)]) -> Value {
     let field = like.descriptor().get_field_by_name(field);
     let kind = field.expect("it is described").kind();
@@ -93,7 +93,8 @@ fn made(like: &DynamicMessage, field: &str, set: &[(&str, &str)]) -> Value {
     Value::Message(message)
 }
 
-/// What the service does: it names orders and items after what it was sent.
+/// Implements the service. Its replies repeat values from the request, so that a caller can
+/// recognise its own.
 fn answer(method: &str, asked: &DynamicMessage, reply: &mut DynamicMessage) -> Code {
     let field = |value: &Value, name| text(value.as_message().expect("a message"), name);
     match method {
@@ -168,7 +169,8 @@ impl Shop {
         }
     }
 
-    /// Makes all calls at once and returns their replies.
+    /// Makes `CALLS` concurrent calls, each filled in by `request`, and returns their replies.
+    /// Asserts that some of them merged.
     async fn ask(
         &self,
         method: &str,

@@ -1,5 +1,5 @@
-//! A short policy in front of a service that exists only here. Of that service, ferry knows only
-//! what is in its .proto file.
+//! Tests a short policy in front of a service that exists only in this test, so that ferry knows
+//! nothing about it beyond its .proto file.
 
 use std::{
     fs,
@@ -110,8 +110,8 @@ impl Shop {
     }
 }
 
-/// Opens the shop that `proto` describes, with ferry in front of it by `policy`. Both are
-/// those above, or nearly so.
+/// Starts the shop that `proto` describes, and ferry with `policy` in front of it. The arguments
+/// are `PROTO` and `POLICY`, or variants of them.
 async fn opened(proto: &str, policy: &str) -> (Shop, Sidecar, TempDir) {
     let home = tempfile::tempdir().expect("a temporary directory can be made");
     let path = home.path().join("orders.proto");

@@ -1,5 +1,5 @@
-//! What ferry does over sockets when one reply cannot answer a batch: it sends reads again, alone
-//! or in smaller batches, bisects on a service's own codes, and reports what fits no rule.
+//! Tests, over sockets, batches that one reply cannot answer. ferry resends reads unbatched or in
+//! smaller batches, bisects on a service's own status codes, and reports replies that fit no rule.
 
 use std::{
     convert::Infallible,
@@ -56,12 +56,12 @@ struct Indexed {
     record: Option<Record>,
 }
 
-/// The framed messages of an answer, its status and the status's text.
+/// A reply's framed messages, status code and status message.
 type Answer = (Vec<Bytes>, u32, &'static str);
 /// The method and the names of each call that the upstream got.
 type Seen = Arc<Mutex<Vec<(String, Vec<String>)>>>;
 
-/// A name such as `a-3000` has a body of that many bytes.
+/// Returns the record for `name`. A name such as `a-3000` gets a body of that many bytes.
 fn record(name: &str) -> Record {
     let bytes = name.rsplit('-').next().and_then(|n| n.parse().ok());
     Record {
@@ -75,7 +75,7 @@ fn listed<'a>(names: impl IntoIterator<Item = &'a String>) -> Answer {
     (vec![frame(&Records { records })], 0, "")
 }
 
-/// Serves `Get` itself, and any other method by `batch`.
+/// Starts an upstream that has a built-in `Get`, and answers every other method with `batch`.
 async fn upstream(batch: fn(&[String]) -> Answer) -> (SocketAddr, Seen) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (address, seen) = (listener.local_addr().unwrap(), Seen::default());
@@ -114,7 +114,8 @@ async fn upstream(batch: fn(&[String]) -> Answer) -> (SocketAddr, Seen) {
     (address, seen)
 }
 
-/// A policy whose batches leave once they have `calls` calls, or a second after the first one.
+/// Returns a policy whose batches leave once they have `calls` calls, or a second after their first
+/// call.
 fn policy(to: SocketAddr, calls: usize, keys: &str) -> String {
     policies::newest(&format!(
         "upstream: {{endpoints: [http://{to}], batch_timeout: 100s}}\n\
@@ -125,7 +126,8 @@ fn policy(to: SocketAddr, calls: usize, keys: &str) -> String {
     ))
 }
 
-/// The number and the text of the status that each name gets; with 0 it has got its own record.
+/// Gets all `names` concurrently, and returns each call's status code and message. Asserts that
+/// each successful call got its own record.
 async fn answers(sidecar: &Sidecar, names: &[&str]) -> Vec<(u32, String)> {
     let line = Line::open(sidecar.address).await;
     let calls = names.iter().map(async |name| {

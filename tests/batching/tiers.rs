@@ -1,4 +1,5 @@
-//! Sidecars before a gateway, with the policies that `ferry init` writes for them.
+//! Tests sidecars in front of a gateway, with the policies that `ferry init` writes for the two
+//! tiers.
 
 use std::{
     sync::{Arc, Mutex},
@@ -33,7 +34,8 @@ struct Fleet {
 }
 
 impl Fleet {
-    /// The tiers come from these two policies.
+    /// Starts a gateway and its sidecars, with the policies that `ferry init` derives from
+    /// `gateway` and `sidecar`.
     async fn of(gateway: &str, sidecar: &str) -> Self {
         let gateway = Served::by(&tier_policy("--gateway", gateway, None).await).await;
         let policy = tier_policy("--sidecar", sidecar, Some(gateway.address())).await;
@@ -45,13 +47,15 @@ impl Fleet {
         }
     }
 
-    /// With one permit at each ferry, and `more` lines for CreateSession.
+    /// Starts a fleet in front of `upstream`, with one permit at each ferry. `more` has further
+    /// lines for the rule of `CreateSession`.
     async fn before(upstream: &Upstream, more: &str) -> Self {
         let policy = policy(upstream) + more;
         Self::of(&policy, &policy).await
     }
 
-    /// Calls through this `sidecar`, under a host name of its own. Its number is the client id.
+    /// Sends a call through `sidecar`, with a host name that is unique to that sidecar. The
+    /// sidecar's number is the client id.
     async fn call(&self, sidecar: usize, metadata: &[(&str, &str)]) -> Call {
         let mut head = with(CREATE, metadata);
         *head.uri_mut() = format!("http://sidecar-{sidecar}{CREATE}").parse().unwrap();
@@ -60,22 +64,24 @@ impl Fleet {
             .await
     }
 
-    /// A call through sidecar 0 takes the gateway's permit.
+    /// Takes the gateway's only permit with a call through sidecar 0.
     async fn block(&self, upstream: &Upstream) -> Call {
         let call = self.call(0, &[]).await;
         upstream.until_batches(1).await;
         call
     }
 
-    /// A call through the next sidecar, which then waits at the gateway.
+    /// Sends a call through `sidecar`, and waits until it is queued at the gateway. Use the
+    /// sidecars in order from 1, since `sidecar` is also the expected length of the queue.
     async fn queue(&self, sidecar: usize, metadata: &[(&str, &str)]) -> Call {
         let call = self.call(sidecar, metadata).await;
         self.gateway.until_queued(sidecar as u32).await;
         call
     }
 
-    /// Returns once the gateway has read that this `sidecar` has cancelled its batch: the next one
-    /// follows on the same connection.
+    /// Sends another call through `sidecar`, and waits until the gateway has `queued` entries. The
+    /// call follows the sidecar's cancelled batch on the same connection, so the gateway has then
+    /// read the cancellation.
     async fn after_cancellation(&self, sidecar: usize, queued: u32) -> Call {
         let call = self.lines[sidecar]
             .send(grpc(CREATE), old_form("next", b"session"))

@@ -1,4 +1,5 @@
-//! Calls that cannot share a batch skip the windows, unless a batch of one would do more for them.
+//! Tests that calls which never merge skip the windows, unless a batch of one gives them something,
+//! such as retries.
 
 use crate::support::{
     admin,
@@ -8,7 +9,8 @@ use crate::support::{
     upstream::Upstream,
 };
 
-/// A burst with a token for each call, and then one more call. Returns how many have skipped.
+/// Sends a burst in which each call has its own token, and then one more call. Returns how many
+/// calls have skipped the windows so far.
 async fn skipped_after_a_burst(served: &Served, line: &Line) -> f64 {
     for size in [64, 1] {
         let mut calls = Vec::new();

@@ -1,4 +1,4 @@
-//! The ids and the baggage that a shared batch carries.
+//! Tests the call ids and the baggage that a shared batch carries.
 
 use ferry::wire::frame::framed;
 use futures_util::future::join_all;
@@ -16,7 +16,8 @@ use crate::support::{
 
 const UUID: &str = "^[0-9a-f]{8}-[0-9a-f]{4}-4[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}$";
 
-/// The headers that `upstream` gets when these `callers` are merged in pairs.
+/// Makes one call with the metadata of each of `callers`, merged in pairs, and returns the headers
+/// of each request that `upstream` receives. `more` is appended to the policy.
 async fn in_pairs(upstream: &Upstream, more: &str, callers: &[&[(&str, &str)]]) -> Vec<HeaderMap> {
     let policy = format!(
         "upstream: {{endpoints: [http://{}]}}\ndescriptors: [{}]\n\

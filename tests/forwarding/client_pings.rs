@@ -1,4 +1,4 @@
-//! `guards.keep_alive`, with real grpcio clients and a real server.
+//! Tests `guards.keep_alive` with real grpcio clients and a real server.
 
 use crate::services::python_client::python;
 

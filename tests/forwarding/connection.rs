@@ -1,5 +1,5 @@
-//! A connection polls all its streams inside one task. A stream that goes wrong must not
-//! take the others along, and no stream may be forgotten.
+//! Tests ferry's server, which polls all streams of a connection in one task. A stream that fails
+//! must not affect the others, and no stream's wake-up may be lost.
 
 use std::{
     future::pending,
@@ -21,7 +21,8 @@ use tokio::sync::Notify;
 
 use crate::support::client::{Line, grpc};
 
-/// Answers by path: at once, never, after everyone else, or with a panic.
+/// Starts a server that, depending on the path, answers at once, never, or once `released` is
+/// notified, or panics. `waiting` counts the calls that have waited for `released`.
 async fn serve(released: Arc<Notify>, waiting: Arc<AtomicUsize>) -> Server {
     let answer = move |request: Request<IncomingBody>| {
         let (released, waiting) = (Arc::clone(&released), Arc::clone(&waiting));

@@ -1,6 +1,6 @@
-//! What callers are told when their upstream fails them: the status that gRPC prescribes,
-//! and UNAVAILABLE only if the upstream certainly did nothing, or if the policy calls the
-//! method idempotent.
+//! Tests what callers get when the upstream resets a stream, refuses it, or loses the connection.
+//! They get the status that gRPC prescribes. ferry resends a call only if the upstream certainly
+//! did not process it, and marks a lost call's outcome as unknown.
 
 use std::{
     sync::{
@@ -60,7 +60,7 @@ async fn a_reset_of_the_upstream_is_the_status_that_grpc_gives_it() {
     }
 }
 
-/// Small messages, each in a frame of its own.
+/// Returns `messages` small messages, each in its own DATA frame.
 fn small_frames(stream: u32, messages: u8) -> Vec<u8> {
     let each = (0..messages).map(|n| frame(DATA, 0, stream, &framed(&[n; 40])));
     each.collect::<Vec<_>>().concat()
@@ -412,7 +412,7 @@ async fn a_call_that_goes_alone_tells_the_upstream_what_remains_of_its_time() {
     assert!(micros < 50_000_000, "{said}: time has passed");
 }
 
-/// The kind, the flags and the payload of the next frame that a client is sent.
+/// Reads the next frame from a client's `socket`, and returns its type, flags and payload.
 async fn next_frame(socket: &mut TcpStream) -> (u8, u8, Vec<u8>) {
     let mut head = [0; 9];
     let read = soon("a frame", socket.read_exact(&mut head)).await;
@@ -498,8 +498,9 @@ async fn a_client_whose_uploads_are_refused_halfway_keeps_its_connection() {
     send_late(&served, 200, is_stop, more).await;
 }
 
-/// Begins calls, so many `at_once`. When each has had its `awaited` frame, sends a `late` one for it,
-/// as if that had been on its way. Fails if the connection ends.
+/// Begins calls in rounds of `at_once`. Once each call of a round has received its `awaited` frame,
+/// sends a `late` frame for it, as if that frame had already been in transit. Panics if the
+/// connection ends.
 async fn send_late(
     served: &Served,
     at_once: u32,

@@ -1,5 +1,5 @@
-//! Hostile clients, on loopback: each guard stops the attack that it is for, and everybody
-//! else is served meanwhile.
+//! Tests the guards with hostile clients on loopback. Each guard must stop its attack, while other
+//! clients are still served.
 
 mod attacked;
 mod bounds;

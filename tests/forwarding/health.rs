@@ -1,5 +1,5 @@
-//! `grpc.health.v1`, answered by the sidecar itself or by the upstream behind it; and
-//! reflection, which is passed through like everything else.
+//! Tests `grpc.health.v1`, which either the sidecar or its upstream answers. Also tests that
+//! reflection is forwarded like any other call.
 
 use std::time::Duration;
 

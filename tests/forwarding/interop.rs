@@ -1,5 +1,5 @@
-//! gRPC's interoperability cases through ferry, with two implementations of gRPC that ferry
-//! did not write: Python's grpcio and tonic. Each calls the other.
+//! Runs gRPC's interoperability cases through ferry, between two independent implementations:
+//! Python's grpcio and tonic. The client of each calls the server of the other.
 
 mod cases;
 mod service;

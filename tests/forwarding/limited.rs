@@ -1,5 +1,5 @@
-//! Forwarded calls under the limit: unchanged, one at a time here, and never sent for a caller who
-//! has left.
+//! Tests methods under `limited`. Their calls wait for a permit, are forwarded unchanged, and are
+//! never sent after their caller has left. These tests use a limit of one.
 
 use tonic::Code;
 
@@ -12,14 +12,14 @@ use crate::support::{
     upstream::{REMOVE, Upstream},
 };
 
-/// No descriptor has these methods.
+/// The policy's `limited` section. Its methods need no descriptors.
 const LIMITED: &str = "limited:
   - {selector: test.Sessions/Remove, queue: {max_wait: 50s, max_bytes: 4KiB}}
   - {selector: test.Streams/Echo}
   - {selector: meta.service.mqtt.MqttService/CreateSession, queue: {max_wait: 50s}}
 methods:";
 
-/// A sidecar whose only permit is held by the call `first`.
+/// Starts a sidecar, and takes its only permit with the call `first`, which the upstream holds.
 async fn held() -> (Upstream, Served, Line, Call) {
     let upstream = Upstream::holding().await;
     let served = Served::before_with(upstream.address, "methods:", LIMITED).await;
@@ -146,7 +146,8 @@ fn a_policy_needs_no_methods_and_refuses_what_cannot_wait() {
     }
 }
 
-/// A sidecar whose only permit is held, and whose batched method has a `limited` entry with `more` keys.
+/// Like `held`, but only the batched method is listed under `limited`, with the further settings in
+/// `more`.
 async fn held_with_entry(more: &str) -> (Upstream, Served, Line, Call) {
     let upstream = Upstream::holding().await;
     let limited = format!("limited: [{{selector: {}{more}}}]\nmethods:", &CREATE[1..]);

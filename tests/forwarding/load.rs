@@ -1,5 +1,5 @@
-//! Many forwarded calls at once, and peers that do not read. In both directions the reader
-//! sets the pace, so what ferry holds stays bounded.
+//! Tests many concurrent forwarded calls, and peers that do not read. In both directions, flow
+//! control makes the reader set the pace, so ferry's buffers stay bounded.
 
 use std::task::Poll;
 
@@ -15,16 +15,16 @@ use crate::support::{
     upstream::Upstream,
 };
 
-/// The most that may lie between an upstream and a caller that does not read: the caller's
-/// own window of 1 MiB, ferry's window for one reply, and what the HTTP/2 machines on both sides
-/// hold ready to send. ferry's window begins at 256 KiB. On a busy machine the path looks long, and
-/// it may grow to twice of what passes before the caller's is full.
+/// The most bytes that may be buffered between an upstream and a caller that does not read. They
+/// are the caller's own window of 1 MiB, ferry's window for one reply, and the HTTP/2 send buffers
+/// on both sides. ferry's window starts at 256 KiB. On a busy machine the round trip looks long, so
+/// that window may grow to twice the bytes that pass before the caller's window is full.
 const HELD_MAX: usize = 8 << 20;
 
 /// The number of consecutive polls that must see one value before it counts as settled.
 const STILL: usize = 50;
 
-/// Waits until `counted` no longer moves, and returns it.
+/// Waits until `counted` is positive and has stopped changing, and returns its value.
 async fn settled(what: &str, counted: impl Fn() -> usize) -> usize {
     let mut looks = 0;
     let mut last = 0;
@@ -86,7 +86,7 @@ async fn three_hundred_replies_that_nobody_reads_hold_up_nobody_else() {
     served.line().await.create("x", b"s").await;
 }
 
-/// An upload of which the upstream reads nothing, once it no longer moves.
+/// Starts an upload that the upstream never reads, and returns it once flow control has stalled it.
 async fn stalled_upload(line: &Line) -> Call {
     let path = "/test.Streams/SilentUntilLeft";
     let mut call = line.begin(grpc(path)).await;

@@ -1,4 +1,5 @@
-//! Calls outside batches, and gRPC's protocol on every path: connections, TLS, health and guards.
+//! Tests of forwarded calls, and of gRPC's protocol on every path: connections, TLS, health and
+//! guards.
 
 mod call_ids;
 mod client_pings;

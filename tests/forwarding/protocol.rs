@@ -1,7 +1,8 @@
-//! A batched call behaves like a direct one in everything but speed.
+//! Tests that a call through ferry behaves like a direct one, except as
+//! docs/reference/differences.md lists.
 //!
-//! `differential` compares the two for generated calls. The other tests assert what has no direct
-//! counterpart: bounds, timeouts, outages and HTTP/1.1.
+//! `differential` compares the two for generated calls. The other tests cover behaviour that has no
+//! direct counterpart, such as bounds, timeouts, outages and HTTP/1.1.
 
 mod cases;
 mod certificates;

@@ -1,4 +1,5 @@
-//! Which connection a call takes, and so which replica it reaches behind a balancer.
+//! Tests which upstream connection a call takes, and therefore which replica it reaches behind a
+//! load balancer.
 
 use std::{collections::BTreeSet, convert::Infallible};
 
@@ -27,8 +28,9 @@ const HANGING: &str = "/records.Records/Wait";
 const REPLICA: &str = "x-replica";
 const RECORD: &[u8] = b"\x0a\x03\x0a\x01k";
 
-/// ferry before an upstream whose replies name their connection, and which rejects shared batches.
-/// The receiver has the connection of each such batch, and of each call that hangs.
+/// Starts ferry in front of an upstream that treats each connection as a replica, names that
+/// replica in its replies, and rejects shared batches. The receiver lists the replica of each
+/// rejected batch, and of each call that hangs.
 async fn before_replicas(upstream: &str, method: &str) -> (Sidecar, watch::Receiver<Vec<u32>>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -77,7 +79,8 @@ async fn replica(line: &Line, path: &str) -> HeaderValue {
     answer.headers[REPLICA].clone()
 }
 
-/// Clients that make their first calls together, and the replica of each.
+/// Opens `count` clients, which make their first calls concurrently. Returns the clients, and the
+/// replica that each reached.
 async fn clients(ferry: &Sidecar, count: usize) -> (Vec<Line>, Vec<HeaderValue>) {
     let lines = join_all((0..count).map(|_| Line::open(ferry.address))).await;
     let replicas = join_all(lines.iter().map(|line| replica(line, FORWARDED))).await;

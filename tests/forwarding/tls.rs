@@ -1,5 +1,5 @@
-//! Listeners of every kind, and connections to upstreams: TLS with and without client
-//! certificates, Unix sockets, several addresses at once.
+//! Tests listeners and upstream connections: TLS with and without client certificates, Unix
+//! sockets, and several addresses at once.
 
 use std::{fs, path::Path, sync::Arc, time::Duration};
 
@@ -31,7 +31,7 @@ use crate::support::{
 /// that the tests give ferry.
 const DRAINED_WITHIN: Duration = Duration::from_secs(20);
 
-/// A sidecar with these listeners in front of `upstream`; both are YAML.
+/// Starts a sidecar whose policy has these `listen` and `upstream` sections, given as YAML.
 async fn served(listen: &str, upstream: &str) -> Served {
     let yaml = policies::newest(&format!(
         "listen:\n{listen}\nadmin: off\nupstream:\n{upstream}\n{METHODS}"
@@ -39,7 +39,7 @@ async fn served(listen: &str, upstream: &str) -> Served {
     Served::by(&yaml).await
 }
 
-/// A listener with the certificate `server`, as YAML.
+/// Returns the YAML of a listener that presents the certificate `server`.
 fn over_tls(authority: &Authority) -> String {
     let [cert, key] = ["server.pem", "server.key"].map(|name| authority.path(name));
     format!("  - address: 127.0.0.1:0\n    tls: {{cert: {cert}, key: {key}}}")
@@ -365,7 +365,8 @@ async fn an_upstream_whose_certificate_is_not_trusted_gets_no_call() {
     assert!(upstream.batches().is_empty());
 }
 
-/// Gives `at` the certificate that `of` has signed for `client`, under the name `stranger`.
+/// Copies the `client` certificate and key of the authority `of` into the folder of `at`, under the
+/// name `stranger`.
 fn lend(of: &Authority, at: &Authority) {
     for kind in ["pem", "key"] {
         let from = of.path(&format!("client.{kind}"));

@@ -1,5 +1,5 @@
-//! A call to a method that the policy does not list reaches the upstream unchanged, and its answer
-//! the caller: bytes, metadata, trailers and status. If one side leaves, the other one learns it.
+//! Tests that a call to a method which the policy does not list passes through unchanged in both
+//! directions: bytes, metadata, trailers and status. If one side leaves, the other must notice.
 
 use bytes::Bytes;
 use ferry::wire::frame::framed;
@@ -203,7 +203,8 @@ async fn a_caller_that_leaves_a_forwarded_call_is_gone_for_the_upstream_too() {
     line.create("x", b"s").await;
 }
 
-/// A stream whose first message has arrived; no other will.
+/// Opens a stream on which the upstream sends one message and then stays silent, and reads that
+/// message.
 async fn spoken_to(line: &Line) -> (Call, h2::RecvStream) {
     let path = "/test.Streams/SpeakUntilLeft";
     let mut call = line.send(grpc(path), framed(b"")).await;

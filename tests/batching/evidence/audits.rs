@@ -1,9 +1,9 @@
-//! Some reads are sent both ways, and their answers compared.
+//! Tests audits, which repeat some batched reads unbatched and compare the answers.
 
 use super::*;
 use crate::support::until;
 
-/// The result of the first audit in front of `server`.
+/// Starts ferry in front of `server`, and returns the result of its first audit.
 async fn audit(server: &Server, keys_of_method: &str) -> (String, Sidecar) {
     let ferry = server.behind(&[GET, BY_POSITION, keys_of_method]).await;
     server.ask(ferry.address, "Get", &keys("k", 4)).await;

@@ -1,4 +1,4 @@
-//! When a method stops merging, and when it goes on.
+//! Tests when ferry suspends a method's merging and when it resumes, and how it tests guessed keys.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use crate::support::until;
 const NO_MATCH: &str = "reply: {subresponse_field: records}";
 const INFERRED: &str = "reply: {subresponse_field: records, match: {key: {.: id}, inferred: true}}";
 
-/// The record of k0 is that of k1, and the reverse.
+/// Answers k0 with the id k1 and k1 with k0, and likewise for each further pair.
 fn partner(id: &str, _: bool) -> Answer {
     Ok(json!({"id": format!("k{}", id[1..].parse::<u8>().unwrap() ^ 1)}))
 }
@@ -242,10 +242,11 @@ async fn keys_reach_into_a_whole_entry() {
 
 const SWAP: &str =
     "selector: records.Records/Swap, call: records.Records/SwapAll, batched_field: records";
-/// Makes each lone call a test.
+/// Sends lone calls to the batch method, so that each one tests the guessed key.
 const LONE_BATCHED: &str = "lone_call: batched";
 
-/// Answers a record with its previous body: that of `a` is "b", the reverse, and else the new one.
+/// Starts a server that answers each record with its previous body. That is "b" for the id `a`, "a"
+/// for the id `b`, and otherwise the new body.
 async fn swapping(order: fn(&mut [Value])) -> Server {
     let previous = |record: &Value| match record["id"].as_str() {
         Some("a") => json!({"body": "b"}),

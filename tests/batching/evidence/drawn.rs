@@ -1,4 +1,5 @@
-//! Servers with seeded quirks: statuses, answers and stored state equal those of direct calls.
+//! Tests ferry in front of servers whose quirks are drawn from seeds. The statuses, the answers and
+//! the stored state must equal those of direct calls.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,14 +1,16 @@
-//! What a wholly empty part of a read stands for.
+//! Tests how ferry treats an empty part in a read's reply, which may mean either an empty record or
+//! an absent one.
 
 use super::*;
 
 const KEYED: &str = "reply: {subresponse_field: records, match: {key: {.: id}}}";
 const ALONE: &str = "reply: {subresponse_field: records, match: {key: {.: id}}, missing: alone}";
 const GUESSED: &str = "reply: {subresponse_field: records}";
-/// Enough resends to count as frequent.
+/// Enough resends for ferry to report them as frequent.
 const MANY: usize = 40;
 
-/// A `blank` record exists and is empty. A `gone` one is absent, and has an empty part.
+/// Answers one id. A `blank` record exists and is empty. A `gone` record is absent: it gets
+/// NOT_FOUND in a single call, and an empty part in a batch.
 fn record(id: &str, is_batch: bool) -> Answer {
     if id.starts_with("gone") && !is_batch {
         Err(Code::NotFound)

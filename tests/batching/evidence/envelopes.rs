@@ -1,4 +1,4 @@
-//! Lists and call ids that lie in other messages and in oneofs.
+//! Tests methods whose lists and call ids are nested in other messages or in oneofs.
 
 use super::*;
 
@@ -15,7 +15,8 @@ fn envelopes(endpoint: &str, count: usize) -> Vec<Value> {
     (0..count).map(envelope).collect()
 }
 
-/// Echoes the envelope with its documents reversed, or for `/pack` with their ids in one string.
+/// Starts a server that echoes each envelope with its documents reversed. For the endpoint `/pack`,
+/// it returns the documents as one string instead.
 async fn server() -> Server {
     Server::start(&root().join("tests/proto/envelopes.proto"), |_, asked| {
         let mut reply = asked.clone();

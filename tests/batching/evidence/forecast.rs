@@ -1,4 +1,4 @@
-//! The forecast of observe mode counts the calls that would fail their batch.
+//! Tests that the forecast of observe mode accounts for calls that would fail their batch.
 
 use super::*;
 use crate::support::until;

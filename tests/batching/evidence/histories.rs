@@ -1,4 +1,6 @@
-//! Seeded histories of one tenant's bad calls, cancellations, an outage and reloads.
+//! Runs seeded histories with one tenant's bad calls and cancellations, an outage, and reloads.
+//! Writes must apply at most once and in order, and the other tenant must fail only during the
+//! outage.
 
 use std::{collections::HashMap, convert::Infallible, time::Duration};
 

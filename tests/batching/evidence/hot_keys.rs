@@ -1,4 +1,4 @@
-//! `/plan` and the log name a hot key's field and its remedy, and never its value.
+//! Tests that `/plan` and the log name a hot key's field and the fix, but never the key's value.
 
 use super::*;
 use crate::support::until;
@@ -11,7 +11,8 @@ fn one_key(calls: usize) -> Vec<Value> {
     vec![json!({"id": "secret"}); calls]
 }
 
-/// A proxy with the default window.
+/// Starts ferry in front of `server` with the default window, instead of the fixed linger of
+/// `Server::behind`.
 async fn adaptive(server: &Server, rule: &[&str]) -> Sidecar {
     let policy = format!(
         "upstream: {{endpoints: [http://{}], limit: {{algorithm: fixed, max: 2}}}}\ndescriptors: [{}]\n\

@@ -1,4 +1,5 @@
-//! A model merges only if each input row has one output row of a fixed shape.
+//! Tests batching for KServe inference. A model's calls may merge only if each input row yields one
+//! output row of a fixed shape.
 
 use super::*;
 use crate::support::until;

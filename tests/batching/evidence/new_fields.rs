@@ -1,8 +1,8 @@
-//! Replies with fields that ferry's descriptors or its callers lack.
+//! Tests replies with fields that ferry's descriptors, or the callers' reply type, do not have.
 
 use super::*;
 
-/// ferry's copy lacks the lines that are marked as new.
+/// The server's definitions. ferry's copy lacks the lines that are marked as new.
 const PROTO: &str = r#"
 syntax = "proto3";
 package leases;
@@ -41,10 +41,11 @@ const LIST: &str = "reply: {subresponse_field: parts, match: position}";
 const NESTED: &str = "reply: {subresponse_field: page.parts, match: position}";
 const CALLERS: usize = 4;
 
-/// The reply of a batch method to these ids.
+/// Builds a batch method's reply to the given ids.
 type Reply = fn(&[String]) -> Value;
 
-/// A server, ferry with this `rule` for its method `name`, and each caller's request.
+/// Starts a server with the new definitions, and ferry with the old ones and with `rule` for the
+/// method `name`. Also returns one request for each caller.
 async fn after_release(
     name: &str,
     rule: &str,

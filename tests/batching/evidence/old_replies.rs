@@ -1,4 +1,4 @@
-//! Old clients of a method whose request and reply have both grown a list.
+//! Tests legacy clients of a method whose request and reply have both gained a list.
 
 use super::*;
 
@@ -42,7 +42,7 @@ async fn server() -> (Server, tempfile::TempDir) {
     (Server::start(&proto, touch).await, folder)
 }
 
-/// Calls in both forms, and an old one for `id`.
+/// Returns requests in both forms, one of which is a single-form request for `id`.
 fn with(id: &str) -> [Value; 4] {
     [
         json!({"id": "a"}),

@@ -1,4 +1,4 @@
-//! What checks the order of parts, and what stands for an absent one.
+//! Tests how ferry checks the order of a reply's parts, and how it treats empty or missing parts.
 
 use super::*;
 
@@ -115,7 +115,7 @@ async fn a_caller_of_the_list_keeps_an_empty_part_that_has_moved() {
     }
 }
 
-/// Makes each lone call a test.
+/// A rule with a guessed key. Lone calls go to the batch method, so each one tests the guess.
 const TESTED: [&str; 3] = [
     CREATE,
     "reply: {subresponse_field: records}",
@@ -297,7 +297,9 @@ async fn a_key_of_two_fields_in_order_allows_two_spellings_and_follows_moved_par
 
 const SEQUENTIAL: &str = "entry_key: [.], on_duplicate_key: sequential, sort: true";
 
-/// The answers to creates of these `ids`, where each part has its key's count. `edit` gets a batch's parts.
+/// Creates `ids` through ferry, at a server that answers each entry with how often its key has been
+/// stored. `edit` may change the parts of a batch's reply. Returns each caller's count, and the
+/// number of requests that the server received.
 async fn counted(
     settings: &str,
     ids: &[&str],

@@ -1,4 +1,5 @@
-//! What callers and the upstream see after each status, for shared and lone calls under each policy.
+//! Tests what callers and the upstream observe after each error status, for shared batches and lone
+//! calls, under each version of the policy.
 
 use ferry::wire::frame::STATUS_NAMES;
 
@@ -7,13 +8,16 @@ use super::*;
 const BISECTS: &str = "on_error: {atomic: true, bisect: [INVALID_ARGUMENT, ALREADY_EXISTS]}";
 const RETRIES: &str = "on_error: {retry: {on: [UNAVAILABLE, ABORTED], idempotent: true}}";
 
-/// Statuses, and their outcomes for a shared and for a lone call.
+/// The names of some statuses, and their expected outcomes for a shared batch and for a lone call.
 type Row = (&'static str, ByVersion, ByVersion);
 type ByVersion = [&'static str; policies::VERSIONS.len()];
 
-/// What callers get: their `own` direct answers, all the same `shared` status, or `unknown`. Then how
-/// the upstream is called: `once`, `again` in the same way, or `singly` by the callers' own method in the
-/// place of a batch.
+/// Makes `calls` concurrent calls, of which the server fails the first with `code`, and returns the
+/// outcome as two words.
+///
+/// The first word says what the callers get: their `own` direct answers, one `shared` status, or
+/// `unknown`. The second says how the upstream is called: `once`, `again` in the same form, or
+/// `singly`, by the callers' own method instead of a batch.
 async fn outcome(
     version: u8,
     name: &str,
@@ -53,7 +57,8 @@ async fn outcome(
     format!("{got} {sent}")
 }
 
-/// Checks every status under every version. The last row is for the statuses that no other names.
+/// Checks every error status under every version against `table`. The last row applies to the
+/// statuses that no other row names.
 async fn check(name: &str, keys_of_method: &[&str], table: &[Row]) {
     let mut wrong = Vec::new();
     for (column, version) in policies::VERSIONS.into_iter().enumerate() {

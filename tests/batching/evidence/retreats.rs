@@ -1,4 +1,5 @@
-//! What a retreat spares, what outlives a reload, and which errors are confirmed.
+//! Tests ferry's fallbacks to unbatched calls: which calls they affect, which findings survive a
+//! reload, and which errors ferry confirms by resending a call.
 
 use super::*;
 use crate::support::until;

@@ -1,4 +1,4 @@
-//! `sort: true`.
+//! Tests `sort: true`, which orders a batch's entries by their keys.
 
 use super::*;
 

@@ -1,4 +1,5 @@
-//! A real tonic server, which refuses an unknown method with UNIMPLEMENTED and no text.
+//! Tests ferry in front of a real tonic server, which rejects an unknown method with UNIMPLEMENTED
+//! and an empty message.
 
 use tokio::net::TcpListener;
 use tonic::{
@@ -17,7 +18,8 @@ mod proto {
     tonic::include_proto!("example");
 }
 
-/// The handlers pass on another tonic server's UNIMPLEMENTED after they have stored this value.
+/// The value for which the handlers return UNIMPLEMENTED after storing it, as if they passed on
+/// another tonic server's error.
 const ODD: u64 = 13;
 
 #[derive(Clone, Default)]
@@ -48,8 +50,9 @@ impl Squares for Storing {
     }
 }
 
-/// Makes these bursts of calls to the method `single`, which ferry sends to `batch`. The server has only
-/// `Square` and `SquareAll`. Returns the statuses and the stored values, both sorted.
+/// Sends `bursts` of calls to the method `single`, which ferry batches into the method `batch`. The
+/// server has only `Square` and `SquareAll`. Returns the status codes and the stored values, both
+/// sorted.
 async fn run(single: &str, batch: &str, keys: &str, bursts: &[&[u64]]) -> (Vec<i32>, Vec<u64>) {
     let (stored, listener) = (Storing::default(), TcpListener::bind("127.0.0.1:0").await);
     let listener = listener.unwrap();

@@ -1,4 +1,5 @@
-//! Callers who arrive at random times, and the sidecar between them and the server.
+//! Runs one scene of the incident tests: starts the server and a sidecar, and makes calls that
+//! arrive as a Poisson process.
 
 use std::{fs, ops::Range, path::Path, sync::Arc, time::Duration};
 
@@ -18,10 +19,10 @@ use crate::support::{
     served::Served,
 };
 
-/// A paused clock jumps to the next timer whenever a task waits for a socket. A timer with this period
-/// keeps each jump as short as a network's latency.
+/// The period of a background timer. A paused clock jumps to the next timer whenever all tasks wait
+/// for sockets, so this timer keeps each jump as short as a network's latency.
 const TICK: Duration = Duration::from_millis(2);
-/// For how long calls are judged.
+/// The length of the final interval, whose calls are checked for failures.
 const JUDGED: Duration = Duration::from_secs(10);
 
 const PROTO: &str = r#"syntax = "proto3";
@@ -58,21 +59,21 @@ impl Method {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Scene {
     pub(super) capacity: Capacity,
-    /// Each call is of one of these.
+    /// Each call picks one of these methods at random.
     pub(super) methods: &'static [Method],
     pub(super) calls_per_second: f64,
     /// Callers cancel after this time.
     pub(super) timeout: Duration,
     pub(super) sends_deadline: bool,
-    /// Further keys of the batched methods' rules.
+    /// Further settings for the rules of the batched methods.
     pub(super) rule: &'static str,
 }
 
-/// What the callers saw.
+/// The results of a scene's calls.
 pub(super) struct Calls {
-    /// The share of the judged calls that failed.
+    /// The share of the calls in the final interval that failed.
     pub(super) failed: f64,
-    /// The longest of all calls.
+    /// The longest pushback that any call of the run received.
     pub(super) longest_pushback: Duration,
     pub(super) met_fault: bool,
 }
@@ -99,7 +100,8 @@ methods:
         ))
     }
 
-    /// Starts a sidecar, and judges the calls that arrive from `judged_from` on. Times count from the start.
+    /// Runs the scene with an optional `fault`, and counts the failures among the calls that arrive
+    /// from `judged_from` on. All times are relative to the start of the run.
     pub(super) async fn play(
         self,
         fault: Option<(Fault, Range<Duration>)>,

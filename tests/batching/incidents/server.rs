@@ -1,4 +1,5 @@
-//! A server that answers with the request, after the time that its workers need, and its faults.
+//! The server of the incident tests. It echoes each request after the time that its `Capacity`
+//! specifies, and injects a `Fault` during a given interval.
 
 use std::{
     future::poll_fn,
@@ -32,13 +33,14 @@ pub(super) struct Capacity {
 pub(super) enum Fault {
     /// Every request gets this status.
     Status(Code),
-    /// Only those of the batch methods do.
+    /// Every request to a batch method gets this status.
     OfBatches(Code),
     /// Every request gets this HTTP status.
     Http(u16),
     /// Requests with several entries get HTTP 413.
     BodyLimit,
-    /// Callers get a new token, and its first batches reach servers that cannot check it.
+    /// Callers switch to a new token. The first batches with it get UNAUTHENTICATED, as if the
+    /// server could not check it yet.
     RotatedKey,
     /// Every request takes this long.
     Takes(Duration),
@@ -46,7 +48,7 @@ pub(super) enum Fault {
     Stall,
 }
 
-/// The batches with a new token that are denied.
+/// The number of batches that `Fault::RotatedKey` denies.
 const DENIED_BATCHES: u32 = 6;
 
 #[derive(Message)]
@@ -94,7 +96,7 @@ impl Server {
         self.affected.load(Relaxed) > 0
     }
 
-    /// A request that is cancelled frees its worker.
+    /// Serves one request. If the request is cancelled, its worker is freed.
     async fn serve(
         self: Arc<Self>,
         request: Request<RecvStream>,

@@ -1,4 +1,5 @@
-//! Floods: a client that sends the same thing over and over is cut, and nobody else notices.
+//! Tests floods: ferry must stop a client that sends the same frames over and over, and keep
+//! serving the others. Also has helpers for the other tests of guards.
 
 use ferry::telemetry::names;
 
@@ -11,14 +12,15 @@ use crate::support::{
     upstream::Upstream,
 };
 
-/// Calls that another client makes while an attack goes on.
+/// The number of calls that another client makes during an attack.
 const CALLS: usize = 10;
 
-/// A sidecar whose policy sets these guards.
+/// Starts a sidecar whose policy sets these `guards`.
 pub(super) async fn guarded(upstream: &Upstream, guards: &str) -> Served {
     Served::before_adding(upstream.address, &format!("guards: {{{guards}}}")).await
 }
 
+/// Returns how many refusals the guards have counted for `reason`.
 pub(super) async fn refused(served: &Served, reason: &str) -> f64 {
     let label = format!("reason=\"{reason}\"");
     admin::metric(served.admin(), names::GUARD_REFUSALS, &label).await
@@ -28,8 +30,8 @@ pub(super) async fn until_refused(served: &Served, reason: &str) {
     until(reason, async || refused(served, reason).await >= 1.0).await;
 }
 
-/// Checks that callers on old and new connections are served while `attack` goes on, until
-/// its guard has stopped it.
+/// Asserts that callers on both existing and new connections are served during `attack`, and that
+/// its guard counts a refusal.
 pub(super) async fn others_go_on_under(attack: Attack, served: &Served) {
     let known = served.line().await;
     known.create("before", b"s").await;

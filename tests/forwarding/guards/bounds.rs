@@ -1,4 +1,4 @@
-//! What one client may hold at once, and for how long.
+//! Tests the guards that bound how many resources one client may hold, and for how long.
 
 use bytes::Bytes;
 use futures_util::future::select_all;
@@ -305,8 +305,8 @@ async fn a_connection_without_calls_is_closed_in_time_and_one_with_a_call_is_not
     drop::<Line>(busy);
 }
 
-/// A client that sends its HTTP/2 opening and then nothing more, not even the answers that
-/// HTTP/2 demands. It returns once ferry has let it in.
+/// Opens a connection that sends its HTTP/2 preface and then nothing more, not even the
+/// acknowledgements that HTTP/2 requires. Returns once ferry has accepted the connection.
 async fn deaf(address: std::net::SocketAddr) -> TcpStream {
     let mut socket = TcpStream::connect(address).await.expect("it listens");
     socket.write_all(&hostile::opening()).await.expect("open");

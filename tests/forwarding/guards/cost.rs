@@ -1,4 +1,5 @@
-//! What attacks cost a real process and its other callers.
+//! Tests that a real ferry process keeps its memory bounded and serves other callers under each
+//! attack. Also includes the benchmark in benches/guards.rs.
 
 #[path = "../../../benches/guards.rs"]
 mod benchmark;
@@ -15,8 +16,8 @@ use crate::support::{
     upstream::Upstream,
 };
 
-/// The memory that an attack may add: the bounds that the guards below set, and what
-/// sockets and HTTP/2 machines hold besides.
+/// The memory that an attack may add: the bounds in `GUARDS`, plus the buffers of sockets and of
+/// HTTP/2 connections.
 const GROWTH_KIB: u64 = 96 << 10;
 const GUARDS: &str = "max_unfinished_bytes: 4MiB, max_streams_total: 500, frame_timeout: 500ms";
 

@@ -1,5 +1,5 @@
-//! What one client may hold of the services in ferry's own process. No upstream holds their
-//! messages and answers, so ferry does.
+//! Tests the guards on the services that run in ferry's own process. They have no upstream, so
+//! ferry itself holds their requests and replies.
 
 use bytes::Bytes;
 use ferry::{
@@ -26,7 +26,8 @@ fn get() -> Bytes {
     frame(&GetRequest { key: "big".into() })
 }
 
-/// Whether the answer has the whole value. If not, it must be a refusal.
+/// Returns `true` if `answer` has the whole value, and `false` if the guard refused the call.
+/// Panics on any other answer.
 fn has_value(answer: &Answer) -> bool {
     let status = answer.status();
     if status.code() == Code::ResourceExhausted {

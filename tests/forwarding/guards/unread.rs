@@ -1,4 +1,5 @@
-//! Answers that nobody reads count against their client until they are taken, whoever holds them.
+//! Tests that a reply counts against its client's guards until the client reads it, for both
+//! embedded services and batched methods.
 
 use tonic::{Code, Status};
 

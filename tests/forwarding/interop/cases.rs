@@ -1,4 +1,4 @@
-//! gRPC's interoperability cases, played by tonic's client.
+//! gRPC's interoperability cases, implemented with tonic's client.
 
 use std::{net::SocketAddr, time::Duration};
 
@@ -27,7 +27,7 @@ const TRAILING: &str = "x-grpc-test-echo-trailing-bin";
 
 type Client = TestServiceClient<Channel>;
 
-/// Plays every case and returns their names. A case that fails panics, so all of these passed.
+/// Runs every case, and returns their names. Panics if a case fails.
 pub(super) async fn all(address: SocketAddr) -> Vec<&'static str> {
     let channel = Channel::from_shared(format!("http://{address}")).expect("an address");
     let channel = channel.connect().await.expect("ferry listens");
@@ -116,7 +116,7 @@ async fn empty_unary(mut client: Client) {
     client.empty_call(Empty {}).await.expect("an answer");
 }
 
-/// Makes a large call, whose reply must be as large as was asked for.
+/// Makes a large call, asserts that the reply has the requested size, and returns its metadata.
 async fn answered(
     client: &mut Client,
     request: impl tonic::IntoRequest<SimpleRequest>,
@@ -204,7 +204,8 @@ async fn server_compressed_streaming(mut gzip: Client) {
 type Saying = mpsc::UnboundedSender<StreamingOutputCallRequest>;
 type Hearing = Response<Streaming<StreamingOutputCallResponse>>;
 
-/// A bidirectional stream whose requests are said one by one.
+/// Opens a bidirectional stream, whose requests the caller then sends one by one. `with` sets the
+/// call's metadata.
 async fn dialogue(
     client: &mut Client,
     with: impl FnOnce(&mut MetadataMap),

@@ -1,4 +1,4 @@
-//! gRPC's interoperability service on tonic's server.
+//! gRPC's interoperability service, implemented with tonic's server.
 
 use std::{convert::Infallible, net::SocketAddr, pin::Pin, time::Duration};
 

@@ -1,4 +1,5 @@
-//! Draws a behaviour of the upstream and a call of a client from a seed.
+//! Generates the cases of the differential test. Each seed yields a behaviour of the upstream and a
+//! client's call.
 
 use std::time::Duration;
 
@@ -16,12 +17,13 @@ use super::{
 
 pub(super) const PUSHBACK: &str = "grpc-retry-pushback-ms";
 pub(super) const DETAILS: &str = "grpc-status-details-bin";
-/// What Envoy says with UNAVAILABLE about a call that it has passed on.
+/// The message of Envoy's UNAVAILABLE for a call that it has already forwarded.
 pub(super) const LOST_BY_ENVOY: &str = "upstream request timeout";
 /// The policy has `other: alone`, so a call with this key is not batched.
 const OTHER_KEY: &str = "x-other";
 const ENCODINGS: [Option<&str>; 4] = [None, None, Some("gzip"), Some("deflate")];
-/// What gRPC's specification has encoded in `grpc-message`, beside bytes that are not ASCII.
+/// The ASCII bytes that gRPC's specification percent-encodes in `grpc-message`. All non-ASCII bytes
+/// are encoded too.
 const ENCODED: &AsciiSet = &CONTROLS.add(b'%');
 
 /// `google.rpc.Status`.
@@ -44,7 +46,7 @@ pub(super) struct Case {
 pub(super) struct Call {
     /// Bytes in the item's `data`.
     pub(super) size: usize,
-    /// Sent in place of an item.
+    /// A message that ferry cannot read. If set, it is sent instead of an item.
     pub(super) unreadable: Option<Vec<u8>>,
     pub(super) encoding: Option<&'static str>,
     pub(super) timeout: Option<Duration>,
@@ -58,7 +60,7 @@ impl Call {
         self.unreadable.is_none() && self.metadata.iter().all(|(key, _)| *key != OTHER_KEY)
     }
 
-    /// The message of a `caller`: its beginning, and how many `x` follow.
+    /// Returns the message of `caller` as its first bytes and the number of `x` bytes that follow.
     pub(super) fn parts(&self, caller: usize) -> (Vec<u8>, usize) {
         match &self.unreadable {
             Some(message) => (message.clone(), 0),
@@ -132,7 +134,7 @@ fn behaviour(rng: &mut Rng) -> Behaviour {
     }
 }
 
-/// The trailers that describe an error with this `code`.
+/// Draws the trailers of an error with this `code`.
 fn error(rng: &mut Rng, code: u32) -> Fields {
     let texts = ["", "no", "row 7 is too old;", "naïve 100% ☃\t\r\n😀"];
     let text = match code == 14 && rng.u8(..6) == 0 {
@@ -168,7 +170,7 @@ fn error(rng: &mut Rng, code: u32) -> Fields {
     fields
 }
 
-/// Each of `keys` with no value, one, or two.
+/// Draws zero, one or two values for each of `keys`.
 fn some_of(rng: &mut Rng, keys: &[&'static str]) -> Fields {
     let mut fields = Fields::new();
     let is_bare = rng.u8(..4) == 0;

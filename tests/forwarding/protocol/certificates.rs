@@ -1,4 +1,4 @@
-//! Certificates as `openssl` makes them by its common recipes.
+//! Tests TLS with the certificates that common `openssl` recipes produce.
 
 use std::{fs, path::Path, process::Command};
 
@@ -31,7 +31,8 @@ fn self_signed(home: &Path, name: &str, more: &str) {
     );
 }
 
-/// One call through a ferry whose `tls` keys are `client`, to a ferry that listens with `server`.
+/// Makes one call through two chained ferries. `client` has the first one's `upstream.tls`
+/// settings, and `server` has the `tls` settings of the second one's listener.
 async fn call(home: &Path, server: &str, client: &str) -> Answer {
     let [server, client] =
         [server, client].map(|keys| keys.replace("./", &format!("{}/", home.display())));

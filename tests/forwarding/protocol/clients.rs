@@ -1,5 +1,5 @@
-//! Clients that make the same call and report what they observe: grpcio, grpc-js, tonic, and bare
-//! HTTP/2, which shows the bytes and the form of an answer.
+//! Clients that make the same call and report what they observe: grpcio, grpc-js, tonic, and a bare
+//! HTTP/2 client, which also sees whether a field arrived as a header or a trailer.
 
 use std::{collections::BTreeMap, env, ffi::OsStr, process::Stdio};
 
@@ -29,7 +29,7 @@ use crate::support::{
     root, soon,
 };
 
-/// What was observed of a call: the values of each field, in their order.
+/// The observations of one call: for each field, its values in order.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Seen(pub(super) BTreeMap<String, Vec<String>>);
 
@@ -61,7 +61,8 @@ impl Seen {
     }
 }
 
-/// A client in another process, which takes orders on its stdin.
+/// A client in another process. It reads each call as a line of JSON on its stdin, and reports on
+/// its stdout.
 type Script = Box<(Child, Lines<BufReader<ChildStdout>>)>;
 
 fn script(interpreter: &OsStr, path: &str) -> Script {
@@ -99,7 +100,8 @@ impl Client {
         ))
     }
 
-    /// Makes `call` for so many `callers` at once, on new connections to `target`.
+    /// Makes `call` concurrently for each of the `callers`, on new connections to `target`, and
+    /// returns what each observed.
     pub(super) async fn call(
         &mut self,
         target: &str,
@@ -208,7 +210,7 @@ async fn bare(target: &str, path: &str, call: &Call, caller: usize) -> Seen {
     seen
 }
 
-/// Passes messages as they are.
+/// A tonic codec that passes messages through unchanged.
 struct Verbatim;
 
 impl Codec for Verbatim {

@@ -1,4 +1,4 @@
-//! How long a batched call may take, by its deadline and `upstream.batch_timeout`.
+//! Tests how its deadline and `upstream.batch_timeout` bound the duration of a batched call.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use crate::support::{
     policies,
 };
 
-/// Version 1's default `batch_timeout`, which is 10 s.
+/// A policy with version 1's default `batch_timeout`, which is 10 s.
 const DEFAULT: Keys = Keys {
     version: 1,
     upstream: "",
@@ -25,7 +25,8 @@ const DEFAULT: Keys = Keys {
 /// How long the upstream takes: more than twice that timeout.
 const SLOW_SECONDS: u32 = 25;
 
-/// The answers of callers with these `timeouts` in one slow batch, and the upstream's timeout.
+/// Sends one slow batch, with a caller for each of `timeouts`. Returns the callers' answers, and
+/// the `grpc-timeout` that the upstream received.
 async fn slow_batch(keys: Keys<'_>, timeouts: &[Option<&str>]) -> (Vec<Answer>, Option<Duration>) {
     let echo = Echo::start().await;
     let plan = Behaviour {

@@ -1,6 +1,6 @@
-//! Makes each generated call directly, forwarded, as a batch of one and in a shared batch. What
-//! the client and the upstream observe must be equal, except as
-//! `docs/reference/differences.md` lists.
+//! Makes each generated call in four ways: directly, forwarded, as a batch of one, and in a shared
+//! batch. The client and the upstream must observe the same in each, except for the differences
+//! that `docs/reference/differences.md` lists.
 
 use std::{collections::BTreeSet, env, fs, net::SocketAddr, ops::Range, time::Duration};
 
@@ -20,16 +20,17 @@ use super::{
 };
 use crate::support::{policies, root};
 
-/// `FERRY_PROTOCOL_SEEDS=FROM..TO` replaces them, to repeat one case or to search further.
+/// The seeds of the cases. Set `FERRY_PROTOCOL_SEEDS=FROM..TO` to repeat one case, or to search
+/// further.
 const SEEDS: Range<u64> = 0..120;
-/// What gRPC clients accept of trailers by default.
+/// The size of trailers that gRPC clients accept by default.
 const TRAILER_BYTES: usize = 8 << 10;
 const UUID_BYTES: usize = 36;
 /// The length of a shared batch's id, where its callers' ids are short numbers.
 const BATCH_ID_DIGITS: usize = 18;
 const OUTCOME_UNKNOWN: &str = "ferry-outcome-unknown";
 
-/// The ids in the first column of the manual's first table.
+/// Returns the ids of the documented differences, from the first table of differences.md.
 fn listed() -> BTreeSet<String> {
     let page = fs::read_to_string(root().join("docs/reference/differences.md")).unwrap();
     let id = |row: &str| Some(row.strip_prefix("| `")?.split_once('`')?.0.to_owned());
@@ -40,7 +41,7 @@ fn listed() -> BTreeSet<String> {
 struct Bench {
     version: u8,
     echo: Echo,
-    /// Where the upstream is called.
+    /// The address at which the upstream is called, which may be that of a `Hop` in front of it.
     server: SocketAddr,
     ferry: Sidecar,
     client: Client,
@@ -48,7 +49,8 @@ struct Bench {
 }
 
 impl Bench {
-    /// What each caller observes of `case` at `path`, or directly, and the upstream of its call.
+    /// Runs `case` through ferry at `path`, or directly if that is `None`. Returns, for each
+    /// caller, what it observed and what the upstream observed of its call.
     async fn run(
         &mut self,
         case: &Case,
@@ -111,7 +113,7 @@ struct Difference<'a> {
 }
 
 impl Difference<'_> {
-    /// Its id, if it is exactly what the manual describes.
+    /// Returns the id of the documented difference that this one matches exactly, if any.
     fn id(&self) -> Option<&'static str> {
         let (direct, got) = (self.direct.first(self.field), self.got.first(self.field));
         let is_batched = self.path != FORWARDED && self.case.call.batches();
@@ -168,7 +170,8 @@ impl Difference<'_> {
         holds.then_some(id)
     }
 
-    /// Whether an error was too long, and now fits with its beginning, its code and `RetryInfo`.
+    /// Returns whether an error was too long for the trailers, and was cut to fit. The beginning of
+    /// its message, its code and its `RetryInfo` must remain.
     fn is_cut(&self) -> bool {
         let sent = &self.case.upstream.trailers;
         let sent: usize = sent.iter().map(|(k, v)| k.len() + v.len() + 32).sum();
@@ -205,7 +208,7 @@ fn details(seen: &Seen) -> Option<RpcStatus> {
     RpcStatus::decode(metadata.get_bin(DETAILS)?.to_bytes().ok()?).ok()
 }
 
-/// A path to `server` with a delay, on which the server stands still now and then.
+/// Starts a hop to `server` that adds a delay and pauses periodically, and returns its address.
 async fn long_path_with_pauses(server: SocketAddr) -> SocketAddr {
     let hop = Hop::before(server, Duration::from_millis(5)).await;
     let address = hop.address;

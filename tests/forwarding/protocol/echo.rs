@@ -1,4 +1,5 @@
-//! An upstream that answers each call with its request, in the way that is planned for its case.
+//! The upstream of the protocol tests. It echoes each request, unless a test has planned another
+//! `Behaviour` for the call's *case*, which is the value of its header `x-case`.
 
 use std::{
     collections::HashMap,
@@ -42,19 +43,20 @@ pub(super) type Socket = BufReader<Box<dyn Io>>;
 /// What the upstream does with the calls of one case.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Behaviour {
-    /// One for each of the first attempts, with the bytes of the body that are read before it.
+    /// A refusal for each of the first attempts, with the number of body bytes that are read before
+    /// refusing.
     pub(super) refusals: Vec<(Refusal, usize)>,
     pub(super) delay: Duration,
     pub(super) headers: Fields,
     pub(super) encoding: Option<&'static str>,
-    /// Sent in place of the request.
+    /// If set, the reply's message. Otherwise the request is echoed.
     pub(super) reply: Option<Bytes>,
-    /// Beside `grpc-status`.
+    /// The trailers other than `grpc-status`.
     pub(super) trailers: Fields,
     pub(super) end: End,
 }
 
-/// The ways to say that a call was not taken.
+/// The ways in which HTTP/2 reports that a call was not processed.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Refusal {
     GoAway,
@@ -70,12 +72,12 @@ pub(super) enum End {
     TrailersOnly(u32),
     Reset(Reason),
     LoseConnection,
-    /// Headers, then a reset, or without one the loss of the connection.
+    /// Headers, and then a reset with this reason. With `None`, the connection is closed instead.
     BreakOff(Option<Reason>),
     Never,
 }
 
-/// A call that the upstream took.
+/// A call that the upstream accepted, rather than refused.
 #[derive(Clone, Debug)]
 pub(super) struct Taken {
     pub(super) path: String,
@@ -84,7 +86,7 @@ pub(super) struct Taken {
     pub(super) body: Bytes,
     /// The items of a batch, or else the message.
     pub(super) items: Vec<Bytes>,
-    /// Lives until the call has been answered or cancelled.
+    /// Can be upgraded until the call has been answered or cancelled.
     pub(super) work: Weak<()>,
 }
 
@@ -150,6 +152,7 @@ impl Echo {
         soon("its connections end", self.stopping.closed()).await;
     }
 
+    /// Sets the behaviour for `case`, and forgets that case's earlier calls.
     pub(super) fn plan(&self, case: &str, behaviour: Behaviour) {
         let mut cases = self.cases.lock().unwrap();
         cases.insert(case.to_owned(), (behaviour, Vec::new()));
@@ -168,14 +171,14 @@ impl Echo {
         self.cases.lock().unwrap()[case].0.refusals.len()
     }
 
-    /// The next connection that does not speak HTTP/2.
+    /// Waits for the next connection that does not speak HTTP/2, and returns it.
     pub(super) async fn http1(&mut self) -> Socket {
         soon("a connection", self.http1.recv()).await.unwrap()
     }
 }
 
-/// What is done to a connection's socket behind the back of `h2`, which cannot disown a stream that
-/// it has read, and drops queued frames when it resets one.
+/// An operation on a connection's socket that bypasses `h2`. `h2` cannot send a GOAWAY that
+/// excludes a stream which it has read, and it drops a stream's queued frames on a reset.
 enum Wire {
     Write(Vec<u8>),
     Close,
@@ -355,7 +358,7 @@ pub(super) fn header_map(fields: &[(&'static str, String)]) -> HeaderMap {
     fields.iter().map(field).collect()
 }
 
-/// `message` in its frame, compressed with `encoding` if any.
+/// Returns `message` as a gRPC frame, compressed with `encoding` if one is given.
 pub(super) fn in_frame(message: &[u8], encoding: Option<&str>) -> Bytes {
     let compressed = match encoding {
         None => return framed(message),
@@ -365,7 +368,7 @@ pub(super) fn in_frame(message: &[u8], encoding: Option<&str>) -> Bytes {
     [&[1], &framed(&compressed)[1..]].concat().into()
 }
 
-/// The message of a `body` that is one frame, decompressed as its `headers` say.
+/// Returns the message in `body`, which must be one gRPC frame, decompressed as `headers` specify.
 pub(super) fn unframed(body: &Bytes, headers: &HeaderMap) -> Bytes {
     let message = body.slice(HEADER.min(body.len())..);
     match (body.first(), headers.get("grpc-encoding")) {

@@ -1,4 +1,4 @@
-//! Upstreams that only an HTTP CONNECT proxy can reach.
+//! Tests upstreams that can be reached only through an HTTP CONNECT proxy.
 
 use std::{fs, net::SocketAddr, process::Output};
 
@@ -20,10 +20,11 @@ use crate::support::{
     authority::Authority, described::compiled, policies, ports::Kept, root, served::ANY,
 };
 
-/// `me:p@ss`.
+/// The credentials `me:p@ss`, percent-encoded.
 const USER: &str = "me:p%40ss";
 
-/// A proxy that leads [`USER`] to `server` if asked for `target`.
+/// Starts a CONNECT proxy that requires the credentials [`USER`], expects requests for `target`,
+/// and connects them to `server`.
 async fn proxy(target: String, server: SocketAddr) -> SocketAddr {
     let listener = TcpListener::bind(ANY).await.unwrap();
     let address = listener.local_addr().unwrap();

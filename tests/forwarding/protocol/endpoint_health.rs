@@ -1,4 +1,6 @@
-//! Endpoints that say NOT_SERVING get no calls, and clients hear whether any endpoint serves.
+//! Tests ferry's health checks of its endpoints. An endpoint that reports NOT_SERVING gets calls
+//! only if no other one is serving, and clients' health checks report whether any endpoint is
+//! serving.
 
 use std::{
     collections::BTreeSet,
@@ -23,7 +25,8 @@ use tonic_health::{
 use super::sidecar::{FORWARDED, Keys, LONE, PATIENT, Sidecar, send};
 use crate::support::{served::ANY, soon, until};
 
-/// A server with tonic's health service, which answers every other call with its name as an error.
+/// A server with tonic's health service. It fails every other call with its own name as the
+/// message, so that tests can see which replica a call reached.
 struct Replica {
     address: SocketAddr,
     health: HealthReporter,
@@ -244,7 +247,8 @@ async fn one_setting_switches_the_checks_off() {
     assert!(a.asked.lock().unwrap().is_empty());
 }
 
-/// One address that passes each new connection to the replica in `target`.
+/// Starts a TCP balancer that connects each new connection to the current `target`, and returns its
+/// address.
 async fn balancer(target: Arc<Mutex<SocketAddr>>) -> SocketAddr {
     let listener = TcpListener::bind(ANY).await.unwrap();
     let address = listener.local_addr().unwrap();

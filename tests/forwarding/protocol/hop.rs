@@ -1,4 +1,5 @@
-//! A TCP hop in front of a server, which delays bytes, holds them, or loses its connections' state.
+//! A TCP relay that tests put in front of a server. It can delay bytes, hold them, or silently stop
+//! relaying its existing connections.
 
 use std::{
     net::SocketAddr,
@@ -25,12 +26,12 @@ use crate::support::served::ANY;
 pub(super) struct Hop {
     pub(super) address: SocketAddr,
     made: Arc<AtomicUsize>,
-    /// The connections below this number pass nothing.
+    /// Connections are numbered from 0, and those below this number relay nothing.
     held: watch::Sender<usize>,
 }
 
 impl Hop {
-    /// Bytes take `delay` in each direction.
+    /// Starts a hop in front of `server`, which delays bytes by `delay` in each direction.
     pub(super) async fn before(server: SocketAddr, delay: Duration) -> Self {
         let listener = TcpListener::bind(ANY).await.unwrap();
         let hop = Self {
@@ -59,12 +60,12 @@ impl Hop {
         self.made.load(SeqCst)
     }
 
-    /// The connections so far stay open and pass nothing. New ones work.
+    /// Stops relaying the existing connections, but leaves them open. New connections work.
     pub(super) fn forget(&self) {
         self.held.send_replace(self.connections());
     }
 
-    /// Holds all bytes, as a server that pauses does, or lets them go on.
+    /// Holds all bytes, as a paused server would, or releases them.
     pub(super) fn pause(&self, is_paused: bool) {
         self.held
             .send_replace(if is_paused { usize::MAX } else { 0 });

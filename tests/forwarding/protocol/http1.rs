@@ -1,4 +1,4 @@
-//! HTTP/1.1 on the gRPC port. Both ends are plain sockets, so the tests see every byte.
+//! Tests HTTP/1.1 on the gRPC port. Both ends are plain sockets, so the tests see every byte.
 
 use std::{net::SocketAddr, sync::Arc};
 
@@ -54,7 +54,8 @@ impl Peer {
         self.0.flush().await.unwrap();
     }
 
-    /// The lines up to the next empty one: the first, and the others sorted.
+    /// Reads the lines up to the next empty one. Returns the start line, followed by the headers in
+    /// sorted order.
     async fn head(&mut self) -> Vec<String> {
         let mut lines = Vec::new();
         loop {
@@ -80,7 +81,7 @@ impl Peer {
         assert_eq!(String::from_utf8_lossy(&got), text);
     }
 
-    /// What comes until the other end closes the connection.
+    /// Reads until the other end closes the connection, and returns the text.
     async fn rest(&mut self) -> String {
         let mut rest = Vec::new();
         let _ = soon("the end", self.0.read_to_end(&mut rest)).await;

@@ -1,4 +1,4 @@
-//! The keepalive time doubles after each GOAWAY `too_many_pings` (gRFC A8).
+//! Tests that ferry doubles its keepalive time after each GOAWAY `too_many_pings` (gRFC A8).
 
 use std::time::Duration;
 

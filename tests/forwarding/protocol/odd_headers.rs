@@ -1,4 +1,4 @@
-//! Header fields that gRPC's libraries send and that `h2` does not take, in both directions.
+//! Tests header fields that gRPC libraries send but `h2` rejects, in both requests and replies.
 
 use std::{collections::BTreeMap, net::SocketAddr};
 
@@ -23,7 +23,7 @@ use crate::support::{
 
 const PROTOCOL_ERROR: u8 = 1;
 
-/// The frames of a call with these `fields` beside the usual ones.
+/// Returns the frames of a call that has these `fields` in addition to the usual ones.
 fn call(stream: u32, path: &str, authority: &str, fields: &[[&str; 2]]) -> Vec<u8> {
     let head = [
         [":method", "POST"],
@@ -41,8 +41,8 @@ fn call(stream: u32, path: &str, authority: &str, fields: &[[&str; 2]]) -> Vec<u
     [frame(HEADERS, END_HEADERS, stream, &block), body].concat()
 }
 
-/// Sends `calls` on one connection. Returns for each whether its message came back, or else the
-/// code of its reset.
+/// Sends `calls` on one connection. For each call, returns whether its message was echoed, or the
+/// error code if it was reset.
 async fn outcomes(to: SocketAddr, calls: &[Vec<u8>]) -> Vec<Result<bool, u8>> {
     let mut socket = TcpStream::connect(to).await.unwrap();
     let opening = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec();

@@ -1,7 +1,8 @@
-//! Servers behind a port multiplexer, servers that pause or die, and what their GOAWAY says.
+//! Tests servers behind a port multiplexer, servers that pause or die, and the reason in a server's
+//! GOAWAY.
 //!
-//! These tests depend on the number of upstream connections, which grows with the clients of the
-//! whole process.
+//! Each test needs its own process, because it depends on the number of upstream connections, which
+//! grows with the number of clients in the whole process.
 
 use std::time::Duration;
 

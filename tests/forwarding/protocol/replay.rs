@@ -1,4 +1,5 @@
-//! A forwarded call that the upstream never took is sent again, within the replay buffer.
+//! Tests that ferry resends a forwarded call which the upstream refused, provided that the call
+//! fits into the replay buffer.
 
 use tonic::Code;
 
@@ -14,7 +15,7 @@ use crate::support::{
 const REFUSALS: [Refusal; 2] = [Refusal::GoAway, Refusal::RefusedStream];
 const WHOLE: usize = usize::MAX;
 
-/// Begins a call whose first attempts meet these `refusals`.
+/// Begins a call whose first attempts the upstream rejects with these `refusals`.
 async fn refused(refusals: &[(Refusal, usize)]) -> (Echo, Sidecar, Call) {
     let echo = Echo::start().await;
     let plan = Behaviour {

@@ -1,4 +1,5 @@
-//! What callers get of a batch's reply: its size bound, its metadata, and its pushback.
+//! Tests how a batch's reply reaches its callers: the bound on its size, its metadata, and its
+//! pushback.
 
 use futures_util::future::join_all;
 use prost::Message;
@@ -12,7 +13,7 @@ use super::{
 };
 use crate::support::client::{Answer, Line, with};
 
-/// The answers of so many `callers` of the case "a".
+/// Makes one concurrent call of the case "a" for each of the `callers`, and returns the answers.
 async fn answers(line: &Line, path: &str, callers: usize) -> Vec<Answer> {
     let ask = |n: usize| line.ask(with(path, &[(CASE, "a")]), item(&n.to_string(), 8));
     join_all((0..callers).map(ask)).await

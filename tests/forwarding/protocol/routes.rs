@@ -1,4 +1,5 @@
-//! Every path of a call, crossed with outage, lost connection, timeout, overload and cancellation.
+//! Tests every path that a call can take through ferry, under an outage, a lost connection, a
+//! timeout, overload and cancellation.
 
 use std::{net::SocketAddr, time::Duration};
 
@@ -20,18 +21,18 @@ use crate::support::{
     until,
 };
 
-/// One path, and what the policy does on it that a direct call does not.
+/// One path through ferry: how to make a call take it, and which limits apply to the call there.
 #[derive(Clone, Copy, Debug)]
 struct Path {
     name: &'static str,
     method: &'static str,
-    /// Keys of the methods under `methods`.
+    /// Settings for the rules under `methods`.
     keys: &'static str,
     is_limited: bool,
-    /// The call has metadata that no batch can carry.
+    /// Whether the call has metadata that keeps it unbatched.
     is_apart: bool,
     takes_permit: bool,
-    /// A written `batch_timeout` ends it.
+    /// Whether an explicit `batch_timeout` ends the call.
     is_bound: bool,
 }
 
@@ -90,7 +91,7 @@ impl Path {
         }
     }
 
-    /// ferry in front of `to`, with these keys of `upstream`.
+    /// Starts ferry in front of `to`, with these `upstream` settings.
     #[expect(clippy::print_stdout, reason = "a failure shows its path")]
     async fn ferry(self, to: SocketAddr, upstream: &str, max_wait: &str) -> Sidecar {
         println!("{}", self.name);
@@ -137,7 +138,8 @@ impl Path {
         line.send(with(self.method, &metadata), item(case, 8)).await
     }
 
-    /// The status code and the pushback that grpcio gets from `to`.
+    /// Makes a call to `to` with the client `by`, and returns the status code and the pushback that
+    /// it gets.
     async fn seen(self, by: &mut Client, to: SocketAddr, timeout: Duration) -> [Option<String>; 2] {
         let metadata = self.metadata("a").into_iter();
         let call = cases::Call {
@@ -157,7 +159,8 @@ fn ending(end: End) -> Behaviour {
     }
 }
 
-/// On every path, grpcio gets what it gets directly from an upstream that behaves so.
+/// Asserts that on every path, grpcio gets the same status code and pushback as it does directly
+/// from an upstream with this `behaviour`.
 async fn assert_as_direct(behaviour: Behaviour, timeout: Duration, code: Code) {
     let (echo, mut grpcio) = (Echo::start().await, Client::grpcio());
     echo.plan("a", behaviour);

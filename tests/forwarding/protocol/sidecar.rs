@@ -1,4 +1,5 @@
-//! ferry in front of the service of `echo.proto`, and calls to it.
+//! Helpers of the protocol tests, which start ferry in front of the service of `echo.proto`, call
+//! it, and check the answers.
 
 use std::{fs, net::SocketAddr, ops::Deref, time::Duration};
 
@@ -21,35 +22,38 @@ use crate::support::{
 };
 
 pub(super) const FORWARDED: &str = "/echo.Echo/Forwarded";
-/// Each call is a batch, which goes to [`MANY`] only under version 1 or `lone_call: batched`.
+/// A method whose calls are batches of one. They go to [`MANY`] only under version 1 or with
+/// `lone_call: batched`.
 pub(super) const LONE: &str = "/echo.Echo/Lone";
-/// A batch leaves when it has [`SHARERS`] calls, for which it waits as long as a policy allows.
+/// A method whose batches leave when they have [`SHARERS`] calls. It has the longest linger that a
+/// policy allows.
 pub(super) const SHARED: &str = "/echo.Echo/Shared";
-/// It has the default window.
+/// A batched method with the default window.
 pub(super) const USUAL: &str = "/echo.Echo/Usual";
 pub(super) const MANY: &str = "/echo.Echo/Many";
 pub(super) const SHARERS: usize = 3;
 
 const POLICY: &str = "policy.yaml";
 
-/// What a test adds to the policy, as entries of YAML flow mappings.
+/// The settings that a test adds to the policy, as entries of YAML flow mappings.
 #[derive(Clone, Copy)]
 pub(super) struct Keys<'a> {
     pub(super) version: u8,
     pub(super) listen: &'a str,
-    /// Replaces the endpoint of the upstream, unless it is empty.
+    /// If not empty, replaces the upstream's endpoint.
     pub(super) endpoints: &'a str,
     pub(super) upstream: &'a str,
     pub(super) guards: &'a str,
     pub(super) method: &'a str,
     pub(super) reply: &'a str,
-    /// Not for [`SHARED`].
+    /// The `queue` settings of every batched method except [`SHARED`].
     pub(super) queue: &'a str,
-    /// Whole sections, as lines.
+    /// Further top-level sections, as lines of YAML.
     pub(super) more: &'a str,
 }
 
-/// A stalled machine must not cause shedding or a timeout.
+/// The default settings, with timeouts so long that a stalled machine causes no shedding or
+/// timeout.
 pub(super) const PATIENT: Keys = Keys {
     version: policies::NEWEST,
     listen: "{address: '127.0.0.1:0'}",
@@ -148,14 +152,15 @@ impl Sidecar {
         assert!(reload.accepted, "{:?}", reload.faults);
     }
 
-    /// How many entries were forwarded for `reason` although their method batches.
+    /// Returns how many entries were sent unbatched for `reason`.
     pub(super) async fn unbatched(&self, reason: &str) -> f64 {
         let label = format!("reason=\"{reason}\"");
         admin::metric(self.admin(), "ferry_entries_alone_total", &label).await
     }
 }
 
-/// An `Item` up to the contents of its `data`, which are to have `size` bytes.
+/// Returns the encoding of an `Item` up to the contents of its `data`. The caller appends those
+/// `size` bytes.
 pub(super) fn item_head(id: &str, size: usize) -> Vec<u8> {
     let mut head = Vec::new();
     prost::encoding::string::encode(1, &id.to_owned(), &mut head);
@@ -164,13 +169,15 @@ pub(super) fn item_head(id: &str, size: usize) -> Vec<u8> {
     head
 }
 
-/// An `Item` in its frame. Its data has a prime period, so that bytes out of place show.
+/// Returns an `Item` as a gRPC frame. Its data repeats with a prime period, so that misplaced bytes
+/// are noticed.
 pub(super) fn item(id: &str, size: usize) -> Bytes {
     let data = (0..251).collect::<Vec<u8>>().repeat(size / 251 + 1);
     framed(&[&item_head(id, size), &data[..size]].concat())
 }
 
-/// Messages that ferry cannot read: another wire type, deep nesting, and no protobuf at all.
+/// Returns messages that ferry cannot read: one with a wrong wire type, one that is nested too
+/// deeply, and one that is not protobuf.
 pub(super) fn unreadable() -> [Vec<u8>; 3] {
     let nest = |inner: Vec<u8>, _| {
         let mut outer = Vec::new();
@@ -201,8 +208,8 @@ pub(super) fn assert_error(answer: &Answer, code: Code, words: &str) {
     assert!(status.message().contains(words), "{status}");
 }
 
-/// Moves the clock of a single-threaded test forward. A paused clock would jump by itself whenever
-/// the test waits for a socket.
+/// Advances the clock of a single-threaded test. The clock is not left paused, because it would
+/// then jump whenever the test waits for a socket.
 pub(super) async fn skip_seconds(seconds: u32) {
     for _ in 0..4 * seconds {
         time::pause();

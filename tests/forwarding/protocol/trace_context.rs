@@ -1,4 +1,4 @@
-//! What the upstream gets of the callers' trace context, baggage and other metadata.
+//! Tests which of the callers' trace context, baggage and other metadata reaches the upstream.
 
 use futures_util::future::join_all;
 use http::HeaderMap;
@@ -14,7 +14,8 @@ type Metadata<'a> = &'a [(&'a str, &'a str)];
 const SAMPLED: &str = "00-1234567890abcdef1234567890abcdef-fedcba0987654321-01";
 const UNSAMPLED: &str = "00-aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa-bbbbbbbbbbbbbbbb-00";
 
-/// The headers of the batches that these `callers` make, each of which must have `size` calls.
+/// Makes one call with the metadata of each of `callers`, and returns the headers of the resulting
+/// batches. Asserts that each batch has `size` calls.
 async fn batches(path: &str, callers: &[Metadata<'_>], size: usize) -> Vec<HeaderMap> {
     let echo = Echo::start().await;
     let ferry = Sidecar::start(echo.address, PATIENT).await;

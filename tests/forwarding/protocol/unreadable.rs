@@ -1,4 +1,5 @@
-//! A call that ferry cannot read is forwarded and counted, unless the policy declares a check.
+//! Tests that a call which ferry cannot read is forwarded and counted, unless the policy declares a
+//! check that the call would escape.
 
 use bytes::Bytes;
 use ferry::wire::frame::framed;
@@ -14,12 +15,12 @@ use crate::support::client::with;
 /// More than the default `max_message_bytes`.
 const LARGE: usize = (4 << 20) + 1;
 
-/// A call, the reason for which it is forwarded, and its status where a check applies.
+/// A call that ferry cannot read. `reason` is the label under which it is counted as unbatched.
 struct Odd {
     header: (&'static str, &'static str),
     body: Bytes,
     reason: &'static str,
-    /// `None` for HTTP's 415.
+    /// The status if a declared check rejects the call, or `None` for HTTP 415.
     refusal: Option<Code>,
 }
 
@@ -60,8 +61,8 @@ fn odd_calls() -> Vec<Odd> {
     calls
 }
 
-/// Asserts that the calls which are `refused` under the keys of `method` never reach the upstream,
-/// and that the others reach it unchanged.
+/// Sends every odd call under a rule with the settings in `method`. Asserts that the calls for
+/// which `refused` is true never reach the upstream, and that the others reach it unchanged.
 async fn assert_refused(method: &str, refused: impl Fn(&Odd) -> bool) {
     let echo = Echo::start().await;
     let ferry = Sidecar::start(echo.address, Keys { method, ..PATIENT }).await;

@@ -1,4 +1,5 @@
-//! With `upstream.wait_for_ready`, calls that were not sent wait through an outage.
+//! Tests `upstream.wait_for_ready`, with which calls that have not been sent wait through an
+//! outage.
 
 use std::{cell::Cell, time::Instant};
 
@@ -19,7 +20,8 @@ use crate::support::{
     until,
 };
 
-/// With the defaults of `queue.max_wait` and `batch_timeout`: in version 1, 1 s and 10 s.
+/// Sets `wait_for_ready`, and leaves `queue.max_wait` and `batch_timeout` at their defaults. In
+/// version 1, those are 1 s and 10 s.
 const WAITING: Keys = Keys {
     upstream: "wait_for_ready: true",
     queue: "",
@@ -28,7 +30,8 @@ const WAITING: Keys = Keys {
 const WITH_LEADER: &str = "wait_for_ready: true, leader_hint: 'leader is (\\S+)'";
 const LONG: Option<&str> = Some("300S");
 
-/// Returns once ferry has read the earlier calls of `line`. A health check never waits.
+/// Waits until ferry has read the earlier calls of `line`. It sends a health check behind them,
+/// which never waits for the upstream.
 async fn until_read(line: &Line) {
     let check = grpc("/grpc.health.v1.Health/Check");
     line.ask(check, ferry::wire::frame::framed(b"")).await;
