@@ -36,6 +36,8 @@ const PURE: &[&str] = &[
     "crates/proxy/src/route/decide.rs",
     "crates/proxy/src/telemetry/failing.rs",
     "crates/proxy/src/upstream/pool/balance.rs",
+    "crates/proxy/src/upstream/pool/health_checks/pauses.rs",
+    "crates/proxy/src/upstream/pool/health_checks/source.rs",
     "crates/proxy/src/upstream/pool/liveness.rs",
     "crates/store/src/disk/keys.rs",
     "crates/verify/src/decide/",

@@ -11,6 +11,7 @@
 
 mod ask;
 mod pauses;
+mod poll;
 mod source;
 mod staleness;
 
@@ -36,7 +37,8 @@ pub(super) use self::staleness::{Staleness, until_fresh};
 use self::{
     ask::{Method, ask},
     pauses::{Outcome, POLL_EVERY, POLL_RARELY, Pauses, Round},
-    source::{Answer, Source},
+    poll::{Poller, Subject},
+    source::Answer,
     staleness::{MAX_WAIT, STALE_AFTER, refresh},
 };
 use super::{connection::Connection, connection_pool::ConnectionPool, dial::Target};
@@ -147,7 +149,7 @@ pub(super) async fn poll_health(pool: &ConnectionPool, services: PolledServices)
     let mut names = services.names.subscribe();
     _ = names.wait_for(|all| !all.is_empty()).await;
     let mut pauses = Pauses::default();
-    let mut sources = <[Source; MAX_SERVICES]>::default();
+    let mut pollers = <[Poller; MAX_SERVICES]>::default();
     let (mut has_lost_connection, mut was_closed) = (false, false);
     let mut stale = None;
     loop {
@@ -162,7 +164,7 @@ pub(super) async fn poll_health(pool: &ConnectionPool, services: PolledServices)
                 pool,
                 &connection,
                 &all,
-                &mut sources,
+                &mut pollers,
                 may_watch,
                 may_be_slow,
             )
@@ -224,19 +226,23 @@ async fn poll_round(
     pool: &ConnectionPool,
     connection: &Arc<Connection>,
     services: &[Arc<str>],
-    sources: &mut [Source],
+    pollers: &mut [Poller],
     may_watch: bool,
     may_be_slow: bool,
 ) -> Round {
     let mut took = Duration::ZERO;
     let (mut has_answer, mut is_silent) = (false, false);
     let (mut has_verdict, mut is_not_serving) = (false, false);
-    for (service, source) in services.iter().zip(sources) {
-        let target = &pool.target;
+    for (service, poller) in services.iter().zip(pollers) {
+        let subject = Subject {
+            connection: Arc::clone(connection),
+            target: pool.target.clone(),
+            service: Arc::clone(service),
+        };
         let polled = if may_watch {
-            source.poll(connection, target, service, may_be_slow).await
+            poller.poll(subject, may_be_slow).await
         } else {
-            source.check(connection, target, service).await
+            poller.check(subject).await
         };
         let is_covered = polled.answer == Answer::Verdict(ServingStatus::NotServing);
         pool.not_serving.set(service, is_covered, &pool.target);
