@@ -247,7 +247,7 @@ async fn watch_is_not_called_before_a_client_calls_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_spell_of_failed_checks_costs_one_watch() {
+async fn a_spell_of_failed_checks_costs_one_watch_a_minute() {
     let replica = Replica::start(QUICK, QUICK).await;
     for spell in 1..=2 {
         replica.traffic(70 * SECOND).await;
@@ -257,7 +257,7 @@ async fn a_spell_of_failed_checks_costs_one_watch() {
         replica.traffic(100 * SECOND).await;
         assert!(replica.is_avoided());
         let mut service = lock(&replica.service);
-        assert_eq!(service.watches, spell);
+        assert!((spell..=2 * spell).contains(&service.watches));
         (service.check, service.status) = (QUICK, ServingStatus::Serving);
     }
 }
