@@ -14,7 +14,7 @@ use tonic_health::pb::health_check_response::ServingStatus;
 /// If Check has never worked and has not answered within this time, Watch is called too. A
 /// kubelet's probe has the same timeout.
 pub(super) const SLOW_CHECK: Duration = Duration::from_secs(1);
-/// How long a method that gave no verdict is skipped while the other one is polled.
+/// How long a method is skipped while the other one is polled.
 const SKIP_FOR: Duration = Duration::from_secs(60);
 
 /// The outcome of one call of the health service.
@@ -75,7 +75,7 @@ pub(super) enum Source {
         skip_watch_until: Option<Instant>,
     },
     /// A working Check has begun to fail. It is still polled, and whenever it fails, the `verdict`
-    /// that Watch gave at the time `asked` is reused.
+    /// that Watch gave at the time `asked` is reused. After [`SKIP_FOR`], Watch is asked again.
     StandIn { verdict: Answer, asked: Instant },
     /// Watch is polled instead of Check.
     Watch {
@@ -178,6 +178,9 @@ impl Source {
     }
 
     fn after_check(&mut self, now: Instant, checked: Polled) -> Step {
+        if matches!(*self, Self::StandIn { asked, .. } if now >= asked + SKIP_FOR) {
+            *self = Self::check(true);
+        }
         let answer = checked.answer;
         match self {
             Self::Check {
@@ -194,9 +197,6 @@ impl Source {
                     answer: *verdict,
                     ..checked
                 });
-            }
-            Self::StandIn { asked, .. } if answer.is_verdict() && now > *asked + SKIP_FOR => {
-                *self = Self::check(true);
             }
             Self::StandIn { .. } | Self::Watch { .. } => {}
         }
@@ -329,14 +329,16 @@ mod tests {
     }
 
     #[test]
-    fn one_watch_stands_in_for_a_check_that_begins_to_fail() {
+    fn one_watch_a_minute_stands_in_for_a_check_that_begins_to_fail() {
         for check in [Failed, Silent] {
             let mut polls = Polls::new();
             polls.at(0, [SERVING, SERVING], CHECK, SERVING);
             polls.at(1, [check, NOT_SERVING], BOTH, NOT_SERVING);
             polls.at(2, [check, SERVING], CHECK, NOT_SERVING);
             polls.at(3, [SERVING, SERVING], CHECK, SERVING);
-            polls.at(4, [check, SERVING], CHECK, NOT_SERVING);
+            polls.at(60, [check, SERVING], CHECK, NOT_SERVING);
+            polls.at(61, [check, SERVING], BOTH, SERVING);
+            polls.at(62, [check, NOT_SERVING], CHECK, SERVING);
         }
     }
 

@@ -391,3 +391,18 @@ async fn a_slow_not_serving_overrules_a_stub_of_watch() {
         replica.traffic(SECOND).await;
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_replica_returns_although_its_check_goes_on_failing() {
+    for check in [Does::Fail(Code::Unavailable), HANGS] {
+        let replica = Replica::start(QUICK, QUICK).await;
+        replica.traffic(5 * SECOND).await;
+        lock(&replica.service).check = check;
+        replica.stop_serving();
+        replica.traffic(10 * SECOND).await;
+        assert!(replica.is_avoided(), "{check:?}");
+        lock(&replica.service).status = ServingStatus::Serving;
+        replica.traffic(70 * SECOND).await;
+        assert!(!replica.is_avoided(), "{check:?}");
+    }
+}
