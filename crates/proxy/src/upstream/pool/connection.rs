@@ -13,6 +13,7 @@ use std::{
         atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
     },
     task::Poll,
+    time::Duration,
 };
 
 use bytes::Bytes;
@@ -104,6 +105,9 @@ pub(crate) struct ConnectionState {
     pub(super) is_crowded: AtomicBool,
     /// The reason, if ferry closed the connection because the upstream was dead.
     pub(super) closed_for: OnceLock<&'static str>,
+    /// The network's round-trip time, as the upstream's acknowledgement of ferry's first SETTINGS
+    /// showed it.
+    pub(super) round_trip: OnceLock<Duration>,
     is_closed: AtomicBool,
     closing: Notify,
 }
@@ -244,6 +248,7 @@ impl Connection {
             clients: Pinned::default(),
             is_crowded: AtomicBool::new(false),
             closed_for: OnceLock::new(),
+            round_trip: OnceLock::new(),
             is_closed: AtomicBool::new(false),
             closing: Notify::new(),
         });
@@ -290,7 +295,7 @@ impl Connection {
 
     /// Returns when the connection is due for replacement: `max_age` after it was opened, with
     /// jitter.
-    pub(super) fn expiry(&self, max_age: std::time::Duration) -> Instant {
+    pub(super) fn expiry(&self, max_age: Duration) -> Instant {
         self.made + max_age.mul_f64(self.age_jitter)
     }
 

@@ -46,6 +46,8 @@ pub(super) struct Driver<IO> {
     state: Arc<ConnectionState>,
     upstream: Arc<str>,
     ended: Box<dyn Fn() + Send>,
+    /// When ferry sent its first SETTINGS.
+    began: Instant,
     /// Whether the handshake has completed.
     is_open: bool,
     /// The last GOAWAY that was handled.
@@ -73,6 +75,7 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> Driver<IO> {
             state,
             upstream,
             ended,
+            began: Instant::now(),
             is_open: false,
             go_away: None,
         }
@@ -155,6 +158,9 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> Future for Driver<IO> {
             .filter(|new| this.go_away.as_ref() != Some(new))
             .cloned();
         drop(received);
+        if acks > 0 {
+            this.state.round_trip.get_or_init(|| this.began.elapsed());
+        }
         if let Some(go_away) = go_away {
             this.on_go_away(go_away);
         }

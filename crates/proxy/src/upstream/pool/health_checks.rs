@@ -36,7 +36,7 @@ use tonic_health::pb::health_check_response::ServingStatus;
 pub(super) use self::staleness::{Staleness, until_fresh};
 use self::{
     ask::{Method, ask},
-    pauses::{Outcome, POLL_EVERY, POLL_RARELY, Pauses, Round},
+    pauses::{Outcome, POLL_EVERY, POLL_RARELY, Pauses, Round, RoundScope},
     poll::{Poller, Subject},
     source::Answer,
     staleness::{MAX_WAIT, STALE_AFTER, refresh},
@@ -230,7 +230,8 @@ async fn poll_round(
     may_watch: bool,
     may_be_slow: bool,
 ) -> Round {
-    let mut took = Duration::ZERO;
+    let (mut took, mut work) = (Duration::ZERO, Duration::ZERO);
+    let mut is_serving = false;
     let (mut has_answer, mut is_silent) = (false, false);
     let (mut has_verdict, mut is_not_serving) = (false, false);
     for (service, poller) in services.iter().zip(pollers) {
@@ -248,7 +249,11 @@ async fn poll_round(
         pool.not_serving.set(service, is_covered, &pool.target);
         has_verdict |= polled.answer.is_verdict();
         is_not_serving |= is_covered;
+        // A Check that fails quickly does not show what a working one costs.
+        is_serving |=
+            polled.answer == Answer::Verdict(ServingStatus::Serving) && !poller.has_stand_in();
         took += polled.took;
+        work += polled.work;
         match polled.answer {
             Answer::Absent | Answer::Refused => {}
             Answer::Silent => is_silent = true,
@@ -267,8 +272,14 @@ async fn poll_round(
     };
     Round {
         outcome,
+        scope: RoundScope {
+            connection: connection.id,
+            services: services.len(),
+        },
         took,
+        work,
         has_verdict,
+        is_serving,
         is_not_serving,
     }
 }

@@ -31,9 +31,12 @@ impl Subject {
         let began = now();
         let reply = ask(&self.connection, &self.target, method, &self.service);
         let reply = timeout(POLL_TIMEOUT, reply).await;
+        let took = now() - began;
+        let round_trip = self.connection.state.round_trip.get();
         Polled {
             answer: Answer::of(reply.ok().flatten()),
-            took: now() - began,
+            took,
+            work: took.saturating_sub(round_trip.copied().unwrap_or_default()),
         }
     }
 }
@@ -47,6 +50,11 @@ pub(super) struct Poller {
 }
 
 impl Poller {
+    /// Returns whether a poll may return an earlier verdict of Watch, because Check is failing.
+    pub(super) const fn has_stand_in(&self) -> bool {
+        matches!(self.source, Source::StandIn { .. })
+    }
+
     /// Polls with Check only. That applies until one of ferry's clients has called Watch itself.
     pub(super) async fn check(&mut self, subject: Subject) -> Polled {
         let checked = subject.call(Method::Check).await;

@@ -10,7 +10,10 @@ use http::{
     uri::{Authority, Scheme},
 };
 use prost::Message as _;
-use tokio::{io::duplex, time::Instant};
+use tokio::{
+    io::{DuplexStream, duplex},
+    time::Instant,
+};
 use tonic::Status;
 use tonic_health::pb::HealthCheckResponse;
 
@@ -21,6 +24,7 @@ use super::{
     },
     *,
 };
+use crate::http2::long_path::long_path;
 
 const SECOND: Duration = Duration::from_secs(1);
 const MS: Duration = Duration::from_millis(1);
@@ -97,7 +101,13 @@ impl Replica {
         for connection in self.pool.open_connections() {
             self.pool.lose(&connection);
         }
-        let ((near, far), service) = (duplex(1 << 16), Arc::clone(&self.service));
+        let (near, far) = duplex(1 << 16);
+        self.connect(near, far).await;
+    }
+
+    /// Serves at the `far` end of a socket, and gives the `near` end to the pool.
+    async fn connect(&self, near: DuplexStream, far: DuplexStream) {
+        let service = Arc::clone(&self.service);
         tokio::spawn(async move {
             let mut server = h2::server::handshake(far).await.unwrap();
             while let Some(Ok((request, respond))) = server.accept().await {
@@ -405,4 +415,43 @@ async fn a_replica_returns_although_its_check_goes_on_failing() {
         replica.traffic(70 * SECOND).await;
         assert!(!replica.is_avoided(), "{check:?}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn distance_does_not_lengthen_the_pause() {
+    for (check, expected) in [(QUICK, 45..76), (Does::Answer(250 * MS), 6..11)] {
+        let replica = Replica::start(check, ABSENT).await;
+        for connection in replica.pool.open_connections() {
+            replica.pool.lose(&connection);
+        }
+        let (near, far) = long_path();
+        replica.connect(near, far).await;
+        replica.traffic(60 * SECOND).await;
+        let checks = lock(&replica.service).checks;
+        assert!(expected.contains(&checks), "{checks} with {check:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_spell_does_not_delay_later_checks() {
+    let replica = Replica::start(QUICK, ABSENT).await;
+    for (check, seconds) in [(QUICK, 3), (Does::Answer(2 * SECOND), 32), (QUICK, 3)] {
+        lock(&replica.service).check = check;
+        replica.traffic(seconds * SECOND).await;
+    }
+    replica.stop_serving();
+    replica.traffic(2 * SECOND).await;
+    assert!(replica.is_avoided());
+}
+
+#[tokio::test(start_paused = true)]
+async fn quick_failures_do_not_hasten_a_costly_check() {
+    let costly = Does::Answer(250 * MS);
+    let replica = Replica::start(costly, QUICK).await;
+    for check in [costly, Does::Fail(Code::Unavailable), costly] {
+        lock(&replica.service).check = check;
+        lock(&replica.service).checks = 0;
+        replica.traffic(60 * SECOND).await;
+    }
+    assert!(lock(&replica.service).checks < 14);
 }
