@@ -66,6 +66,25 @@ async fn a_role_without_the_batch_method_gets_its_own() {
 
 #[tokio::test]
 #[ignore = "slow"]
+async fn a_spent_quota_risks_no_write_of_a_denied_role() {
+    let answer = |id: &str, is_batch| match is_batch {
+        true => Err(Code::PermissionDenied),
+        false if id.starts_with("spent") => Err(Code::ResourceExhausted),
+        false => echo(id, false),
+    };
+    let server = Server::of_each(answer, |_| {}).await;
+    let ferry = server.behind(&[CREATE, BY_POSITION]).await;
+    for _ in 0..2 {
+        server.ask(ferry.address, "Create", &keys("k", 4)).await;
+    }
+    // Overload would bring the next trial forward to a second after the denial.
+    tokio::time::sleep(std::time::Duration::from_millis(1_200)).await;
+    server.same(&ferry, "Create", &keys("spent", 20)).await;
+    server.same(&ferry, "Create", &keys("k", 4)).await;
+}
+
+#[tokio::test]
+#[ignore = "slow"]
 async fn forbidden_entries_do_not_stop_an_identity_that_was_served() {
     let server = Server::of_each(
         |id, is_batch| {

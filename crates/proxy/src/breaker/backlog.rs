@@ -50,7 +50,7 @@ pub(crate) struct Backlog {
     /// The mean latency of batches of one.
     latency: Option<Duration>,
     spell: Option<Spell>,
-    /// A moving average of the share of calls that ferry or the upstream has shed. Each completed
+    /// A moving average of the share of calls that ferry has shed. Each completed
     /// batch of one counts as a call that was not shed.
     shed: f64,
 }

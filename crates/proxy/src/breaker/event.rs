@@ -32,8 +32,6 @@ pub(crate) enum Event {
     /// A call was shed. This applies to all scopes, since any partition's unbatched calls may have
     /// caused the overload.
     Shed,
-    /// The upstream rejected a single call with RESOURCE_EXHAUSTED, as a quota on requests would.
-    Throttled,
 }
 
 /// The outcome of an unbatched call. `Denied` stands for PERMISSION_DENIED and UNAUTHENTICATED.

@@ -101,12 +101,6 @@ impl Ledger {
                     backoff.on_overload(now, overload);
                 }
             }
-            Event::Throttled => {
-                let overload = self.backlog.on_shed();
-                for backoff in self.backoffs.values_mut().filter(|it| it.was_denied()) {
-                    backoff.on_overload(now, overload);
-                }
-            }
             _ => self.for_each(scope, |backoff| backoff.on(now, event)),
         }
         None

@@ -754,19 +754,16 @@ impl<S: Submit> Dispatcher<S> {
                 let refused =
                     matches!(&error, BatchError::Upstream(status) if status::is_refusal(status));
                 let metrics = &self.methods[method].metrics;
-                let knowledge = record.and_then(|record| record.common.knowledge.as_ref());
                 if Failure::of_part(&error).is_some_and(Failure::suggests_quota) {
                     metrics.on_quota_error();
-                    if let Some(knowledge) = knowledge {
-                        knowledge.breaker.on(Scope::default, &Event::Throttled);
-                    }
                 }
                 let cause = Failure::of_part(&error).and_then(|failure| failure.cause);
                 if let Some(Cause::Unmatched { .. }) = cause {
                     metrics.on_unmatched(entries);
                 }
                 if matches!(error, BatchError::Shed { .. })
-                    && let Some(knowledge) = knowledge
+                    && let Some(knowledge) =
+                        record.and_then(|record| record.common.knowledge.as_ref())
                 {
                     knowledge.breaker.on(Scope::default, &Event::Shed);
                 }

@@ -245,16 +245,6 @@ fn under_overload_a_denied_identity_gets_trials_that_back_off_to_30_s() {
 }
 
 #[test]
-fn a_quota_that_single_calls_exceed_gives_a_denied_identity_a_trial() {
-    let (mut books, own) = (Books::new(), scope(1, 1));
-    books.deny(own);
-    books.deny(own);
-    books.now += SECOND;
-    (0..10).for_each(|_| books.note(own, &Event::Throttled));
-    assert_eq!(books.admit(own), Admission::Trial);
-}
-
-#[test]
 fn a_few_hasty_callers_risk_no_call_of_a_denied_identity() {
     let (mut books, own) = (Books::new(), scope(1, 1));
     books.deny(own);
