@@ -74,7 +74,7 @@ pub(super) fn lines(method: &Method) -> Vec<(&'static str, String)> {
     }
     for tally in &rules.tallies {
         let what = format!(
-            "{} sums up the parts; no caller gets OK if it disagrees with them",
+            "{} sums up the parts; no caller gets OK if it reports more failures than they do",
             tally.at.name
         );
         lines.push(("count", what));

@@ -321,12 +321,20 @@ fn an_absent_status_has_the_code_0_only_if_the_policy_says_so() {
 }
 
 #[test]
-fn no_caller_gets_ok_if_a_count_disagrees_with_the_parts() {
+fn no_caller_gets_ok_if_a_count_reports_more_failures_than_the_parts() {
     let refused = "status {code: 3}";
     for (counted, second, value, expected) in [
         ("stored", "", 2, [true, true]),
         ("stored", refused, 1, [true, false]),
         ("stored", "", 0, [false, false]),
+        ("stored", refused, 0, [false, false]),
+        // The count of a larger batch, which a gateway has passed on.
+        ("stored", refused, 2, [true, false]),
+        ("stored", "", 8, [true, true]),
+        ("processed", "", 8, [true, true]),
+        // The count leaves out this kind of failure.
+        ("failed", refused, 0, [true, false]),
+        ("failed", refused, 2, [false, false]),
         ("failed", "", 0, [true, true]),
         ("failed", refused, 1, [true, false]),
         ("failed", "", 1, [false, false]),

@@ -99,7 +99,7 @@ pub struct Rules {
     pub errors: Vec<ErrorRule>,
     /// The fields in which a reply reports that some of its entries failed.
     pub summaries: Vec<Summary>,
-    /// The counts in a reply that must agree with its parts.
+    /// The counts in a reply that must report no more failures than its parts.
     pub tallies: Vec<Tally>,
     /// The fields in which a part reports a failure to its caller. They fail no call, but count as
     /// failures when `summaries` and `tallies` are checked.
@@ -253,7 +253,7 @@ pub struct Count {
     pub omits_zero: bool,
 }
 
-/// A count in a write's reply that must agree with the reply's parts.
+/// A count in a write's reply that must report no more failures than the reply's parts.
 #[derive(Clone, Debug)]
 pub struct Tally {
     /// The path to the count in the reply.
@@ -272,7 +272,7 @@ pub enum Tallied {
     Stored,
     /// The entries that failed.
     Failed,
-    /// Either the stored entries or all entries. Both counts are accepted.
+    /// Either the stored entries or all entries.
     Processed,
 }
 

@@ -57,7 +57,7 @@ pub enum Doubt {
         /// The number of the batch's entries.
         entries: i64,
     },
-    /// A count and the parts disagree on how many entries were stored.
+    /// A count reports more failures than the parts do.
     #[error(
         "a reply has {name} = {value}, but its parts show {stored} of {entries} entries as stored; if that \
          field does not sum up the parts, remove it from reply.counts"

@@ -1,18 +1,18 @@
-//! Compares the counts under `reply.counts` with the parts that they sum up. If they disagree,
-//! `split.rs` lets no call of the batch succeed.
+//! Compares the counts under `reply.counts` with the parts that they sum up. If a count reports
+//! more failures than the parts do, `split.rs` lets no call of the batch succeed.
+//!
+//! A count that reports fewer failures hides no refusal. A server may count only some kinds of
+//! failure, and a gateway may pass on the successes of a larger batch.
 
-use super::{
-    doubt::Doubt,
-    opened::Opened,
-    split::{Draft, Failure},
-};
+use super::{doubt::Doubt, opened::Opened, split::Draft};
 use crate::wire::{
     plan::{Plan, SplitError, Tallied},
     request::Piece,
 };
 
 impl Plan {
-    /// Returns a doubt if a count in `reply` disagrees with `drafts`, the outcomes for `pieces`.
+    /// Returns a doubt if a count in `reply` reports more failures than `drafts`, the outcomes for
+    /// `pieces`.
     pub(super) fn wrong_tally(
         &self,
         reply: &[u8],
@@ -23,32 +23,27 @@ impl Plan {
         if self.rules.tallies.is_empty() {
             return Ok(None);
         }
-        // The server may have counted an entry with an unclear part as either stored or failed.
-        let (mut entries, mut stored, mut unclear) = (0, 0, 0);
+        let (mut entries, mut stored) = (0, 0);
         for (piece, draft) in pieces.iter().zip(drafts) {
             for _ in 0..piece.entries() {
                 let entry = entries as usize;
                 let has_failed = self.failures_of(opened, entry..entry + 1) > 0;
-                match draft {
-                    Ok(_) if !has_failed => stored += 1,
-                    Err(Failure::Unmatched(_)) => unclear += 1,
-                    _ => {}
+                if draft.is_ok() && !has_failed {
+                    stored += 1;
                 }
                 entries += 1;
             }
         }
-        let can_be_stored = |count: i64| (stored..=stored + unclear).contains(&count);
         for tally in &self.rules.tallies {
             if tally.may_be_absent && matches!(tally.at.find(reply), Ok(None)) {
                 continue;
             }
             let value = tally.at.number(reply).map_err(|why| self.no_reply(why))?;
-            let agrees = match tally.of {
-                Tallied::Stored => can_be_stored(value),
-                Tallied::Failed => can_be_stored(i64::saturating_sub(entries, value)),
-                Tallied::Processed => can_be_stored(value) || value == entries,
+            let reports_more_failures = match tally.of {
+                Tallied::Stored | Tallied::Processed => value < stored,
+                Tallied::Failed => value > entries - stored,
             };
-            if !agrees {
+            if reports_more_failures {
                 return Ok(Some(Doubt::Tally {
                     name: tally.at.name.clone(),
                     value,

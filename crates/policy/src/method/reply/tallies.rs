@@ -1,4 +1,4 @@
-//! Resolves `reply.counts`: the counts in a write's reply that must agree with its parts.
+//! Resolves `reply.counts`: the counts in a write's reply that sum up its parts.
 //! `classify` uses this.
 
 use ferry_layers::wire::rules::Tally;
