@@ -150,7 +150,9 @@ impl Assembly {
         let exporter = self.exporter(policy)?;
         let (lanes, forward) = (self.upstreams)(resolved)?;
         let broadcast = Broadcast::of(policy, &forward)?;
-        let knowledge = self.evidence.keep_for(resolved, &forward);
+        let knowledge = self
+            .evidence
+            .keep_for(resolved, &forward, self.bypass.is_on());
         let Lanes { services, keys, .. } = lanes;
         let plain: Vec<_> = methods.iter().map(|state| &state.method).collect();
         let requests = Arc::clone(lock(&self.unsent).requests());
@@ -283,7 +285,7 @@ impl Assembly {
 
     /// Ends all suspensions.
     pub(super) fn resume_merging(&self) {
-        self.evidence.resume();
+        self.evidence.resume(self.bypass.is_on());
     }
 
     /// Gives every limit these `settings`.

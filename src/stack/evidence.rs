@@ -31,16 +31,20 @@ fn endpoints(policy: &Policy) -> &[Endpoint] {
 }
 
 impl Known {
-    /// The knowledge that holds for this `method` of `policy`. An upstream is the same while
-    /// any of its endpoints stays.
-    fn holding_for(&self, policy: &Policy, method: &MethodState) -> Option<&Arc<MethodKnowledge>> {
+    /// Returns the knowledge of `method`, if `policy` has the same upstream. An upstream is the
+    /// same while any of its endpoints stays.
+    fn at_upstream(&self, policy: &Policy, method: &MethodState) -> Option<&Arc<MethodKnowledge>> {
         let is_same = endpoints(policy)
             .iter()
             .any(|it| self.endpoints.contains(it));
-        let knowledge = self.knowledge.get(&method.path)?;
+        self.knowledge.get(&method.path).filter(|_| is_same)
+    }
+
+    /// Returns the knowledge that holds for this `method` of `policy`.
+    fn holding_for(&self, policy: &Policy, method: &MethodState) -> Option<&Arc<MethodKnowledge>> {
+        let knowledge = self.at_upstream(policy, method)?;
         // A method that is switched off has nothing to add to it.
-        (is_same && (method.mode == Mode::Off || knowledge.holds_for(policy, method)))
-            .then_some(knowledge)
+        (method.mode == Mode::Off || knowledge.holds_for(policy, method)).then_some(knowledge)
     }
 }
 
@@ -57,6 +61,7 @@ impl Evidence {
         &self,
         resolved: &'a Resolved<'_>,
         forward: &Forward,
+        is_bypassed: bool,
     ) -> Vec<(&'a MethodState, Arc<MethodKnowledge>)> {
         let policy = resolved.policy;
         let sees_replies =
@@ -69,7 +74,14 @@ impl Evidence {
             let is_used = sees_replies && (is_audited || method.mode == Mode::Enforce);
             let knowledge = match known.holding_for(policy, method) {
                 Some(knowledge) => Arc::clone(knowledge),
-                None if is_used => Arc::new(MethodKnowledge::new(policy, method, &self.metrics)),
+                None if is_used => {
+                    let knowledge = MethodKnowledge::new(policy, method, &self.metrics);
+                    // Finding out again that the single method is a stub would fail more writes.
+                    if is_bypassed && let Some(earlier) = known.at_upstream(policy, method) {
+                        knowledge.inherit_single_method(earlier);
+                    }
+                    Arc::new(knowledge)
+                }
                 None => continue,
             };
             if is_used {
@@ -94,11 +106,14 @@ impl Evidence {
             .any(|method| method.has_lost_field())
     }
 
-    /// Ends all suspensions, and keeps what is proved.
-    pub(super) fn resume(&self) {
-        lock(&self.known)
-            .knowledge
-            .values()
-            .for_each(|it| it.resume());
+    /// Ends all suspensions, and keeps test results. Also tries absent single methods again, unless
+    /// ferry `is_bypassed`: that would fail writes in the middle of an incident.
+    pub(super) fn resume(&self, is_bypassed: bool) {
+        for knowledge in lock(&self.known).knowledge.values() {
+            knowledge.resume();
+            if !is_bypassed {
+                knowledge.retry_single_method();
+            }
+        }
     }
 }

@@ -262,3 +262,47 @@ async fn a_bypass_forwards_calls_only_if_the_server_has_their_method() {
         );
     }
 }
+
+#[tokio::test]
+async fn a_bypass_fails_at_most_three_writes_at_a_stub() {
+    let server = Server::of_records(|method, asked| match method {
+        "Create" => Err(Code::Unimplemented),
+        _ => answer(method, asked, false),
+    })
+    .await;
+    let ferry = server.behind(&[CREATE, BY_POSITION]).await;
+    admin::post(ferry.admin, "/bypass", "on").await;
+    let failures = async || {
+        let answers = server.ask(ferry.address, "Create", &keys("k", 10)).await;
+        answers.iter().filter(|answer| answer.is_err()).count()
+    };
+    let mut failed = 0;
+    for _ in 0..4 {
+        failed += failures().await;
+    }
+    assert_eq!(failed, 3);
+    assert!(has_merged(&server.take_seen()));
+
+    let policy = std::fs::read_to_string(ferry.policy()).unwrap();
+    let changed = policy.replace(
+        "queue:",
+        "on_error: {atomic: true, bisect: [ABORTED]}, queue:",
+    );
+    for text in [policy, changed] {
+        std::fs::write(ferry.policy(), text).unwrap();
+        assert_eq!(admin::post(ferry.admin, "/reload", "").await.0, 200);
+        assert_eq!(failures().await, 0);
+    }
+}
+
+#[tokio::test]
+async fn any_answer_of_the_single_method_completes_the_bypass() {
+    for code in [Code::InvalidArgument, Code::Unavailable, Code::NotFound] {
+        let server = Server::of_records(move |_, _| Err(code)).await;
+        let ferry = server.behind(&[CREATE, BY_POSITION]).await;
+        admin::post(ferry.admin, "/bypass", "on").await;
+        server.same(&ferry, "Create", &keys("k", 1)).await;
+        let seen = server.same(&ferry, "Create", &keys("k", 10)).await;
+        assert_eq!((seen.len(), batches(&seen)), (10, vec![]), "{code}");
+    }
+}

@@ -100,10 +100,8 @@ impl Knowledge {
         }
     }
 
-    /// Ends all suspensions, and forgets the conflicts and that the callers' own method is absent.
-    /// Test results are kept.
+    /// Ends all suspensions, and forgets the conflicts. Test results are kept.
     pub(super) fn resume(&self) {
-        self.methods.set_lacks_own(false);
         self.breaker.resume();
         self.conflicts.forget_all();
     }

@@ -4,13 +4,13 @@
 
 use std::{
     sync::{
-        Arc,
+        Arc, Mutex, Weak,
         atomic::{AtomicBool, AtomicU32, Ordering::Relaxed},
     },
     time::Duration,
 };
 
-use ferry_layers::clock::now;
+use ferry_layers::{clock::now, lock::lock};
 use tonic::{Code, Status};
 
 use super::{permitted::Permitted, presence::Presence, subject::Subject};
@@ -50,6 +50,10 @@ pub(crate) struct Methods {
     has_worked: AtomicBool,
     lacks_own: AtomicBool,
     own_has_worked: AtomicBool,
+    /// Whether the callers' own method has given any answer but UNIMPLEMENTED.
+    own_has_answered: AtomicBool,
+    /// The write that tries its own method during a bypass. The trial ends when it is dropped.
+    own_trial: Mutex<Weak<dyn Send + Sync>>,
     own_refusals: AtomicU32,
     has_retried_own: AtomicBool,
 }
@@ -64,6 +68,8 @@ impl Methods {
             has_worked: false.into(),
             lacks_own: false.into(),
             own_has_worked: false.into(),
+            own_has_answered: false.into(),
+            own_trial: Mutex::new(Weak::<()>::new()),
             own_refusals: 0.into(),
             has_retried_own: false.into(),
         }
@@ -208,6 +214,31 @@ impl Methods {
         self.subject.can_convert && self.is_own_untried()
     }
 
+    /// Returns whether `call` may skip the windows during a bypass. A stub fails every write that
+    /// reaches it, so while the callers' own method may be one, only one write at a time does.
+    pub(crate) fn may_bypass(&self, call: &Arc<impl Send + Sync + 'static>) -> bool {
+        let may_be_stub = self.may_need_conversion() && !self.own_has_answered.load(Relaxed);
+        if !may_be_stub || self.subject.plan.rules().read {
+            return true;
+        }
+        let mut trial = lock(&self.own_trial);
+        let is_free = trial.strong_count() == 0;
+        if is_free {
+            *trial = Arc::downgrade(call) as _;
+        }
+        is_free
+    }
+
+    /// Takes over what `earlier` has learned about the callers' own method.
+    pub(super) fn inherit_own(&self, earlier: &Self) {
+        let copy = |to: &AtomicBool, from: &AtomicBool| to.store(from.load(Relaxed), Relaxed);
+        copy(&self.lacks_own, &earlier.lacks_own);
+        copy(&self.own_has_worked, &earlier.own_has_worked);
+        copy(&self.own_has_answered, &earlier.own_has_answered);
+        self.own_refusals
+            .store(earlier.own_refusals.load(Relaxed), Relaxed);
+    }
+
     /// Records that a write got the UNIMPLEMENTED `status` from its own method, and that no probe
     /// confirmed the method's absence. The write may have run.
     pub(crate) fn on_own_refusal(&self, status: &Status) {
@@ -232,6 +263,13 @@ impl Methods {
         {
             self.own_refusals.store(OWN_REFUSALS - 1, Relaxed);
             self.set_lacks_own(false);
+        }
+    }
+
+    /// Records that the callers' own method has answered a call with `code`.
+    pub(crate) fn on_own_answer(&self, code: Code) {
+        if code != Code::Unimplemented {
+            self.own_has_answered.store(true, Relaxed);
         }
     }
 

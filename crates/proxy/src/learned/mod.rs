@@ -87,6 +87,20 @@ impl MethodKnowledge {
         lock(&self.models).values().for_each(|it| it.resume());
     }
 
+    /// Forgets that the upstream lacks the callers' own method, so that calls try it again.
+    pub fn retry_single_method(&self) {
+        self.own.methods.set_lacks_own(false);
+        for model in lock(&self.models).values() {
+            model.methods.set_lacks_own(false);
+        }
+    }
+
+    /// Takes over what `earlier`, the state under a previous policy, has learned about the callers'
+    /// own method.
+    pub fn inherit_single_method(&self, earlier: &Self) {
+        self.own.methods.inherit_own(&earlier.own.methods);
+    }
+
     /// Returns whether the upstream seems to lack the callers' own method, so that only the batch
     /// method can serve them.
     pub fn lacks_single_method(&self) -> bool {

@@ -277,6 +277,11 @@ fn report_single(call: &Call, answer: &Result<BatchReply, Status>) {
     let Some(knowledge) = call.knowledge() else {
         return;
     };
+    match answer {
+        Ok(_) => knowledge.methods.on_own_answer(Code::Ok),
+        Err(status) if is_from_upstream(status) => knowledge.methods.on_own_answer(status.code()),
+        Err(_) => {}
+    }
     let own = match answer.as_ref().map_err(Failure::of) {
         Ok(_) => Answer::Ok,
         Err(failure) if failure.asked().is_none() || failure.topic().is_transient() => return,

@@ -408,7 +408,7 @@ impl<S: Submit> Dispatcher<S> {
     }
 
     /// Submits a mergeable call to the pipeline. If it `is_bypassed`, it shares no batch and skips
-    /// the limit.
+    /// the limit, unless another write is still trying the callers' own method.
     #[inline]
     fn submit(
         &self,
@@ -445,7 +445,11 @@ impl<S: Submit> Dispatcher<S> {
             receipt::is_asked(caller.identity.as_deref())
                 .then(|| Arc::new(CallRecord::unasked(Vec::new(), None, false)))
         });
-        if is_bypassed && let Some(record) = &record {
+        if is_bypassed
+            && let Some(record) = &record
+            && (record.common.knowledge.as_ref())
+                .is_none_or(|known| known.methods.may_bypass(record))
+        {
             record.set_unbatched(Unbatched::Bypass);
         }
         if let Some((line, record)) = access.as_mut().zip(record.as_ref()) {
