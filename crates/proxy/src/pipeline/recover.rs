@@ -41,10 +41,31 @@ pub(super) struct Attempts {
     /// Whether the call is already being sent unbatched.
     pub(super) is_unbatched: bool,
     pub(super) lone_read: LoneRead,
+    /// Whether earlier answers rule out the batch's size as the cause of a gateway's timeout.
+    pub(super) is_stray: bool,
+    /// Whether the allowance for resending single reads has anything left.
+    pub(super) has_allowance: bool,
     /// The time left for all further attempts.
     pub(super) remains: Duration,
     /// A random number from 0 to 1.
     pub(super) jitter: f64,
+}
+
+impl Attempts {
+    /// Returns whether one read may be resent alone after a gateway's timeout. In a stall, that
+    /// would only add requests for a server that is already behind.
+    fn may_try_one(&self, failure: Failure<'_>) -> bool {
+        let patience = lone_read_patience(self.remains);
+        let pushback = Throttle::of(failure.status);
+        let is_in_time = matches!(pushback, Throttle::After(pause) if pause < patience);
+        !self.is_stray && self.has_allowance && is_in_time
+    }
+}
+
+/// Returns how long the other calls of a batch wait for its lone read. That is half of the time
+/// that `remains`, so that their callers can still retry before their deadlines.
+pub(super) fn lone_read_patience(remains: Duration) -> Duration {
+    remains / 2
 }
 
 /// The result of resending one read alone, after its shared batch got HTTP 504.
@@ -156,6 +177,8 @@ pub fn resends_apart(method: &Method, status: &Status) -> bool {
         may_be_applied: false,
         is_unbatched: false,
         lone_read: LoneRead::Served,
+        is_stray: false,
+        has_allowance: true,
         remains: Duration::MAX,
         jitter: 0.0,
     };
@@ -269,7 +292,7 @@ impl MethodErrors {
                 (gateway.is_plain && is_unary && is_first).then_some(Recovery::Bisect)
             }
             GatewayError::Timeout if self.is_read() => match attempts.lone_read {
-                LoneRead::Untried => Some(Recovery::TryOne),
+                LoneRead::Untried => attempts.may_try_one(failure).then_some(Recovery::TryOne),
                 LoneRead::Served => Some(Recovery::Bisect),
                 LoneRead::Failed => None,
             },

@@ -53,7 +53,8 @@ use super::{
 };
 use crate::{
     call::{
-        Asked, BatchMethod, BatchReply, Batches, Call, Cause, Failure, batch_span, codes::Topic,
+        Asked, BatchMethod, BatchReply, Batches, Call, Cause, Failure, GatewayError, batch_span,
+        codes::Topic,
     },
     telemetry::{MethodRequests, Requests},
 };
@@ -329,15 +330,31 @@ impl<S: Below> Recovering<S> {
         Ok(reply)
     }
 
+    /// Records that the batch has hit a gateway's timeout. Returns whether that timeout is stray.
+    fn record_timeout(&self) -> bool {
+        let (now, entries) = (now(), self.batch.entries);
+        let mut entry_time = self.entry_time();
+        let is_stray = entry_time.is_stray(entries, now - self.sent, now);
+        entry_time.on_timeout(entries, now - self.sent, now);
+        is_stray
+    }
+
     /// Decides and logs how to recover from `failure`. The failed attempt was number `made` for
     /// `share`, and contained `calls` calls.
     fn recovery(&self, failure: Failure<'_>, share: &Share, calls: usize, made: u32) -> Recovery {
+        let is_first_timeout = failure.gateway_error() == Some(GatewayError::Timeout)
+            && share.lone_read == LoneRead::Untried
+            && calls > 1;
         let attempts = Attempts {
             calls,
             made,
             may_be_applied: share.unknown.is_some(),
             is_unbatched: share.unbatched.is_some(),
             lone_read: share.lone_read,
+            is_stray: is_first_timeout && self.record_timeout(),
+            has_allowance: self.rules.methods[self.batch.requests[0].method]
+                .allowance
+                .is_left(),
             remains: share.remains(),
             jitter: fastrand::f64(),
         };
@@ -372,6 +389,10 @@ impl<S: Below> Recovering<S> {
                     Recovery::Answer => return self.answer(share, last.calls, status),
                     Recovery::Conflict => return Err(self.book_conflict(&share, status)),
                     Recovery::Retry(pause) => {
+                        if failure.gateway_error() == Some(GatewayError::Timeout) {
+                            // Judge only the first timeout of these calls.
+                            share.lone_read = LoneRead::Failed;
+                        }
                         let counts = backoff.wait(pause, &status).await;
                         let Some(next) = self.send_when_allowed("retry", &share).await else {
                             made = u32::MAX;

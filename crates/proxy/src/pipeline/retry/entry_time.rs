@@ -1,7 +1,7 @@
 //! Judges whether a read batch hit a gateway's timeout because of its size. PURE.
 //!
 //! A timeout that the size does not explain is *stray*, and is taken for a stall of the server.
-//! `isolate.rs` does not split such a batch, since that would only add requests for a server that
+//! `recover.rs` does not split such a batch, since that would only add requests for a server that
 //! is already behind.
 //!
 //! For example, a batch of 5 entries was answered in 250 ms, which is 50 ms per entry. A timeout
@@ -33,6 +33,12 @@ struct Answered {
     took: Duration,
 }
 
+impl Answered {
+    fn is_evidence(self, timeout: Duration) -> bool {
+        self.took * QUICK >= timeout
+    }
+}
+
 impl EntryTime {
     pub(super) fn on_answer(&mut self, entries: u32, took: Duration) {
         let each = took / entries.max(1);
@@ -44,27 +50,33 @@ impl EntryTime {
 
     /// Returns whether the timeout of a batch of `entries`, after `took`, had a cause other than
     /// the batch's size.
+    pub(super) fn is_stray(&self, entries: u32, took: Duration, now: Instant) -> bool {
+        self.is_stalled(took, now)
+            || self
+                .best
+                .is_some_and(|best| best.is_evidence(took) && best.each < took / entries.max(1))
+    }
+
+    /// Records the timeout of a batch of `entries`, after `took`.
     ///
     /// Each new stall doubles the estimated time per entry, so that the estimate soon catches up
     /// with a server that has become slower.
-    pub(super) fn is_stray(&mut self, entries: u32, took: Duration, now: Instant) -> bool {
-        if self
-            .stalled
-            .is_some_and(|since| now < since + took * STALL_TIMEOUTS)
-        {
-            return true;
+    pub(super) fn on_timeout(&mut self, entries: u32, took: Duration, now: Instant) {
+        if self.is_stalled(took, now) {
+            return;
         }
-        self.best.take_if(|best| best.took * QUICK < took);
-        let Some(best) = self
-            .best
-            .as_mut()
-            .filter(|best| best.each < took / entries.max(1))
-        else {
-            return false;
-        };
-        best.each *= 2;
-        self.stalled = Some(now);
-        true
+        self.best.take_if(|best| !best.is_evidence(took));
+        if self.is_stray(entries, took, now)
+            && let Some(best) = &mut self.best
+        {
+            best.each *= 2;
+            self.stalled = Some(now);
+        }
+    }
+
+    fn is_stalled(&self, timeout: Duration, now: Instant) -> bool {
+        self.stalled
+            .is_some_and(|since| now < since + timeout * STALL_TIMEOUTS)
     }
 }
 
@@ -77,14 +89,21 @@ mod tests {
     const MS: Duration = Duration::from_millis(1);
     const SECOND: Duration = Duration::from_secs(1);
 
+    /// Records a timeout, and returns whether it was stray.
+    fn times_out(time: &mut EntryTime, entries: u32, took: Duration, now: Instant) -> bool {
+        let is_stray = time.is_stray(entries, took, now);
+        time.on_timeout(entries, took, now);
+        is_stray
+    }
+
     #[test]
     fn a_timeout_is_stray_only_if_answers_leave_no_room_for_it() {
         let mut time = EntryTime::default();
-        assert!(!time.is_stray(2, SECOND, now()));
+        assert!(!times_out(&mut time, 2, SECOND, now()));
         for _ in 0..10 {
             time.on_answer(5, 250 * MS);
-            assert!(!time.is_stray(30, SECOND, now()));
-            assert!(time.is_stray(12, SECOND, now()));
+            assert!(!times_out(&mut time, 30, SECOND, now()));
+            assert!(times_out(&mut time, 12, SECOND, now()));
         }
     }
 
@@ -92,16 +111,16 @@ mod tests {
     fn a_stall_explains_the_timeouts_of_larger_batches_for_a_while() {
         let (mut time, began) = (EntryTime::default(), now());
         time.on_answer(5, 250 * MS);
-        assert!(time.is_stray(3, SECOND, began));
-        assert!(time.is_stray(30, SECOND, began + 3 * SECOND));
-        assert!(!time.is_stray(30, SECOND, began + 6 * SECOND));
+        assert!(times_out(&mut time, 3, SECOND, began));
+        assert!(times_out(&mut time, 30, SECOND, began + 3 * SECOND));
+        assert!(!times_out(&mut time, 30, SECOND, began + 6 * SECOND));
     }
 
     #[test]
     fn cache_hits_do_not_make_a_timeout_stray() {
         let mut time = EntryTime::default();
         time.on_answer(25, 2 * MS);
-        assert!(!time.is_stray(25, SECOND, now()));
+        assert!(!times_out(&mut time, 25, SECOND, now()));
     }
 
     #[test]
@@ -110,7 +129,7 @@ mod tests {
         time.on_answer(10, 100 * MS);
         let strays = (0..10).filter(|_| {
             time.on_answer(1, 100 * MS);
-            time.is_stray(20, SECOND, now())
+            times_out(&mut time, 20, SECOND, now())
         });
         assert_eq!(strays.count(), 3);
     }

@@ -16,7 +16,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use ferry_layers::{batch::BatchError, clock::now};
+use ferry_layers::batch::BatchError;
 use futures_util::future::join_all;
 use tokio::time::timeout;
 use tonic::Status;
@@ -32,7 +32,7 @@ use crate::{
     pipeline::{
         prune::{split_reply, still_waiting},
         record_calls::answer_early,
-        recover::LoneRead,
+        recover::{LoneRead, lone_read_patience},
     },
 };
 
@@ -58,7 +58,7 @@ impl Allowance {
             .fetch_update(Relaxed, Relaxed, |spent| Some((spent - amount).max(0)));
     }
 
-    fn is_left(&self) -> bool {
+    pub(super) fn is_left(&self) -> bool {
         self.0.load(Relaxed) < COST * TRIES as i64
     }
 }
@@ -138,23 +138,13 @@ impl<S: Below> Recovering<S> {
     /// Resends one read of `share` after its batch got HTTP 504 (`status`), and bisects the batch
     /// if that read is answered.
     ///
-    /// Returns `None` if the read fails or may not be resent, or if the batch's size does not
-    /// explain the timeout. In an outage or a stall, bisection would only double the requests.
+    /// Returns `None` if the read fails. In an outage, bisection would only double the requests.
     pub(super) async fn bisect_if_served(&self, share: &Share, status: &Status) -> Option<Parts> {
         let batch = &self.batch;
         let allowance = &self.rules.methods[batch.requests[0].method].allowance;
         let waiting = Vec::from_iter(still_waiting(batch, &share.places));
         let place = fastrand::choice(waiting)?;
-        // Wait for at most half of the remaining time, so that the callers can still retry before
-        // their deadlines.
-        let patience = share.remains() / 2;
-        let may_resend = matches!(Throttle::of(status), Throttle::After(pause) if pause < patience);
-        let is_stray = self
-            .entry_time()
-            .is_stray(batch.entries, now() - self.sent, now());
-        if is_stray || !allowance.is_left() || !may_resend {
-            return None;
-        }
+        let patience = lone_read_patience(share.remains());
         let mut lone = share.part(place..place + 1);
         lone.end -= share.remains() / SPARED;
         let cost = COST * i64::from(batch.requests[place].piece.entries());
