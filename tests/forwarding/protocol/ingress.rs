@@ -24,12 +24,13 @@ use tonic::{
 
 use super::sidecar::{Keys, LONE, MANY, PATIENT, SHARED, SHARERS, Sidecar, item};
 use crate::support::{
-    client::{grpc, with},
+    client::{frame, grpc, with},
     policies,
     served::{ANY, Served},
 };
 
 const GATEWAYS_TEXT: &str = "from the gateway";
+const CROWD: usize = 25;
 const READ: Keys = Keys {
     method: "read: true",
     ..PATIENT
@@ -112,6 +113,11 @@ fn echo(body: Bytes) -> Response<Body> {
 
 /// A second tier, which sends each batch of a sidecar on as a batch of its own.
 async fn tier(to: SocketAddr) -> Served {
+    merging(to, "window: {close: fixed, linger: 1ms}").await
+}
+
+/// Starts a ferry that merges calls of the batch method, under a rule with these further `keys`.
+async fn merging(to: SocketAddr, keys: &str) -> Served {
     let home = tempfile::tempdir().unwrap();
     fs::write(home.path().join("echo.proto"), include_str!("echo.proto")).unwrap();
     let policy = policies::newest(&format!(
@@ -122,7 +128,7 @@ descriptors: [echo.proto]
 methods:
   - {{selector: echo.Echo/Many, batched_field: items,
      reply: {{subresponse_field: items, match: position}},
-     window: {{close: fixed, linger: 1ms}}, queue: {{max_wait: 50s}}}}"
+     {keys}, queue: {{max_wait: 50s}}}}"
     ));
     fs::write(home.path().join("policy.yaml"), policy).unwrap();
     Served::of_file(&home.path().join("policy.yaml")).await
@@ -223,6 +229,54 @@ async fn reads_that_outlast_a_gateway_together_are_split() {
             }
         }
     }
+}
+
+/// A read whose batches leave once `CROWD` calls wait.
+async fn crowded(ingress: &Ingress, more: &str) -> Served {
+    let keys =
+        format!("read: true, {more} window: {{close: fixed, linger: 10s, max_entries: {CROWD}}}");
+    merging(ingress.address, &keys).await
+}
+
+/// Makes `CROWD` reads at once, and returns how many fail with UNAVAILABLE.
+async fn unavailable_of_crowd(ferry: &Served) -> usize {
+    let line = ferry.line().await;
+    let call = async |caller: usize| {
+        let items = vec![item(&caller.to_string(), 8)[5..].to_vec()];
+        let answer = line.ask(grpc(MANY), frame(&Items { items })).await;
+        answer.status().code()
+    };
+    let codes = join_all((0..CROWD).map(call)).await;
+    let count = |wanted| codes.iter().filter(|code| **code == wanted).count();
+    assert_eq!(
+        count(Code::Ok) + count(Code::Unavailable),
+        CROWD,
+        "{codes:?}"
+    );
+    count(Code::Unavailable)
+}
+
+#[tokio::test]
+async fn no_read_runs_more_than_twice() {
+    let retry = "on_error: {retry: {attempts: 3, on: [UNAVAILABLE], idempotent: true}},";
+    for more in ["", retry] {
+        let ingress = Ingress::start((504, None), 1).await;
+        let ferry = crowded(&ingress, more).await;
+        assert_eq!(unavailable_of_crowd(&ferry).await, CROWD - 1);
+        let sizes = ingress.sizes();
+        assert_eq!(sizes[..2], [CROWD, 1]);
+        assert_eq!(sizes.iter().sum::<usize>(), 2 * CROWD, "{sizes:?}");
+        assert!((2..=8).contains(&sizes[2..].len()), "{sizes:?}");
+    }
+}
+
+#[tokio::test]
+async fn costly_reads_are_split_into_eight_pieces() {
+    // The 504 comes at once, so no piece fits into half of that time.
+    let ingress = Ingress::slow((504, None), 3, Duration::from_millis(300)).await;
+    let ferry = crowded(&ingress, "").await;
+    assert_eq!(unavailable_of_crowd(&ferry).await, 0);
+    assert_eq!(ingress.sizes()[2..], [3; 8]);
 }
 
 #[tokio::test]

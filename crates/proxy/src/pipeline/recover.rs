@@ -20,6 +20,11 @@ use crate::call::{Unbatched, rpc_status::Throttle};
 const LONGEST_BACKOFF: Duration = Duration::from_secs(1);
 /// The largest fraction by which jitter lengthens a delay that the upstream asks for.
 const THROTTLE_JITTER: f64 = 0.2;
+/// The fewest pieces into which a read batch is split after HTTP 504.
+const MIN_PIECES: u32 = 2;
+/// The most pieces. The lone read's time includes the fixed cost of a request, so it may overstate
+/// the cost of an entry, and a server that needs batches must not get single calls.
+const MAX_PIECES: u32 = 8;
 
 /// The policy's rules for the failed batches of one method.
 #[derive(Debug)]
@@ -68,11 +73,21 @@ pub(super) fn lone_read_patience(remains: Duration) -> Duration {
     remains / 2
 }
 
+/// Returns into how many pieces the other `entries` of a batch are split, once its lone read has
+/// been answered. An entry of that read took `each`, and the batch got HTTP 504 after `timeout`.
+///
+/// A piece should need at most half of the timeout. For example, 23 entries of 100 ms behind a
+/// timeout of 1.5 s make 4 pieces.
+pub(super) fn pieces_after_timeout(entries: u32, each: Duration, timeout: Duration) -> u32 {
+    let needed = (each * entries).div_duration_f64(timeout / 2).ceil();
+    (needed as u32).clamp(MIN_PIECES, MAX_PIECES)
+}
+
 /// The result of resending one read alone, after its shared batch got HTTP 504.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum LoneRead {
     Untried,
-    /// The read was answered, so the batch may have timed out because of its size.
+    /// The read was answered, so the batch may have timed out because of its size, and was split.
     Served,
     /// The read failed too, or was not sent.
     Failed,
@@ -130,6 +145,11 @@ pub(super) fn recover(
         Recovery::Answer
     } else if matches!(failure.cause, Some(Cause::NoOwnMethod(_))) {
         Recovery::Convert
+    } else if attempts.lone_read == LoneRead::Served
+        && failure.gateway_error() == Some(GatewayError::Timeout)
+    {
+        // One slow read may be the cause, and each resend would start it on another worker.
+        Recovery::Answer
     } else if is_shared
         && !is_copy
         && let Some(split) = method.split_for_size(failure, attempts)
@@ -176,7 +196,7 @@ pub fn resends_apart(method: &Method, status: &Status) -> bool {
         made: u32::MAX,
         may_be_applied: false,
         is_unbatched: false,
-        lone_read: LoneRead::Served,
+        lone_read: LoneRead::Untried,
         is_stray: false,
         has_allowance: true,
         remains: Duration::MAX,
@@ -184,7 +204,7 @@ pub fn resends_apart(method: &Method, status: &Status) -> bool {
     };
     matches!(
         recover(&errors, failure, &last_attempt),
-        Recovery::Bisect | Recovery::Isolate | Recovery::Singly(_)
+        Recovery::Bisect | Recovery::TryOne | Recovery::Isolate | Recovery::Singly(_)
     )
 }
 
@@ -291,11 +311,9 @@ impl MethodErrors {
                 let is_first = attempts.made == 1 && !attempts.may_be_applied;
                 (gateway.is_plain && is_unary && is_first).then_some(Recovery::Bisect)
             }
-            GatewayError::Timeout if self.is_read() => match attempts.lone_read {
-                LoneRead::Untried => attempts.may_try_one(failure).then_some(Recovery::TryOne),
-                LoneRead::Served => Some(Recovery::Bisect),
-                LoneRead::Failed => None,
-            },
+            GatewayError::Timeout if self.is_read() && attempts.lone_read == LoneRead::Untried => {
+                attempts.may_try_one(failure).then_some(Recovery::TryOne)
+            }
             GatewayError::BadGateway | GatewayError::Timeout => None,
         }
     }
@@ -327,4 +345,17 @@ fn backoff(retry: &Retry, attempts: &Attempts) -> Duration {
     let doubled = retry.backoff * 2_u32.saturating_pow(attempts.made - 1);
     let mean = doubled.min(LONGEST_BACKOFF.max(retry.backoff));
     mean.mul_f64(0.5 + attempts.jitter)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_piece_should_need_half_of_the_gateways_timeout() {
+        let ms = Duration::from_millis;
+        for (each, pieces) in [(0, 2), (30, 2), (100, 4), (250, 8), (1_400, 8)] {
+            assert_eq!(pieces_after_timeout(23, ms(each), ms(1_500)), pieces);
+        }
+    }
 }

@@ -415,7 +415,7 @@ impl<S: Below> Recovering<S> {
                     }
                     Recovery::Bisect => self.bisect(share, &status).await,
                     Recovery::TryOne => {
-                        let Some(parts) = self.bisect_if_served(&share, &status).await else {
+                        let Some(parts) = self.split_if_served(&share, &status).await else {
                             share.lone_read = LoneRead::Failed;
                             continue;
                         };

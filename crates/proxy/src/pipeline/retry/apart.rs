@@ -1,4 +1,4 @@
-//! Splits a failed batch, and resends its calls in halves or unbatched. `Recovering::settle` and
+//! Splits a failed batch, and resends its calls in smaller batches or unbatched. `Recovering::settle` and
 //! `isolate.rs` use this.
 
 use std::{collections::HashSet, sync::atomic::Ordering::Relaxed};
@@ -12,7 +12,7 @@ use super::{Below, Parts, Recovering, attempt::Share};
 use crate::{
     call::{Call, Failure, GatewayError, Unbatched, codes::Topic, rpc_status::Throttle},
     pipeline::{
-        prune::{split_reply, subset},
+        prune::{split_reply, still_waiting, subset},
         record_calls::answer_early,
         recover::LoneRead,
         timeout::is_given_up,
@@ -31,18 +31,7 @@ impl<S: Below> Recovering<S> {
     /// among 64.
     pub(super) async fn bisect(&self, mut share: Share, status: &Status) -> Parts {
         let places = share.places.clone();
-        if places.len() == self.batch.requests.len() {
-            share.end -= share.remains() / SPARED;
-        }
-        lock(&self.blame).on_rejected(status.code());
-        share.bisected_on = Some(status.code());
-        self.report_split(&share);
-        if Failure::of(status).gateway_error() == Some(GatewayError::TooLarge) {
-            // Later batches shrink until they fit, so do not count this request as a cost of
-            // merging.
-            self.upstream_calls.fetch_sub(1, Relaxed);
-        }
-        obey(status, &share).await;
+        self.begin_split(&mut share, status).await;
         let middle = places.start + places.len() / 2;
         let (first, second) = self.batch.requests[places.clone()].split_at(places.len() / 2);
         let is_ordered = self.is_ordered([first, second]);
@@ -55,6 +44,45 @@ impl<S: Below> Recovering<S> {
         };
         first.extend(second);
         first
+    }
+
+    /// Resends the calls of `share` that still wait, after its batch got HTTP 504 (`status`), in
+    /// at most `pieces` batches of about equal entries.
+    pub(super) async fn split(&self, mut share: Share, status: &Status, pieces: u32) -> Parts {
+        self.begin_split(&mut share, status).await;
+        let entries_at = |place: usize| u64::from(self.batch.requests[place].piece.entries());
+        let waiting = Vec::from_iter(still_waiting(&self.batch, &share.places));
+        let total: u64 = waiting.iter().copied().map(entries_at).sum();
+        let mut bounds = vec![share.places.start];
+        let (mut before, mut last_piece) = (0, 0);
+        for place in waiting {
+            let piece = before * u64::from(pieces) / total.max(1);
+            if piece > last_piece {
+                bounds.push(place);
+                last_piece = piece;
+            }
+            before += entries_at(place);
+        }
+        bounds.push(share.places.end);
+        let send = |ends: &[usize]| self.send_part(share.part(ends[0]..ends[1]));
+        let sent = Vec::from_iter(bounds.windows(2).map(send));
+        join_all(sent).await.concat()
+    }
+
+    /// Records that `share` failed with `status` and is being split, and waits out any pushback.
+    async fn begin_split(&self, share: &mut Share, status: &Status) {
+        if share.places.len() == self.batch.requests.len() {
+            share.end -= share.remains() / SPARED;
+        }
+        lock(&self.blame).on_rejected(status.code());
+        share.bisected_on = Some(status.code());
+        self.report_split(share);
+        if Failure::of(status).gateway_error() == Some(GatewayError::TooLarge) {
+            // Later batches shrink until they fit, so do not count this request as a cost of
+            // merging.
+            self.upstream_calls.fetch_sub(1, Relaxed);
+        }
+        obey(status, share).await;
     }
 
     /// Resends each of `calls` unbatched, and returns the answers in the same order. Each item is a
@@ -106,6 +134,12 @@ impl<S: Below> Recovering<S> {
                 vec![Err(BatchError::Upstream(not_sent_again())); count]
             }
             Err(status) => {
+                if share.lone_read == LoneRead::Served
+                    && Failure::of(&status).gateway_error() == Some(GatewayError::Timeout)
+                {
+                    // This piece is not split again, but later batches must be smaller than it.
+                    self.report_refused(&share);
+                }
                 if Topic::of(status.code()) == Topic::Time {
                     self.upstream_calls.fetch_add(count as u64 - 1, Relaxed);
                 }

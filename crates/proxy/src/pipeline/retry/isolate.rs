@@ -3,8 +3,8 @@
 //!
 //! - After UNAVAILABLE or RESOURCE_EXHAUSTED, only some keys may be affected. A few calls are
 //!   resent separately, and the rest only if one of them succeeds.
-//! - After HTTP 504, the batch may have been too large. One call is resent, and the batch is
-//!   bisected if that call is answered.
+//! - After HTTP 504, the batch may have been too large. One call is resent, and the others are
+//!   split once if that call is answered.
 //!
 //! These resends add load to an upstream that may be overloaded, so an [`Allowance`] limits them.
 //! Their cost is refunded if the failure turns out to be specific to a key, or to the batch's size.
@@ -16,7 +16,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use ferry_layers::batch::BatchError;
+use ferry_layers::{batch::BatchError, clock::now};
 use futures_util::future::join_all;
 use tokio::time::timeout;
 use tonic::Status;
@@ -32,7 +32,7 @@ use crate::{
     pipeline::{
         prune::{split_reply, still_waiting},
         record_calls::answer_early,
-        recover::{LoneRead, lone_read_patience},
+        recover::{LoneRead, lone_read_patience, pieces_after_timeout},
     },
 };
 
@@ -135,19 +135,21 @@ impl<S: Below> Recovering<S> {
         parts
     }
 
-    /// Resends one read of `share` after its batch got HTTP 504 (`status`), and bisects the batch
+    /// Resends one read of `share` after its batch got HTTP 504 (`status`), and splits the others
     /// if that read is answered.
     ///
-    /// Returns `None` if the read fails. In an outage, bisection would only double the requests.
-    pub(super) async fn bisect_if_served(&self, share: &Share, status: &Status) -> Option<Parts> {
+    /// Returns `None` if the read fails. In an outage, splitting would only add requests.
+    pub(super) async fn split_if_served(&self, share: &Share, status: &Status) -> Option<Parts> {
         let batch = &self.batch;
         let allowance = &self.rules.methods[batch.requests[0].method].allowance;
         let waiting = Vec::from_iter(still_waiting(batch, &share.places));
         let place = fastrand::choice(waiting)?;
         let patience = lone_read_patience(share.remains());
+        let timed_out_after = now() - self.sent;
         let mut lone = share.part(place..place + 1);
         lone.end -= share.remains() / SPARED;
-        let cost = COST * i64::from(batch.requests[place].piece.entries());
+        let lone_entries = batch.requests[place].piece.entries();
+        let cost = COST * i64::from(lone_entries);
         allowance.0.fetch_add(cost, Relaxed);
         let mut own = pin!(async {
             obey(status, &lone).await;
@@ -166,12 +168,17 @@ impl<S: Below> Recovering<S> {
             lone_read: LoneRead::Served,
             ..share.clone()
         };
-        let mut parts = self.bisect(rest, status).await;
+        // The wait for a permit is not part of the read's time.
+        let each = (now() - batch.handed_over.last().unwrap_or(self.sent)) / lone_entries.max(1);
+        let others =
+            still_waiting(batch, &share.places).map(|at| batch.requests[at].piece.entries());
+        let pieces = pieces_after_timeout(others.sum(), each, timed_out_after);
+        let mut parts = self.split(rest, status, pieces).await;
         parts[place - share.places.start] = own;
         Some(parts)
     }
 
-    /// Handles a `lone` read, at index `place`, that is too slow to leave time for bisection. The
+    /// Handles a `lone` read, at index `place`, that is too slow to leave time for a split. The
     /// other calls of `share` get `status` at once. If the read is answered after all, this reports
     /// the batch as too large, so that later batches are smaller.
     async fn await_late_read(
