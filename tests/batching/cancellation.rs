@@ -223,6 +223,27 @@ async fn a_connection_lost_after_its_batch_was_sent_cancels_nobody_elses() {
 }
 
 #[tokio::test]
+async fn an_expired_batch_frees_its_permit_although_the_server_ignores_deadlines() {
+    let upstream = Upstream::holding().await;
+    let to = format!(
+        "  endpoints: [{}]\n  batch_timeout: 10m\n  limit: {{algorithm: fixed, max: 1}}",
+        upstream.address
+    );
+    let served = Served::by(&policy_file(ANY, ANY, &to)).await;
+    let line = served.line().await;
+    // The caller never cancels, so only its deadline can end the batch.
+    let hasty = with(CREATE, &[("grpc-timeout", "500m")]);
+    let answer = line.ask(hasty, old_form("hasty", b"s")).await;
+    assert_eq!(answer.status().code(), Code::DeadlineExceeded);
+    until("each batch is cancelled", async || {
+        upstream.left() == upstream.batches().len()
+    })
+    .await;
+    upstream.answer_all();
+    acknowledged(waiting(&line, "next").await).await;
+}
+
+#[tokio::test]
 #[ignore = "slow"]
 async fn a_batch_ends_with_the_last_of_its_callers_and_not_with_the_first() {
     let stage = Stage::set().await;

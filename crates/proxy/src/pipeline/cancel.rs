@@ -4,16 +4,38 @@
 //! Some servers keep working on a cancelled call, so the batch keeps its permit for as long as a
 //! batch usually takes.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use ferry_layers::{batch::Batch, clock::now};
 use tonic::Status;
 
-use super::timeout::unanswered;
+use super::{prune::still_waiting, timeout::unanswered};
 use crate::call::{Call, usual_time::UsualTime};
 
+/// How long after its deadline a batch is cancelled. A server that heeds deadlines ends the batch
+/// itself within that time.
+const GRACE: Duration = Duration::from_millis(50);
+
+/// Completes soon after the deadline of `batch`, if no caller still waits. Never completes if the
+/// batch's own timeout, at `times_out`, comes first.
+///
+/// The batch layer stops watching for cancellations once the deadline has passed. Without this, a
+/// server that ignores deadlines would hold the permit, and its late answer would count as a
+/// success.
+async fn expired(batch: &Batch<Call>, times_out: Instant) {
+    let cancel_at = batch.deadline.map(|deadline| deadline + GRACE);
+    if let Some(at) = cancel_at.filter(|at| *at < times_out) {
+        tokio::time::sleep_until(at.into()).await;
+        let all = 0..batch.requests.len();
+        if still_waiting(batch, &all).next().is_none() {
+            return;
+        }
+    }
+    std::future::pending().await
+}
+
 impl UsualTime {
-    /// Awaits the `answer` to `batch`, but drops that future if all callers leave.
+    /// Awaits the `answer` to `batch`, but drops that future if all callers leave or expire.
     ///
     /// If the batch has been sent by then, this still waits, and so keeps the permit. It returns
     /// once the batch has lasted the mean latency, or twice its age if it is already older. That
@@ -30,6 +52,7 @@ impl UsualTime {
             biased;
             answer = answer => Some(answer),
             () = batch.handed_over.abandoned() => None,
+            () = expired(batch, began + timeout) => None,
         };
         let took = now() - began;
         if let Some(answer) = answer {
@@ -54,5 +77,38 @@ impl UsualTime {
             return Err(unanswered());
         }
         Err(cancelled)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ferry_layers::batch::Callers;
+
+    use super::*;
+    use crate::pipeline::retry::tests::batch;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    /// Returns whether a batch with a deadline of 1 s and this `timeout` gets an answer that takes
+    /// 5 s. Its callers have left if `have_left`, but the batch layer has not noticed that.
+    async fn gets_late_answer(have_left: bool, timeout: Duration) -> bool {
+        let mut batch = batch(&["a".to_owned()]);
+        batch.deadline = Some(now() + SECOND);
+        batch.callers = Callers::new(move |_| have_left);
+        let answer = async {
+            tokio::time::sleep(5 * SECOND).await;
+            Ok(())
+        };
+        let usual = UsualTime::default();
+        let answer = usual.unless_abandoned(&batch, timeout, answer).await;
+        answer.is_ok()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_batch_whose_callers_have_expired_is_cancelled() {
+        assert!(!gets_late_answer(true, 10 * SECOND).await);
+        assert!(gets_late_answer(false, 10 * SECOND).await);
+        // The batch's own timeout keeps the permit while the upstream works.
+        assert!(gets_late_answer(true, SECOND).await);
     }
 }
