@@ -156,6 +156,14 @@ impl Assembly {
         let Lanes { services, keys, .. } = lanes;
         let plain: Vec<_> = methods.iter().map(|state| &state.method).collect();
         let requests = Arc::clone(lock(&self.unsent).requests());
+        let is_remote = matches!(policy.upstream, Upstream::Remote { .. });
+        for method in &resolved.methods {
+            let may_have_profile = is_remote && method.mode == Mode::Enforce;
+            requests.set_lacks_profile(
+                &method.path,
+                may_have_profile && method.kind.profile.is_none(),
+            );
+        }
         let retry = RetryLayer::of_methods(&plain, resolved.into(), self.retries.clone())
             .reporting_to(&requests, &plain);
         let rules = Arc::new(call_rules(policy, &methods, &counters));
@@ -199,7 +207,6 @@ impl Assembly {
                     // Merges and sends. The permit is returned with the answer.
                     .service(upstream)
             };
-        let is_remote = matches!(policy.upstream, Upstream::Remote { .. });
         let unlimited = is_remote.then(|| {
             layers(
                 &LimitLayer::classified(NO_LIMIT, ByStatus),

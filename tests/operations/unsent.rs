@@ -84,3 +84,21 @@ async fn a_silent_upstream_is_the_cause_in_the_log_and_the_plan() {
         assert!(!plan().await.contains(&format!("cause: {cause}")));
     }
 }
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_slow_method_that_loses_calls_is_advised_to_get_a_profile() {
+    let upstream = Upstream::holding().await;
+    let policy = policy_file(ANY, ANY, &one_at_a_time(upstream.address));
+    let sidecar = Sidecar::with_policy(&policy).await;
+    let line = Line::open(sidecar.address).await;
+    let within = |timeout| with(CREATE, &[("grpc-timeout", timeout)]);
+    let slow = line.send(within("10S"), old_form("slow", b"s")).await;
+    upstream.until_batches(1).await;
+    line.ask(within("2100m"), old_form("lost", b"s")).await;
+    upstream.answer_all();
+    slow.answer().await.unwrap();
+    let advice = unsent(&sidecar).await[0]["advice"].to_string();
+    let command = "ferry verify --upstream STAGING_URL --write";
+    assert!(advice.contains(command), "{advice}");
+}

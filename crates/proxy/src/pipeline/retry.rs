@@ -203,6 +203,10 @@ where
 
     fn call(&mut self, mut batch: Batch<Call>) -> Self::Future {
         let now = Instant::now();
+        let left = |at: std::time::Instant| at.saturating_duration_since(now.into_std());
+        let timeout = batch.deadline.map_or(self.rules.timeout.after, left);
+        let method = &self.rules.methods[batch.requests[0].method];
+        method.requests.on_batch(timeout);
         let end = now + self.rules.timeout.of(&batch, now);
         let end = batch
             .deadline
@@ -211,8 +215,7 @@ where
             batch.deadline = Some(end.into());
         }
         let all = 0..batch.requests.len();
-        let is_identified = self.rules.methods[batch.requests[0].method].has_write_ids;
-        let session = is_identified.then(|| WriteSession::begin(all.len()));
+        let session = method.has_write_ids.then(|| WriteSession::begin(all.len()));
         let session = session.flatten();
         if let Some(session) = &session {
             session.mark(&mut batch, &all);

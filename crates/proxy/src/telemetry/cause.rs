@@ -59,15 +59,6 @@ impl Cause {
             } => limit_advice(bottleneck, may_declare_alone),
         }
     }
-
-    /// Returns the cause and its advice as one line, for the method with this `path`.
-    pub(super) fn line(self, path: &str) -> String {
-        format!(
-            "{}: {self}. {}",
-            path.trim_start_matches('/'),
-            self.advice()
-        )
-    }
 }
 
 const fn limit_advice(bottleneck: Bottleneck, may_declare_alone: bool) -> &'static str {

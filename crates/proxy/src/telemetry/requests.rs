@@ -35,6 +35,13 @@ const PERIOD: Duration = Duration::from_secs(5);
 /// The fewest requests in those two periods for which bisection is reported.
 const MIN_REQUESTS: u32 = 10;
 
+/// The limit sends no scouts if a call takes more than one part in this number of its timeout. It
+/// then needs a profile to know what an entry costs.
+const SLOW_SHARE: u32 = 5;
+const PROFILE_ADVICE: &str = "Calls take over a fifth of their timeout, which can fail them unless \
+    the method has a profile: run `ferry verify --upstream STAGING_URL --write`, with --allow-writes \
+    for a write";
+
 /// The request history of each method, by path. It outlives reloads.
 #[derive(Debug, Default)]
 pub struct Requests(Mutex<BTreeMap<String, Arc<MethodRequests>>>);
@@ -42,6 +49,26 @@ pub struct Requests(Mutex<BTreeMap<String, Arc<MethodRequests>>>);
 impl Requests {
     pub(crate) fn of(&self, path: &str) -> Arc<MethodRequests> {
         Arc::clone(lock(&self.0).entry(path.to_owned()).or_default())
+    }
+
+    /// Records whether the method with this `path` could have a profile, but has none.
+    pub fn set_lacks_profile(&self, path: &str, lacks_profile: bool) {
+        lock(&self.of(path).0).lacks_profile = lacks_profile;
+    }
+
+    /// Returns the advice for the method with this `path`, whose calls fail because of `cause`.
+    pub(super) fn advice(&self, path: &str, cause: Cause) -> String {
+        if lock(&self.of(path).0).needs_profile() {
+            format!("{}. {PROFILE_ADVICE}", cause.advice())
+        } else {
+            cause.advice().to_owned()
+        }
+    }
+
+    /// Returns `cause` and its advice as one line, for the method with this `path`.
+    pub(super) fn line(&self, path: &str, cause: Cause) -> String {
+        let method = path.trim_start_matches('/');
+        format!("{method}: {cause}. {}", self.advice(path, cause))
     }
 
     /// Returns the current cause for each method that has one, by path.
@@ -68,6 +95,11 @@ impl MethodRequests {
             sent,
             is_answered: false,
         }
+    }
+
+    /// Records that a batch is being sent whose callers will wait for `timeout` at most.
+    pub(crate) fn on_batch(&self, timeout: Duration) {
+        lock(&self.0).on_batch(timeout);
     }
 
     /// Records that calls wait in the queue.
@@ -119,6 +151,10 @@ struct History {
     silent_for: Duration,
     /// A decaying maximum of the answers' latencies.
     slow: Duration,
+    /// A decaying maximum of the time that batches had left when they were sent. It stands for the
+    /// callers' timeout.
+    timeout: Duration,
+    lacks_profile: bool,
     /// The time of the latest loss.
     lost_at: Option<Instant>,
     /// Whether calls were seen in the queue since the last answer.
@@ -152,6 +188,14 @@ impl History {
         self.silent_for = Duration::ZERO;
         self.has_queued = false;
         self.slow = latency.max(self.slow - self.slow / FADE_ANSWERS);
+    }
+
+    fn on_batch(&mut self, timeout: Duration) {
+        self.timeout = timeout.max(self.timeout - self.timeout / FADE_ANSWERS);
+    }
+
+    fn needs_profile(&self) -> bool {
+        self.lacks_profile && !self.timeout.is_zero() && self.slow > self.timeout / SLOW_SHARE
     }
 
     fn on_given_up(&mut self, now: Instant) {
@@ -246,6 +290,25 @@ mod tests {
         history.on_sent(start + 30 * SECOND, None);
         assert_eq!(history.cause(start + 45 * SECOND), None);
         assert!(history.cause(start + 60 * SECOND).is_some());
+    }
+
+    #[test]
+    fn only_a_slow_method_without_a_profile_is_advised_to_get_one() {
+        for (lacks_profile, latency, is_advised) in
+            [(true, 3, true), (true, 1, false), (false, 3, false)]
+        {
+            let requests = Requests::default();
+            requests.set_lacks_profile("/a.B/C", lacks_profile);
+            let method = requests.of("/a.B/C");
+            method.on_batch(10 * SECOND);
+            // This batch has waited in the queue.
+            method.on_batch(SECOND);
+            lock(&method.0).on_sent(now(), None);
+            lock(&method.0).on_answered(now(), latency * SECOND);
+            let line = requests.line("/a.B/C", Cause::Silence(SECOND));
+            let command = "ferry verify --upstream STAGING_URL --write";
+            assert_eq!(line.contains(command), is_advised, "{line}");
+        }
     }
 
     #[test]

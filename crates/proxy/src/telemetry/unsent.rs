@@ -106,7 +106,7 @@ pub struct UnsentReport {
     least_latency_seconds: Option<f64>,
     present_latency_seconds: Option<f64>,
     cause: String,
-    advice: &'static str,
+    advice: String,
 }
 
 impl UnsentCalls {
@@ -174,7 +174,7 @@ impl UnsentCalls {
         let mut warnings = Vec::new();
         for (kind, record) in &mut self.by_kind {
             if let Some(calls) = record.take_due(now) {
-                warnings.push(record.report(now, kind, calls));
+                warnings.push(record.report(now, kind, calls, &self.requests));
                 let named = (now, discriminant(&record.cause));
                 self.named.insert(path_of(kind).to_owned(), named);
             }
@@ -193,7 +193,7 @@ impl UnsentCalls {
                 *named == discriminant(&cause) && now < *at + WARN_EVERY + 2 * GATHER_FOR
             });
             if !is_named {
-                lines.push(cause.line(&path));
+                lines.push(self.requests.line(&path, cause));
                 self.named.insert(path, (now, discriminant(&cause)));
             }
         }
@@ -213,7 +213,7 @@ impl UnsentCalls {
             }
         }
         let incident = |(path, cause): (String, Cause)| Incident {
-            line: cause.line(&path),
+            line: self.requests.line(&path, cause),
             is_beyond_tuning: cause.depth() > Depth::Limit,
             path,
         };
@@ -225,7 +225,7 @@ impl UnsentCalls {
     pub fn totals(&self, now: Instant) -> Vec<UnsentReport> {
         let records = self.by_kind.iter();
         records
-            .map(|(kind, record)| record.report(now, kind, record.total))
+            .map(|(kind, record)| record.report(now, kind, record.total, &self.requests))
             .collect()
     }
 }
@@ -259,7 +259,7 @@ impl Record {
         Some(calls)
     }
 
-    fn report(&self, now: Instant, kind: &str, calls: Lost) -> UnsentReport {
+    fn report(&self, now: Instant, kind: &str, calls: Lost, requests: &Requests) -> UnsentReport {
         let path = path_of(kind);
         let latencies = self.diagnosis.latencies;
         UnsentReport {
@@ -275,7 +275,7 @@ impl Record {
             least_latency_seconds: latencies.map(|known| known.least.as_secs_f64()),
             present_latency_seconds: latencies.map(|known| known.present.as_secs_f64()),
             cause: self.cause.to_string(),
-            advice: self.cause.advice(),
+            advice: requests.advice(path, self.cause),
         }
     }
 }
