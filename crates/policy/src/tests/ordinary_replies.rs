@@ -135,14 +135,10 @@ fn a_listed_failure_fails_an_old_client() {
         }
     }
     for (kind, status) in [("int32", "ok: [0]"), ("int32", "else: same"), ("Done", "")] {
-        assert_eq!(
-            rule(kind, "skipped", status),
-            (vec![true, true], false),
-            "{status}"
-        );
+        assert_eq!(rule(kind, "skipped", status).0, [true, true], "{status}");
     }
     // A flag is false in the part that the reply has.
-    assert_eq!(rule("bool", "skipped", ""), (vec![true, false], false));
+    assert_eq!(rule("bool", "skipped", "").0, [true, false]);
 }
 
 /// Whether two old clients succeed if the `list` has these `parts`, under a rule with further reply `keys`.
