@@ -141,6 +141,39 @@ fn a_listed_failure_fails_an_old_client() {
     assert_eq!(rule("bool", "skipped", "").0, [true, false]);
 }
 
+#[test]
+fn a_converted_rule_must_say_whether_its_list_has_every_entry() {
+    let proto = "service S { rpc Put(Keys) returns (Reply); }
+         message Key { string id = 1; } message Old { string id = 1; }
+         message Keys { repeated Key keys = 2; }
+         enum Reason { REASON_UNSPECIFIED = 0; OVER_QUOTA = 1; }
+         message Part { string id = 1; Reason reason = 2; int32 number = 3; }
+         message Reply { repeated Part results = 1; }";
+    let warnings = |reply: &str| {
+        let keys = format!(
+            "selector: t.S/Put, batched_field: keys, lift: {{from: Old, fields: {{id: id}}}}, \
+             reply: {{subresponse_field: results, status_field: ., {reply}}}"
+        );
+        let rule = Batched::of_proto(proto, &keys).unwrap();
+        rule.method.plan.rules().warnings.concat()
+    };
+    for status in ["code: reason", "code: number", "code: number, ok: [0]"] {
+        let by_key = format!("status: {{{status}}}, match: {{key: {{id: id}}}}");
+        let text = warnings(&by_key);
+        assert!(
+            text.contains("missing: empty") && !text.contains("ok: [0]"),
+            "{text}"
+        );
+        for clear in [
+            format!("{by_key}, missing: INTERNAL"),
+            format!("{by_key}, missing: empty"),
+            format!("status: {{{status}}}, match: position"),
+        ] {
+            assert!(!warnings(&clear).contains("missing"), "{clear}");
+        }
+    }
+}
+
 /// Whether two old clients succeed if the `list` has these `parts`, under a rule with further reply `keys`.
 fn old_clients_succeed(kind: &str, list: &str, keys: &str, parts: &[&str]) -> Vec<bool> {
     let proto = format!(

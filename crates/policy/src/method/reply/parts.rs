@@ -179,7 +179,7 @@ impl Splitting<'_> {
             parts: self.parts,
             pairing,
             needs_part,
-            is_listing_unclear: listing == statuses::Listing::Unclear,
+            listing,
             conversion,
         };
         summary::add_shown_errors(&split, rows);

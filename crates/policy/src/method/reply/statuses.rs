@@ -24,11 +24,13 @@ use crate::{
 const NO_STATUS: &str = "has no code or text by which a failure shows; describe it under status";
 
 /// Whether the policy makes clear if the reply has a part for every entry, or only for failed ones.
-#[derive(PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Listing {
     Clear,
     /// ferry treats every part as a failure, although a part with code 0 could be a success.
-    Unclear,
+    AssumedFailures,
+    /// ferry judges each part by its code, although the list could hold only failures.
+    AssumedResults,
 }
 
 /// Returns the [`RoleSource`] of the status at `place`, which the policy does not name.
@@ -158,9 +160,14 @@ fn written_in_part(
                 rule.ok.clear();
             }
             if file.form.reply.missing.is_none() && !candidate.is_error() && !is_zero_mapped {
-                listing = Listing::Unclear;
+                listing = Listing::AssumedFailures;
             }
         }
+    }
+    let may_omit_successes =
+        file.form.reply.missing.is_none() && accepts_missing_parts(file) && !is_by_position(file);
+    if is_part && rule.fails != Fails::IfPresent && may_omit_successes {
+        listing = Listing::AssumedResults;
     }
     if candidate.guesses_successes(status, &rule) {
         rows.guessed_successes.push(parts.locate(&place));
@@ -232,24 +239,28 @@ fn is_named_for_results(file: &MethodFile, parts: &Parts) -> bool {
 /// has no `reply.missing`.
 fn lists_only_failures(file: &MethodFile, part: &Candidate<'_>, may_fail_with_zero: bool) -> bool {
     let reply = &file.form.reply;
-    let is_by_position = reply
-        .matching
-        .iter()
-        .any(|by| matches!(by.value, MatchFile::Position));
+    let is_by_position = is_by_position(file);
     let holds_answer = reply.unwrap.is_some() || reply.wrap.is_some();
     let may_be_omitted = match &reply.missing {
         Some(missing) => missing.value == Missing::Empty,
-        // A legacy client whose call was lifted gets OK if the reply has no part for it.
-        None => {
-            let has_old_clients = file.lift.iter().any(|lift| lift.from.is_some());
-            has_old_clients && file.form.call.is_none() && may_fail_with_zero
-        }
+        None => accepts_missing_parts(file) && may_fail_with_zero,
     };
     if may_be_omitted {
         part.is_error() || !(holds_answer || is_by_position)
     } else {
         part.is_error() && !is_by_position
     }
+}
+
+/// Returns whether some callers get OK if the reply has no part for them, without `reply.missing`.
+/// That holds for legacy clients whose calls are lifted.
+fn accepts_missing_parts(file: &MethodFile) -> bool {
+    file.lift.iter().any(|lift| lift.from.is_some()) && file.form.call.is_none()
+}
+
+fn is_by_position(file: &MethodFile) -> bool {
+    let mut matching = file.form.reply.matching.iter();
+    matching.any(|by| matches!(by.value, MatchFile::Position))
 }
 
 /// Returns whether the value 0 of `code` may stand for a failure. It cannot in a flag, in a gRPC

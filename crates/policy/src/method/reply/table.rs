@@ -18,6 +18,7 @@ use super::{
     envelope::{fields_of, is_list},
     matching::Pairing,
     parts::Parts,
+    statuses::Listing,
 };
 use crate::{method::descriptors::Place, sections::RoleSource};
 
@@ -117,9 +118,7 @@ pub(super) struct Split {
     /// Whether a missing part is an error by default. Each part has a status, so a caller would
     /// mistake a missing part for a success.
     pub(super) needs_part: bool,
-    /// Whether every part is treated as a failure, although the settings would also fit a reply
-    /// with a part for each entry.
-    pub(super) is_listing_unclear: bool,
+    pub(super) listing: Listing,
     pub(super) conversion: Conversion,
 }
 

@@ -8,6 +8,7 @@ use super::{
     accounts::overlooked,
     compile::old_reply,
     envelope::is_list,
+    statuses::Listing,
     table::{Role, Row, Split, Table},
 };
 use crate::{Mode, sections::MethodFile};
@@ -52,13 +53,21 @@ fn of_parts(split: &Split) -> Vec<String> {
              promises the order, add under reply: match: position"
         ));
     }
-    if split.is_listing_unclear {
-        warnings.push(format!(
-            "every element of {name} fails its call, even with code 0; if only failed entries are \
-             listed, add under reply: missing: empty. If every entry has one, add under reply: \
-             missing: INTERNAL"
-        ));
-    }
+    let assumption = match split.listing {
+        Listing::Clear => return warnings,
+        Listing::AssumedFailures => {
+            format!("every element of {name} fails its call, even with code 0")
+        }
+        Listing::AssumedResults => {
+            format!(
+                "an element of {name} can give its caller OK, although the list may hold only failures"
+            )
+        }
+    };
+    warnings.push(format!(
+        "{assumption}; if only failed entries are listed, add under reply: missing: empty. If every \
+         entry has one, add under reply: missing: INTERNAL"
+    ));
     warnings
 }
 
