@@ -26,8 +26,8 @@ pub(super) const NO_LIMIT: LimitSettings = fixed(1 << 20);
 const RELEASE_GAP: Duration = Duration::from_millis(1);
 /// How many steps of `release` admit one batch each. The rest of the queue is then sent at once.
 const ORDERED_BATCHES: u32 = 250;
-/// How many further pauses `release` waits for that rest. The wait is bounded because the queue may
-/// never empty under steady load or in an outage.
+/// How many further pauses `release` waits for the queue to empty once it has lifted the limit. The
+/// wait is bounded because the queue may never empty under steady load or in an outage.
 const LAST_GAPS: u32 = 50;
 
 const fn fixed(limit: u32) -> LimitSettings {

@@ -32,8 +32,8 @@ impl Readiness {
         })
     }
 
-    /// Sets the function that returns the upstream's client, whose reachability decides if there
-    /// are no groups.
+    /// Sets the function that returns the upstream's client. Without embedded groups, readiness
+    /// depends on whether that client can reach the upstream.
     pub(super) fn set_upstream(
         &self,
         upstream: impl Fn() -> Option<RemoteClient> + Send + Sync + 'static,

@@ -4,7 +4,8 @@ use super::*;
 
 #[test]
 fn an_open_loop_sends_at_its_times_whether_or_not_it_was_answered() {
-    // Nothing is ever answered, so a closed loop of four callers would send four.
+    // No call is ever answered, so each needs a caller of its own. A closed loop would send them
+    // all at once.
     let server = Server::start(|_| Verdict::Ignore);
     let mut plan = server.batches(1);
     plan.rate = rate(1_000, Arrivals::Even);

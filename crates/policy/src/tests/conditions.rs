@@ -26,7 +26,7 @@ const WAIT: &[u8] = &[2 << 3, 1];
 const NO_WAIT: &[u8] = &[2 << 3, 0];
 
 /// Builds a policy whose only rule has the settings `keys`, and leaves calls unbatched if `field`
-/// is empty. Returns the folder with its .proto file, its source and its text.
+/// is empty. Returns the folder that holds the .proto file, and the policy's source and text.
 fn unbatched_without(field: &str, keys: &str) -> (tempfile::TempDir, Source, String) {
     let folder = tempfile::tempdir().unwrap();
     fs::write(folder.path().join("store.proto"), PROTO).unwrap();

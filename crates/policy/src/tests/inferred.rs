@@ -73,8 +73,8 @@ fn twins_and_lists_of_many_shapes_are_found_with_their_keys() {
              subresponse_field: users match: {key: {id: id}, inferred: true} wrap: user",
         ),
         (
-            // The service may assign the id, so the rule gets no `match` and the parts match by
-            // position.
+            // The service may assign the id, so the rule gets no `match`. The parts then match by
+            // position, which ferry checks by the fields that they share with the entries.
             "rpc AddUser(User) returns (User); rpc AddManyUsers(Users) returns (Users);",
             "",
             "batched_field: users entry_key: [id] sort: true reply: subresponse_field: users",

@@ -341,7 +341,7 @@ fn the_policies_for_robustmq_know_a_member_that_refuses_a_read_because_it_does_n
         let write = "has to forward request to: Some(2), Some(Node { rpc_addr: \"a:1228\" })";
         assert_eq!(names(write), Some(true));
         assert_eq!(names("disk full"), None);
-        // Other errors quote what callers write, who must not say which member leads.
+        // Other errors may quote a caller's input, which must not be able to name the leader.
         for said in [read, write, "has to forward request to: None, None"] {
             assert_eq!(
                 names(&format!("Topic [{said}] does not exist")),

@@ -67,8 +67,8 @@ impl FailedSnapshots {
     }
 }
 
-/// Verifies the local snapshot that a peer rejected as damaged, and replaces it if it is. Otherwise
-/// the same damaged file would be sent forever.
+/// Verifies the local snapshot after a peer has rejected it as damaged. Replaces a file that is
+/// damaged here too, which would otherwise be resent forever.
 async fn repair(group: u32, node: u64, store: Arc<StateStore>, refused: &Status) {
     match state_machine::blocking(move || snapshot::repair(&store)).await {
         Ok(true) => tracing::info!(group, "the snapshot was damaged; a new one was made"),

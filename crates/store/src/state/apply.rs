@@ -5,8 +5,8 @@
 //! for a flush. A dedicated thread keeps both from blocking the threads that serve calls.
 //!
 //! A chunk normally becomes one write batch. It is split if a conditional write must see earlier
-//! writes, if its keys are very large, or at a marker of `hash`. Every write batch also stores the
-//! log position that the state has reached with it.
+//! writes, if its keys are very large, or where the state is to be hashed (see the module `hash`).
+//! Every write batch also stores the log position that the state has reached with it.
 
 use std::{
     io,

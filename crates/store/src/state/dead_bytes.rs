@@ -26,8 +26,8 @@ use crate::disk::database;
 const WORTH_ONE_IN: u64 = 4;
 /// The fewest dead bytes that are worth a compaction, however small the state is.
 const LEAST_BYTES: u64 = 1 << 20;
-/// The sampling stride grows by one after every this many deletions since the last check. Each of
-/// the first 256 deletions is looked up, then every second of the next 256, and so on.
+/// The number of deletions after which the sampling stride grows by one. Each of the first 256
+/// deletions since the last check is looked up, then every second of the next 256, and so on.
 const LOOKUPS: u64 = 256;
 /// The overhead of an entry in a table file, in addition to its key and value.
 const ENTRY_BYTES: u64 = 12;

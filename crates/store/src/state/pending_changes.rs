@@ -45,8 +45,8 @@ pub(super) struct PendingChanges<'a> {
     offsets: bool,
 }
 
-/// The conditions of one command whose changes have just been collected, and the sizes from before,
-/// by which those changes can be undone.
+/// The expected offsets of the command that was collected last. The `*_before` fields hold the
+/// state of [`PendingChanges`] without that command, so that its changes can be undone.
 pub(super) struct Collected {
     expected: Vec<Expected>,
     keys_before: usize,
@@ -66,8 +66,8 @@ impl<'a> PendingChanges<'a> {
         }
     }
 
-    /// Adds the changes of `command`. If the result [`Collected::is_conditional`], the caller must
-    /// then check them with [`PendingChanges::keep_if_expected`].
+    /// Adds the changes of `command`. If the command is [conditional](Collected::is_conditional),
+    /// the caller must then check them with [`PendingChanges::keep_if_expected`].
     ///
     /// If the command's message does not parse, adds nothing and returns
     /// `Ok(Err(Applied::Malformed))`. The outer error means that this release does not know the

@@ -15,8 +15,8 @@ use crate::disk::{
     keys::{self, Shard},
 };
 
-/// A scan checks after every this many records that the group is still open, and that its state has
-/// not been replaced.
+/// The number of records that a scan reads between two checks that the group is still open and that
+/// its state has not been replaced.
 const CLOSE_CHECK: u64 = 256;
 
 /// A handle for reading the records that one group has applied at this node.
