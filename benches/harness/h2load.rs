@@ -41,8 +41,8 @@ pub(crate) struct Loaded {
     pub(crate) requests_per_second: f64,
     /// The fraction of a core that h2load itself used; 1 is a whole core.
     pub(crate) generator_busy: f64,
-    /// The total size of all reply messages, including their gRPC headers. An error reply has no
-    /// message, so it adds nothing.
+    /// The total size of all reply messages, including their five-byte gRPC prefixes. An error
+    /// reply has no message, so it adds nothing.
     pub(crate) reply_bytes: u64,
 }
 

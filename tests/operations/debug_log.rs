@@ -170,9 +170,9 @@ async fn a_suspension_and_its_calls_are_logged() {
         .await;
 }
 
-/// Checks that ferry logs two dropped calls: one that is cancelled, and one that expires. Both wait
-/// behind a call that the upstream holds, and `waiting_for` is what the log must say they waited
-/// for. `change` edits the policy.
+/// Checks that ferry logs two dropped calls while the upstream holds its replies: one that is
+/// cancelled, and one that expires. `waiting_for` is what the log must say they waited for.
+/// `change` edits the policy.
 async fn expect_drops(change: fn(String) -> String, waiting_for: &str) {
     let upstream = Upstream::holding().await;
     let logged = Logged::start(&upstream, change).await;

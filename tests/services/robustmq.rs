@@ -93,8 +93,8 @@ async fn a_leader_that_moves_is_followed_inside_and_its_address_never_told() {
     assert_eq!(one.applied().len(), 0);
     one.leads();
     two.follows(&one.address.to_string());
-    // A forwarded call is the first to hear of it. A delete may be half done then, so it is not
-    // sent on.
+    // A forwarded delete is the first call to reach the former leader. It may have been partly
+    // applied, so ferry does not resend it to the new leader.
     let asked = one.calls();
     assert_eq!(line.delete("first-old").await.code(), Code::Unknown);
     let deleted = line.delete("first-old").await;

@@ -1,8 +1,8 @@
 //! Repeatedly crashes a process under load, and checks that every acknowledged session survives.
 //!
 //! `make crash CYCLES=200` runs many cycles, and `make test-all` a few. Half of the cycles use
-//! `kill -9`. In the others the process is *armed*: it kills itself at a random place from
-//! `ferry::raft::crash_point`, after passing that place a chosen number of times.
+//! `kill -9`. In the others the process is *armed*: it aborts when it reaches a random place from
+//! `ferry::raft::crash_point` for the nth time.
 //!
 //! Each cycle first checks every session that was acknowledged since the directory was created. The
 //! check uses an unarmed process, because an armed one may die at any moment, even before it is
@@ -56,7 +56,7 @@ fn variable(name: &str) -> Option<u64> {
     Some(value.parse().expect("the variable is a whole number"))
 }
 
-/// Picks a random crash point, as `PLACE@PASS`. With `soon`, picks only among the places that any
+/// Picks a random crash point, as `PLACE@COUNT`. With `soon`, picks only among the places that any
 /// load reaches.
 fn place(random: &mut fastrand::Rng, soon: bool) -> String {
     // Votes are saved before the process listens, and only a cluster writes or installs snapshot

@@ -1,4 +1,5 @@
-//! Tests a burst of calls to several newly started sidecars, in front of a serial node.
+//! Tests a burst of calls to several newly started sidecars with the shipped policy, in front of a
+//! serial node.
 
 use futures_util::future::join_all;
 

@@ -2,7 +2,8 @@
 //! Wing-Gong-Lowe checker from `todc-utils`.
 //!
 //! The sidecars run policies/cluster.yaml. `make test-all` checks histories with every fault and
-//! every procedure of the manual. `make linearizable` checks many histories with random faults.
+//! every procedure of the manual. `make linearizable` checks many histories with random faults and
+//! procedures.
 
 mod callers;
 mod model;

@@ -34,8 +34,8 @@ async fn assert_removed(nodes: &Nodes, node: u64) {
     nodes.until_said(node, REMOVED).await;
 }
 
-/// Waits until the gauges of `node` show this many `voters` and `learners` per group, summed over
-/// its two groups.
+/// Waits until `node` reports this many `voters` and `learners` per group. Only the sums over its
+/// two groups are compared.
 async fn until_members(nodes: &Nodes, node: u64, voters: f64, learners: f64) {
     let sum = async |name| admin::metric(nodes.admin(node), name, "").await;
     until("the gauges show the members", async || {

@@ -1,6 +1,6 @@
 //! Misbehaving clients for the tests and the benchmark of ferry's guards. Each runs on its own
-//! thread, and repeats one pattern of raw HTTP/2 frames, usually as fast as its socket allows. It
-//! reconnects whenever ferry closes the connection.
+//! thread, and repeats one pattern of raw HTTP/2 frames, usually as fast as its socket allows.
+//! Clients that read their replies reconnect whenever ferry closes the connection.
 
 use std::{
     io::{self, BufReader, ErrorKind, Read, Write},

@@ -143,7 +143,8 @@ impl Upstream {
         self.shared.answers.add_permits(ALL);
     }
 
-    /// Queues `status` as the answer to the next batch that is answered.
+    /// Fails one later batch with `status`. Several statuses are used in the order they were
+    /// queued.
     pub(crate) fn refuse(&self, status: Status) {
         lock(&self.shared.refusals).push_back(status);
     }

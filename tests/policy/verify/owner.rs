@@ -15,8 +15,8 @@ use super::{
 const INDEPENDENT: &str = "If PutAll refuses one entry inside an OK reply";
 const PROMISES: &str = "--atomic Put --independent Put";
 
-/// Starts a server that rejects an entry with a frozen account in the `status` of its part. If
-/// `rolls_back`, it then stores none of the batch.
+/// Starts a server that rejects entries whose account is `frozen`. A batch reply reports that in
+/// the `status` of the entry's part. If `rolls_back`, the server then stores none of the batch.
 ///
 /// `outer` declares extra fields of the reply. Of those, `m` and `accepted` count the valid
 /// entries, and `k` and `invalid` the rejected ones. `keys` holds extra `reply` settings.
@@ -264,8 +264,8 @@ async fn a_read_is_asked_about_the_fields_that_no_caller_gets() {
     let (rule, out) = written(&desk, "--refusals Get=none").await;
     assert_eq!(rule["mode"], "observe", "{out}");
 
-    // The mark has no status, so only a resend can give `secret` the one that the proxy's pass
-    // compares.
+    // `hidden` gives no status code, so only a resend gets `secret` the status that `verify`
+    // compares in its pass through the proxy.
     let (rule, out) = written(&desk, "--refusals Get=results.hidden:false").await;
     assert_eq!(rule["mode"], "enforce", "{out}");
     assert_eq!(rule["reply"]["status"], json!({"ok": [0]}));

@@ -189,7 +189,7 @@ fn the_node_page_is_current() {
     keep_current("node.md", &page(&rows, &NodeFile::schema()));
 }
 
-/// Returns policies to which most settings can be added, each to at least one of them.
+/// Returns the policies in which the defaults are tried. Most settings are valid in at least one.
 fn bases() -> [Value; 4] {
     let remote = json!({
         "version": policies::NEWEST,
