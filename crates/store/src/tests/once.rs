@@ -24,8 +24,7 @@ use crate::{
     types::Entry,
 };
 
-/// Returns a command that creates `sessions`. Its write id has the write `session` and the call
-/// numbers in `calls`.
+/// Returns a command that creates the MQTT `sessions`. `session` and `calls` make up its `WriteId`.
 fn attempt(session: u128, calls: Range<u64>, sessions: &[(&str, &str)]) -> Command {
     let header = Command::header_with(Kind::CreateSession, Some(&WriteId { session, calls }));
     let plain = create(sessions);

@@ -67,8 +67,8 @@ async fn a_quiet_time_does_not_open_the_limit() {
         proxy.calls.submit(ask(number)).await.unwrap();
         sleep(Duration::from_secs(1)).await;
     }
-    // Only one batch was ever in flight, so the limit may have grown to about 2 × (1 + 1). The
-    // remaining calls leave after the first reply.
+    // The limit stops growing at about 2 × (batches in flight + 1), which is 4 here. The calls
+    // that find no permit leave after the first reply.
     let sizes = proxy.storm().await;
     assert!(sizes.len() <= 6, "{sizes:?}");
 }

@@ -438,7 +438,7 @@ async fn whoever_is_refused_while_nobody_leads_is_served_once_somebody_does() {
     let (front, sent, _) = front(rules, move |_, _| {
         (start.elapsed() < elected).then(|| Status::unavailable("nobody leads"))
     });
-    // Each call is a batch of its own, because the upstream rejects it before the next one arrives.
+    // Send batches of one, as ferry would: the upstream rejects each before the next call arrives.
     let one = batch(&names(1));
     let calls = (0..1_000).map(|n| {
         let (front, one) = (front.clone(), one.clone());

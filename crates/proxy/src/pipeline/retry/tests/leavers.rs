@@ -3,7 +3,7 @@
 
 use super::*;
 
-/// Returns callers of which those at the indices `places` leave once the time `at` has passed.
+/// Returns a batch's `Callers`. The callers at the indexes in `places` leave after the delay `at`.
 fn leaving(at: Duration, places: &'static [usize]) -> Callers {
     let begin = Instant::now();
     Callers::new(move |place| begin.elapsed() >= at && places.contains(&place))
