@@ -90,7 +90,8 @@ impl Slow {
 impl Work {
     /// Queues a batch behind those that came before, and returns when it will be answered.
     fn take(&mut self, entries: usize, an_entry: Duration) -> Instant {
-        // Who waited for that answer would have sent this batch as much earlier.
+        // Compensate for the timer's delay: had the last answer been on time, ferry would have sent
+        // this batch that much earlier.
         let came = Instant::now() - self.late;
         let free_at = self.free_at.unwrap_or(came);
         let takes = an_entry * u32::try_from(entries).expect("a batch is bounded");

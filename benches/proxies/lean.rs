@@ -31,8 +31,8 @@ const PREFACE: usize = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".len();
 const HEAD: usize = 9;
 /// The largest frame that a peer accepts by default.
 const FRAME_MAX: usize = 16_384;
-/// How much a peer may send on a stream, which is more than any does, and on a connection
-/// before its window is widened again.
+/// The receive window of a stream. It exceeds any request, so it needs no WINDOW_UPDATE.
+/// `CONNECTION_WINDOW` is replenished whenever a quarter of it has been used.
 const STREAM_WINDOW: u32 = 16 << 20;
 const CONNECTION_WINDOW: u32 = 1 << 30;
 const FIRST_WINDOW: u32 = 65_535;
@@ -110,8 +110,8 @@ struct Stream {
     answered: bool,
     ended: bool,
     window: i64,
-    /// Of the message that is arriving: what there is of its gRPC header, and how many bytes
-    /// are missing.
+    /// The bytes received so far of the current message's gRPC prefix. `missing` is the number of
+    /// that message's bytes that have not arrived yet.
     head: Vec<u8>,
     missing: usize,
     /// Replies to send; the first may have been sent in part.

@@ -31,11 +31,11 @@ use crate::harness::{
 /// The first load makes this many calls for each one in flight. Its rate tells how many calls
 /// fill the warm-up.
 const FIRST_ROUNDS: u64 = 4;
-/// Where a call has more bytes than this, the first load makes only one for each in flight.
+/// If a call has more bytes than this, the first load makes one round instead of `FIRST_ROUNDS`.
 const LARGE_CALL: u64 = 1 << 16;
 /// The length of the second load, after which memory and connections have reached their size.
 const WARM_UP: Duration = Duration::from_millis(300);
-/// About what a key and the tags take of a message.
+/// The approximate size of a message's key and field tags.
 const KEY_BYTES: usize = 20;
 /// The longest that the real client's call may take.
 const PROBE: Duration = Duration::from_secs(10);

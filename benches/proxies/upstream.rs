@@ -74,7 +74,7 @@ pub(crate) fn reply(bytes: usize) -> Vec<u8> {
 }
 
 /// Returns a message of `bytes` bytes, which consists of one length-delimited field with this
-/// `tag`.
+/// `tag`. The message is one byte shorter if no length fits exactly, as for 130 bytes.
 pub(crate) fn filled(tag: u8, bytes: usize) -> Vec<u8> {
     let mut message = vec![tag];
     let mut length = bytes.saturating_sub(2);

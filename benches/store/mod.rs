@@ -116,7 +116,8 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
         let name = |(name, _)| format!("{}, {name}", shape.name());
         let rounds = by_turns(arguments.rounds, &sides, name, |(_, program), _| {
             let home = tempfile::Builder::new().prefix("ferry-bench-").tempdir()?;
-            // The files of the side before must not be written back during this one.
+            // Flush the previous side's files, so that their writeback does not slow this side
+            // down.
             rustix::fs::sync();
             match program {
                 Some(program) => {

@@ -108,7 +108,7 @@ async fn a_call_waits_for_an_earlier_one_that_came_under_the_policy_before_its_o
     let line = served.line().await;
     let remove = line.send(grpc(REMOVE), batch_form(&[("a", b"s")])).await;
     upstream.until_batches(1).await;
-    // Whatever it says, this puts a new policy in force.
+    // Setting the mode installs a new policy, even though the mode does not change.
     let mode = format!("{} enforce", &REMOVE[1..]);
     assert_eq!(admin::post(served.admin(), "/mode", &mode).await.0, 200);
     let behind = line.send(grpc(CREATE), old_form("a", b"s")).await;

@@ -155,7 +155,8 @@ incidents! {
     refusals_of_a_limited_method: LIMITED, Fault::Status(Code::ResourceExhausted), 4;
 }
 
-/// The oracle: without it, a row could ask for more than a restart gives.
+/// Checks the baseline: a fresh ferry must serve each scene, or a row would demand more than a
+/// restart achieves.
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn a_restarted_ferry_serves_each_scene() {

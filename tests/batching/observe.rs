@@ -137,7 +137,7 @@ async fn what_is_kept_of_observed_calls_is_bounded_and_they_are_passed_on_all_th
 #[tokio::test]
 #[ignore = "slow"]
 async fn what_is_kept_of_observed_calls_counts_under_the_next_policy_too() {
-    /// As many of these messages as fit into 64 MiB, and one.
+    /// One more message than fits into 64 MiB.
     const CALLS: usize = 17;
     let upstream = Upstream::answering().await;
     let served = observing(&upstream, BY_SIZE).await;

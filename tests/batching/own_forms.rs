@@ -98,7 +98,7 @@ fn made(like: &DynamicMessage, field: &str, set: &[(&str, &str)]) -> Value {
 fn answer(method: &str, asked: &DynamicMessage, reply: &mut DynamicMessage) -> Code {
     let field = |value: &Value, name| text(value.as_message().expect("a message"), name);
     match method {
-        // As Google's AIP-233 has it: the parent of all must be that of each.
+        // Google's AIP-233 requires each request's `parent` to equal the batch's.
         "PlaceAll" => {
             let (parent, requests) = (text(asked, "parent"), list(asked, "requests"));
             if parent.is_empty() || requests.iter().any(|one| field(one, "parent") != parent) {

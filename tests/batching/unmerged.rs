@@ -34,7 +34,7 @@ async fn calls_with_a_token_each_are_forwarded_as_they_came() {
     let line = served.line().await;
     let has_skipped = async || skipped_after_a_burst(&served, &line).await > 0.0;
     until("a call skips the windows", has_skipped).await;
-    // A batch drops this key.
+    // The caller's id reaches the upstream. A batch of one would carry it too.
     let mut seen = upstream.batches().into_iter();
     assert!(seen.any(|call| call.headers.contains_key("x-request-id")));
 }

@@ -1,6 +1,7 @@
 //! Tests what callers get when the upstream resets a stream, refuses it, or loses the connection.
-//! They get the status that gRPC prescribes. ferry resends a call only if the upstream certainly
-//! did not process it, and marks a lost call's outcome as unknown.
+//! They get the status that gRPC prescribes. By default, ferry resends a call only if the upstream
+//! certainly did not process it. A lost call gets UNAVAILABLE, with a mark that its outcome is
+//! unknown unless the policy declares its method idempotent.
 
 use std::{
     sync::{
@@ -270,8 +271,8 @@ async fn what_comes_late_of_calls_that_were_left_costs_nobody_the_connection() {
 #[ignore = "slow"]
 async fn callers_that_leave_long_listings_cost_nobody_the_connection() {
     const LISTINGS: usize = 6;
-    // ferry's window for one reply takes them. Those of all listings are just more than its
-    // HTTP/2 machine puts up with after resets.
+    // One listing's rows fit into ferry's window for a reply. The rows of all listings just exceed
+    // the number of frames that its HTTP/2 library tolerates after resets.
     const ROWS: usize = 45_000;
     let left = Arc::<Mutex<Option<u32>>>::default();
     let upstream = Odd::start(move |before, stream| {
@@ -349,7 +350,7 @@ async fn an_upstream_that_hangs_up_on_each_call_gets_one_now_and_then_while_anot
     let served = Served::before_with(hangs_up.address, &one, &both).await;
     let line = served.line().await;
     let began = Instant::now();
-    // So many that it has had a new connection often.
+    // Make enough calls that ferry reconnects to `hangs_up` many times.
     while answers.calls() < 2_000 {
         line.ask(grpc(ANY), framed(b"x")).await;
     }

@@ -110,7 +110,7 @@ async fn streams_and_health_checks_do_not_wait_for_a_permit() {
     let health = line.ask(grpc("/grpc.health.v1.Health/Check"), batch_form(&[]));
     let upstreams_own = health.await.status();
     assert_eq!(upstreams_own.code(), Code::Unimplemented);
-    // The policy takes this stream for unary.
+    // This method streams, but the policy lists it under `limited` as if it were unary.
     let mut stream = line.begin(grpc("/test.Streams/Echo")).await;
     let message = batch_form(&[("echo", b"s")]);
     stream.write(message.clone(), false);

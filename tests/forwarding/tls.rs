@@ -153,7 +153,7 @@ async fn who_does_not_finish_its_tls_is_cut() {
         let cut = soon("it is cut", socket.read(&mut [0; 64])).await;
         assert!(matches!(cut, Ok(0) | Err(_)), "{cut:?}");
     }
-    // Where the machine stands still, one that does finish may be too late as well.
+    // Retry, because on a stalled machine a well-behaved client may also miss the timeout.
     until("who finishes is let in", async || {
         is_let_in(&authority, &served, None).await
     })
@@ -256,14 +256,14 @@ async fn an_upstream_is_called_over_mutual_tls_and_over_a_unix_socket() {
         assert_eq!(answer.status().code(), Code::Ok, "{way}");
         acknowledged(line.send(grpc(REMOVE), batch_form(&[("y", b"s")])).await).await;
     }
-    // An upstream that proves its name is called by that, since gateways go by it.
+    // Over TLS, calls carry the endpoint's authority, since gateways route by it.
     let proven = format!("localhost:{port}");
     let calls = upstream.batches().into_iter();
     let hosts: Vec<_> = calls.map(|call| call.authority).collect();
     assert_eq!(hosts, [&*proven, &*proven, "ferry", "ferry"]);
 }
 
-/// Gateways choose by this name who gets the connection.
+/// Gateways route a connection by its TLS server name (SNI).
 #[tokio::test]
 async fn an_upstream_is_told_within_tls_whom_ferry_calls_and_that_http2_follows() {
     let authority = Authority::new();

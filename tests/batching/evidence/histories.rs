@@ -39,7 +39,7 @@ struct Store {
     active: usize,
     peak: usize,
     shared: usize,
-    /// It fails every write after applying it.
+    /// Whether the store fails every call. It still applies a write before failing it.
     is_broken: bool,
 }
 

@@ -35,7 +35,7 @@ async fn who_does_not_say_what_it_speaks_is_cut() {
         refused(&served, "handshake").await == 3.0
     })
     .await;
-    // Where the machine stands still, one that does say it may be too late as well.
+    // Retry, because on a stalled machine a well-behaved client may also miss the timeout.
     until("who says it is let in", async || {
         is_let_in(served.address()).await
     })

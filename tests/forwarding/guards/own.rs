@@ -63,7 +63,7 @@ async fn replies_that_nobody_reads_are_bounded_in_bytes_and_others_go_on() {
     for _ in 0..GETS {
         unread.push(greedy.send(grpc(GET), get()).await);
     }
-    // All of them, because one that comes late finds room again once the client reads.
+    // Wait for all refusals. Once the client reads, a call that arrives late would find room again.
     until("the others are refused", async || {
         refused(&served, "unfinished_bytes").await >= (GETS - HELD_MAX) as f64
     })

@@ -132,8 +132,8 @@ async fn large_unary(mut client: Client) {
     answered(&mut client, large()).await;
 }
 
-/// Whether a message comes compressed is for the cases of Python's client to say: Python's server,
-/// which these are played with, does not learn it.
+/// Python's server cannot tell whether a message arrived compressed, so only the cases of Python's
+/// client check that.
 async fn client_compressed_unary(mut plain: Client, mut gzip: Client) {
     let expecting = |value| SimpleRequest {
         expect_compressed: truth(value),

@@ -1,4 +1,4 @@
-//! Tests how its deadline and `upstream.batch_timeout` bound the duration of a batched call.
+//! Tests how a batched call's deadline and `upstream.batch_timeout` bound its duration.
 
 use std::time::Duration;
 

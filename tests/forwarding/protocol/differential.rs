@@ -330,7 +330,7 @@ async fn compare(version: u8, client: Client, is_far: bool) {
         }
     }
     if version > 1 {
-        // It needs a written `batch_timeout`.
+        // After version 1, this difference needs an explicit `batch_timeout`.
         met.insert("batch-deadline".to_owned());
     }
     assert_eq!(

@@ -25,7 +25,7 @@ use tonic_health::{
 use super::sidecar::{FORWARDED, Keys, LONE, PATIENT, Sidecar, send};
 use crate::support::{served::ANY, soon, until};
 
-/// A server with tonic's health service. It fails every other call with its own name as the
+/// A server with tonic's health service. It fails all non-health calls with its own name as the
 /// message, so that tests can see which replica a call reached.
 struct Replica {
     address: SocketAddr,

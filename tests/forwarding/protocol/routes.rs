@@ -294,7 +294,8 @@ async fn cancellation_reaches_the_upstream() {
         );
     };
     cancel(PLAIN, Line::open(echo.address).await).await;
-    // A batch that has been sent runs to its end, and an unmerged call may be sent as one.
+    // Skip the paths on which a call may be sent as a batch, which ferry cancels separately.
+    // tests/batching/overload.rs covers that.
     for path in PATHS.into_iter().filter(|path| !path.is_bound) {
         let ferry = path.ferry(echo.address, ONE_PERMIT, "50s").await;
         cancel(path, ferry.line().await).await;
