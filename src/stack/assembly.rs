@@ -1,9 +1,9 @@
-//! Builds what a policy describes: which layer stands in front of which, outermost first.
+//! Builds the dispatcher of a policy: the stack of layers that a sidecar's calls pass through.
 //!
-//! An [`Assembly`] is what outlives a policy: counters, a limiter for each group, the groups
-//! themselves, and the connections upstream. Each policy gets a dispatcher of its own, with
-//! its own windows. All dispatchers share the counts of what waits, and those in front of the
-//! same upstream its limiters, so no bound is exceeded while the windows of an old policy drain.
+//! An [`Assembly`] holds the state that survives reloads, such as counters, limiters and upstream
+//! connections. Each policy gets a new dispatcher, with its own windows. All dispatchers share the
+//! queue counts, and those with the same upstream also share its limiters. So the bounds hold while
+//! the windows of an old policy drain.
 
 use std::{
     collections::HashMap,
@@ -51,11 +51,12 @@ use super::{
 };
 use crate::admin::MethodCounts;
 
-/// Builds the upstream that a policy names: one for batches, and one for all other calls.
+/// A function that builds a policy's two destinations: one for batches, and one for forwarded
+/// calls.
 pub(super) type Upstreams =
     Box<dyn Fn(&Resolved<'_>) -> Result<(Lanes, Forward), StackError> + Send + Sync>;
 
-/// What all policies of one sidecar share.
+/// The state that the successive policies of one sidecar share.
 pub(super) struct Assembly {
     upstreams: Upstreams,
     lanes: Vec<Lane>,
@@ -68,10 +69,11 @@ pub(super) struct Assembly {
     pub(super) evidence: Evidence,
     pub(super) bypass: Bypass,
     readiness: Arc<Readiness>,
-    /// The services that the policy in force knows, for those who watch their health.
+    /// The services of the policy in force. They are shared so that open health watches see a
+    /// reload.
     services: health::Services,
     records: CallRecords,
-    /// Bytes that are kept of observed calls on their way, whatever policy they came under.
+    /// The bytes that the observers of all policies hold of incomplete bodies.
     kept: Arc<AtomicUsize>,
     barriers: Arc<Barriers>,
     recent: Arc<Recent>,
@@ -80,22 +82,24 @@ pub(super) struct Assembly {
     unsent: Mutex<UnsentCalls>,
 }
 
-/// What sends spans, and where to.
+/// A span exporter, with the settings from which it was built.
 type Exporter = (CollectorSettings, Arc<Traces>);
 
-/// What outlives a policy in front of one group: the limit, and the count of what waits.
+/// The state of one shard that survives reloads: its limit and its queue counts. Each embedded Raft
+/// group has a shard, and a remote upstream has a single one.
 struct Lane {
     /// The group's number; `None` if there are no groups.
     group: Option<u32>,
     limit: LimitLayer<ByStatus>,
+    /// The queue of the first policy. The queues of all later policies share its counts.
     queue: Mutex<Option<Arc<Queue>>>,
-    /// The queue of the latest policy, which shares its counts with `queue`.
+    /// The queue of the latest policy, whose windows `set_flushing` affects.
     windows: Mutex<Weak<Queue>>,
 }
 
 impl Assembly {
-    /// What `policy` and its successors share, over this number of Raft `groups` if
-    /// there are any. `upstreams` is called for each policy.
+    /// Creates the shared state for `policy` and its successors. `groups` is the number of embedded
+    /// Raft groups, if there are any. `upstreams` is called once for each policy.
     pub(super) fn new(
         policy: &Policy,
         groups: Option<NonZeroU32>,
@@ -135,9 +139,11 @@ impl Assembly {
         })
     }
 
-    /// Builds the dispatcher of `policy`. Until the dispatcher answers calls, this changes only
-    /// what all dispatchers share: the limit's settings, the time after which a batch counts as
-    /// slow, the exporter of spans, and the services whose health is known.
+    /// Builds the dispatcher of `policy`. The caller must install it.
+    ///
+    /// The shared state follows `policy` at once, so the change also affects the old dispatcher.
+    /// That state includes the limit's settings, the slow-batch threshold, the span exporter, the
+    /// health service's names, and the knowledge of each method.
     pub(super) fn dispatcher(
         &self,
         policy: &Policy,
@@ -146,7 +152,8 @@ impl Assembly {
         let methods = resolved.in_mode(Mode::Enforce);
         let observed = resolved.in_mode(Mode::Observe);
         let counters = self.counters.methods(&methods)?;
-        // Before the upstreams, which take this policy for the last one from then on.
+        // Build the exporter first, since that can fail. Once called, `upstreams` remembers this
+        // policy's client as the current one.
         let exporter = self.exporter(policy)?;
         let (lanes, forward) = (self.upstreams)(resolved)?;
         let broadcast = Broadcast::of(policy, &forward)?;
@@ -194,13 +201,12 @@ impl Assembly {
                     // Always ready. Gathers calls into windows, and sheds calls that cannot be
                     // served in time.
                     .layer(batch)
-                    // Records what became of each call, for whoever asked, and makes the spans of
-                    // traced batches.
+                    // Notes in each call's record, if it has one, when its batch was sent and
+                    // answered. Also creates the spans of traced batches.
                     .layer(record_calls)
                     // Records the status of a failed batch.
                     .layer_fn(|below| RecordFailures::new(below, counters.clone()))
-                    // Sends again what may be sent again after a failure, each time with a new
-                    // permit.
+                    // Resends failed calls where the rules allow it, each time with a new permit.
                     .layer(retry.clone())
                     // Ready when a permit is free, which is when a window is sealed.
                     .layer(limit.clone())
@@ -218,7 +224,8 @@ impl Assembly {
         let batched = self.lanes.iter().zip(services).map(|(lane, upstream)| {
             let mut queue = lock(&lane.queue);
             if lanes.lead_elsewhere {
-                // What hangs at the upstream of before takes no place at this one.
+                // Batches that hang at the previous upstream must not use up the new one's limit,
+                // and the batch sizes learned there do not apply.
                 lane.limit.renew();
                 queue.iter().for_each(|queue| queue.forget_largest());
             }
@@ -229,10 +236,12 @@ impl Assembly {
             lane.limit.set_proxies(resolved.upstream.proxies);
             queue.get_or_insert_with(|| Arc::clone(batched.queue()));
             *lock(&lane.windows) = Arc::downgrade(batched.queue());
-            // Only endpoints admit single calls, and they have one lane.
+            // Only a remote upstream has `limited` calls. It has one lane, so this runs once.
             if is_remote {
                 let (lane, timeout) = ((&lane.limit, batched.queue()), policy.batch_timeout);
-                // A fixed limit states the server's room. Under any other, long polls would use it up.
+                // A fixed limit states the server's capacity, so a slow call may keep its permit
+                // until its deadline. Under an adaptive limit, long polls would then use up the
+                // permits.
                 let is_fixed = policy.limit.algorithm == ferry_layers::limit::Algorithm::Fixed;
                 let own = Admission::new(&resolved.routes, lane, timeout, &self.limited_calls);
                 admission = Some(
@@ -257,7 +266,7 @@ impl Assembly {
             )
         };
         let guarded = knowledge.into_iter().map(with_sampler).collect();
-        // In front of all: holds calls through an outage, where the policy says so.
+        // Outermost: holds calls during an outage, if `wait_for_ready` is set.
         let forward = Forwarder::new(forward, self.forwarded.clone()).broadcasting(broadcast);
         let upstream = forward
             .client()
@@ -295,7 +304,7 @@ impl Assembly {
         self.evidence.resume(self.bypass.is_on());
     }
 
-    /// Gives every limit these `settings`.
+    /// Applies `settings` to the limit of every shard.
     pub(super) fn retune(&self, settings: LimitSettings) {
         for lane in &self.lanes {
             lane.limit.retune(settings);
@@ -311,7 +320,7 @@ impl Assembly {
         }
     }
 
-    /// How many requests hold a permit.
+    /// Returns the number of requests that hold a permit.
     pub(super) fn in_flight(&self) -> u32 {
         self.lanes
             .iter()
@@ -319,7 +328,7 @@ impl Assembly {
             .sum()
     }
 
-    /// How many entries and limited calls wait.
+    /// Returns the number of queued entries and `limited` calls.
     pub(super) fn waiting(&self) -> u64 {
         let queues = self
             .lanes
@@ -328,7 +337,7 @@ impl Assembly {
         queues.map(|queue| queue.entries()).sum()
     }
 
-    /// What answers health checks, unless they are forwarded.
+    /// Returns the local service that answers health checks, or `None` if they are forwarded.
     fn health(&self, resolved: &Resolved<'_>) -> Option<Forward> {
         let policy = resolved.policy;
         if policy.health == Health::Own {
@@ -343,7 +352,8 @@ impl Assembly {
         })
     }
 
-    /// What models batching for the calls of observed `methods`; `None` if there are none.
+    /// Builds the observer that forecasts batching for the observed `methods`. Returns `None` if
+    /// there are none.
     fn observer(
         &self,
         policy: &Policy,
@@ -364,7 +374,8 @@ impl Assembly {
         )))
     }
 
-    /// What watches the metadata under `policy`: the present one, unless the rules have changed.
+    /// Returns the sampler of metadata keys for `policy`. Keeps the current one unless the
+    /// `metadata` rules have changed.
     fn separating(&self, policy: &Policy) -> Arc<SeparatingKeys> {
         let mut present = lock(&self.separating);
         if !present.follows(&policy.metadata) {
@@ -373,17 +384,18 @@ impl Assembly {
         Arc::clone(&present)
     }
 
-    /// The metadata keys that have kept calls apart under the present rules.
+    /// Returns the metadata keys that have prevented merging under the current `metadata` rules.
     pub(super) fn separating_keys(&self) -> Vec<SeparatingKey> {
         lock(&self.separating).found()
     }
 
-    /// The calls that have ended unsent behind a limit since the start.
+    /// Returns the totals, since startup, of calls that were shed, expired or were cancelled while
+    /// they waited for a limit.
     pub(super) fn unsent(&self) -> Vec<UnsentReport> {
         self.collect_unsent().totals(now())
     }
 
-    /// Logs the warnings about such calls and their causes that are due.
+    /// Logs any due warnings about unsent calls and their causes.
     pub(super) fn warn_of_unsent(&self) {
         let mut unsent = self.collect_unsent();
         let reports = unsent.warnings(now());
@@ -394,11 +406,12 @@ impl Assembly {
         }
     }
 
-    /// The methods whose calls fail at present, and why.
+    /// Returns the methods whose calls are failing now, each with the cause.
     pub(super) fn incidents(&self) -> Vec<Incident> {
         self.collect_unsent().incidents(now())
     }
 
+    /// Updates the counts of unsent calls from each shard's queue, and returns them locked.
     fn collect_unsent(&self) -> MutexGuard<'_, UnsentCalls> {
         let mut unsent = lock(&self.unsent);
         for lane in &self.lanes {
@@ -409,7 +422,7 @@ impl Assembly {
         unsent
     }
 
-    /// What has lately kept the calls of `path` apart, in any group.
+    /// Returns what has recently prevented the calls of `path` from merging, in any shard.
     pub(super) fn obstacles(&self, path: &str) -> Obstacles {
         self.lanes
             .iter()
@@ -418,7 +431,7 @@ impl Assembly {
             .fold(Obstacles::default(), Obstacles::or)
     }
 
-    /// What was counted of the calls of `path`.
+    /// Returns the counts and the state of the method at `path`, for `/plan`.
     pub(super) fn counts(&self, path: &str) -> MethodCounts {
         let queues = self
             .lanes
@@ -426,7 +439,7 @@ impl Assembly {
             .filter_map(|lane| lock(&lane.queue).clone());
         let last_batch = queues.clone().find_map(|queue| queue.last_batch(path));
         let reasons = queues.map(|queue| queue.why_not_merging(path));
-        // The group that has most to say stands for all.
+        // Report no reason if any shard merges. Otherwise prefer any reason to `NoCalls`.
         let reason = reasons.min_by_key(|it| it.map(|it| it == NotMerging::NoCalls));
         MethodCounts {
             knowledge: self.evidence.of(path),
@@ -437,8 +450,8 @@ impl Assembly {
         }
     }
 
-    /// The exporter for the spans that `policy` asks for: the present one, if that is for the
-    /// same.
+    /// Returns the span exporter for `policy`, or `None` if it has no traces. Reuses the current
+    /// exporter if its settings are unchanged.
     fn exporter(&self, policy: &Policy) -> Result<Option<Exporter>, StackError> {
         let present = lock(&self.traces).clone();
         let asked = policy.telemetry.traces.as_ref();
@@ -451,16 +464,17 @@ impl Assembly {
         Ok(Some((to.clone(), Arc::new(Traces::to(to)?))))
     }
 
-    /// Where spans go at present.
+    /// Returns the current span exporter.
     pub(super) fn traces(&self) -> Option<Arc<Traces>> {
         lock(&self.traces).clone().map(|(_, traces)| traces)
     }
 
-    /// Sends the spans that have ended. No more will follow.
+    /// Exports the finished spans, and shuts the exporter down.
     pub(super) async fn finish_traces(&self) {
         let traces = lock(&self.traces).take();
         if let Some((_, traces)) = traces {
-            // This blocks on a connection that needs the runtime's own threads.
+            // `finish` blocks while the runtime's threads send the spans, so it must not run on one
+            // of them.
             let finished = tokio::task::spawn_blocking(move || traces.finish());
             if let Err(error) = finished.await {
                 tracing::warn!(%error, "the last spans were not sent");
@@ -468,16 +482,16 @@ impl Assembly {
         }
     }
 
-    /// The current limit, summed over all groups.
+    /// Returns the current limit, summed over all shards.
     pub(super) fn limit(&self) -> u32 {
         let views = self.lanes.iter().map(|lane| lane.limit.view());
         views.map(|view| LimitView::limit(&view)).sum()
     }
 
-    /// The gauges of each limiter and of the entries that wait for it.
+    /// Creates the gauges of each shard's limit and queue.
     ///
     /// # Panics
-    /// If there has been no dispatcher yet.
+    /// If no dispatcher has been built yet.
     pub(super) fn gauges(&self, metrics: &Metrics) -> Result<Vec<LimitMetrics>, StackError> {
         let lanes = self.lanes.iter().map(|lane| {
             let queue = lock(&lane.queue).clone();
@@ -487,8 +501,8 @@ impl Assembly {
         lanes.collect()
     }
 
-    /// How many entries wait, plus how many batches are in flight, at any upstream that there has
-    /// been.
+    /// Returns the number of queued entries plus the number of batches in flight, including batches
+    /// at the upstreams of earlier policies.
     pub(super) fn unanswered(&self) -> u64 {
         let queues = self
             .lanes
@@ -499,7 +513,7 @@ impl Assembly {
             .sum()
     }
 
-    /// How many entries were sent upstream although their callers had already left.
+    /// Returns the number of entries that were sent although their callers had already left.
     pub(super) fn ghosts(&self) -> u64 {
         self.counters.ghosts()
     }
@@ -521,7 +535,7 @@ impl MethodCounters {
         }
     }
 
-    /// The counters of `methods`, in their order.
+    /// Returns the counters of `methods`, in the same order.
     pub(super) fn methods(
         &self,
         methods: &[&MethodState],
@@ -529,7 +543,7 @@ impl MethodCounters {
         counters_of(&self.methods, methods, |path| self.metrics.method(path))
     }
 
-    /// The counters of `methods` as observed methods, in their order.
+    /// Returns the `observe` mode's counters of `methods`, in the same order.
     fn observed(&self, methods: &[&MethodState]) -> Result<Vec<Arc<ObservedMetrics>>, StackError> {
         counters_of(&self.observed, methods, |path| self.metrics.observed(path))
     }
@@ -563,8 +577,9 @@ impl MethodCounters {
     }
 }
 
-/// Serves the health of the process and of the services that `methods` belong to, which become
-/// the known `services`. A method's mode does not matter: its calls are served in every mode.
+/// Returns a health service for the process and for the services that `methods` belong to, and
+/// stores their names in `services`. A method's mode does not matter, since its calls are served in
+/// every mode.
 pub(super) fn own_health(
     readiness: &Arc<Readiness>,
     services: &health::Services,
@@ -599,7 +614,8 @@ fn counters_of<C>(
     Ok(counters)
 }
 
-/// What the barriers of a policy demand of the calls of `methods`.
+/// Returns the barrier rule of each of the `methods`. It is `None` if the method neither waits for
+/// a barrier nor is named in one.
 fn barrier_rules(methods: &[&MethodState]) -> Vec<Option<BarrierRule>> {
     let rule = |method: &&MethodState| {
         let mut others = methods.iter();

@@ -1,5 +1,5 @@
-//! Keeps what replies have shown of each method across reloads, while the method's rules, its
-//! descriptors and the upstream stay the same.
+//! Keeps each method's [`MethodKnowledge`], which ferry learns from replies, across reloads. The
+//! knowledge is dropped when the method's rule, its descriptors or the upstream change.
 
 use std::{
     collections::HashMap,
@@ -18,8 +18,9 @@ pub(super) struct Evidence {
 
 #[derive(Default)]
 struct Known {
+    /// The endpoints of the latest policy.
     endpoints: Vec<Endpoint>,
-    /// By the method's path.
+    /// Keyed by the method's path.
     knowledge: HashMap<String, Arc<MethodKnowledge>>,
 }
 
@@ -31,8 +32,8 @@ fn endpoints(policy: &Policy) -> &[Endpoint] {
 }
 
 impl Known {
-    /// Returns the knowledge of `method`, if `policy` has the same upstream. An upstream is the
-    /// same while any of its endpoints stays.
+    /// Returns the knowledge of `method`, if `policy` has the same upstream as the previous policy.
+    /// That is the case if they share any endpoint.
     fn at_upstream(&self, policy: &Policy, method: &MethodState) -> Option<&Arc<MethodKnowledge>> {
         let is_same = endpoints(policy)
             .iter()
@@ -40,10 +41,11 @@ impl Known {
         self.knowledge.get(&method.path).filter(|_| is_same)
     }
 
-    /// Returns the knowledge that holds for this `method` of `policy`.
+    /// Returns the knowledge of `method`, if it is still valid under `policy`.
     fn holding_for(&self, policy: &Policy, method: &MethodState) -> Option<&Arc<MethodKnowledge>> {
         let knowledge = self.at_upstream(policy, method)?;
-        // A method that is switched off has nothing to add to it.
+        // A method in the mode `off` learns nothing, so it keeps its knowledge whatever its rule
+        // says.
         (method.mode == Mode::Off || knowledge.holds_for(policy, method)).then_some(knowledge)
     }
 }
@@ -56,7 +58,8 @@ impl Evidence {
         }
     }
 
-    /// Forgets what does not hold for this policy. Returns the knowledge that its methods use.
+    /// Drops the knowledge that is invalid under the `resolved` policy. Returns the methods that
+    /// use knowledge, each with its kept or new knowledge.
     pub(super) fn keep_for<'a>(
         &self,
         resolved: &'a Resolved<'_>,
@@ -98,7 +101,8 @@ impl Evidence {
         lock(&self.known).knowledge.get(path).cloned()
     }
 
-    /// Whether a method is suspended because a reply had a field that the descriptors lack.
+    /// Returns whether any method is suspended because a reply had a field that the descriptors
+    /// lack.
     pub(super) fn has_lost_field(&self) -> bool {
         lock(&self.known)
             .knowledge
@@ -106,8 +110,9 @@ impl Evidence {
             .any(|method| method.has_lost_field())
     }
 
-    /// Ends all suspensions, and keeps test results. Also tries absent single methods again, unless
-    /// ferry `is_bypassed`: that would fail writes in the middle of an incident.
+    /// Ends all suspensions, and keeps test results. Also lets calls try absent single methods
+    /// again, unless ferry `is_bypassed`: trying them would fail writes in the middle of an
+    /// incident.
     pub(super) fn resume(&self, is_bypassed: bool) {
         for knowledge in lock(&self.known).knowledge.values() {
             knowledge.resume();

@@ -1,8 +1,8 @@
-//! A caller that leaves costs nothing. If it leaves while its call waits, the call is never
-//! sent; if it leaves later, the others in its batch do not notice.
+//! Tests callers that cancel, disconnect or time out. A call that is cancelled in the queue is
+//! never sent. A call that is cancelled later does not affect the others in its batch.
 //!
-//! The tests use real sockets, and an upstream that holds its answers back, so that a call
-//! waits for as long as the test wants. What became of each call is read from `/metrics`.
+//! The tests use real sockets, and an upstream that holds back its replies, so that a call stays
+//! queued for as long as a test needs. They read each call's outcome from `/metrics`.
 
 use tokio::time::{Instant, sleep};
 use tonic::{Code, Status};
@@ -39,11 +39,12 @@ impl Stage {
         }
     }
 
-    /// Answers everything; returns the client ids of each batch that was sent.
+    /// Lets the upstream answer all batches, and makes a final call named `last`. Returns the
+    /// client ids in each batch that was sent.
     async fn play(self) -> Vec<Vec<String>> {
         self.upstream.answer_all();
         acknowledged(self.first).await;
-        // One more round trip: whatever was due before it has been sent by then.
+        // Once this call is answered, every call queued ahead of it has been sent or dropped.
         acknowledged(waiting(&self.line, "last").await).await;
         self.upstream
             .batches()
@@ -53,13 +54,13 @@ impl Stage {
     }
 }
 
-/// Sends an old-form call that will have to wait.
+/// Sends a call in the single form, without waiting for its reply.
 async fn waiting(line: &Line, client_id: &str) -> Call {
     line.send(grpc(CREATE), old_form(client_id, b"session"))
         .await
 }
 
-/// The value of a counter, by name and label.
+/// Returns the value of the metric with this `name` and `label`.
 async fn counted(served: &Served, name: &str, label: &str) -> f64 {
     admin::metric(served.admin(), name, label).await
 }
@@ -71,7 +72,8 @@ async fn a_caller_that_resets_its_stream_while_it_waits_is_never_sent() {
     let stayer = waiting(&stage.line, "stayer").await;
     stage.served.until_queued(2).await;
     leaver.reset();
-    // Sent behind the reset on the same connection: once this call waits, the reset has been seen.
+    // This call follows the reset on the same connection. Once it is queued, ferry has seen the
+    // reset.
     let marker = waiting(&stage.line, "marker").await;
     stage.served.until_queued(3).await;
     stage.upstream.answer_all();
@@ -126,7 +128,7 @@ async fn a_caller_that_disconnects_while_it_waits_is_never_sent() {
 #[tokio::test]
 async fn a_caller_whose_grpc_timeout_passes_while_it_waits_is_told_so_and_never_sent() {
     let stage = Stage::set().await;
-    // Long enough for it to join the queue, even if the machine stands still for a moment.
+    // The timeout is long enough for the call to be queued, even if the machine stalls briefly.
     let request = with(CREATE, &[("grpc-timeout", "1S")]);
     let body = old_form("hasty", b"session");
     let hasty = stage.line.send(request, body).await;
@@ -166,7 +168,7 @@ async fn when_every_caller_that_waits_has_left_nothing_is_sent_and_the_permit_is
     assert_eq!(sent, [["first"], ["last"]]);
 }
 
-/// Two callers in one batch, which the upstream has received and does not answer yet.
+/// Makes two calls that share a batch, and returns them once the upstream is holding that batch.
 async fn two_in_one_batch(stage: &Stage) -> (Call, Call) {
     let one = waiting(&stage.line, "one").await;
     let two = waiting(&stage.line, "two").await;
@@ -182,7 +184,8 @@ async fn a_caller_that_leaves_after_its_batch_was_sent_is_abandoned_and_the_othe
     let stage = Stage::set().await;
     let (one, two) = two_in_one_batch(&stage).await;
     one.reset();
-    // Sent behind the reset on the same connection: once this call waits, the reset has been seen.
+    // This call follows the reset on the same connection. Once it is queued, ferry has seen the
+    // reset.
     let marker = waiting(&stage.line, "marker").await;
     stage.served.until_queued(1).await;
     assert_eq!(stage.upstream.left(), 0, "the batch goes on");
@@ -247,7 +250,8 @@ async fn an_expired_batch_frees_its_permit_although_the_server_ignores_deadlines
 #[ignore = "slow"]
 async fn a_batch_ends_with_the_last_of_its_callers_and_not_with_the_first() {
     let stage = Stage::set().await;
-    // Long enough for both to be sent in time, even if the machine stands still for a few seconds.
+    // The timeouts are long enough for both calls to be sent, even if the machine stalls for a few
+    // seconds.
     let send = async |timeout, client_id| {
         let request = with(CREATE, &[("grpc-timeout", timeout)]);
         stage.line.send(request, old_form(client_id, b"s")).await
@@ -310,15 +314,16 @@ async fn a_caller_that_leaves_while_its_batch_waits_to_be_sent_again_does_not_ri
     upstream.answer();
     acknowledged(first).await;
     upstream.until_batches(2).await;
-    // This call takes the only permit as soon as the refusal frees it, and keeps it.
-    // Whatever is sent again has to wait behind it.
+    // This call takes the only permit as soon as the failed batch returns it, so the retry has to
+    // wait.
     let blocker = waiting(&line, "blocker").await;
     served.until_queued(1).await;
     upstream.refuse(Status::unavailable("not now"));
     upstream.answer();
     upstream.until_batches(3).await;
     leaver.reset();
-    // Sent behind the reset on the same connection: once this call waits, the reset has been seen.
+    // This call follows the reset on the same connection. Once it is queued, ferry has seen the
+    // reset.
     let marker = waiting(&line, "marker").await;
     served.until_queued(1).await;
     upstream.answer_all();
@@ -357,7 +362,8 @@ async fn callers_who_give_up_without_a_deadline_count_as_timeouts() {
             line.send(grpc(CREATE), batch_form(&[("a", b"session")]))
                 .await
         };
-        // One quick answer, and one that raises the usual time far above it.
+        // A quick reply sets the least latency, and a slow one raises the mean far above it. The
+        // caller below leaves after the least latency but before the mean.
         upstream.answer();
         let began = Instant::now();
         acknowledged(call().await).await;

@@ -1,4 +1,4 @@
-//! The log and `/plan` report the calls that fail behind the limit.
+//! Tests that the log and `/plan` report the calls that fail while they wait for the limit.
 
 use serde_json::Value;
 
@@ -15,7 +15,8 @@ async fn unsent(sidecar: &Sidecar) -> Value {
     serde_json::from_str::<Value>(&plan).unwrap()["unsent"].take()
 }
 
-/// A call expires while another holds the only permit. Returns its report after a reload.
+/// Lets a call expire while another holds the only permit, under a policy with `more` appended.
+/// Reloads the policy, and returns the method's entry under `unsent` in `/plan`.
 async fn report_under(more: &str) -> Value {
     let upstream = Upstream::holding().await;
     let policy = policy_file(ANY, ANY, &one_at_a_time(upstream.address)) + more;

@@ -1,4 +1,5 @@
-//! UNIMPLEMENTED and denied credentials: when they are about the batch method, and when about a call.
+//! Tests when ferry attributes UNIMPLEMENTED, PERMISSION_DENIED or UNAUTHENTICATED to the batch
+//! method, and when to a single call.
 
 use super::*;
 
@@ -77,7 +78,8 @@ async fn a_spent_quota_risks_no_write_of_a_denied_role() {
     for _ in 0..2 {
         server.ask(ferry.address, "Create", &keys("k", 4)).await;
     }
-    // Overload would bring the next trial forward to a second after the denial.
+    // If ferry mistook the spent quota for overload, it would retry the batch method one second
+    // after the denial. Wait until that trial would be due.
     tokio::time::sleep(std::time::Duration::from_millis(1_200)).await;
     server.same(&ferry, "Create", &keys("spent", 20)).await;
     server.same(&ferry, "Create", &keys("k", 4)).await;
@@ -113,7 +115,8 @@ async fn forbidden_entries_do_not_stop_an_identity_that_was_served() {
 async fn writes_are_not_resent_where_their_batch_method_has_worked() {
     let mut first = Some(json!({"records": keys("k", 4)}));
     let server = Server::of_records(move |_, _| first.take().ok_or(Code::Unimplemented)).await;
-    // Version 1 has one connection.
+    // Under policy version 1, ferry opens one connection, so all batches use the one on which the
+    // batch method has worked.
     let ferry = server.behind_version(1, &[CREATE, BY_POSITION]).await;
     server.ask(ferry.address, "Create", &keys("k", 4)).await;
     let seen = server.same(&ferry, "Create", &keys("k", 4)).await;

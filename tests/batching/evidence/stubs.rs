@@ -1,4 +1,4 @@
-//! Batch methods that are absent, or left to a generated stub.
+//! Tests servers whose batch method or single method is absent, or is only a generated stub.
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
@@ -17,7 +17,7 @@ async fn replica(is_stub: bool) -> Server {
     Server::of_records(move |method, asked| answer(method, asked, is_stub)).await
 }
 
-/// ferry with its default limit, in front of these replicas.
+/// Starts ferry in front of `replicas`, with the default limit algorithm and a `limit.max` of 2.
 async fn in_front_of(replicas: &[&Server], lone_call: &str) -> Sidecar {
     let endpoints = Vec::from_iter(replicas.iter().map(|it| format!("http://{}", it.address)));
     Sidecar::with_policy(&policies::newest(&format!(
@@ -29,13 +29,14 @@ async fn in_front_of(replicas: &[&Server], lone_call: &str) -> Sidecar {
     .await
 }
 
-/// The sizes of the requests that went to the batch method.
+/// Returns the number of entries in each request that went to the batch method.
 fn batches(seen: &[Value]) -> Vec<usize> {
     let batches = seen.iter().filter(|it| it.get("ids").is_some());
     batches.map(|it| ids(it).len()).collect()
 }
 
-/// Makes bursts of calls, all of which must succeed, until the batch method has had `count` requests.
+/// Makes bursts of calls, each of which must get the same answer as a direct call, until the batch
+/// method has received at least `count` requests. Returns the sizes of those requests.
 async fn until_batches(server: &Server, ferry: &Sidecar, count: usize) -> Vec<usize> {
     let mut sizes = Vec::new();
     while sizes.len() < count {
@@ -78,7 +79,8 @@ async fn a_stub_fails_the_first_batches_and_one_trial() {
     for lone_call in ["unchanged", "batched"] {
         let server = replica(true).await;
         let ferry = in_front_of(&[&server], lone_call).await;
-        // Merging is also suspended before the trial, which needs further calls.
+        // Merging is already suspended before the trial, and the trial needs further calls. So keep
+        // calling until the log reports its failure.
         until("the trial has failed", async || {
             until_suspended(&server, &ferry).await;
             ferry.said().contains("set mode: off")

@@ -1,4 +1,5 @@
-//! A proxy between ferry and the service answers batches with an HTTP error.
+//! Tests how ferry handles HTTP 413, 502 and 504 from a gateway, such as an ingress, between ferry
+//! and the service.
 
 use std::{
     convert::Infallible,
@@ -36,7 +37,7 @@ const READ: Keys = Keys {
     ..PATIENT
 };
 
-/// An HTTP status, and the gRPC status beside it.
+/// An HTTP status, and the `grpc-status` that the same response carries, if any.
 type Error = (u16, Option<Code>);
 
 #[derive(Message)]
@@ -45,19 +46,19 @@ struct Items {
     items: Vec<Vec<u8>>,
 }
 
-/// An ingress in front of a service that answers with the request.
+/// A fake ingress, together with a service behind it that echoes each request.
 struct Ingress {
     address: SocketAddr,
     sizes: Arc<Mutex<Vec<usize>>>,
 }
 
 impl Ingress {
-    /// It gives `error` to requests with more than `most` entries.
+    /// Starts an ingress that answers requests of more than `most` entries with `error`.
     async fn start(error: Error, most: usize) -> Self {
         Self::slow(error, most, Duration::ZERO).await
     }
 
-    /// It also takes `latency` to answer the others.
+    /// Starts an ingress like [`Ingress::start`], whose successful replies take `latency`.
     async fn slow(error: Error, most: usize, latency: Duration) -> Self {
         let listener = TcpListener::bind(ANY).await.unwrap();
         let address = listener.local_addr().unwrap();
@@ -89,7 +90,7 @@ impl Ingress {
         Self { address, sizes }
     }
 
-    /// The entries of each request so far.
+    /// Returns the number of entries in each request received so far.
     fn sizes(&self) -> Vec<usize> {
         self.sizes.lock().unwrap().clone()
     }
@@ -111,12 +112,13 @@ fn echo(body: Bytes) -> Response<Body> {
     Response::new(Body::new(StreamBody::new(stream::iter(frames))))
 }
 
-/// A second tier, which sends each batch of a sidecar on as a batch of its own.
+/// Starts a second ferry, for use between a sidecar and the ingress at `to`. Its linger is short,
+/// so it passes on each of the sidecar's batches as one batch.
 async fn tier(to: SocketAddr) -> Served {
     merging(to, "window: {close: fixed, linger: 1ms}").await
 }
 
-/// Starts a ferry that merges calls of the batch method, under a rule with these further `keys`.
+/// Starts a ferry that merges calls of the batch method. `keys` are further settings of its rule.
 async fn merging(to: SocketAddr, keys: &str) -> Served {
     let home = tempfile::tempdir().unwrap();
     fs::write(home.path().join("echo.proto"), include_str!("echo.proto")).unwrap();
@@ -134,7 +136,8 @@ methods:
     Served::of_file(&home.path().join("policy.yaml")).await
 }
 
-/// What the `callers` of `path` get from `ferry`. Each has a key of its own.
+/// Makes `callers` concurrent calls to `path`, each with a different key, and returns their
+/// statuses.
 async fn burst(ferry: &Sidecar, path: &str, callers: usize) -> Vec<Status> {
     let line = ferry.line().await;
     let call = async |caller: usize| {
@@ -144,21 +147,23 @@ async fn burst(ferry: &Sidecar, path: &str, callers: usize) -> Vec<Status> {
     join_all((0..callers).map(call)).await
 }
 
-/// The codes that the callers of one full window get.
+/// Makes enough calls to fill one batch, and returns their status codes.
 async fn codes(ferry: &Sidecar) -> Vec<Code> {
     let statuses = burst(ferry, SHARED, SHARERS).await;
     statuses.iter().map(Status::code).collect()
 }
 
-/// What the `callers` of `path` get from an ingress that answers with `http`, and its number of requests.
+/// Makes `callers` calls to `path` through a sidecar whose ingress fails every request with the
+/// status `http`. Returns the callers' statuses, and the number of requests at the ingress.
 async fn behind(http: u16, keys: Keys<'_>, path: &str, callers: usize) -> (Vec<Status>, usize) {
     let ingress = Ingress::start((http, None), 0).await;
     let statuses = burst(&Sidecar::start(ingress.address, keys).await, path, callers).await;
     (statuses, ingress.sizes().len())
 }
 
-/// The one status that the callers of a shared batch get through this number of `tiers`, and the
-/// entries of each request at the ingress.
+/// Sends one shared batch through `tiers` ferries (1 or 2) to an ingress that answers requests of
+/// more than `most` entries with `error`. Asserts that all callers get the same code. Returns the
+/// first caller's status, and the number of entries in each request at the ingress.
 async fn shared(error: Error, most: usize, keys: Keys<'_>, tiers: usize) -> (Status, Vec<usize>) {
     let ingress = Ingress::start(error, most).await;
     let second = tier(ingress.address).await;
@@ -231,7 +236,8 @@ async fn reads_that_outlast_a_gateway_together_are_split() {
     }
 }
 
-/// A read whose batches leave once `CROWD` calls wait.
+/// Starts a ferry with a read rule whose batches leave once `CROWD` calls wait. `more` holds
+/// further settings, each followed by a comma.
 async fn crowded(ingress: &Ingress, more: &str) -> Served {
     let keys =
         format!("read: true, {more} window: {{close: fixed, linger: 10s, max_entries: {CROWD}}}");
@@ -272,7 +278,8 @@ async fn no_read_runs_more_than_twice() {
 
 #[tokio::test]
 async fn costly_reads_are_split_into_eight_pieces() {
-    // The 504 comes at once, so no piece fits into half of that time.
+    // A piece should need at most half of the time that the 504 took. Here the 504 comes at once,
+    // so ferry makes as many pieces as it may.
     let ingress = Ingress::slow((504, None), 3, Duration::from_millis(300)).await;
     let ferry = crowded(&ingress, "").await;
     assert_eq!(unavailable_of_crowd(&ferry).await, 0);
@@ -293,7 +300,8 @@ async fn after_a_split_later_reads_leave_in_smaller_batches() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn reads_without_time_for_halves_may_be_retried_and_later_batches_are_smaller() {
-    // The lone read takes more than half of the time that is left.
+    // The read that is resent alone takes 4 s. The other calls wait for it only for half of their 7
+    // s timeout.
     let ingress = Ingress::slow((504, None), 1, Duration::from_secs(4)).await;
     let ferry = Sidecar::start(ingress.address, READ).await;
     let line = ferry.line().await;
@@ -321,7 +329,7 @@ async fn an_outage_behind_a_gateway_costs_one_more_read_and_keeps_batches_full()
     let (full, lone): (Vec<_>, Vec<_>) = ingress.sizes().iter().partition(|size| **size == SHARERS);
     assert_eq!(full, [SHARERS; 20]);
     assert!(lone.iter().all(|size: &usize| *size == 1), "{lone:?}");
-    // The allowance is one entry in seven, beside the few that it starts with.
+    // ferry may resend one entry for every seven that callers send, plus a small initial burst.
     assert!(lone.len() <= 20 * SHARERS / 7 + 5, "{lone:?}");
 }
 

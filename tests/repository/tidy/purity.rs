@@ -1,8 +1,9 @@
-//! The pure cores touch nothing that a test would have to fake.
+//! Checks that the modules of pure logic use no clock, lock, IO or async code, so that their tests
+//! need no fakes.
 
 use super::source::File;
 
-/// The pure files and folders.
+/// The files and folders that must be pure.
 const PURE: &[&str] = &[
     "crates/base/src/command/",
     "crates/base/src/telemetry/names.rs",
@@ -46,7 +47,7 @@ const PURE: &[&str] = &[
     "crates/verify/src/trials/judge.rs",
 ];
 
-/// What lies in those folders and drives them.
+/// The files in the `PURE` folders that are exempt, because they drive the pure logic.
 const DRIVERS: &[&str] = &[
     "crates/core/src/batch/builder.rs",
     "crates/core/src/batch/callers.rs",
@@ -68,7 +69,7 @@ const DRIVERS: &[&str] = &[
     "crates/proxy/src/breaker/notices.rs",
 ];
 
-/// What no pure core may name, as it is written in code.
+/// The text that must not occur in the code of a pure file.
 const IMPURE: &[&str] = &[
     "Instant::now",
     "SystemTime",
@@ -90,7 +91,7 @@ const IMPURE: &[&str] = &[
     "tracing::",
 ];
 
-/// Every clock, lock, socket, log or `await` in a pure file.
+/// Reports each use of an `IMPURE` name in a pure file.
 pub(super) fn purity(files: &[File]) -> Vec<String> {
     let is_in = |list: &[&str], file: &File| list.iter().any(|path| file.path.starts_with(path));
     let pure = |file: &&File| file.is_source() && is_in(PURE, file) && !is_in(DRIVERS, file);

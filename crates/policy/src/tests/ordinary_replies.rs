@@ -1,10 +1,11 @@
-//! A code beside a record, a log's index, and the advice for a field that callers would lose.
+//! Tests how rules read common kinds of batch reply: a status code beside a record, a list of
+//! failures, and a Raft log index. Also tests the advice for a field that callers would lose.
 
 use super::batches::{Answer, Batched};
 
 const CALLS: [&str; 2] = ["id: 'a'", "id: 'b'"];
 
-/// The rule with these `keys`, for a batch reply with these `fields`.
+/// Loads a rule with the settings `keys`, for a service whose batch reply has these `fields`.
 fn rule(fields: &str, keys: &str) -> Result<Batched, String> {
     let proto = format!(
         "service S {{ rpc One(Key) returns (Row); rpc All(Keys) returns (Reply); }}
@@ -20,6 +21,8 @@ fn rule(fields: &str, keys: &str) -> Result<Batched, String> {
     )
 }
 
+/// Loads a rule for a reply whose `list` holds parts with a status code. `keys` are further `reply`
+/// settings.
 fn with_code(list: &str, keys: &str) -> Batched {
     let status = "status_field: ., status: {code: [status_code], message: text, else: same}";
     rule(
@@ -137,7 +140,7 @@ fn a_listed_failure_fails_an_old_client() {
     for (kind, status) in [("int32", "ok: [0]"), ("int32", "else: same"), ("Done", "")] {
         assert_eq!(rule(kind, "skipped", status).0, [true, true], "{status}");
     }
-    // A flag is false in the part that the reply has.
+    // A `bool` code is false in the listed part, so that call fails.
     assert_eq!(rule("bool", "skipped", "").0, [true, false]);
 }
 
@@ -174,7 +177,9 @@ fn a_converted_rule_must_say_whether_its_list_has_every_entry() {
     }
 }
 
-/// Whether two old clients succeed if the `list` has these `parts`, under a rule with further reply `keys`.
+/// Returns whether each of two legacy calls, with the ids `a` and `b`, succeeds if the reply's
+/// `list` holds `parts`. `kind` is the type of a part's code, and `keys` are further `reply`
+/// settings.
 fn old_clients_succeed(kind: &str, list: &str, keys: &str, parts: &[&str]) -> Vec<bool> {
     let proto = format!(
         "service S {{ rpc PutLeases(Keys) returns (Reply); }}

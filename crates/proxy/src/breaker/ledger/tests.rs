@@ -1,4 +1,5 @@
-//! How wide a retreat is, and how long.
+//! Tests which calls the ledger suspends (a partition, an identity or the method), and for how
+//! long.
 
 use tonic::Code;
 
@@ -29,11 +30,14 @@ impl Books {
         }
     }
 
+    /// Advances the clock by 100 ms, and records `event`.
     fn book(&mut self, scope: Scope, event: &Event) {
         self.now += SECOND / 10;
         self.ledger.on(self.now, scope, event);
     }
 
+    /// Advances the clock by 100 ms, and records a failed batch that was caused by
+    /// INVALID_ARGUMENT.
     fn fail(&mut self, scope: Scope, trigger: Trigger) {
         let mut fatal = Codes::default();
         fatal.insert(Code::InvalidArgument);
@@ -41,7 +45,7 @@ impl Books {
         self.book(scope, &Event::failed(10, self.now, evidence));
     }
 
-    /// Books an event at once.
+    /// Records `event` without advancing the clock.
     fn note(&mut self, scope: Scope, event: &Event) {
         self.ledger.on(self.now, scope, event);
     }
@@ -74,7 +78,7 @@ fn an_outage_suspends_nothing() {
         }
         assert!(books.merges(own));
     }
-    // It ends during a probe, and another follows.
+    // The outage ends during a probe, and then another outage begins.
     books.book(own, &Event::Single(Answer::Ok));
     books.book(own, &Event::Saved(9));
     books.fail(own, Trigger::Failures);
@@ -110,7 +114,7 @@ fn rare_harm_is_paid_off() {
 
 #[test]
 fn a_retreat_widens_only_while_all_agree() {
-    // Ten partitions fail: of one identity, or of ten.
+    // Ten partitions fail. They belong to one identity, or to ten different ones.
     let cases = [
         (1, Trigger::Doubt, false, [false, true]),
         (10, Trigger::Doubt, false, [false, false]),
@@ -173,7 +177,8 @@ impl Books {
         self.strike(scope, Trigger::Denied);
     }
 
-    /// Waits until `scope` merges again, and returns the seconds.
+    /// Records a successful batch every 100 ms until `scope` may merge again. Returns how many
+    /// whole seconds that took.
     fn sit_out(&mut self, scope: Scope) -> u64 {
         let began = self.now;
         while !self.merges(scope) {
@@ -259,7 +264,8 @@ fn a_few_hasty_callers_risk_no_call_of_a_denied_identity() {
 
 #[test]
 fn a_burst_risks_no_call_of_a_denied_identity_but_a_lasting_queue_does() {
-    // A call leaves every 100 ms. They arrive twice as fast: in waves of 80 every 9 s, or for good.
+    // A call is sent every 100 ms, but calls arrive every 50 ms: either in bursts of 80 every 9 s,
+    // or steadily. The closures return a call's arrival and send times, in milliseconds.
     let in_bursts = |call: u32| {
         (
             call / 80 * 9_000 + call % 80 * 50,

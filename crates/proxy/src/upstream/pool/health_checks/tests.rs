@@ -1,4 +1,5 @@
-//! What the poller asks of a health service, and what it learns, in virtual time.
+//! Tests which calls the health poller makes to a fake health service, and which verdicts it
+//! reaches. The tests run in virtual time.
 
 use std::sync::Mutex;
 
@@ -29,10 +30,10 @@ use crate::http2::long_path::long_path;
 const SECOND: Duration = Duration::from_secs(1);
 const MS: Duration = Duration::from_millis(1);
 
-/// What a method of the health service does.
+/// The behaviour of Check or Watch in the fake service.
 #[derive(Clone, Copy, Debug)]
 enum Does {
-    /// It reports the status after this time.
+    /// Report the service's status after this delay.
     Answer(Duration),
     Fail(Code),
     AlwaysServe,
@@ -59,7 +60,8 @@ struct Replica {
 }
 
 impl Replica {
-    /// Its clients call Watch.
+    /// Starts a replica and its poller, and records that a client has called Watch. The poller may
+    /// then call Watch too.
     async fn start(check: Does, watch: Does) -> Self {
         let replica = Self::unwatched(check, watch).await;
         replica.services.on_watch();
@@ -123,7 +125,7 @@ impl Replica {
         self.pool.add(connection.await.unwrap());
     }
 
-    /// Lets `time` pass with ten calls a second.
+    /// Simulates ten calls a second for `time`.
     async fn traffic(&self, time: Duration) {
         let end = Instant::now() + time;
         while Instant::now() < end {
@@ -132,7 +134,7 @@ impl Replica {
         }
     }
 
-    /// How long a call with this `timeout` waits for a verdict.
+    /// Simulates a call with this `timeout`, and returns how long it waits for a fresh verdict.
     async fn call(&self, timeout: Option<Duration>) -> Duration {
         let began = Instant::now();
         self.services.on_use();
@@ -324,7 +326,8 @@ async fn calls_after_a_pause_meet_a_fresh_verdict() {
         Does::Fail(Code::Unavailable),
         HANGS,
     ] {
-        // The second pause ends between two idle rounds, when a hanging Check is due for another try.
+        // The 80 s pause ends between two idle rounds, at a time when a hanging Check is due to be
+        // retried.
         for pause in [5, 80] {
             let replica = Replica::start(check, QUICK).await;
             sleep(pause * SECOND).await;
