@@ -78,7 +78,7 @@ pub(crate) enum Reason {
         status: String,
     },
     EqualReadsDiffer {
-        fields: String,
+        fields: Vec<String>,
     },
     /// The server stores a part of a refused batch.
     NotAtomic(Severity),
@@ -166,7 +166,7 @@ pub(crate) enum Unknown {
     /// There were too few calls for a batch.
     Batches,
     IsRead {
-        varying: String,
+        varying: Vec<String>,
     },
     /// The parts differ, but nothing in them shows which entry each belongs to.
     Order,

@@ -9,6 +9,7 @@ use ferry_policy::{Method, Mode};
 use crate::{
     decide::{
         advice::Topic,
+        conclusion::Conclusion,
         reason::{Reason, step::Step},
     },
     options::Options,
@@ -93,6 +94,8 @@ impl Checklist<'_> {
 
     fn passed(&self) -> Vec<String> {
         let (found, plan) = (self.found, &self.rule.plan);
+        let untried = Conclusion::default();
+        let conclusion = found.conclusion.as_ref().unwrap_or(&untried);
         let varying = Vec::from_iter(
             found
                 .varies
@@ -114,7 +117,7 @@ impl Checklist<'_> {
                 }
                 Matching::Key(_) => "key",
                 Matching::Index(_) => "index",
-                Matching::Position(_) if found.is_order_promised => {
+                Matching::Position(_) if conclusion.is_order_promised => {
                     "position, as you have promised; no trial could prove it"
                 }
                 Matching::Position(_) => "position",
@@ -132,9 +135,9 @@ impl Checklist<'_> {
             checks.push("writes to one key merge, as you have promised".into());
         }
         checks.extend(found.legacy.map(String::from));
-        if found.isolates_errors && found.shares_call_errors {
+        if conclusion.isolates_errors && conclusion.shares_call_errors {
             checks.push("the invalid entries that were tried got their own statuses, but an error of the whole call is still shared".into());
-        } else if found.isolates_errors {
+        } else if conclusion.isolates_errors {
             checks.push("an invalid call fails only its caller".into());
         }
         checks

@@ -68,24 +68,13 @@ pub(crate) struct Findings {
     pub(crate) uncovered: Vec<String>,
     #[serde(skip)]
     batch_method: String,
-    /// Whether trials ran, and the samples were sufficient for them.
+    /// The result of the method's trials, or `None` if none ran.
     #[serde(skip)]
-    has_enough_samples: bool,
+    pub(crate) conclusion: Option<Conclusion>,
     /// Whether `--write` needed a valid sample of the method, and had none.
     #[serde(skip)]
     pub(crate) has_no_valid_sample: bool,
-    /// Whether the trials have shown that an invalid call fails only its own caller.
-    #[serde(skip)]
-    pub(crate) isolates_errors: bool,
-    /// See [`Conclusion::shares_call_errors`].
-    #[serde(skip)]
-    pub(crate) shares_call_errors: bool,
-    /// See [`Conclusion::is_order_promised`].
-    #[serde(skip)]
-    pub(crate) is_order_promised: bool,
-    /// The first failure that remains even with the advised settings.
-    #[serde(skip)]
-    failed_trial: Option<Reason>,
+
     /// The checklist's line about the legacy form, if that form has passed its comparison.
     #[serde(skip)]
     pub(crate) legacy: Option<&'static str>,
@@ -215,18 +204,11 @@ impl Findings {
         self.advice.extend(conclusion.advice.iter().cloned());
         self.open.extend(conclusion.open.iter().cloned());
         self.asks = conclusion.asks.clone();
-        self.failed_trial = conclusion.failure().cloned();
-        self.has_enough_samples = !conclusion.needs_samples();
-        self.shares_call_errors = conclusion.shares_call_errors;
-        self.is_order_promised = conclusion.is_order_promised;
+        self.conclusion = Some(conclusion.clone());
         if conclusion.is_atomicity_untested {
             self.warnings.push(Warning::Note(UNTESTED_PROMISE.into()));
         }
-        self.isolates_errors = !baseline.is_read()
-            && baseline.can_read_back()
-            && !conclusion.shares_errors
-            && !conclusion.asks.needs_atomicity()
-            && conclusion.doubts().next().is_none();
+
         self.is_timed &= !baseline.rule.plan.rules().merges_equal;
     }
 
@@ -290,7 +272,7 @@ impl Findings {
 
     fn count(&mut self, single: &Answer, batched: &Answer) {
         self.compared += 1;
-        self.was_misrouted |= batched.status().1.contains("HTTP 404");
+        self.was_misrouted |= batched.is_misrouted;
         match single.status() {
             ("OK", _) => self.succeeded += 1,
             (code, message) => self.last_error = format!("{code} {message}"),
@@ -398,7 +380,10 @@ impl Findings {
     /// Returns whether the method was called, but needs better samples for a verdict.
     pub(crate) fn needs_samples(&self) -> bool {
         !self.skipped
-            && (!self.has_enough_samples
+            && (self
+                .conclusion
+                .as_ref()
+                .is_none_or(Conclusion::needs_samples)
                 || self.observed.as_ref().is_some_and(Reason::needs_samples)
                 || self
                     .diagnosis
@@ -443,10 +428,11 @@ impl Findings {
         if let Some(difference) = self.difference() {
             // Prefer the cause of a difference, or the settings that fix it, to the difference
             // itself.
+            let failed_trial = self.conclusion.as_ref().and_then(Conclusion::failure);
             let cause = self
                 .wrong_lift
                 .clone()
-                .or(self.failed_trial.clone())
+                .or(failed_trial.cloned())
                 .or(self.missing_settings());
             return Some(cause.unwrap_or(difference));
         }

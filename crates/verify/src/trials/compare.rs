@@ -12,7 +12,10 @@ use std::{
 use bytes::Bytes;
 use ferry_layers::wire::{frame::STATUS_NAMES, rules::Audit};
 use ferry_policy::compare::{Difference, differences, in_json};
-use ferry_proxy::{call::EXPLAIN, upstream::Replies};
+use ferry_proxy::{
+    call::EXPLAIN,
+    upstream::{Replies, is_http_not_found},
+};
 use http::HeaderMap;
 use prost_reflect::{DynamicMessage, MessageDescriptor, SerializeOptions};
 use serde_json::{Value, json};
@@ -85,6 +88,8 @@ pub(crate) struct Answer {
     assigned: BTreeMap<String, String>,
     /// The proxy's explanation of how it handled the call. Empty for a direct call.
     pub(crate) explained: String,
+    /// Whether the server answered with plain HTTP 404.
+    pub(crate) is_misrouted: bool,
     /// The request that was sent. It is set only for the answers of a pass.
     pub(crate) request: Bytes,
 }
@@ -132,6 +137,7 @@ impl Answer {
             assigned: BTreeMap::new(),
             request: Bytes::new(),
             explained: explained.unwrap_or_default().into(),
+            is_misrouted: is_http_not_found(status),
         }
     }
 

@@ -27,6 +27,7 @@ mod shared_errors;
 pub(crate) use backpressure::Backpressure;
 #[cfg(test)]
 pub(crate) use balance::Ready;
+pub use call_error::is_http_not_found;
 pub(crate) use call_error::{
     CallError, is_connection_lost, not_grpc, status_in, unless_lost, unless_marked,
 };

@@ -212,13 +212,12 @@ fn ignoring(path: &str) -> Step {
     ))
 }
 
-/// Returns the `--ignore` flag for these reply `fields`, which are separated by a comma and a
-/// space.
-fn ignore_flag(fields: &str) -> String {
-    format!(
-        "--ignore {}",
-        fields.replace("reply.", "").replace(", ", ",")
-    )
+/// Returns the `--ignore` flag for these reply `fields`.
+fn ignore_flag(fields: &[String]) -> String {
+    let names = fields
+        .iter()
+        .map(|field| field.trim_start_matches("reply."));
+    format!("--ignore {}", Vec::from_iter(names).join(","))
 }
 
 fn choosing_key(fields: &str) -> String {

@@ -77,7 +77,7 @@ impl fmt::Display for Reason {
             ),
             Self::BatchRefused { status } => write!(to, "a batch of two valid calls fails with {status}"),
             Self::EqualReadsDiffer { fields } => {
-                write!(to, "one sample was sent twice, and the answers differ in {fields}")
+                write!(to, "one sample was sent twice, and the answers differ in {}", fields.join(", "))
             }
             Self::NotAtomic(_) => to.write_str(
                 "one invalid call fails its whole batch, and the server keeps a part of that batch, so it is \
@@ -142,7 +142,7 @@ impl fmt::Display for Unknown {
         match self {
             Self::Batches => to.write_str("how the server treats batches"),
             Self::IsRead { varying } => {
-                write!(to, "whether it is a read, since equal requests differ in {varying}")
+                write!(to, "whether it is a read, since equal requests differ in {}", varying.join(", "))
             }
             Self::Order => to.write_str(
                 "whether parts follow the order of the entries, since they repeat nothing of them",
