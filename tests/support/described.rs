@@ -41,6 +41,26 @@ pub(crate) async fn serve_with(
     if_cut_short: Code,
     answer: impl Fn(&str, &DynamicMessage, &mut DynamicMessage) -> Code + Clone + Send + 'static,
 ) -> SocketAddr {
+    start(pool, service, if_cut_short, None, answer).await
+}
+
+/// Serves like `serve`, but answers UNAUTHENTICATED to a request without this `header`.
+pub(crate) async fn serve_only_with(
+    pool: &DescriptorPool,
+    service: &str,
+    header: Option<&'static str>,
+    answer: impl Fn(&str, &DynamicMessage, &mut DynamicMessage) -> Code + Clone + Send + 'static,
+) -> SocketAddr {
+    start(pool, service, Code::Internal, header, answer).await
+}
+
+async fn start(
+    pool: &DescriptorPool,
+    service: &str,
+    if_cut_short: Code,
+    header: Option<&'static str>,
+    answer: impl Fn(&str, &DynamicMessage, &mut DynamicMessage) -> Code + Clone + Send + 'static,
+) -> SocketAddr {
     let service = pool.get_service_by_name(service).expect("it is described");
     let listener = TcpListener::bind("127.0.0.1:0").await;
     let listener = listener.expect("loopback has free ports");
@@ -57,6 +77,9 @@ pub(crate) async fn serve_with(
                     let Some(method) = method else {
                         return Ok(upstream::reply(None, &Status::unimplemented("")));
                     };
+                    if header.is_some_and(|name| !request.headers().contains_key(name)) {
+                        return Ok(upstream::reply(None, &Status::unauthenticated("")));
+                    }
                     let body = request.into_body().collect().await;
                     let body = body.map(Collected::to_bytes).ok();
                     let Some(body) = body.filter(|body| !is_cut_short(body)) else {

@@ -90,6 +90,8 @@ enum Quirk {
     HasStatuses,
     /// A call of the batch method ignores all fields but the list.
     IgnoresOldForm,
+    /// Every call needs the header `authorization`.
+    NeedsToken,
 }
 
 /// The mock server. Its replies have every field that a scenario's descriptors may add.
@@ -258,7 +260,8 @@ impl Inputs {
             )
         };
         let pool = described::compiled(&desk.0.path().join("rows.proto"));
-        let address = described::serve(&pool, "t.Table", answer).await;
+        let header = (quirk == Quirk::NeedsToken).then_some("authorization");
+        let address = described::serve_only_with(&pool, "t.Table", header, answer).await;
         let line = format!(
             "verify --upstream {address} --skip-timing --orders 1 {}",
             self.flags

@@ -69,6 +69,10 @@ scenarios:
       samples: [['"two"}}', "\"two\"}}\n{\"method\": \"Get\", \"request\": {\"id\": \"{{run}}-a\"}}"]]
 
   # ---- Its samples show too little.
+  - server: needs_token
+    reason: the server refuses its samples
+    step: give valid credentials with -H
+    then: {flags: [["--write", "--write -H authorization:token"]]}
   - given:
       samples: [['"one"', '"bad"'], ['"two"', '"bad"']]
     reason: every single call failed
