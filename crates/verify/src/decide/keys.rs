@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ferry_policy::{Effect, compare::in_json, is_key_name, vocabulary::key_rank};
-use prost_reflect::MethodDescriptor;
+use prost_reflect::{Kind, MessageDescriptor, MethodDescriptor};
 use serde_json::Value;
 
 use crate::{
@@ -27,6 +27,8 @@ const MAX_MATCHES: usize = 3;
 
 /// Maps the path of a field to its values in the entries, or in the parts.
 type Distinct = BTreeMap<String, BTreeSet<String>>;
+/// Maps the path of a field to the field numbers along that path.
+type Numbers = BTreeMap<String, Vec<u32>>;
 
 /// The evidence about which fields of a method are keys.
 #[derive(Default)]
@@ -35,6 +37,11 @@ pub(crate) struct Keys {
     entries: Distinct,
     /// The fields that have a different value in each part.
     parts: Distinct,
+    /// The field numbers of `entries`, which decide between keys that are otherwise equally likely.
+    entry_numbers: Numbers,
+    part_numbers: Numbers,
+    /// The names of the request fields that have a placeholder in the first sample.
+    renewed: BTreeSet<String>,
     /// The names of the fields by which the samples read records back.
     read_by: BTreeSet<String>,
     /// The names of the request fields in which the first two samples agree, such as a tenant.
@@ -96,15 +103,27 @@ impl Keys {
                 !reads.is_empty() && reads.iter().all(takes) && names.contains(&plain_name(path))
             }));
         }
+        let entries = distinct(&request, written("batched_field"), &wrap);
+        let parts = distinct(&reply, written("reply.subresponse_field"), "");
+        let to_entry = [written("batched_field").unwrap_or_default(), wrap].join(".");
+        let to_part = written("reply.subresponse_field").unwrap_or_default();
+        let mut renewed = leaves(&first.request);
+        renewed.retain(|(_, value)| !Needs::of(value).is_empty());
         Self {
+            entry_numbers: numbers(&batch.input(), &to_entry, &entries),
+            part_numbers: numbers(&batch.output(), &to_part, &parts),
+            renewed: renewed
+                .iter()
+                .map(|(pointer, _)| plain_name(pointer))
+                .collect(),
             address,
             scopes: scopes
                 .iter()
                 .map(|(pointer, _)| plain_name(pointer))
                 .collect(),
             creates: first.effect == Effect::Create,
-            entries: distinct(&request, written("batched_field"), &wrap),
-            parts: distinct(&reply, written("reply.subresponse_field"), ""),
+            entries,
+            parts,
             read_by: names,
         }
     }
@@ -131,16 +150,33 @@ impl Keys {
         })
     }
 
-    /// Returns the least nested field of the parts that has the same values as the field `entry` of
-    /// the entries.
+    /// Returns the field of the parts that repeats the field `entry` of the entries. It must have the
+    /// same values. Since samples may give several fields the same value, the names decide next.
     fn echo_of(&self, entry: &str) -> Option<&String> {
-        let echoes = self
-            .parts
-            .iter()
-            .filter(|(_, values)| **values == self.entries[entry]);
-        echoes
-            .map(|(path, _)| path)
-            .min_by_key(|path| path.matches('.').count())
+        let echoes = self.parts.iter().filter(|(path, values)| {
+            **values == self.entries[entry] && !self.is_mispaired(entry, path)
+        });
+        echoes.map(|(path, _)| path).min_by_key(|path| {
+            (
+                plain_name(path) != plain_name(entry),
+                path.matches('.').count(),
+                self.rank(path),
+                &self.part_numbers[*path],
+            )
+        })
+    }
+
+    /// Returns whether the parts' field `part` has the values of the entries' field `entry` only by
+    /// chance: it is named after another field of the entries, which the samples gave those values too.
+    pub(crate) fn is_mispaired(&self, entry: &str, part: &str) -> bool {
+        let (own, echoed) = (plain_name(entry), plain_name(part));
+        // A `task_id` may well come back as `id`.
+        let is_alike = own.ends_with(&echoed) || echoed.ends_with(&own);
+        let mut others = self.entries.iter();
+        !is_alike
+            && others.any(|(other, values)| {
+                plain_name(other) == echoed && self.entries.get(entry) == Some(values)
+            })
     }
 
     /// Returns whether the field at `path` identifies records: it is the whole entry, it is named
@@ -201,13 +237,36 @@ impl Keys {
     fn ranked(&self) -> Vec<&String> {
         let mut paths = Vec::from_iter(self.entries.keys());
         paths.sort_by_key(|path| {
-            let name = last_step(path);
-
-            let is_read_by = self.read_by.contains(&plain_name(path));
-            (!is_read_by, !is_key_name(name), key_rank(name))
+            let is_fixed = !self.renewed.contains(&plain_name(path));
+            (self.rank(path), is_fixed, &self.entry_numbers[*path])
         });
         paths
     }
+
+    /// Ranks the field at `path` as a key, by its use and its name. Lower is more likely.
+    fn rank(&self, path: &str) -> (bool, bool, usize) {
+        let name = last_step(path);
+        let is_read_by = self.read_by.contains(&plain_name(path));
+        (!is_read_by, !is_key_name(name), key_rank(name))
+    }
+}
+
+/// Returns the field numbers of these `fields`, whose paths start at the dotted path `below` in
+/// `message`.
+fn numbers(message: &MessageDescriptor, below: &str, fields: &Distinct) -> Numbers {
+    let along = |path: &String| {
+        let steps = below
+            .split('.')
+            .chain(path.split('.'))
+            .filter(|step| !step.is_empty());
+        let found = steps.scan(Kind::Message(message.clone()), |kind, step| {
+            let field = kind.as_message()?.get_field_by_name(step)?;
+            *kind = field.kind();
+            Some(field.number())
+        });
+        (path.clone(), found.collect())
+    };
+    fields.keys().map(along).collect()
 }
 
 /// Returns the fields that have a different value in each element of `list` in `message`. Paths

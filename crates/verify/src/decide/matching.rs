@@ -136,6 +136,27 @@ impl<'d> Inquiry<'_, 'd> {
         }
     }
 
+    /// Doubts a written `reply.match` that pairs two different fields, and passes only because the
+    /// samples give them the same value.
+    pub(super) fn paired_fields(&mut self) {
+        let Matching::Key(pairs) = &self.rule().plan.rules().matching else {
+            return;
+        };
+        let mut names = pairs.iter().map(|pair| (&pair.entry.name, &pair.part.name));
+        let Some((entry, part)) =
+            names.find(|(entry, part)| self.case.keys.is_mispaired(entry, part))
+        else {
+            return;
+        };
+        self.doubt_key(Reason::SettingRefuted {
+            path: MATCH,
+            why: format!(
+                "it pairs {entry} with {part}, which only the samples give the same value"
+            ),
+            severity: Severity::Doubt,
+        });
+    }
+
     /// Returns whether the trials neither refute nor confirm `match: position`.
     fn may_go_by_position(&self) -> bool {
         let (case, selector) = (self.case, self.case.selector());
