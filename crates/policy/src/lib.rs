@@ -51,7 +51,7 @@ pub use {
     },
     infer::{
         DraftedRule, Drafts, Effect, Inferred, Style, Unaccounted, draft_samples,
-        draft_samples_with, has_no_side_effects, infer, infer_some, is_output_only,
+        draft_samples_with, has_no_side_effects, infer, infer_some, is_output_only, read_keys,
         without_stale_remarks,
     },
     method::{Descriptors, ReplyErrors},

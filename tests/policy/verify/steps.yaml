@@ -117,7 +117,11 @@ scenarios:
   - given:
       samples: [['{"method": "Put", "request": {"id": "{{run}}-b", "text": "two"}}', ""], *no_read_b, ["{{run}}", "fixed"]]
     reason: no trial could show how the server treats batches
-    step: put {{run}} into the key
+    step: add a second valid sample
+    then: {samples: [['"one"}}', "\"one\"}}\n{\"method\": \"Put\", \"request\": {\"id\": \"fixed-b\"}}"]]}
+  - given: {samples: [["{{run}}", "fixed"]]}
+    reason: each id in the samples names an existing record
+    step: if this write creates its record, put {{run}} into id
     then: *fresh_keys
   - server: refuses_repeats
     given: {samples: [["{{run}}", "fixed"]], policy: [*test_get]}

@@ -30,6 +30,15 @@ type Distinct = BTreeMap<String, BTreeSet<String>>;
 /// Maps the path of a field to the field numbers along that path.
 type Numbers = BTreeMap<String, Vec<u32>>;
 
+/// The key by which the service reads a record that existed before the write, such as the customer
+/// of a charge. Writes of that record can affect each other, whatever ids they have themselves.
+struct RecordKey {
+    /// The names of the key's fields.
+    names: BTreeSet<String>,
+    /// The path of the entries' field that best distinguishes such records.
+    field: String,
+}
+
 /// The evidence about which fields of a method are keys.
 #[derive(Default)]
 pub(crate) struct Keys {
@@ -47,6 +56,8 @@ pub(crate) struct Keys {
     /// The names of the request fields in which the first two samples agree, such as a tenant.
     scopes: BTreeSet<String>,
     creates: bool,
+    /// The record that the write changes, if it existed before the write.
+    record: Option<RecordKey>,
     /// For a write that replaces its record: the entry's fields that every read of the first
     /// sample's record accepts. Together they address the record.
     address: BTreeSet<String>,
@@ -105,12 +116,14 @@ impl Keys {
         }
         let entries = distinct(&request, written("batched_field"), &wrap);
         let parts = distinct(&reply, written("reply.subresponse_field"), "");
+        let all_fields = values_of(&request, written("batched_field"), &wrap).0;
         let to_entry = [written("batched_field").unwrap_or_default(), wrap].join(".");
         let to_part = written("reply.subresponse_field").unwrap_or_default();
         let mut renewed = leaves(&first.request);
         renewed.retain(|(_, value)| !Needs::of(value).is_empty());
-        Self {
-            entry_numbers: numbers(&batch.input(), &to_entry, &entries),
+        let mut keys = Self {
+            record: None,
+            entry_numbers: numbers(&batch.input(), &to_entry, &all_fields),
             part_numbers: numbers(&batch.output(), &to_part, &parts),
             renewed: renewed
                 .iter()
@@ -125,7 +138,71 @@ impl Keys {
             entries,
             parts,
             read_by: names,
+        };
+        keys.record = keys.record_key(baseline, &all_fields);
+        keys
+    }
+
+    /// Finds the key of the changed record among `all_fields` of the entries.
+    fn record_key(&self, baseline: &Baseline<'_>, all_fields: &Distinct) -> Option<RecordKey> {
+        if let Some(key) = &baseline.existing {
+            let value = as_text(baseline.templates[0].sample.request.pointer(&key.best)?)?;
+            // A lift may rename the field, so find it by its value.
+            let holders = all_fields
+                .iter()
+                .filter(|(_, values)| values.contains(&value));
+            let field = holders.map(|(path, _)| path).min_by_key(|path| {
+                (
+                    plain_name(path) != plain_name(&key.best),
+                    &self.entry_numbers[*path],
+                )
+            })?;
+            let names = key
+                .fields
+                .iter()
+                .chain([field])
+                .map(|path| plain_name(path));
+            return Some(RecordKey {
+                names: names.collect(),
+                field: field.clone(),
+            });
         }
+        let reads = baseline.reads_of_changed_record();
+        let values = reads.iter().flat_map(|read| leaves(&read.request));
+        let names = BTreeSet::from_iter(values.map(|(pointer, _)| plain_name(&pointer)));
+        let fields = self
+            .entries
+            .keys()
+            .filter(|path| names.contains(&plain_name(path)));
+        let field = fields.min_by_key(|path| {
+            (
+                self.scopes.contains(&plain_name(path)),
+                self.rank(path),
+                &self.entry_numbers[*path],
+            )
+        })?;
+        Some(RecordKey {
+            field: field.clone(),
+            names,
+        })
+    }
+
+    /// Returns the entries' field that names the record which the write changes, if that record
+    /// existed before.
+    pub(crate) fn record_field(&self) -> Option<&String> {
+        self.record.as_ref().map(|record| &record.field)
+    }
+
+    /// Returns whether all writes of one changed record agree in these `fields` of their entries.
+    pub(crate) fn is_same_for_record(&self, fields: &[String]) -> bool {
+        let Some(record) = &self.record else {
+            return true;
+        };
+        let is_scope = |name: &String| fields.len() > 1 && self.scopes.contains(name);
+        fields
+            .iter()
+            .map(|path| plain_name(path))
+            .all(|name| record.names.contains(&name) || is_scope(&name))
     }
 
     /// Returns candidate values for `reply.match`, the most likely first.
@@ -182,7 +259,10 @@ impl Keys {
     /// Returns whether the field at `path` identifies records: it is the whole entry, it is named
     /// like a key, or the samples read records by it.
     pub(crate) fn is_key(&self, path: &str) -> bool {
-        path == "." || is_key_name(last_step(path)) || self.read_by.contains(&plain_name(path))
+        path == "."
+            || self.record_field().is_some_and(|field| field == path)
+            || is_key_name(last_step(path))
+            || self.read_by.contains(&plain_name(path))
     }
 
     /// Returns whether the field at `path` may be one of several in a write's key. Each further
@@ -195,14 +275,15 @@ impl Keys {
         !has_id && self.read_by.contains(&plain_name(path))
     }
 
-    /// Returns the best field for `entry_key`, preferring one that is not a scope. One field of a
-    /// composite key is safe: it only keeps more calls apart.
+    /// Returns the best field for `entry_key`: that of the changed record, or else preferably one that
+    /// is not a scope. One field of a composite key is safe: it only keeps more calls apart.
     pub(crate) fn entry_key(&self) -> Option<&String> {
         let keys = self
             .ranked()
             .into_iter()
             .filter(|path| self.is_key(path) && !self.is_assigned(path));
-        keys.min_by_key(|path| self.scopes.contains(&plain_name(path)))
+        self.record_field()
+            .or(keys.min_by_key(|path| self.scopes.contains(&plain_name(path))))
     }
 
     /// Returns the fields to write under `entry_key`, joined by commas. A field that is not named
@@ -238,7 +319,12 @@ impl Keys {
         let mut paths = Vec::from_iter(self.entries.keys());
         paths.sort_by_key(|path| {
             let is_fixed = !self.renewed.contains(&plain_name(path));
-            (self.rank(path), is_fixed, &self.entry_numbers[*path])
+            (
+                self.record_field() != Some(*path),
+                self.rank(path),
+                is_fixed,
+                &self.entry_numbers[*path],
+            )
         });
         paths
     }

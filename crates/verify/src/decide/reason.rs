@@ -136,6 +136,10 @@ pub(crate) enum Reason {
     /// The guessed key has several fields, which the text lists. Only the owner can choose such a
     /// key.
     WideKey(String),
+    /// The rule's key lets writes of one record share a batch. `field` names that record.
+    RecordNotApart {
+        field: String,
+    },
     /// The promise of atomicity is missing. `has_statuses` selects its wording. If the rule
     /// `bisects`, it already relies on the promise.
     NeedsAtomic {
@@ -174,6 +178,10 @@ pub(crate) enum Unknown {
     BatchSize,
     StoredWhole {
         may_be_read: bool,
+    },
+    /// The samples name existing records by this `key`, and no read shows what they change.
+    ExistingRecords {
+        key: String,
     },
     RefusedBatch,
     InnerLists(Vec<String>),

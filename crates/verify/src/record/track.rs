@@ -214,6 +214,8 @@ impl<'a> Track<'a> {
             metadata: &self.policy.metadata,
             request: self.method.input(),
             had_lift: rule.plan.lift().is_some(),
+            // A recorded call has no placeholders yet, whether or not it creates its record.
+            are_existing: false,
             only_lists: why_only_lists(rule, &calls, self.descriptors),
         });
         sharing

@@ -9,7 +9,7 @@ use ferry_policy::{Method, Mode};
 use crate::{
     decide::{
         advice::Topic,
-        conclusion::Conclusion,
+        conclusion::{Conclusion, StoredCheck},
         reason::{Reason, step::Step},
     },
     options::Options,
@@ -92,22 +92,50 @@ impl Checklist<'_> {
         }
     }
 
+    /// Returns the fields that vary between direct calls, joined by commas.
+    fn varying(&self) -> String {
+        let fields = self.found.varies.iter();
+        Vec::from_iter(fields.map(|field| field.trim_start_matches("reply."))).join(", ")
+    }
+
+    /// Returns what the trials could not compare of a write, if that includes its stored values.
+    fn uncompared(&self) -> Option<String> {
+        let conclusion = self.found.conclusion.as_ref()?;
+        let mut line = "not compared: the stored values".to_owned();
+        match conclusion.stored {
+            StoredCheck::NotNeeded | StoredCheck::Values(_) => return None,
+            // The method's reason says the same.
+            StoredCheck::Nothing if self.found.observed.is_some() => return None,
+            StoredCheck::Nothing => line += ", since no sample reads them back",
+            StoredCheck::Repeat => {
+                line += "; a repeated call shows only that the first one was applied"
+            }
+            StoredCheck::ExistingRecords => {
+                line += ", also after a refused batch; calls with other amounts";
+                if !self.found.varies.is_empty() {
+                    line += &format!("; and the varying {}", self.varying());
+                }
+            }
+        }
+        Some(line)
+    }
+
     fn passed(&self) -> Vec<String> {
         let (found, plan) = (self.found, &self.rule.plan);
         let untried = Conclusion::default();
         let conclusion = found.conclusion.as_ref().unwrap_or(&untried);
-        let varying = Vec::from_iter(
-            found
-                .varies
-                .iter()
-                .map(|field| field.trim_start_matches("reply.")),
-        )
-        .join(", ");
+        let varying = self.varying();
         let mut checks = vec![if varying.is_empty() {
             "same answers as single calls".to_owned()
         } else {
             format!("same answers as single calls, apart from the varying {varying}")
         }];
+        if let StoredCheck::Values(reads) = &conclusion.stored {
+            checks.push(format!(
+                "same stored values, as read by {}",
+                reads.join(" and ")
+            ));
+        }
         if let Some(split) = &plan.reply().split
             && found.open.is_empty()
         {
@@ -207,6 +235,7 @@ impl Checklist<'_> {
                 .filter(|question| !is_said(&question.reason));
             warnings.extend(open.map(|question| format!("not known: {}", question.with_step())));
         }
+        warnings.extend(self.uncompared());
         if !found.uncovered.is_empty() {
             warnings.push(format!(
                 "calls with {} stay unbatched, since no such sample passed",

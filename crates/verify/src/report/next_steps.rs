@@ -8,7 +8,10 @@ use anyhow::{Result, ensure};
 use ferry_policy::{Effect, Method, Mode, Policy};
 
 use crate::{
-    decide::asks::{Atomicity, Independence},
+    decide::{
+        asks::{Atomicity, Independence},
+        conclusion::StoredCheck,
+    },
     edit::draft::{Draft, rule_of, short_name},
     options::{Options, address_line, client_address},
     owner::{
@@ -254,9 +257,18 @@ impl<'a> Steps<'a> {
             {
                 continue;
             }
+            let method = short_name(self.policy, &found.method);
+            let stored = found
+                .conclusion
+                .as_ref()
+                .map(|conclusion| &conclusion.stored);
+            let condition = if stored == Some(&StoredCheck::ExistingRecords) {
+                format!("no sample can create the records that {method} changes")
+            } else {
+                format!("nothing can read back what {method} writes")
+            };
             self.lines.push(format!(
-                "If nothing can read back what {} writes, set `mode: enforce` in its rule yourself.",
-                short_name(self.policy, &found.method)
+                "If {condition}, set `mode: enforce` in its rule yourself."
             ));
             self.lines
                 .push("  Its answers were compared, but not what it stores.".into());

@@ -33,6 +33,7 @@ use self::{
     file::{Line, read_lines, reject_array},
     forms::Forms,
     message::{from_json, plain_integers},
+    oddity::leaves,
     optional::Extra,
     run::{Run, field_at},
     template::{
@@ -402,6 +403,28 @@ impl Sample {
             names.push(field.name().to_owned());
         }
         Some(names.join("."))
+    }
+
+    /// Returns the fields by which this write names an *existing record*: one that the server must
+    /// have already, since no sample creates it. They are a key that a read of the service takes, and
+    /// have no placeholder. Returns their JSON pointers, or none if there is no such key.
+    pub(crate) fn existing_key(&self) -> Vec<String> {
+        if self.effect == Effect::Read {
+            return Vec::new();
+        }
+        let values = leaves(&self.request);
+        let fixed = |key: Vec<String>| {
+            let mut own = values.clone();
+            own.retain(|(pointer, _)| {
+                self.path_of(pointer)
+                    .is_some_and(|path| key.contains(&path))
+            });
+            let is_fixed =
+                !own.is_empty() && own.iter().all(|(_, value)| Needs::of(value).is_empty());
+            is_fixed.then(|| own.into_iter().map(|(pointer, _)| pointer).collect())
+        };
+        let keys = ferry_policy::read_keys(&self.method);
+        keys.into_iter().find_map(fixed).unwrap_or_default()
     }
 
     pub(crate) fn sets(&self, path: &str) -> bool {

@@ -71,12 +71,18 @@ pub(crate) struct KeySetting {
     is_entry_key: bool,
     /// Whether the rule has `sort`, which requires a key, and so has to be removed with it.
     sorts: bool,
+    /// Whether the calls change existing records, whose keys cannot be invented.
+    are_existing: bool,
 }
 
 impl KeySetting {
     /// Returns the setting of `rule` that keeps some of these `calls` apart. If the rule has both
     /// settings, returns `entry_key` only if the calls repeat that key.
-    pub(crate) fn of<'a>(rule: &Method, calls: impl IntoIterator<Item = &'a Piece>) -> Self {
+    pub(crate) fn of<'a>(
+        rule: &Method,
+        calls: impl IntoIterator<Item = &'a Piece>,
+        are_existing: bool,
+    ) -> Self {
         let mut seen = BTreeSet::new();
         let is_new = |piece: &Piece| {
             let keys = BTreeSet::from_iter(piece.key_hashes());
@@ -98,6 +104,7 @@ impl KeySetting {
             },
             is_entry_key,
             sorts: !rule.plan.rules().sort_by.is_empty(),
+            are_existing,
         }
     }
 
@@ -106,6 +113,12 @@ impl KeySetting {
     /// merge that are now kept apart.
     pub(crate) fn remedy(&self) -> String {
         let fields = &self.fields;
+        if self.are_existing {
+            return format!(
+                "give each sample its own {fields}, of a record that exists or that an earlier sample creates. Keep \
+                 that key, since writes of one record can affect each other"
+            );
+        }
         let (settings, without_key) = if self.is_entry_key {
             (
                 "entry_key and on_duplicate_key",
@@ -149,6 +162,8 @@ pub(crate) struct Sharing<'a> {
     pub(crate) request: MessageDescriptor,
     /// Whether the rule has a `lift`, or had one that a trial refuted.
     pub(crate) had_lift: bool,
+    /// Whether the calls are writes that name existing records.
+    pub(crate) are_existing: bool,
     /// See [`why_only_lists`].
     pub(crate) only_lists: Option<String>,
 }
@@ -236,7 +251,11 @@ impl Sharing<'_> {
                 found.extend(fields.into_iter().map(|path| self.differing_field(path)));
             }
             if found.is_empty() {
-                found.push(Separator::SameKey(KeySetting::of(self.rule, [own, others])));
+                found.push(Separator::SameKey(KeySetting::of(
+                    self.rule,
+                    [own, others],
+                    self.are_existing,
+                )));
             }
             found
         });

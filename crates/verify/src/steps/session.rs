@@ -232,12 +232,21 @@ impl<'a> Session<'a> {
         if !rule.plan.rules().read {
             self.server.reset()?;
         }
-        let lab = match Lab::open_with(self.server, self.samples, rule, self.allowed(rule), wanted)
-            .await?
-        {
-            Ok(lab) => lab,
-            Err(why) => return Ok(Err(Reason::NoUsableSample(why))),
+        let mut lab =
+            match Lab::open_with(self.server, self.samples, rule, self.allowed(rule), wanted)
+                .await?
+            {
+                Ok(lab) => lab,
+                Err(why) => return Ok(Err(Reason::NoUsableSample(why))),
+            };
+        let is_among = |texts: &[&str]| {
+            let mut texts = texts.iter();
+            texts.any(|text| draft.file.has_rule_of(text, selector))
         };
+        let is_preset = is_among(&self.flags.presets);
+        if !is_preset {
+            lab.find_existing_records();
+        }
         let mut evidence = Evidence::begin(&lab, self.samples).await?;
         if evidence.removes_records {
             self.host().say(format_args!("warning: {} removed an earlier record, so its trials stop. It may have removed others in the samples' scope", &rule.target[1..]));
@@ -264,10 +273,7 @@ impl<'a> Session<'a> {
                 .follow(&lab, &Vec::from_iter([rule].into_iter().chain(others)))
                 .await?;
         }
-        let is_among = |texts: &[&str]| {
-            let mut texts = texts.iter();
-            texts.any(|text| draft.file.has_rule_of(text, selector))
-        };
+
         let is_shipped_read = lab.is_read() && is_among(&self.flags.shipped);
         let refusals = self.promises.refusals(rule);
         let needs_answer = !is_shipped_read || refusals.as_ref().is_some_and(|it| !it.is_empty());
@@ -292,7 +298,7 @@ impl<'a> Session<'a> {
             batch,
             is_atomic: self.promises.about(rule),
             is_independent: self.promises.is_independent(rule),
-            is_preset: is_among(&self.flags.presets),
+            is_preset,
         };
         let conclusion = tried.case().conclude(draft, matches);
         Ok(Ok((tried, conclusion)))

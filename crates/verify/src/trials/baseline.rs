@@ -5,6 +5,8 @@
 //! - The *scope* is what all calls of a batch must have in common, such as their parent or tenant.
 //! - A template is *fresh* if it has placeholders outside the scope, so that each of its calls has
 //!   new keys. Otherwise it has *fixed keys*.
+//! - A write may name an *existing record* by a fixed key, as a charge names its customer. Its
+//!   template can still be fresh, if it has a new idempotency key.
 
 use std::{cell::RefCell, collections::BTreeSet, rc::Rc};
 
@@ -15,7 +17,8 @@ use super::compare::{Allowed, Answer, Comparison};
 use crate::samples::{
     Sample, Samples, has_value,
     oddity::{Oddity, leaves},
-    run::Run,
+    relations::last_step,
+    run::{Run, field_at},
     template::Needs,
 };
 
@@ -91,6 +94,22 @@ pub(crate) struct Outcome {
     pub(crate) followed: Stored,
 }
 
+/// The fixed key by which the samples of a write name existing records.
+#[derive(Clone, Debug)]
+pub(crate) struct ExistingKey {
+    /// The JSON pointers to the key's fields in the first template.
+    pub(crate) fields: Vec<String>,
+    /// The one of `fields` that has the most distinct values in the samples.
+    pub(crate) best: String,
+}
+
+impl ExistingKey {
+    /// Returns the name of the `best` field, for messages.
+    pub(crate) fn name(&self) -> &str {
+        last_step(&self.best)
+    }
+}
+
 pub(crate) struct Baseline<'a> {
     /// The rule by which the trials' batches are made.
     pub(crate) rule: Method,
@@ -106,6 +125,9 @@ pub(crate) struct Baseline<'a> {
     /// Whether the method writes fixed keys, and each trial gets a new scope so that its records
     /// are new.
     pub(crate) is_scoped: bool,
+
+    /// The key of the existing records that the valid writes change, if no read shows that change.
+    pub(crate) existing: Option<ExistingKey>,
     /// Compares the method's own answers.
     pub(crate) answers: RefCell<Comparison>,
     /// Compares the answers of the reads that check what was stored.
@@ -129,6 +151,7 @@ impl<'a> Baseline<'a> {
             templates: Vec::new(),
             shared: Needs::default(),
             is_scoped: false,
+            existing: None,
             answers: RefCell::new(Comparison::new(allowed.clone())),
             // `reply.lacks` excuses a field in the write's reply, but the field must still be
             // stored.
@@ -158,13 +181,107 @@ impl<'a> Baseline<'a> {
         !self.is_read() && (self.is_fresh() || self.is_scoped)
     }
 
-    /// Returns how many distinct valid calls can be made.
+    /// Returns how many valid calls can be made that concern different records.
     pub(crate) fn distinct(&self) -> usize {
-        if self.is_fresh() {
+        if self.is_fresh() && self.existing.is_none() {
             usize::MAX
         } else {
             self.valid
         }
+    }
+
+    /// Sets `existing` if the valid writes name existing records, and no read shows their change.
+    /// Then keeps only one valid template for each record, unless all have the same record.
+    pub(crate) fn find_existing_records(&mut self) {
+        if self.is_read() || self.is_scoped || !self.comparing_reads().is_empty() {
+            return;
+        }
+        let fields = self.templates[0].sample.existing_key();
+        let values =
+            |pointer: &str| {
+                let path = pointer.replace('/', ".");
+                let valid = self.templates[..self.valid].iter();
+                Vec::from_iter(valid.map(|template| {
+                    field_at(&template.sample.request, &path).map(ToString::to_string)
+                }))
+            };
+        let count = |pointer: &&String| BTreeSet::from_iter(values(pointer)).len();
+        let Some(best) = fields.iter().max_by_key(count).cloned() else {
+            return;
+        };
+        if count(&&best) > 1 {
+            let keys = values(&best);
+            for place in (1..keys.len()).rev() {
+                if keys[..place].contains(&keys[place]) {
+                    self.templates.remove(place);
+                    self.unapplied.remove(place);
+                    self.applied.remove(place);
+                    self.valid -= 1;
+                }
+            }
+        }
+        self.existing = Some(ExistingKey { fields, best });
+    }
+
+    /// Returns the names of the reads by which the stored values of the valid writes are compared. A
+    /// repeated write is not among them: it shows that a call was applied, but not what it stored.
+    pub(crate) fn comparing_reads(&self) -> BTreeSet<&str> {
+        let mut names = BTreeSet::new();
+        let records = self.records.borrow();
+        for ((template, before), after) in self
+            .templates
+            .iter()
+            .zip(&self.unapplied)
+            .zip(&self.applied)
+        {
+            for ((read, before), after) in template.reads.iter().zip(before).zip(&after.stored) {
+                if let Some((before, after)) = before.as_ref().zip(after.as_ref())
+                    && records.first(before, after).is_some()
+                {
+                    names.insert(read.method.name());
+                }
+            }
+            let name = template.sample.name.as_ref();
+            let by_reply = template
+                .reads
+                .iter()
+                .filter(|read| name.is_some_and(|name| read.needs.replies.contains(name)));
+            for (read, answer) in by_reply.zip(&after.followed) {
+                if answer.as_ref().is_some_and(Answer::is_ok) {
+                    names.insert(read.method.name());
+                }
+            }
+        }
+        names
+    }
+
+    /// Returns the reads that find a record before the first valid write, and other values in it
+    /// afterwards. Omits those whose lists change, since they may only list the write's own record.
+    pub(crate) fn reads_of_changed_record(&self) -> Vec<&'a Sample> {
+        let Some((before, after)) = self.unapplied.first().zip(self.applied.first()) else {
+            return Vec::new();
+        };
+        let records = self.records.borrow();
+        let is_in_list = |found: &Difference| {
+            found.field.contains('[') || found.single.is_array() || found.batched.is_array()
+        };
+        let mut reads = Vec::new();
+        for ((read, before), after) in self.templates[0]
+            .reads
+            .iter()
+            .zip(before)
+            .zip(&after.stored)
+        {
+            if let Some((before, after)) = before.as_ref().zip(after.as_ref())
+                && before.is_ok()
+            {
+                let differences = records.differences(before, after);
+                if !differences.is_empty() && !differences.iter().any(is_in_list) {
+                    reads.push(*read);
+                }
+            }
+        }
+        reads
     }
 
     /// Returns whether there is any way to see that an accepted write was stored.

@@ -182,6 +182,9 @@ impl Evidence {
         }
         let entries = lab.calls(0, 1, &Oddity::None).await?;
         let entries = entries.first().map_or(1, |it| it.piece.entries() as usize);
+        if !lab.is_read() && !lab.is_scoped && lab.distinct() == lab.valid {
+            self.bound_by_fixed_keys(lab, entries).await?;
+        }
         let allowed = lab.rule.window.max_entries.get() as usize;
         let room = self.cap.as_ref().map_or(allowed, |cap| cap.accepted) / entries;
         let room = room.max(2);
@@ -382,6 +385,10 @@ impl Evidence {
             refused,
             status,
         });
+        if lab.existing.is_some() {
+            // That batch repeats records, which no rule should let share a batch.
+            return Ok(());
+        }
         if lab.is_fresh() {
             self.trials.extend(largest);
         } else if self.large_reads.all_agree() {
@@ -393,6 +400,32 @@ impl Evidence {
         }
         let entries = |count| window_entries(lab, &unused[..count]);
         Box::pin(self.large_reads.narrow(lab, repeating, entries)).await
+    }
+
+    /// Sets `distinct_entries` for writes with fixed keys, whose calls have `each` entries. A full
+    /// window has to repeat such keys, so it shows nothing about a limit on distinct ones.
+    async fn bound_by_fixed_keys(&mut self, lab: &Lab<'_>, each: usize) -> Result<()> {
+        // If the server refuses a repeated key, no search has run, and `orders` sends the largest batch.
+        let most = if self.has_tried_window {
+            usize::MAX
+        } else {
+            ORDERED_CALLS
+        };
+        let room = self
+            .cap
+            .as_ref()
+            .map_or(lab.rule.window.max_entries.get() as usize, |cap| {
+                cap.accepted
+            })
+            / each;
+        let count = lab.valid.min(most).min(room);
+        if count > ORDERED_CALLS {
+            let entries = async || valid_entries(lab, 0, count, &Oddity::None).await;
+            self.add(lab, valid("all valid samples"), entries).await?;
+        }
+        self.has_tried_window = true;
+        self.distinct_entries = Some(count.max(2) * each);
+        Ok(())
     }
 
     /// Finds the largest batch that the server accepts, for writes with fixed keys in a new scope.
@@ -680,7 +713,8 @@ pub(super) fn unusual_calls(baseline: &Baseline<'_>) -> Vec<(usize, Oddity)> {
         calls.push((0, Oddity::Repeated));
     }
     let valid = || baseline.templates[..baseline.valid].iter().enumerate();
-    let fresh = valid().filter(|(_, template)| template.is_fresh);
+    // With existing records, vary the first template, whose record the valid calls of those trials omit.
+    let fresh = valid().filter(|(_, template)| template.is_fresh && baseline.existing.is_none());
     let fullest = fresh.min_by_key(|(_, template)| Reverse(leaves(&template.sample.request).len()));
     let (place, template) = fullest.unwrap_or((0, &baseline.templates[0]));
     let shared = if baseline.is_scoped {

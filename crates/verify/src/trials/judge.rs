@@ -227,8 +227,9 @@ impl Judgement {
                         .entries
                         .iter()
                         .map(|entry| mergeable(rule, entry.call.piece.message()));
-                    let key = Option::from_iter(pieces)
-                        .map(|pieces: Vec<_>| KeySetting::of(rule, &pieces));
+                    let key = Option::from_iter(pieces).map(|pieces: Vec<_>| {
+                        KeySetting::of(rule, &pieces, baseline.existing.is_some())
+                    });
                     judgement.flaws.push(Flaw::kept_apart(trial, key));
                 }
                 Split::Prevented => {

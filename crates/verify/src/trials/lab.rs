@@ -174,6 +174,11 @@ impl<'a> Lab<'a> {
         Ok(Ok(lab))
     }
 
+    /// See [`Baseline::find_existing_records`].
+    pub(crate) fn find_existing_records(&mut self) {
+        self.baseline.find_existing_records();
+    }
+
     /// Finds and creates the scope: the placeholders of those values that change a call's
     /// partition. Returns the first sample that can merge and succeeds, and its partition.
     async fn find_scope(

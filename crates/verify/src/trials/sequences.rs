@@ -62,7 +62,7 @@ pub(crate) async fn run(
     ];
     let has_new_keys = lab.is_scoped
         || matches!(&fresh, [Some(one), Some(other)] if !share_key(apart, one, other));
-    if !has_new_keys || !lab.can_read_back() {
+    if !has_new_keys || !lab.can_read_back() || lab.existing.is_some() {
         return Ok(Sequences::Unknown(
             "that needs samples with {{run}} in the key, and a read of what they write",
         ));

@@ -68,7 +68,7 @@ impl Slot {
         self.pointer[1..].replace("/0", "").replace('/', ".")
     }
 
-    fn depth(&self) -> usize {
+    pub(super) fn depth(&self) -> usize {
         self.path().matches('.').count()
     }
 

@@ -5,6 +5,7 @@
 //! each run. Any other write gets a `todo` note, and is left for the user to complete.
 
 mod address;
+mod existing;
 mod optional;
 mod record;
 mod recorded;
@@ -14,6 +15,7 @@ mod todo;
 use prost_reflect::{FieldDescriptor, MessageDescriptor, MethodDescriptor};
 use serde_json::{Value, json};
 
+pub use self::existing::read_keys;
 use self::{
     address::{Address, Slot},
     record::Record,

@@ -36,9 +36,10 @@ impl Reason {
             Self::SamplesRefused {
                 lacks_credentials: true,
             } => change("give valid credentials with -H"),
-            Self::SamplesRefused { .. } | Self::AllCallsFailed { .. } => {
-                change("correct its samples, or give a header that the server needs with -H")
-            }
+            Self::SamplesRefused { .. } | Self::AllCallsFailed { .. } => change(
+                "correct its samples, whose records must exist or be created by earlier samples, or give a \
+                     header that the server needs with -H",
+            ),
             Self::SamplesNeedOthers => change("correct the samples whose replies they use"),
             Self::NotMerged { .. } | Self::NoUsableSample(Unusable::NoneMerges) => {
                 change("add two valid samples that differ only in their entries")
@@ -49,7 +50,12 @@ impl Reason {
             Self::NoUsableSample(Unusable::Refused {
                 has_fixed_key: true,
                 ..
-            }) => change("put {{run}} into its key, so that each call has a record of its own"),
+            }) => change(format!(
+                "each call needs a record of its own: {}. If no method can create one, verify cannot test this \
+                 write, and you can only enforce the rule by hand, with that key under entry_key and with \
+                 on_duplicate_key: next_batch",
+                creating_records("its key")
+            )),
             Self::NoUsableSample(Unusable::Refused { .. }) => change(
                 "give the sample that creates its record a placeholder that no earlier line has, such as \
                  {{run}}-c, and use that in this sample's key",
@@ -116,6 +122,9 @@ impl Reason {
                 ))
             }
             Self::WideKey(fields) => change(choosing_key(fields)),
+            Self::RecordNotApart { field } => change(format!(
+                "write `entry_key: [{field}]` and `on_duplicate_key: next_batch` in its rule"
+            )),
             Self::RefusalsRefuted(_) => change("correct your answer to --refusals"),
             Self::NeedsAtomic { .. } | Self::NeedsIndependence | Self::NeedsRefusals { .. } => {
                 Step::Answer
@@ -153,7 +162,7 @@ const COMPARABLE_FORMS: &str =
 impl Unknown {
     fn step(&self) -> Step {
         match self {
-            Self::Batches => change("add a second valid sample, or put {{run}} into the key"),
+            Self::Batches => change("add a second valid sample, for another record"),
             Self::IsRead { varying } => change(format!(
                 "if it counts its calls, remove read: true; otherwise pass {}",
                 ignore_flag(varying)
@@ -173,6 +182,10 @@ impl Unknown {
             Self::StoredWhole { may_be_read: false } => {
                 change("add a read of what the samples write, with {{run}} in the key")
             }
+            Self::ExistingRecords { key } => change(format!(
+                "{}. If no method can create one, you can only enforce the rule by hand",
+                creating_records(key)
+            )),
             Self::InnerLists(_) => change("add a sample with at least two"),
             Self::Counter { field } => change(format!(
                 "if they may share it, pass --ignore {field}; otherwise set `mode: off`"
@@ -218,6 +231,14 @@ fn ignore_flag(fields: &[String]) -> String {
         .iter()
         .map(|field| field.trim_start_matches("reply."));
     format!("--ignore {}", Vec::from_iter(names).join(","))
+}
+
+/// Returns how to give each call of a write a new record. `key` names the record's key.
+fn creating_records(key: &str) -> String {
+    format!(
+        "create each record in an earlier sample, and add a read of it; or, if this write creates its record, put \
+         {{{{run}}}} into {key}"
+    )
 }
 
 fn choosing_key(fields: &str) -> String {

@@ -113,6 +113,9 @@ impl fmt::Display for Reason {
             Self::WideKey(_) => to.write_str(
                 "writes whose keys agree only in part would share a batch, and might not see each other",
             ),
+            Self::RecordNotApart { field } => {
+                write!(to, "its key lets writes of one {field} share a batch, and they might not see each other")
+            }
             Self::NeedsAtomic { has_statuses, bisects } => {
                 let risk = if *bisects {
                     "on_error.bisect is not widened; if it is not one, remove on_error, which can then apply \
@@ -152,6 +155,10 @@ impl fmt::Display for Unknown {
             ),
             Self::BatchSize => to.write_str("how large a batch may be"),
             Self::StoredWhole { .. } => to.write_str("whether an accepted batch is stored whole"),
+            Self::ExistingRecords { key } => write!(
+                to,
+                "what a batch stores: each {key} in the samples names an existing record, which no sample creates"
+            ),
             Self::RefusedBatch => to.write_str("whether a refused batch stores anything"),
             Self::InnerLists(lists) => {
                 write!(to, "whether an entry has one part, whatever its number of {}", lists.join(" and "))

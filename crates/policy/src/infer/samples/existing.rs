@@ -1,0 +1,86 @@
+//! Finds the fields by which a write may name a record that exists already, such as the
+//! `customer_id` of a charge. `ferry verify` and `ferry record` use this.
+
+use prost_reflect::{FieldDescriptor, Kind, MethodDescriptor};
+
+use super::{address::Slot, record::is_same_field, relatives, request::is_key};
+use crate::{
+    infer::{
+        effect::{Effect, noun},
+        fields::{is_call_id, name},
+    },
+    vocabulary::{Name, Verb},
+};
+
+/// Returns the keys that the reads of its service could take from `write`. Each key is a list of
+/// dotted paths in the write's request. The key that the write most likely changes comes first.
+pub fn read_keys(write: &MethodDescriptor) -> Vec<Vec<String>> {
+    let slots = Slot::all(&write.input(), &|_, _| false);
+    let mut reads = relatives(write, &Name::of(""));
+    reads.retain(|read| Effect::of(read) == Effect::Read);
+    let mut keys = Vec::from_iter(reads.iter().filter_map(|read| {
+        let key = key_of(read, write, &slots)?;
+        let position = slots.iter().position(|slot| slot == key[0]);
+        Some((!is_of_same_kind(read, write), position, key))
+    }));
+    keys.sort_by_key(|(is_unrelated, position, _)| (*is_unrelated, *position));
+    let paths = |key: Vec<&Slot>| Vec::from_iter(key.into_iter().map(Slot::path));
+    keys.into_iter().map(|(_, _, key)| paths(key)).collect()
+}
+
+fn is_of_same_kind(read: &MethodDescriptor, write: &MethodDescriptor) -> bool {
+    noun(read).is_empty() || noun(read).shares_word_with(&noun(write))
+}
+
+/// Returns those `slots` of `write` by which `read` selects records, or `None` if there are none.
+fn key_of<'a>(
+    read: &MethodDescriptor,
+    write: &MethodDescriptor,
+    slots: &'a [Slot],
+) -> Option<Vec<&'a Slot>> {
+    // A read whose request is the record's own type ignores most fields.
+    let gets_one = Name::of(read.name()).has_verb(Verb::Get) && read.input() != read.output();
+    let selects = |field: &FieldDescriptor| {
+        let words = name(field);
+        let is_option = matches!(field.kind(), Kind::Bool | Kind::Enum(_))
+            || words.is_control()
+            || words.is_projection();
+        !is_call_id(field) && (is_key(field) || gets_one && !is_option)
+    };
+    let (mut key, mut is_whole) = (Vec::new(), true);
+    for taken in Slot::all(&read.input(), &|_, _| false) {
+        if !selects(&taken.field) {
+            continue;
+        }
+        let sources = slots
+            .iter()
+            .filter(|slot| supplies(write, &slot.field, read, &taken.field));
+        match sources.min_by_key(|slot| slot.depth()) {
+            Some(slot) => key.push(slot),
+            None => is_whole &= !is_key(&taken.field),
+        }
+    }
+    // A scope such as `project_id` is a key only for a read that gets a record by it alone.
+    let has_own_field = key
+        .iter()
+        .any(|slot| !name(&slot.field).is_scope_of_sample());
+    (has_own_field || gets_one && is_whole && !key.is_empty()).then_some(key)
+}
+
+/// Returns whether the field `written` of `write` has the value for the field `taken` of `read`.
+fn supplies(
+    write: &MethodDescriptor,
+    written: &FieldDescriptor,
+    read: &MethodDescriptor,
+    taken: &FieldDescriptor,
+) -> bool {
+    // The `name` of a new event is not the `name` by which a project is read.
+    let is_namesake_only = written.name() == "name"
+        && Effect::of(write) == Effect::Create
+        && !is_of_same_kind(read, write);
+    // A `customer` holds the `name` or the `id` of a customer.
+    let refers = name(written).is_like(&noun(read))
+        && name(taken).keyed_record().is_empty()
+        && written.kind() == taken.kind();
+    refers || is_same_field(&noun(read), written, taken) && !is_namesake_only
+}
