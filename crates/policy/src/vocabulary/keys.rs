@@ -64,6 +64,17 @@ pub fn is_idempotency_key(name: &str) -> bool {
     OF_RETRIES.iter().any(|part| name.contains(part))
 }
 
+/// Returns whether a field is named like a value by which a server may recognize a repeated write,
+/// such as `idempotency_key`, `request_id` or `transaction_id`.
+pub fn names_attempt(name: &str) -> bool {
+    let words = Name::of(name);
+    let subject = words.without(&["id", "token"]);
+    is_idempotency_key(name)
+        || words.ends_in_one_of(&["id", "token"])
+            && subject.ends_in_one_of(&["request", "transaction", "txn", "operation"])
+        || words.is_like(&Name::of("client_token"))
+}
+
 /// Ranks how reliably a field called `name` identifies a record. 0 is best, and all unknown names
 /// share the last rank.
 pub fn key_rank(name: &str) -> usize {

@@ -22,7 +22,7 @@ use std::{collections::BTreeMap, path::Path, rc::Rc};
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use bytes::Bytes;
-use ferry_policy::{Descriptors, Effect, Policy, ReplyErrors};
+use ferry_policy::{Descriptors, Effect, Policy, ReplyErrors, vocabulary::names_attempt};
 use http::{HeaderMap, HeaderName, HeaderValue};
 
 use prost_reflect::MethodDescriptor;
@@ -35,6 +35,7 @@ use self::{
     message::{from_json, plain_integers},
     oddity::leaves,
     optional::Extra,
+    relations::last_step,
     run::{Run, field_at},
     template::{
         Needs, change_texts, escape_references, is_word_char, placeholder_warning, spell_out,
@@ -425,6 +426,16 @@ impl Sample {
         };
         let keys = ferry_policy::read_keys(&self.method);
         keys.into_iter().find_map(fixed).unwrap_or_default()
+    }
+
+    /// Returns whether this is a write with fixed keys, which may name the server's real records.
+    /// A new idempotency key does not make the record new.
+    pub(crate) fn changes_real_records(&self) -> bool {
+        let is_new_key = |(pointer, value): &(String, &Value)| {
+            !Needs::of(value).is_empty() && !names_attempt(last_step(pointer))
+        };
+        let has_new_key = leaves(&self.request).iter().any(is_new_key);
+        self.effect != Effect::Read && (!has_new_key || !self.existing_key().is_empty())
     }
 
     pub(crate) fn sets(&self, path: &str) -> bool {

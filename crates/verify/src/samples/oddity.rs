@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use super::{
     Sample,
     run::{Run, as_text},
-    template::Needs,
+    template::{NUMBER, Needs},
 };
 
 /// The most values of a sample that are changed, one at a time.
@@ -84,8 +84,14 @@ impl Oddity {
     /// all its calls have in common, and `reads` are the samples that read its record.
     ///
     /// Returns none for a write, other than a create or a put, whose fields look like a range. A
-    /// changed bound could reach other records.
-    pub(crate) fn changes_of(sample: &Sample, shared: &Needs, reads: &[&Sample]) -> Vec<Self> {
+    /// changed bound could reach other records. If the write `changes_real` records, no amount is
+    /// changed, since the server might apply it to them.
+    pub(crate) fn changes_of(
+        sample: &Sample,
+        shared: &Needs,
+        reads: &[&Sample],
+        changes_real: bool,
+    ) -> Vec<Self> {
         let is_own = |value: &Value| !Needs::of(value).without(shared).is_empty();
         let is_key =
             |pointer: &str| is_key_name(&Vec::from_iter(words(field_name(pointer))).join("_"));
@@ -128,6 +134,9 @@ impl Oddity {
                 && !is_key(pointer)
                 && !is_read_by(pointer, value)
         };
+        if changes_real {
+            values.retain(|(pointer, value)| is_key(pointer) || !is_amount(value));
+        }
         values.sort_by_key(|(_, value)| Needs::of(value).is_empty());
         values.truncate(MAX_VALUES);
         let mut changes = Vec::new();
@@ -241,6 +250,11 @@ impl Change {
         };
         (changed != text).then_some(Value::String(changed))
     }
+}
+
+/// Returns whether `value` is a number, also if it is written as a string or with a placeholder.
+fn is_amount(value: &Value) -> bool {
+    as_text(value).is_some_and(|text| text.replace(NUMBER, "1").parse::<f64>().is_ok())
 }
 
 /// Returns a key of the same format as `text`, so that the server finds it absent rather than

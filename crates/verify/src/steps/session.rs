@@ -26,7 +26,7 @@ use crate::{
     trials::{
         compare::Allowed,
         evidence::Evidence,
-        lab::Lab,
+        lab::{Lab, MAX_SAMPLES},
         reply_values::{self, RefusedEntry},
         server::Server,
     },
@@ -94,6 +94,33 @@ impl<'a> Session<'a> {
         } else {
             self.host().say(format_args!(
                 "Testing {server}; writes at most {records} records, with {methods}."
+            ));
+            self.announce_real_records();
+        }
+    }
+
+    /// Names the writes whose samples have fixed keys.
+    fn announce_real_records(&self) {
+        let selectors = BTreeSet::from_iter(
+            self.samples
+                .all()
+                .filter(|sample| self.server.may_call(sample))
+                .map(|sample| &sample.selector),
+        );
+        let has_fixed_keys = |selector: &&String| {
+            self.samples
+                .of(selector)
+                .take(MAX_SAMPLES)
+                .any(Sample::changes_real_records)
+        };
+        let names = selectors
+            .into_iter()
+            .filter(has_fixed_keys)
+            .map(|selector| short_name(&self.original.policy, selector));
+        let names = Vec::from_iter(names).join(", ");
+        if !names.is_empty() {
+            self.host().say(format_args!(
+                "The samples of {names} have fixed keys. The records that they name will change, and are not restored."
             ));
         }
     }

@@ -722,7 +722,8 @@ pub(super) fn unusual_calls(baseline: &Baseline<'_>) -> Vec<(usize, Oddity)> {
     } else {
         &baseline.shared
     };
-    let changes = Oddity::changes_of(template.sample, shared, &template.reads);
+    let changes_real = !baseline.is_scoped && template.sample.changes_real_records();
+    let changes = Oddity::changes_of(template.sample, shared, &template.reads, changes_real);
     calls.extend(changes.into_iter().map(|change| (place, change)));
 
     // Also try calls after an update or a delete. A batch method may have its own query, which
