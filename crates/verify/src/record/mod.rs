@@ -17,7 +17,7 @@ use anyhow::{Context as _, Result};
 use ferry_layers::wire::Plan;
 use ferry_policy::{
     Descriptors, Effect, Mode, Policy,
-    vocabulary::{may_be_secret, may_hold_secret, only_routes},
+    vocabulary::{is_idempotency_key, may_be_secret, may_hold_secret, only_routes},
 };
 use ferry_proxy::accept::request::tap::Exchange;
 use serde_json::Value;
@@ -25,7 +25,7 @@ use serde_json::Value;
 use self::{
     journal::Journal,
     track::Track,
-    writes::{Digits, make_replayable, read_like},
+    writes::{Digits, make_replayable, read_like, renew_idempotency_keys},
 };
 use crate::{
     edit::draft::{rule_of, short_name},
@@ -63,6 +63,8 @@ pub struct Recorder<'a> {
     /// secrets, and requests that seem to contain a token.
     secrets: BTreeSet<String>,
     digits: BTreeMap<String, Digits>,
+    /// For each write, the field whose recorded values were replaced with new keys.
+    replaced: BTreeMap<String, String>,
     /// For each method, the state that [`Self::news`] last reported: the number of samples, or
     /// `usize::MAX` once there are enough, and whether clients send another form.
     reported: BTreeMap<String, (usize, bool)>,
@@ -111,6 +113,7 @@ impl<'a> Recorder<'a> {
             withheld: BTreeMap::new(),
             secrets: BTreeSet::new(),
             digits: BTreeMap::new(),
+            replaced: BTreeMap::new(),
             reported: BTreeMap::new(),
         })
     }
@@ -206,6 +209,15 @@ impl<'a> Recorder<'a> {
         let renew = self
             .descriptors
             .field_to_renew(&track.method, track.rule, &line.request);
+        let mut idempotency_keys =
+            self.descriptors
+                .idempotency_keys(&track.method, track.rule, &line.request);
+        if renew.as_ref().is_some_and(|(_, is_scope)| *is_scope) {
+            // `verify` can use a new scope only if the write has no other placeholder, so renew only
+            // what the server must not see twice.
+            idempotency_keys.retain(|path| is_idempotency_key(path));
+        }
+        let renewed = renew.as_ref().map(|(path, _)| path.clone());
         make_replayable(
             &mut line,
             self.journal.next_number,
@@ -214,6 +226,15 @@ impl<'a> Recorder<'a> {
             self.digits.entry(path.to_owned()).or_default(),
         );
         let read = self.read_back(track, &mut line);
+        renew_idempotency_keys(
+            &mut line,
+            self.journal.next_number,
+            &idempotency_keys,
+            &form,
+        );
+        if let Some(path) = renewed.filter(|_| !line.replaced.is_empty()) {
+            self.replaced.insert(track.selector.clone(), path);
+        }
         [line].into_iter().chain(read).collect()
     }
 
@@ -343,6 +364,13 @@ impl<'a> Recorder<'a> {
             lines.push(format!(
                 "Warning: the file may hold credentials, in {}.",
                 Vec::from_iter(self.secrets.iter().cloned()).join(", ")
+            ));
+        }
+        for (selector, field) in &self.replaced {
+            lines.push(format!(
+                "{}: {field} was replaced with new values. If it must name a record that exists, put back the value \
+                 under \"replaced\".",
+                short_name(self.policy, selector)
             ));
         }
         let presumed = self.tracks.values().filter(|track| {

@@ -1,6 +1,8 @@
 //! Makes a recorded write safe to replay, for the `Recorder`. The write gets a todo for the owner
 //! to review, placeholders in its key, and a read of its record. This module does no IO.
 
+use std::mem;
+
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use prost_reflect::{Kind, MessageDescriptor};
 use serde_json::Value;
@@ -54,6 +56,34 @@ pub(crate) fn make_replayable(
     );
     for (pointer, key) in pointers.iter().zip(keys) {
         if let Some(value) = line.request.pointer_mut(pointer) {
+            let recorded = mem::replace(value, key.into());
+            line.replaced
+                .insert(pointer[1..].replace('/', "."), recorded);
+        }
+    }
+}
+
+/// Puts placeholders into the idempotency keys at these dotted `paths`, unless they have one. The
+/// server would otherwise refuse every replay, or answer it without a write. `number` is the line's
+/// unique number.
+pub(crate) fn renew_idempotency_keys(
+    line: &mut Line,
+    number: usize,
+    paths: &[String],
+    request: &MessageDescriptor,
+) {
+    let pointers = Vec::from_iter(
+        paths
+            .iter()
+            .flat_map(|path| pointers_to(path, &line.request)),
+    );
+    // Number these after the keys, so that no two fields get the same value.
+    for (place, pointer) in (line.replaced.len()..).zip(&pointers) {
+        if let Some(value) = line.request.pointer_mut(pointer)
+            && Needs::of(value).is_empty()
+            && let Some(kind) = kind_at(request, pointer)
+            && let Some(key) = fresh_key(value.as_str().unwrap_or_default(), &kind, number, place)
+        {
             *value = key.into();
         }
     }

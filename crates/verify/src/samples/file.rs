@@ -38,6 +38,9 @@ pub(crate) struct Line {
     pub(crate) request: Value,
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     pub(crate) optional: Map<String, Value>,
+    /// The recorded values that `ferry record` replaced with new keys, by their dotted paths.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) replaced: BTreeMap<String, Value>,
     #[serde(default, alias = "headers", skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) metadata: BTreeMap<String, String>,
     /// The headers whose values `ferry record` did not store. A number stands in for each value, so

@@ -94,6 +94,8 @@ pub(crate) struct Sample {
     /// Whether `metadata` comes from a real client. That also holds for the read that
     /// `ferry record` adds below a recorded write.
     pub(crate) has_recorded_headers: bool,
+    /// See [`Line::replaced`].
+    pub(crate) replaced: BTreeMap<String, Value>,
     /// See [`Line::withheld`].
     pub(crate) withheld: BTreeMap<String, usize>,
     /// See [`Line::omitted`].
@@ -343,6 +345,7 @@ impl Sample {
             has_recorded_headers: line.recorded || line.reads_back,
             forms: forms.map(Rc::new),
             is_legacy,
+            replaced: line.replaced,
             withheld: line.withheld,
             omitted: line.omitted,
             needs: Needs::of(&request),

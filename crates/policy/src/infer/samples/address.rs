@@ -81,7 +81,7 @@ pub(super) struct Address<'a> {
     rule: Option<&'a Method>,
     kind: Name,
     /// All scalar fields of the write.
-    slots: Vec<Slot>,
+    pub(super) slots: Vec<Slot>,
     /// The fields that the rule uses as the key of an entry.
     pub(super) keys: Vec<Slot>,
     /// The fields of the write that the service's read takes to find the record.

@@ -6,14 +6,14 @@ use serde_json::{Map, Value};
 
 use super::{
     address::{Address, Slot},
-    legacy_form, readers, relatives,
+    legacy_form, read_keys, readers, relatives,
     request::{DEPTH, insert, is_key},
 };
 use crate::{
     infer::{effect::Effect, fields::name},
     method::Descriptors,
     sections::Method,
-    vocabulary::Name,
+    vocabulary::{Name, is_idempotency_key, names_attempt},
 };
 
 impl Descriptors {
@@ -52,6 +52,25 @@ impl Descriptors {
         }
         let slot = instead_of_ordinal(&address, last, is_set).unwrap_or(last);
         Some((slot.path(), address.is_shared(slot)))
+    }
+
+    /// Returns the dotted paths of the fields of `request` that are named like idempotency keys.
+    /// Omits those that the calls of a batch must share, and those by which a read finds a record.
+    pub fn idempotency_keys(
+        &self,
+        write: &MethodDescriptor,
+        rule: Option<&Method>,
+        request: &Value,
+    ) -> Vec<String> {
+        let address = self.address(write, rule, request);
+        let read_by = read_keys(write).concat();
+        let mut slots = address.slots.clone();
+        slots.retain(|slot| {
+            let is_reference =
+                !is_idempotency_key(slot.field.name()) && read_by.contains(&slot.path());
+            names_attempt(slot.field.name()) && !address.is_shared(slot) && !is_reference
+        });
+        slots.iter().map(Slot::path).collect()
     }
 
     /// Returns the reads that may return the record which `request` stores, the most likely first.
