@@ -97,7 +97,7 @@ scenarios:
       samples: [['"one"}}', '"one"}, "metadata": {"idempotency-key": "1"}}'], ['"two"}}', '"two"}, "metadata": {"idempotency-key": "2"}}']]
       policy: [["methods:", "metadata: {other: alone}\nmethods:"]]
     reason: an idempotency key
-    step: no setting cures that
+    step: knows no setting for that
   - given:
       policy: [["mode: observe", "mode: observe\n    unbatchable_if: [{field: text, is: present}]"]]
     reason: they set text, which is under unbatchable_if
@@ -224,7 +224,7 @@ scenarios:
       policy: [["mode: observe", "mode: observe\n    on_error: {atomic: false}"]]
       flags: [[" --atomic PutAll", ""]]
     reason: a batch is not atomic
-    step: no setting cures that
+    step: knows no setting for that
   - server: has_statuses
     given:
       proto: &statuses
@@ -239,7 +239,7 @@ scenarios:
       proto: *statuses
       policy: [["reply: {subresponse_field: rows}", "reply: {subresponse_field: rows, status_field: status, status: {ok: [0], else: same}, independent: false}"]]
     reason: a refused entry can undo writes that get OK
-    step: no setting cures that
+    step: knows no setting for that
   - given:
       proto: [&flag ["repeated Done rows = 1;", "repeated Done rows = 1; bool held = 2;"]]
     reason: you have not said whether a batch can report a refused entry in held
@@ -410,8 +410,8 @@ scenarios:
     then: *with_read
 
   # ---- The server cannot take these batches.
-  - {server: has_stubs, reason: a batch of two valid calls fails with UNIMPLEMENTED, step: no setting cures that}
-  - {server: replaces_all, reason: the method replaces a whole list, step: no setting cures that}
-  - {server: keeps_earlier, reason: the server keeps a part of that batch, step: no setting cures that}
-  - {server: crashes, reason: which may also follow a commit, step: no setting cures that}
-  - {server: garbles, reason: the stored records differ, step: no setting cures that}
+  - {server: has_stubs, reason: a batch of two valid calls fails with UNIMPLEMENTED, step: knows no setting for that}
+  - {server: replaces_all, reason: the method replaces a whole list, step: knows no setting for that}
+  - {server: keeps_earlier, reason: the server keeps a part of that batch, step: knows no setting for that}
+  - {server: crashes, reason: which may also follow a commit, step: knows no setting for that}
+  - {server: garbles, reason: the stored records differ, step: knows no setting for that}

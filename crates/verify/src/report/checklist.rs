@@ -57,6 +57,16 @@ impl Checklist<'_> {
         if let Some(reason) = found.not_called() {
             return Some(stating("not called", reason));
         }
+        if let Some(reason) = found.all_failed()
+            && found.differs()
+        {
+            let word = if found.observed.is_some() {
+                "observed"
+            } else {
+                "NOT VERIFIED"
+            };
+            return Some(stating(word, reason));
+        }
         if let Some(reason) = found.observed.clone() {
             return Some(stating("observed", reason));
         }

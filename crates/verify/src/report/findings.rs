@@ -317,12 +317,14 @@ impl Findings {
     /// Returns whether a sample has a failing difference in something other than its status.
     pub(crate) fn differs_in_reply(&self) -> bool {
         let mut found = self.differences.iter();
-        found.any(|it| it.fails && !it.difference.field.starts_with("status"))
+        self.all_failed().is_none()
+            && found.any(|it| it.fails && !it.difference.field.starts_with("status"))
     }
 
-    /// Returns whether the smallest trial with a flaw is a large batch.
+    /// Returns whether the smallest trial that failed is a large batch.
     pub(crate) fn differs_by_size(&self) -> bool {
-        let smallest = self.trials.iter().min_by_key(|flaw| flaw.calls);
+        let failed = self.trials.iter().filter(|flaw| flaw.is_failure());
+        let smallest = failed.min_by_key(|flaw| flaw.calls);
         smallest.is_some_and(Flaw::is_of_large_batch)
     }
 
@@ -398,16 +400,22 @@ impl Findings {
             .or(self.lacks_shared_answer().then_some(Reason::NoSharedAnswer))
     }
 
+    /// Returns the reason if every direct call failed. No trial has then run to find the rule's
+    /// settings, so a difference says little about the server.
+    pub(crate) fn all_failed(&self) -> Option<Reason> {
+        (self.compared > 0 && self.succeeded == 0).then(|| Reason::AllCallsFailed {
+            last_error: self.last_error.clone(),
+        })
+    }
+
     /// Returns why equal answers would prove nothing: no call was compared, none succeeded, or none
     /// merged.
     pub(crate) fn vacuous(&self) -> Option<Reason> {
         if self.compared == 0 {
             return Some(Reason::SamplesNeedOthers);
         }
-        if self.succeeded == 0 {
-            return Some(Reason::AllCallsFailed {
-                last_error: self.last_error.clone(),
-            });
+        if let Some(reason) = self.all_failed() {
+            return Some(reason);
         }
         if self.has_merged {
             return None;
@@ -424,6 +432,9 @@ impl Findings {
     pub(crate) fn failure(&self) -> Option<Reason> {
         if self.skipped {
             return None;
+        }
+        if let Some(reason) = self.all_failed() {
+            return Some(reason);
         }
         if let Some(difference) = self.difference() {
             // Prefer the cause of a difference, or the settings that fix it, to the difference

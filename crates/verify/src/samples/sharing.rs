@@ -468,7 +468,7 @@ impl fmt::Display for Separator {
             ),
             Self::Essential(what) if is_idempotency_key(what) => write!(
                 to,
-                "they differ in {what}, an idempotency key, which no batch can carry for several calls; no setting cures that"
+                "they differ in {what}, an idempotency key, which no batch can carry for several calls; ferry knows no setting for that"
             ),
             Self::Essential(what) => write!(to, "they differ in {what}; add two that agree"),
             Self::Condition(path, FieldState::Present) => {
@@ -497,7 +497,7 @@ impl fmt::Display for Separator {
             ),
             Self::UnbatchableHeader(name) if is_idempotency_key(name) => write!(
                 to,
-                "they have the header {name}, an idempotency key, which no batch can carry for several calls; no setting cures that"
+                "they have the header {name}, an idempotency key, which no batch can carry for several calls; ferry knows no setting for that"
             ),
             Self::UnbatchableHeader(name) if may_be_secret(name) || only_routes(name) => write!(
                 to,

@@ -19,7 +19,7 @@ pub(crate) enum Step {
     /// Follow the remedy that the reason's own message includes, such as an error of the policy
     /// loader.
     Stated,
-    /// Only a change of the server can fix the problem.
+    /// `verify` knows no setting that fixes the problem.
     None,
 }
 
@@ -136,11 +136,18 @@ impl Reason {
             | Self::NotWritten(_)
             | Self::RefusalsUnreadable { .. } => Step::Stated,
             Self::Trial {
-                kind: FlawKind::Records | FlawKind::AppliedTwice,
+                kind: FlawKind::Records,
+                ..
+            }
+            | Self::BatchRefused { .. } => change(
+                "verify knows no setting for that, but share or discriminator_fields may fit if the calls of a batch \
+                 must agree in a field; otherwise the server has to change",
+            ),
+            Self::Trial {
+                kind: FlawKind::AppliedTwice,
                 ..
             }
             | Self::ReplacesList
-            | Self::BatchRefused { .. }
             | Self::NotAtomic(_)
             | Self::NotAtomicElsewhere { .. }
             | Self::FinalStatus(_)
@@ -216,12 +223,18 @@ impl Unknown {
 /// ignored.
 fn ignoring(path: &str) -> Step {
     let Some(within) = path.strip_prefix("reply.") else {
-        return Step::None;
+        return change(
+            "verify knows no setting for that, but one of these may fit: reply.drop for a count that reports no \
+             failures, reply.status.key for a list of only the failed entries, reply.errors for an error inside an OK \
+             reply, or discriminator_fields if the calls of a batch must agree in a field",
+        );
     };
     let last = within.rsplit('.').next().unwrap_or(within);
     let name = last.split('[').next().unwrap_or(last);
     change(format!(
-        "if callers do not read {name}, pass --ignore {name}; otherwise no setting cures that"
+        "if callers do not read {name}, pass --ignore {name}. Otherwise verify knows no setting for that, but \
+         reply.errors may fit if {name} reports an error, or discriminator_fields if the calls of a batch must agree in \
+         a field"
     ))
 }
 
@@ -255,7 +268,7 @@ impl Step {
             Self::Change(text) => Some(text),
             Self::Answer => Some("answer the question below"),
             Self::Stated => None,
-            Self::None => Some("no setting cures that, so only a change of the server can"),
+            Self::None => Some("verify knows no setting for that; the server may have to change"),
         }
     }
 
