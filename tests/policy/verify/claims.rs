@@ -359,7 +359,7 @@ async fn own_statuses_are_enforced_with_an_offer_of_bisection() {
     assert_eq!(out.matches("--atomic Save").count(), 1, "{out}");
     for words in [
         "still shared",
-        "even midway",
+        "fails midway",
         "applies writes twice",
         "Next: ferry proxy",
     ] {

@@ -185,7 +185,7 @@ async fn a_cleared_field_is_asked_about_again_on_request() {
     let (before, _) = written(&desk, PROMISES).await;
     let (rule, out) = written(&desk, "--ask-again").await;
     assert!(
-        out.contains("refused entry in results.held or results.status,"),
+        out.contains("refused entry in results.held or results.status?"),
         "{out}"
     );
     assert_eq!(rule, before);
@@ -258,7 +258,8 @@ async fn a_read_is_asked_about_the_fields_that_no_caller_gets() {
     )
     .await;
     let (rule, out) = written(&desk, "").await;
-    let question = "Can GetAll mark a part as no answer in results.found or results.hidden,";
+    let question =
+        "flag a returned record as denied, stale or failed in results.found or results.hidden?";
     assert!(rule["mode"] == "observe" && out.contains(question), "{out}");
 
     let (rule, out) = written(&desk, "--refusals Get=none").await;

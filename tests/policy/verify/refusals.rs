@@ -95,7 +95,7 @@ async fn one_run_answers_all_questions() {
     let (rule, out) = written(&desk, "").await;
     assert_eq!(rule["mode"], "observe", "{out}");
     for words in [
-        &format!("{QUESTION} results.f,"),
+        &format!("{QUESTION} results.f?"),
         "K1 for valid calls",
         "One run can take several answers",
         "--independent PutAll",
@@ -136,7 +136,7 @@ async fn none_clears_all_fields_whatever_their_names() {
     let (_, out) = written(&desk, "--atomic Put").await;
     assert!(
         out.contains(&format!(
-            "{QUESTION} failed, results.rounding_error or results.success,"
+            "{QUESTION} failed, results.rounding_error or results.success?"
         )),
         "{out}"
     );
@@ -166,7 +166,7 @@ async fn a_failed_sample_only_suggests_an_answer() {
     write_samples(&desk, &["a", "b", "frozen"]);
     let (rule, out) = written(&desk, "").await;
     assert!(
-        out.contains(&format!("{QUESTION} results.f or results.withheld,"))
+        out.contains(&format!("{QUESTION} results.f or results.withheld?"))
             && out.contains("answer results.f:0"),
         "{out}"
     );
@@ -191,7 +191,7 @@ async fn a_code_comes_before_the_text_beside_it() {
     write_samples(&desk, &["a", "b", "frozen"]);
     let (_, out) = written(&desk, "").await;
     assert!(
-        out.contains(&format!("{QUESTION} results.f or results.hint,")),
+        out.contains(&format!("{QUESTION} results.f or results.hint?")),
         "{out}"
     );
     let (rule, out) = written(&desk, "--independent Put --refusals Put=results.hint:empty --refusals Put=results.f:200 --refusals Put=results.f:201").await;
@@ -248,7 +248,7 @@ async fn an_unset_time_and_an_unseen_zero_are_asked_about() {
     write_samples(&desk, &["a", "b", "frozen"]);
     let (_, out) = written(&desk, "").await;
     assert!(
-        out.contains(&format!("{QUESTION} results.f or wait,")),
+        out.contains(&format!("{QUESTION} results.f or wait?")),
         "{out}"
     );
 }

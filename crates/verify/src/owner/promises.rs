@@ -205,7 +205,7 @@ fn add(signs: &mut Vec<Sign>, sign: Option<Sign>) {
 
 pub(crate) fn independent_question(batch_method: &str) -> String {
     format!(
-        "If {batch_method} refuses one entry inside an OK reply, does it still store all the others? Say no if it \
+        "If {batch_method} refuses one entry inside an OK reply, does it still store all the others?\n  Say no if it \
          rolls back or stops there, or if it can report {BLIND_SPOT}. Say yes if it refuses only by failing the call."
     )
 }
@@ -213,12 +213,18 @@ pub(crate) fn independent_question(batch_method: &str) -> String {
 /// Returns the question about atomicity. A method that `has_statuses` for its entries may skip some
 /// in an OK reply, so it is asked only about calls that fail as a whole.
 pub(crate) fn atomic_question(batch_method: &str, has_statuses: bool) -> String {
-    let question = if has_statuses {
-        format!("If a call of {batch_method} fails as a whole, even midway, does it store nothing?")
+    let (question, scope) = if has_statuses {
+        (
+            format!("If a call of {batch_method} fails as a whole, does it store nothing?"),
+            "also if it fails midway",
+        )
     } else {
-        format!(
-            "Does {batch_method} store either all entries of a request or none, whatever the error?"
+        (
+            format!("Does {batch_method} store either all entries of a request or none?"),
+            "whatever the error",
         )
     };
-    format!("{question} Say no if it can report {BLIND_SPOT}: verify cannot notice that.")
+    format!(
+        "{question}\n  That must hold {scope}. Say no if it can report {BLIND_SPOT}, which verify cannot notice."
+    )
 }

@@ -186,25 +186,27 @@ pub(crate) fn any_of(fields: &[OpenField]) -> String {
 pub(crate) fn question(batch_method: &str, fields: &[OpenField], is_read: bool) -> Vec<String> {
     let names = any_of(fields);
     let head = if is_read {
-        format!(
-            "Can {batch_method} mark a part as no answer in {names}, where a single call would get an error or another reply?"
-        )
+        format!("Does {batch_method} flag a returned record as denied, stale or failed in {names}?")
     } else {
-        format!(
-            "Can {batch_method} report a refused entry in {names}, where a single call would get an error status?"
-        )
+        format!("Can {batch_method} report a refused entry in {names}?")
     };
     let lines = fields
         .iter()
         .map(|field| format!("  {}: {}", field.path, field.seen));
-    let example = if is_read {
-        "  For example, an OK reply might have `denied: true` beside an empty record."
+    let explanation = if is_read {
+        [
+            "  For example, an OK reply might have `denied: true` beside an empty record, where a single call would get an error.",
+            "  A list of the keys that were not found is no such flag, so answer none for it.",
+        ]
     } else {
-        "  For example, an OK reply might have `accepted: false` or `code: 409` for one entry."
+        [
+            "  A refused entry is one for which a single call would get an error status.",
+            "  For example, an OK reply might have `accepted: false` or `code: 409` for that entry.",
+        ]
     };
     std::iter::once(head)
         .chain(lines)
-        .chain([example.to_owned()])
+        .chain(explanation.map(String::from))
         .collect()
 }
 

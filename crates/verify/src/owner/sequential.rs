@@ -27,9 +27,10 @@ pub(crate) fn separating_fields(rule: &Method) -> Option<String> {
 
 /// Returns the lines that offer `--sequential` for the batch `method`. `again` is the command that
 /// repeats this verification.
-pub(crate) fn offer(method: &str, again: &str) -> [String; 3] {
+pub(crate) fn offer(method: &str, again: &str) -> [String; 4] {
     [
-        format!("Does {method} check and apply each entry against the state that the one before left, and answer each in order?"),
+        format!("Does {method} check and apply its entries one at a time?"),
+        "  Each must see the changes of the earlier ones, and the reply must answer every entry, in order.".into(),
         "  Writes to one key could then merge. A wrong yes allows an overdraft: two withdrawals both see the old balance.".into(),
         format!("  If so: {again} --sequential {method}"),
     ]

@@ -342,7 +342,10 @@ impl<'a> Steps<'a> {
                 .find_map(Separator::call_id)
             {
                 let method = short_name(self.policy, &found.method);
-                self.lines.push(format!("Does the {field} of {method} only name a call, so that a batch can have one for all? An idempotency key does more."));
+                self.lines.extend([
+format!("Does the {field} of {method} only name a call?"),
+"  A batch could then have one for all its calls. Say no for an idempotency key.".into(),
+]);
                 self.lines
                     .push(format!("  If so: {again} --call-id {method}={field}"));
             }

@@ -33,7 +33,7 @@ pub(crate) fn status_names(codes: &[Code], separator: &str) -> String {
 
 fn about_refusals(fields: &[OpenField], is_read: bool) -> String {
     let deed = if is_read {
-        "mark a part as no answer"
+        "flag a returned record"
     } else {
         "report a refused entry"
     };
