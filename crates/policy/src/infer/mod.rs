@@ -194,6 +194,7 @@ fn best(
         Ok(None) => {}
         Err(why) => reasons.push(why),
     }
+    reasons.extend(twin_elsewhere(method, descriptors));
     if reasons.is_empty() {
         reasons.push(NO_BATCH_FORM.into());
     }
@@ -201,6 +202,29 @@ fn best(
         why: reasons.join("; "),
         withheld,
     })
+}
+
+/// Names a method of another service in the same package that could be the twin of `method`. No rule
+/// is drafted for it, since that service may run on another server, or hold other records.
+fn twin_elsewhere(method: &MethodDescriptor, descriptors: &Descriptors) -> Option<String> {
+    let (own, service) = (Name::of(method.name()), method.parent_service());
+    let mut others = descriptors.own_services();
+    others.retain(|other| other != service && other.package_name() == service.package_name());
+    let is_twin = |batch: &MethodDescriptor| {
+        let likeness = own.likeness(&Name::of(batch.name()));
+        !own.has_batch_word()
+            && !batch.is_client_streaming()
+            && likeness >= Likeness::Near
+            && matches!(twin(method, batch, likeness, descriptors), Ok(Some(_)))
+    };
+    let batch = others
+        .iter()
+        .flat_map(|other| other.methods())
+        .find(is_twin)?;
+    Some(format!(
+        "{}, of another service, may be its batch method; if so, write a rule with that `call`",
+        selector(&batch)
+    ))
 }
 
 /// Drafts the rule that concatenates the lists of `method`, with a `lift` if it has a legacy form.
