@@ -162,11 +162,15 @@ pub(super) fn is_required(message: &MessageDescriptor, name: &str) -> bool {
     field.is_some_and(|field| has_behavior(&field, REQUIRED))
 }
 
-/// Returns whether `field` is declared as optional or as output only.
+/// Returns whether `field` has the keyword `optional`, or [`may_be_omitted`].
 pub(super) fn is_optional(field: &FieldDescriptor) -> bool {
-    field.field_descriptor_proto().proto3_optional()
-        || has_behavior(field, OPTIONAL)
-        || is_output_only(field)
+    field.field_descriptor_proto().proto3_optional() || may_be_omitted(field)
+}
+
+/// Returns whether `google.api.field_behavior` marks `field` as optional or as output only. The
+/// keyword `optional` says less: it only gives the field presence.
+pub(super) fn may_be_omitted(field: &FieldDescriptor) -> bool {
+    has_behavior(field, OPTIONAL) || is_output_only(field)
 }
 
 /// Returns whether `field` is declared as output only, so that servers ignore it in a request.

@@ -9,7 +9,9 @@
 use ferry_layers::wire::{FieldState, Made, Plan, SplitShape};
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 
-use super::fields::{fits, is_call_id, is_deprecated, is_optional, is_required, is_single, name};
+use super::fields::{
+    fits, is_call_id, is_deprecated, is_required, is_single, may_be_omitted, name,
+};
 use crate::vocabulary::Name;
 
 /// The maximum number of nested messages to search within a field of a reply, such as its header.
@@ -272,7 +274,7 @@ fn unfilled(batch: &MethodDescriptor, plan: &Plan) -> Vec<String> {
 }
 
 /// Returns the scopes that only the request of `batch` has, and that `plan` leaves unset. Omits
-/// those that are declared required, optional or deprecated.
+/// those that are deprecated, or whose `field_behavior` is required or optional.
 pub(super) fn unfilled_scopes(
     single: &MethodDescriptor,
     batch: &MethodDescriptor,
@@ -286,7 +288,7 @@ pub(super) fn unfilled_scopes(
         let is_container =
             is_single(field) && field.kind() != Kind::Bool && words.names_container();
         let is_declared =
-            is_required(&request, field.name()) || is_optional(field) || is_deprecated(field);
+            is_required(&request, field.name()) || may_be_omitted(field) || is_deprecated(field);
         (is_container || is_scope(field) && !words.labels_call())
             && !is_declared
             && own.get_field_by_name(field.name()).is_none()
