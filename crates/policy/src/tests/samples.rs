@@ -130,7 +130,7 @@ fn the_second_sample_of_a_write_is_full() {
     );
     let full = json!({
         "note": "note {{run}}-b", "data": "{{base64:data {{run}}-b}}", "price": 2,
-        "tags": ["{{run}}-b"], "counts": {"sample": 2}, "stock": 2,
+        "tags": ["{{run}}-b-x4"], "counts": {"sample": 2}, "stock": 2,
         "email": "{{run}}-b@example.invalid", "size": {"width": 2}, "boxes": [{"width": 2}],
     });
     assert_eq!(drafts.of("CreateItem")[1]["optional"], full);

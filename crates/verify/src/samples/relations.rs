@@ -63,9 +63,19 @@ pub(crate) fn setups<'a>(sample: &Sample, all: &[&'a Sample], shared: &Needs) ->
 }
 
 /// Returns whether `earlier` creates a sibling of the record of `sample`, and not its parent. A
-/// sibling has a word that `sample` lacks.
+/// sibling has a word that `sample` lacks. A word such as `{{run}}-a-x2`, which `ferry init` drafts
+/// for a record's further fields, counts as `{{run}}-a`.
 fn is_alike(earlier: &Sample, sample: &Sample) -> bool {
-    !earlier.needs.words.is_subset(&sample.needs.words)
+    let has = |word: &str| sample.needs.words.contains(word);
+    let has_stem = |word: &str| {
+        word.rsplit_once("-x")
+            .is_some_and(|(stem, number)| number.parse::<u8>().is_ok() && has(stem))
+    };
+    !earlier
+        .needs
+        .words
+        .iter()
+        .all(|word| has(word) || has_stem(word))
 }
 
 /// Returns up to `MAX_READS` reads among `all` that name only records of `write` or of its

@@ -9,7 +9,7 @@ use serde_json::{Map, Value, json};
 
 use super::{
     creator, readers,
-    request::{DEPTH, Filled, Purpose, Request, insert, is_integer, is_mask, text_for},
+    request::{DEPTH, Filled, Purpose, Request, insert, is_integer, is_mask, numbered, text_for},
 };
 use crate::{
     infer::{
@@ -52,6 +52,7 @@ pub(super) fn add(request: &Request<'_>, filled: &mut Filled) {
         names_record: filled.names_record,
         around: Vec::new(),
         uses: Vec::new(),
+        words: filled.invented.len(),
     };
     filled.optional = extras.message(input, "", &filled.request);
     filled.uses.extend(extras.uses);
@@ -93,6 +94,8 @@ struct Extras<'a> {
     around: Vec<MessageDescriptor>,
     /// The labels of the records that the values refer to.
     uses: Vec<String>,
+    /// The last variant of the sample's word that may be in use.
+    words: usize,
 }
 
 impl Extras<'_> {
@@ -178,7 +181,7 @@ impl Extras<'_> {
         })
     }
 
-    fn text(&self, field: &FieldDescriptor) -> Option<String> {
+    fn text(&mut self, field: &FieldDescriptor) -> Option<String> {
         let words = name(field);
         let is_key = words.is_key_of_sample();
         let is_update = self.request.purpose == Purpose::Update;
@@ -195,7 +198,9 @@ impl Extras<'_> {
         Some(if is_update && !is_key {
             format!("changed {} {word}", field.name())
         } else if is_key || !is_single(field) {
-            word
+            // The record's own key has the bare word.
+            self.words += 1;
+            numbered(&word, self.words)
         } else {
             format!("{} {word}", field.name())
         })

@@ -11,7 +11,7 @@ use serde_json::{Map, Value, json};
 
 use super::{
     address::Address,
-    record::{Record, Written},
+    record::{Record, Written, is_same_field},
 };
 use crate::{
     infer::{
@@ -25,6 +25,8 @@ use crate::{
 
 /// The number of message levels of a request that are filled.
 pub(super) const DEPTH: usize = 4;
+/// The most scopes of one request whose values later creates reuse.
+const MAX_SCOPES: usize = 8;
 
 /// The operation that a sample performs on its record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,6 +72,40 @@ pub(super) struct Filled {
     pub(super) lacks_key: bool,
     /// The JSON name of the field that has the content value.
     content: Option<String>,
+    /// The values that were invented for the request, with their fields.
+    pub(super) invented: Vec<(FieldDescriptor, Value)>,
+}
+
+impl Filled {
+    /// Returns the first of `variant(0)`, `variant(1)`, … that no other field of the request has.
+    /// If two fields had the same value, `verify` could not tell which of them a reply repeats.
+    /// `kind` is the kind of record, whose fields may have several spellings.
+    pub(super) fn invent(
+        &mut self,
+        kind: &Name,
+        field: &FieldDescriptor,
+        variant: impl Fn(usize) -> Value,
+    ) -> Value {
+        let is_free = |value: &Value| {
+            let mut others = self.invented.iter();
+            others.all(|(other, taken)| taken != value || is_same_field(kind, field, other))
+        };
+        let value = (0..=self.invented.len())
+            .map(&variant)
+            .find(is_free)
+            .unwrap_or_else(|| variant(0));
+        self.invented.push((field.clone(), value.clone()));
+        value
+    }
+}
+
+/// Returns `word` for `variant` 0, and otherwise `word` with a suffix: `a`, `a-x2`, `a-x3`,  …
+pub(super) fn numbered(word: &str, variant: usize) -> String {
+    if variant == 0 {
+        word.to_owned()
+    } else {
+        format!("{word}-x{}", variant + 1)
+    }
 }
 
 pub(super) fn is_key(field: &FieldDescriptor) -> bool {
@@ -345,8 +381,8 @@ impl Request<'_> {
     ) -> Option<Value> {
         let is_own = self.is_own_key(field);
         let written = match (self.purpose, self.record) {
-            (Purpose::Create, _) if is_own => self.new_key(field, siblings),
-            (Purpose::Create, _) => self.scope(field),
+            (Purpose::Create, _) if is_own => self.new_key(field, siblings, filled),
+            (Purpose::Create, _) => self.new_scope(field, filled),
             (_, Some(record)) => record.value_for(field),
             (_, None) => None,
         };
@@ -357,7 +393,7 @@ impl Request<'_> {
                 filled.lacks_key = true;
                 // If no sample creates the record, use a key that no record has. The user must
                 // replace it.
-                return self.record.is_none().then(|| self.own_value(field));
+                return self.record.is_none().then(|| self.own_value(field, filled));
             }
             // The create left this scope unset, so the record is in the default scope.
             None if self.purpose == Purpose::Read
@@ -366,7 +402,7 @@ impl Request<'_> {
             {
                 return None;
             }
-            None => self.scope(field)?,
+            None => self.scope(field, 0)?,
         };
         // The create's reply may also name the record's owner. That key does not count for a write,
         // which must not touch the owner's other records.
@@ -376,7 +412,12 @@ impl Request<'_> {
     }
 
     /// Returns a new key for a create, or `None` if the server should assign the key.
-    fn new_key(&self, field: &FieldDescriptor, siblings: &[FieldDescriptor]) -> Option<Written> {
+    fn new_key(
+        &self,
+        field: &FieldDescriptor,
+        siblings: &[FieldDescriptor],
+        filled: &mut Filled,
+    ) -> Option<Written> {
         // If the request has a `task_id`, the server derives the task's `name`:
         // https://google.aip.dev/133
         let own_id = Name::of("id").of_owner(&Name::of(field.parent_message().name()));
@@ -398,23 +439,26 @@ impl Request<'_> {
         let is_given = must_be_set(field) || !is_made && !is_assigned;
         is_given.then(|| Written {
             field: field.clone(),
-            value: self.own_value(field),
+            value: self.own_value(field, filled),
             is_own: true,
         })
     }
 
     /// Returns a key that is unique to this record and this run. A 32-bit key has room for only one
     /// digit of the record's index, and so repeats every ten records.
-    fn own_value(&self, field: &FieldDescriptor) -> Value {
+    fn own_value(&self, field: &FieldDescriptor, filled: &mut Filled) -> Value {
         let place = self.records.len();
-        match field.kind() {
+        filled.invent(&noun(self.method), field, |variant| match field.kind() {
             Kind::String if !is_key(field) && name(field).is_email() => json!(self.email()),
-            Kind::String | Kind::Bytes => text_for(field, &["{{run}}-", self.label].concat()),
+            Kind::String | Kind::Bytes => text_for(
+                field,
+                &["{{run}}-", &numbered(self.label, variant)].concat(),
+            ),
             Kind::Int64 | Kind::Uint64 | Kind::Sint64 | Kind::Fixed64 | Kind::Sfixed64 => {
-                json!(["{{number}}", &format!("{place:05}")].concat())
+                json!(["{{number}}", &format!("{}{place:04}", variant % 10)].concat())
             }
-            _ => json!(["{{number}}", &(place % 10).to_string()].concat()),
-        }
+            _ => json!(["{{number}}", &((place + 5 * variant) % 10).to_string()].concat()),
+        })
     }
 
     /// Returns the record whose kind `field` names, such as a project for `project_id`, with its
@@ -426,15 +470,38 @@ impl Request<'_> {
         Some((record, record.value_for(field)?.value))
     }
 
-    /// Returns the value for a scope. All samples get the same value, so that they can merge.
-    fn scope(&self, field: &FieldDescriptor) -> Option<Written> {
+    /// Returns the value for a scope of a create. It is that of an earlier record's field of the same
+    /// name, so that the records lie in one scope, or else one that the request does not have yet.
+    fn new_scope(&self, field: &FieldDescriptor, filled: &mut Filled) -> Option<Written> {
+        let mut scope = self.scope(field, 0)?;
+        if self.referred(field).is_none() {
+            let mut earlier = self.records.iter().flat_map(|record| &record.values);
+            let known =
+                earlier.find(|written| !written.is_own && written.field.name() == field.name());
+            let variants = |variant| {
+                self.scope(field, variant)
+                    .map_or(Value::Null, |scope| scope.value)
+            };
+            let has_value =
+                |variant: &usize| known.is_some_and(|written| written.value == variants(*variant));
+            let reused = (0..MAX_SCOPES).find(has_value);
+            scope.value = filled.invent(&noun(self.method), field, |variant| {
+                variants(reused.unwrap_or(variant))
+            });
+        }
+        Some(scope)
+    }
+
+    /// Returns this `variant` of the value for a scope. All samples get the same value, so that they
+    /// can merge.
+    fn scope(&self, field: &FieldDescriptor, variant: usize) -> Option<Written> {
         let value = match self.referred(field) {
             Some((_, key)) => key,
             None if is_integer(field) => return None,
             None => {
                 let pattern = path_pattern(self.method, field.name());
                 let pattern = pattern.unwrap_or_else(|| "*".into()).replace("**", "*");
-                text_for(field, &pattern.replace('*', "{{run}}"))
+                text_for(field, &pattern.replace('*', &numbered("{{run}}", variant)))
             }
         };
         Some(Written {
@@ -468,17 +535,24 @@ impl Request<'_> {
             }
             Kind::Enum(values) => return values.values().nth(1).map(|it| json!(it.name())),
             Kind::String | Kind::Bytes => {
-                let text = match (self.purpose, self.record) {
-                    _ if name(field).is_email() => self.email(),
-                    // Search for the record's key, which should find that record.
-                    (Purpose::Read, Some(_)) => ["{{run}}-", self.label].concat(),
-                    (Purpose::Read, None) => format!("sample {}", self.label),
-                    (Purpose::Update, _) => ["changed {{run}}-", self.label].concat(),
-                    _ => ["sample {{run}}-", self.label].concat(),
-                };
-                text_for(field, &text)
+                filled.invent(&noun(self.method), field, |variant| {
+                    let text = match (self.purpose, self.record) {
+                        _ if name(field).is_email() => self.email(),
+                        // Search for the record's key, which should find that record.
+                        (Purpose::Read, Some(_)) => ["{{run}}-", self.label].concat(),
+                        (Purpose::Read, None) => format!("sample {}", self.label),
+                        (Purpose::Update, _) => {
+                            [&numbered("changed", variant), " {{run}}-", self.label].concat()
+                        }
+                        _ => [&numbered("sample", variant), " {{run}}-", self.label].concat(),
+                    };
+                    text_for(field, &text)
+                })
             }
-            _ => json!(number),
+            _ if self.purpose == Purpose::Read => json!(number),
+            _ => filled.invent(&noun(self.method), field, |variant| {
+                json!(number as usize + variant)
+            }),
         };
         if self.address.has(field) {
             filled.values.push(Written {
