@@ -2,6 +2,7 @@
 //! quirk.
 
 mod claims;
+mod existing;
 mod lacks;
 mod legacy;
 pub(super) mod notes;
