@@ -10,6 +10,7 @@ from pathlib import Path
 
 from . import kinds, report
 from .choices import draw_service
+from .existing import trial as existing
 from .legacy import draw_legacy_service
 from .obstacles import with_obstacle
 from .policies import CONTROLS, DEFAULT_KINDS, KINDS, LIMITS, VERIFYING, draw_kind, draw_limit
@@ -58,6 +59,7 @@ def parse_arguments():
     add("--legacy", action="store_true", help="draw methods that grew lists, with old clients too")
     add("--renamed", action="store_true", help="draw writes that report refusals under any names")
     add("--shapes", action="store_true", help="draw replies that only their owner can explain")
+    add("--existing", action="store_true", help="draw writes to existing records, half with a bug")
     add("--release", action="store_true", help="replace each service by a new release in mid-run")
     add("--rollout", action="store_true", help="instead, give one replica a release and roll back")
     add("--jobs", type=int, default=JOBS_PER_CORE * os.cpu_count(), help="seeds to run at once")
@@ -67,6 +69,22 @@ def parse_arguments():
     add("--write-known", action="store_true", help="rewrite known_faults.txt from this run")
     add("--compare", type=Path, nargs=2, metavar=("OLD", "NEW"), help="compare two --json files")
     arguments = parser.parse_args()
+    if arguments.existing:
+        others = (
+            "policy",
+            "legacy",
+            "renamed",
+            "shapes",
+            "release",
+            "rollout",
+            "json",
+            "write_known",
+        )
+        if given := [name for name in others if getattr(arguments, name)]:
+            parser.error(f"--existing excludes --{given[0].replace('_', '-')}")
+        arguments.limit = [limit for limit in arguments.limit if limit != "default"]
+        if not arguments.limit:
+            parser.error("--existing forces merging, and takes only the limits permit and window")
     needs_owner = arguments.renamed or arguments.shapes
     arguments.policy = arguments.policy or (["verified"] if needs_owner else DEFAULT_KINDS)
     if arguments.renamed and arguments.shapes:
@@ -165,6 +183,8 @@ def check(verdicts, known, pool):
 
 def run(arguments, pool):
     """Returns whether the run passes."""
+    if arguments.existing:
+        return existing.run(arguments.seeds, arguments.limit, pool)
     start = time.monotonic()
     verdicts = list(pool.map(run_case, [draw_case(seed, arguments) for seed in arguments.seeds]))
     print(f"{len(verdicts)} seeds in {time.monotonic() - start:.0f} s", flush=True)

@@ -6,8 +6,10 @@ import re
 from .schema import Schema
 from .summaries import ANY
 
+# Up to 0.1.9, a read may "mark a part as no answer", and a clause follows the fields.
 QUESTION = re.compile(
-    r"^ *Can (\w+) (?:report a refused entry|mark a part as no answer) in (.+), where a single",
+    r"^ *(?:Can|Does) (\w+) (?:report a refused entry|mark a part as no answer"
+    r"|flag a returned record as denied, stale or failed) in (.+?)(?:\?|, where a single)",
     re.MULTILINE,
 )
 FLAG = "--refusals"
@@ -29,6 +31,12 @@ def stored_values(schema: Schema) -> dict[str, str]:
     return values | schema.summaries.stored_values()
 
 
+def named(listed, truth):
+    """The answers about the fields that a question lists. `truth` is as from `stored_values`."""
+    paths = re.split(", | or ", listed)
+    return [f"{path}:{truth[path]}" for path in paths if path in truth] or ["none"]
+
+
 def answers_to(output: str, schema: Schema) -> dict[str, list[str]]:
     """For each method that `output` asks about, the flags that answer."""
     answers = {}
@@ -37,9 +45,8 @@ def answers_to(output: str, schema: Schema) -> dict[str, list[str]]:
         if f":{ANY}" not in output:
             # Only a release that offers this answer can parse it.
             truth = {path: values for path, values in truth.items() if values != ANY}
-        named = [f"{path}:{truth[path]}" for path in re.split(", | or ", listed) if path in truth]
         answers[method] = []
-        for answer in named or ["none"]:
+        for answer in named(listed, truth):
             answers[method] += [FLAG, f"{method}={answer}"]
     return answers
 
