@@ -73,7 +73,7 @@ pub(super) struct Assembly {
     /// reload.
     services: health::Services,
     records: CallRecords,
-    /// The bytes that the observers of all policies hold of incomplete bodies.
+    /// The bytes of incomplete request bodies that the observers of all policies have buffered.
     kept: Arc<AtomicUsize>,
     barriers: Arc<Barriers>,
     recent: Arc<Recent>,
@@ -141,9 +141,10 @@ impl Assembly {
 
     /// Builds the dispatcher of `policy`. The caller must install it.
     ///
-    /// The shared state follows `policy` at once, so the change also affects the old dispatcher.
-    /// That state includes the limit's settings, the slow-batch threshold, the span exporter, the
-    /// health service's names, and the knowledge of each method.
+    /// The shared state changes at once, while the old dispatcher still serves calls. That state
+    /// includes the limit's settings, the slow-batch threshold and the health service's names. It
+    /// also includes the span exporter and each method's knowledge, but if those are replaced, the
+    /// old dispatcher keeps its own.
     pub(super) fn dispatcher(
         &self,
         policy: &Policy,

@@ -1,5 +1,6 @@
 //! Keeps each method's [`MethodKnowledge`], which ferry learns from replies, across reloads. The
-//! knowledge is dropped when the method's rule, its descriptors or the upstream change.
+//! knowledge is dropped when the upstream changes, or the descriptors or settings that it depends
+//! on. Other changes to the rule, such as new `queue` settings, keep it.
 
 use std::{
     collections::HashMap,

@@ -344,7 +344,8 @@ async fn a_caller_that_leaves_while_its_batch_waits_to_be_sent_again_does_not_ri
     assert_eq!(again, ["marker", "stayer"].map(String::from).into());
 }
 
-/// `aimd` lowers its limit with each timeout, and with no other cancellation.
+/// Uses `aimd`, which lowers its limit for each timeout but not for a mere cancellation. So a lower
+/// limit shows that the call counted as a timeout.
 #[tokio::test]
 async fn callers_who_give_up_without_a_deadline_count_as_timeouts() {
     for limited in [

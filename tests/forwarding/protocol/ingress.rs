@@ -300,8 +300,8 @@ async fn after_a_split_later_reads_leave_in_smaller_batches() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn reads_without_time_for_halves_may_be_retried_and_later_batches_are_smaller() {
-    // The read that is resent alone takes 4 s. The other calls wait for it only for half of their 7
-    // s timeout.
+    // The read that is resent alone takes 4 s. The other calls wait for it only for half of the
+    // time that they have left, which is about 3.5 s.
     let ingress = Ingress::slow((504, None), 1, Duration::from_secs(4)).await;
     let ferry = Sidecar::start(ingress.address, READ).await;
     let line = ferry.line().await;
