@@ -136,15 +136,21 @@ async fn a_reply_that_is_broken_off_without_an_error_is_never_mistaken_for_a_goo
     assert_eq!(messages(answer.body).len(), 3);
 }
 
+/// Starts a sidecar whose policy declares the method `ANY` idempotent.
+async fn with_idempotent_method(upstream: &Odd) -> Served {
+    let keys = format!("  idempotent: [{}]\n  endpoints:", &ANY[1..]);
+    Served::before_with(upstream.address, "  endpoints:", &keys).await
+}
+
 #[tokio::test]
-async fn a_call_that_the_upstream_refused_is_sent_again_and_answered() {
+async fn an_idempotent_call_that_the_upstream_refused_is_sent_again_and_answered() {
     let refuse: u32 = Reason::REFUSED_STREAM.into();
     let upstream = Odd::start(move |before, stream| match before {
         0 => Act::Say(reset(stream, refuse)),
         _ => Act::Say(ok(stream)),
     });
     let upstream = upstream.await;
-    let served = Served::before(upstream.address).await;
+    let served = with_idempotent_method(&upstream).await;
     let answer = served.line().await.ask(grpc(ANY), framed(b"x")).await;
     assert_eq!(answer.status().code(), Code::Ok);
     assert_eq!(upstream.calls(), 2);
@@ -170,7 +176,7 @@ async fn a_head_for_which_envoy_closes_the_connection_goes_no_further_than_ferry
 async fn an_upstream_that_refuses_every_time_is_unavailable() {
     let refuse: u32 = Reason::REFUSED_STREAM.into();
     let upstream = Odd::start(move |_, stream| Act::Say(reset(stream, refuse))).await;
-    let served = Served::before(upstream.address).await;
+    let served = with_idempotent_method(&upstream).await;
     let status = served
         .line()
         .await
@@ -192,7 +198,7 @@ async fn an_upload_that_is_refused_under_way_is_sent_again() {
     let served = Served::before(upstream.address).await;
     let line = served.line().await;
     let mut upload = line.begin(grpc(ANY)).await;
-    upload.write(framed(b"the first part"), false);
+    upload.write(framed(b"the first part").slice(..10), false);
     let status = upload.answer().await.expect("an answer").status();
     assert_eq!(status.code(), Code::Ok, "{status}");
     assert_eq!(upstream.calls(), 2);

@@ -120,8 +120,7 @@ fn behaviour(rng: &mut Rng) -> Behaviour {
     if matches!(end, End::Error(_) | End::TrailersOnly(_)) {
         trailers.extend(error(rng, code));
     }
-    let refusal = pick(rng, [Refusal::GoAway, Refusal::RefusedStream]);
-    let refusal = (refusal, pick(rng, [0, usize::MAX]));
+    let refusal = (Refusal::GoAway, pick(rng, [0, usize::MAX]));
     let is_refused = rng.u8(..6) == 0 && end != End::Never;
     Behaviour {
         refusals: is_refused.then_some(refusal).into_iter().collect(),

@@ -1,11 +1,11 @@
-//! Tests that ferry resends a forwarded call which the upstream refused, provided that the call
-//! fits into the replay buffer.
+//! Tests that ferry resends an idempotent forwarded call which the upstream refused, provided that
+//! the call fits into the replay buffer.
 
 use tonic::Code;
 
 use super::{
     echo::{Behaviour, CASE, Echo, Refusal},
-    sidecar::{FORWARDED, PATIENT, Sidecar, assert_echo, assert_error, item},
+    sidecar::{FORWARDED, Keys, PATIENT, Sidecar, assert_echo, assert_error, item},
 };
 use crate::support::{
     client::{Call, with},
@@ -23,7 +23,11 @@ async fn refused(refusals: &[(Refusal, usize)]) -> (Echo, Sidecar, Call) {
         ..Behaviour::default()
     };
     echo.plan("a", plan);
-    let ferry = Sidecar::start(echo.address, PATIENT).await;
+    let keys = Keys {
+        upstream: "idempotent: [echo.Echo/Forwarded]",
+        ..PATIENT
+    };
+    let ferry = Sidecar::start(echo.address, keys).await;
     let call = ferry
         .line()
         .await

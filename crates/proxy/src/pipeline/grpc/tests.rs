@@ -66,7 +66,7 @@ fn noting(came: &Arc<Mutex<Vec<Bytes>>>) -> impl Fn(Came) + Clone + use<> {
     }
 }
 
-/// Returns a client that sends batches to `stub`, and the method that it sends them to.
+/// Returns a client that sends batches to `stub`, and the idempotent method that it sends them to.
 fn before(stub: &Stub) -> (Batches, BatchMethod) {
     let endpoint = Endpoint::Url(format!("http://{}", stub.address).parse().expect("a URI"));
     let client = RemoteClient::new(
@@ -82,8 +82,18 @@ fn before(stub: &Stub) -> (Batches, BatchMethod) {
     };
     let client = client.expect("no TLS, no fault");
     let minute = Duration::from_secs(60);
-    let remote = remote_upstream(client, None, vec![method.clone()], minute);
-    (remote, method)
+    let remote = RemoteBatches {
+        client,
+        tracker: None,
+        methods: vec![RemoteMethod::new(
+            method.clone(),
+            true,
+            Compression::default(),
+        )],
+        timeout: minute.into(),
+        dropped: DroppedKeys::default(),
+    };
+    (remote.into_service(), method)
 }
 
 #[tokio::test]
