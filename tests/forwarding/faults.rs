@@ -25,8 +25,8 @@ use crate::support::{
     WITHIN,
     client::{CREATE, Call, grpc, messages, more, old_form, with},
     frames::{
-        ACK, Act, DATA, END_STREAM, GOAWAY, HEADERS, Odd, PING, RST_STREAM, frame, going_away, ok,
-        reply_end, reply_head, reset,
+        ACK, Act, DATA, END_STREAM, GOAWAY, HEADERS, Odd, PING, RST_STREAM, SETTINGS, frame,
+        going_away, ok, reply_end, reply_head, reset,
     },
     hostile::{call, opening},
     ports::Kept,
@@ -202,6 +202,43 @@ async fn an_upload_that_is_refused_under_way_is_sent_again() {
     let status = upload.answer().await.expect("an answer").status();
     assert_eq!(status.code(), Code::Ok, "{status}");
     assert_eq!(upstream.calls(), 2);
+}
+
+#[tokio::test]
+async fn a_refused_call_that_may_have_run_is_not_sent_again() {
+    let refuse: u32 = Reason::REFUSED_STREAM.into();
+    let upstream = Odd::start(move |_, stream| Act::Say(reset(stream, refuse))).await;
+    let served = Served::before(upstream.address).await;
+    let line = served.line().await;
+    for is_whole in [true, false] {
+        let mut call = line.begin(grpc(ANY)).await;
+        call.write(framed(b"x"), is_whole);
+        let error = call.answer().await.err().expect("a reset");
+        assert_eq!(error.reason(), Some(Reason::REFUSED_STREAM));
+    }
+    let batched = line.ask(grpc(CREATE), old_form("x", b"s")).await.status();
+    assert_eq!(batched.code(), Code::Unavailable, "{batched}");
+    assert!(batched.metadata().contains_key("ferry-outcome-unknown"));
+    assert_eq!(upstream.calls(), 3);
+}
+
+#[tokio::test]
+async fn a_refused_call_beyond_a_goaway_or_the_stream_limit_is_sent_again() {
+    const NO_STREAMS: [u8; 6] = [0, 3, 0, 0, 0, 0];
+    const ONE_STREAM: [u8; 6] = [0, 3, 0, 0, 0, 1];
+    let refuse: u32 = Reason::REFUSED_STREAM.into();
+    for is_going_away in [true, false] {
+        let refusing = Odd::start(move |before, stream| match before {
+            0 if is_going_away => Act::Say([reset(stream, refuse), going_away(0)].concat()),
+            0 => Act::Say([frame(SETTINGS, 0, 0, &NO_STREAMS), reset(stream, refuse)].concat()),
+            _ => Act::Say([frame(SETTINGS, 0, 0, &ONE_STREAM), ok(stream)].concat()),
+        });
+        let refusing = refusing.await;
+        let served = Served::before(refusing.address).await;
+        let answer = served.line().await.ask(grpc(ANY), framed(b"x")).await;
+        assert_eq!(answer.status().code(), Code::Ok);
+        assert_eq!(refusing.calls(), 2);
+    }
 }
 
 #[tokio::test]

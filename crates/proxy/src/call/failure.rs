@@ -75,6 +75,10 @@ pub(crate) enum Cause {
     /// trailers.
     #[error("the connection was lost")]
     Lost(Option<ReplyMetadata>),
+    /// The upstream reset the stream with REFUSED_STREAM, but may have passed the call on, as
+    /// HAProxy does when it loses its server. This counts as a lost connection.
+    #[error("the stream was refused")]
+    Refused,
     /// A proxy between ferry and the service lost its connection after the call was sent, and
     /// answered with this metadata.
     #[error("a proxy lost the call")]
@@ -179,13 +183,15 @@ pub(crate) const OUTCOME_UNKNOWN: &str = "ferry-outcome-unknown";
 /// The caller also gets any reply headers that had arrived, after which its retry policy does not
 /// repeat the call (gRFC A6).
 pub(crate) fn as_direct(status: Status) -> Status {
-    let Some(Cause::Lost(sent) | Cause::LostBeyond(sent)) = cause(&status) else {
-        return status;
+    let sent = match cause(&status) {
+        Some(Cause::Lost(sent) | Cause::LostBeyond(sent)) => sent.clone(),
+        Some(Cause::Refused) => None,
+        _ => return status,
     };
     let mut lost = Status::unavailable(status.message());
     let marked = MetadataValue::from_static("1");
     lost.metadata_mut().insert(OUTCOME_UNKNOWN, marked);
-    let Some(mut sent) = sent.clone() else {
+    let Some(mut sent) = sent else {
         return lost;
     };
     if sent.trailers.is_empty() {
@@ -221,5 +227,8 @@ pub(crate) fn is_from_upstream(status: &Status) -> bool {
 pub fn is_transient(status: &Status) -> bool {
     let failure = Failure::of(status);
     (failure.topic().is_transient() || failure.gateway_error().is_some()) && !is_too_large(status)
-        || matches!(failure.cause, Some(Cause::Lost(_) | Cause::LostBeyond(_)))
+        || matches!(
+            failure.cause,
+            Some(Cause::Lost(_) | Cause::LostBeyond(_) | Cause::Refused)
+        )
 }

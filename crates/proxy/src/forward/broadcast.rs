@@ -122,7 +122,15 @@ impl Endpoints {
     ) -> Result<(bool, Response<Body>), Status> {
         let tracker = self.tracker.as_ref();
         let leader_call = tracker.map(|tracker| tracker.pick(request.uri().path()));
-        let reply = self.clients[at].send(request, Some(deadline)).await?;
+        let is_idempotent = self.idempotent.has(request.uri().path());
+        let sent = self.clients[at].send_as(
+            request,
+            Some(deadline),
+            is_idempotent,
+            |_, _| Ok(()),
+            |_| false,
+        );
+        let reply = sent.await?;
         let (mut head, body) = reply.into_parts();
         let body = Limited::new(body, MESSAGE_BYTES)
             .collect()

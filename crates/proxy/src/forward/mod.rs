@@ -42,7 +42,7 @@ use self::{
     local::{LocalRequest, call_local},
 };
 use crate::{
-    call::as_direct,
+    call::{Cause, as_direct, cause},
     clients::ClientConnection,
     telemetry::{CallCount, ForwardedMetrics},
     upstream::{
@@ -114,6 +114,11 @@ impl OnLost {
         }
     }
 }
+
+/// A response extension: reset the caller's stream with REFUSED_STREAM instead of sending the
+/// response. The upstream has done so, and the caller decides on a retry as it would directly.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RefusesStream;
 
 /// The options for forwarding one call.
 #[derive(Clone, Copy, Debug, Default)]
@@ -267,15 +272,26 @@ impl Forwarder {
                     request.extensions_mut().insert(Repeatable);
                 }
                 let mut timeout = sending.timeout.map(|time| Box::pin(sleep(time)));
+                let is_idempotent = on_lost == OnLost::Unavailable;
                 // Each arm pins its own future. The futures are large, and combining them into one
                 // type would copy them.
                 let answer = match &leader_call {
                     Some(call) => {
-                        unless_expired(Box::pin(call.forward(request, deadline)), &mut timeout)
-                            .await
+                        unless_expired(
+                            Box::pin(call.forward(request, deadline, is_idempotent)),
+                            &mut timeout,
+                        )
+                        .await
                     }
                     None => {
-                        unless_expired(pin!(client.send(request, deadline)), &mut timeout).await
+                        let sent = client.send_as(
+                            request,
+                            deadline,
+                            is_idempotent,
+                            |_, _| Ok(()),
+                            |_| false,
+                        );
+                        unless_expired(pin!(sent), &mut timeout).await
                     }
                 };
                 match answer {
@@ -286,9 +302,14 @@ impl Forwarder {
                         remote_reply(response, leader_call, count, call, from, watch)
                     }
                     Err(status) => {
+                        let is_refused = matches!(cause(&status), Some(Cause::Refused));
                         let status = on_lost.status(status);
                         count.on(status.code() as usize);
-                        status.into_http()
+                        let mut response = status.into_http();
+                        if is_refused {
+                            response.extensions_mut().insert(RefusesStream);
+                        }
+                        response
                     }
                 }
             }

@@ -50,6 +50,8 @@ pub(crate) struct Received {
     pub(crate) has_settings: bool,
     pub(crate) settings_acks: u64,
     pub(crate) go_away: Option<GoAway>,
+    /// The id of the last stream that the peer may have processed, according to its latest GOAWAY.
+    pub(crate) last_stream: Option<u32>,
     /// The streams whose headers were malformed or too large, each with the reason. The
     /// connection's task drains this list.
     pub(crate) faults: Vec<(u32, String)>,
@@ -140,7 +142,14 @@ impl Frames {
                 return Ok(Step::Wait);
             }
             SETTINGS => received.has_settings = true,
-            GOAWAY => received.go_away = rest.get(..length).and_then(go_away),
+            GOAWAY => {
+                let payload = rest.get(..length);
+                received.go_away = payload.and_then(go_away);
+                // The first bit is reserved.
+                received.last_stream = payload
+                    .and_then(<[u8]>::first_chunk)
+                    .map(|id| u32::from_be_bytes(*id) & (u32::MAX >> 1));
+            }
             _ => {}
         }
         let passed = length.min(rest.len());

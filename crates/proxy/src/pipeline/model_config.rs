@@ -59,7 +59,9 @@ pub(super) fn ask_if_due(client: &RemoteClient, call: &Call) {
 
 fn of_failure(failure: Failure<'_>) -> ConfigAnswer {
     match (failure.cause, failure.topic()) {
-        (Some(Cause::Lost(_) | Cause::Unreachable), _) | (_, Topic::Time) => ConfigAnswer::Lost,
+        (Some(Cause::Lost(_) | Cause::Refused | Cause::Unreachable), _) | (_, Topic::Time) => {
+            ConfigAnswer::Lost
+        }
         // Triton also returns UNAVAILABLE if it restricts the method to administrators.
         (_, Topic::Outage | Topic::Overload) => ConfigAnswer::Refused,
         (_, Topic::Feature) => ConfigAnswer::Absent,

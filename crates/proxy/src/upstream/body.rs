@@ -17,6 +17,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use ferry_layers::wire::frame::HEADER;
 use h2::{Reason, RecvStream, SendStream};
 use http::StatusCode;
 use http_body::{Body, Frame, SizeHint};
@@ -124,6 +125,23 @@ impl<B> RequestBody<B> {
     /// or its rest is held here. That rest has then not been sent yet, or has been rewound.
     pub(super) fn is_here(&self) -> bool {
         self.whole || self.rest.is_some()
+    }
+
+    /// Returns whether a whole gRPC message may have been sent. A server runs no unary call without
+    /// one. Call this after [`Self::take_back`].
+    pub(super) fn may_have_sent_message(&self) -> bool {
+        if !self.is_here() {
+            return true;
+        }
+        let rewound = self.rest.iter().flat_map(|rest| rest.rewound());
+        let frames = self.first.iter().chain(&self.second).chain(rewound);
+        let sent: usize = frames.clone().map(Bytes::len).sum();
+        let length = frames
+            .flatten()
+            .skip(1)
+            .take(HEADER - 1)
+            .fold(0, |length, byte| length << 8 | usize::from(*byte));
+        sent >= HEADER + length
     }
 
     /// Takes the rest of the body back from the pump, and rewinds it for a retry. The [`Pump`] must

@@ -180,6 +180,7 @@ impl LeaderCall {
         &self,
         request: Request<B>,
         deadline: Option<Instant>,
+        is_idempotent: bool,
     ) -> impl Future<Output = Result<Response<ReplyBody>, Status>>
     where
         B: Body<Data = Bytes> + Send + Unpin + 'static,
@@ -190,7 +191,7 @@ impl LeaderCall {
             said.and_then(|said| self.learn(&said)) == Some(LeaderHint::Known)
         };
         self.make(deadline, move |leader| {
-            leader.send_as(request, deadline, |_, _| Ok(()), goes_on)
+            leader.send_as(request, deadline, is_idempotent, |_, _| Ok(()), goes_on)
         })
     }
 

@@ -83,6 +83,11 @@ impl<B> Replayable<B> {
         }
     }
 
+    /// Returns the frames that have been read from the body, and rewound.
+    pub(super) fn rewound(&self) -> impl Iterator<Item = &Bytes> + Clone {
+        self.again.iter()
+    }
+
     /// Starts a new recording of the frames that are read from this point on.
     pub(super) fn record(&mut self) -> Arc<Recording> {
         let recording = Arc::new(Recording(Mutex::new(Some(Frames::default()))));

@@ -14,7 +14,10 @@ use http::{Response, header};
 use http_body::Body as _;
 use pin_project_lite::pin_project;
 
-use crate::accept::request::{Intake, response::ResponseBody};
+use crate::{
+    accept::request::{Intake, response::ResponseBody},
+    forward::RefusesStream,
+};
 
 pin_project! {
     /// A future that completes once both the request and the reply have ended.
@@ -86,9 +89,13 @@ struct Sender {
 
 impl Sender {
     /// Sends the response headers, and returns a sender for the body. Returns `None` if there is no
-    /// body, or if the headers could not be sent.
+    /// body, or if the stream was reset instead.
     fn begin(response: Response<ResponseBody>, respond: &mut SendResponse<Bytes>) -> Option<Self> {
         let (mut head, body) = response.into_parts();
+        if head.extensions.get::<RefusesStream>().is_some() {
+            respond.send_reset(Reason::REFUSED_STREAM);
+            return None;
+        }
         let is_all = body.is_end_stream();
         if let Some(length) = body.size_hint().exact().filter(|_| !is_all) {
             let known = head.headers.entry(header::CONTENT_LENGTH);

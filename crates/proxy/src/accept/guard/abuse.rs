@@ -398,7 +398,9 @@ impl AbuseDetector {
             let cause = match reason {
                 Reason::PROTOCOL_ERROR if stream <= self.explained => return,
                 Reason::REFUSED_STREAM => {
-                    return on_fault("REFUSED_STREAM: more calls at once than guards.max_streams");
+                    return on_fault(
+                        "REFUSED_STREAM: more calls at once than guards.max_streams, or the upstream refused one",
+                    );
                 }
                 Reason::PROTOCOL_ERROR => {
                     "PROTOCOL_ERROR: a pseudo-header is missing, repeated or misplaced, a body \

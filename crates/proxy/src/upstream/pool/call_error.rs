@@ -25,13 +25,13 @@ use crate::{
 pub struct CallError {
     pub status: Status,
     /// Whether ferry may resend the call, because the upstream was unreachable or says that it did
-    /// not process the call.
+    /// not process the call. See also [`Self::may_have_run`].
     pub(crate) unprocessed: bool,
 }
 
 /// Returns whether `status` reports that the connection was lost after the call was sent.
 pub(crate) fn is_connection_lost(status: &Status) -> bool {
-    matches!(cause(status), Some(Cause::Lost(_)))
+    matches!(cause(status), Some(Cause::Lost(_) | Cause::Refused))
 }
 
 impl CallError {
@@ -105,9 +105,26 @@ impl CallError {
         }
         Self {
             status,
-            unprocessed: error.is_remote() && error.reason() == Some(Reason::REFUSED_STREAM),
+            unprocessed: is_refusal(error),
         }
     }
+
+    /// Returns the error for a call whose stream `upstream` refused, if nothing else shows that the call
+    /// did not run. RFC 9113 promises that, but HAProxy also refuses a stream that it has passed on.
+    pub(crate) fn may_have_run(upstream: &str) -> Self {
+        let what = format!(
+            "upstream {upstream} refused the stream after the call was sent, which may have taken effect"
+        );
+        Self {
+            status: Cause::Refused.of(Status::unknown(what)),
+            unprocessed: false,
+        }
+    }
+}
+
+/// Returns whether the peer has reset one stream with REFUSED_STREAM.
+pub(crate) fn is_refusal(error: &h2::Error) -> bool {
+    error.is_remote() && error.is_reset() && error.reason() == Some(Reason::REFUSED_STREAM)
 }
 
 /// Returns the code that gRPC assigns to a stream that the peer reset with `reason`.

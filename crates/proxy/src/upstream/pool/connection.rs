@@ -163,6 +163,8 @@ pub(crate) struct CallCount {
 pub(crate) struct CallGuard {
     pub(crate) connection: Arc<ConnectionState>,
     pool: Arc<CallCount>,
+    /// The number of streams that were open on the connection when this call began.
+    pub(crate) streams_before: usize,
     /// When the call started. `None` once its response has begun, or after `on_left`.
     unanswered: Option<Began>,
 }
@@ -341,6 +343,15 @@ impl Connection {
         all.saturating_sub(own).max(1)
     }
 
+    /// Returns whether the upstream could not accept the stream with this `id`, which was opened beside
+    /// `streams_before` others: a GOAWAY excludes it, or it exceeded the stream limit. No call is sent
+    /// before the upstream's first SETTINGS, but later ones may lower that limit.
+    pub(crate) fn excludes(&self, id: u32, streams_before: usize) -> bool {
+        let last = lock(&self.state.received).last_stream;
+        last.is_some_and(|last| id > last)
+            || streams_before >= self.calls.current_max_send_streams()
+    }
+
     /// Reserves a stream for a health check, and returns the handle on which to send it. Returns
     /// `None` if health checks have used up their share of the streams (`OWN_SHARE`).
     pub(super) fn take_own(self: &Arc<Self>) -> Option<(SendRequest<Bytes>, OwnCall)> {
@@ -374,6 +385,7 @@ impl Connection {
         let before = connection.carried.fetch_add(1, Ordering::Relaxed);
         let guard = CallGuard {
             connection,
+            streams_before: before + self.own_calls.load(Ordering::Relaxed),
             unanswered: Some(pool.unanswered.begin()),
             pool,
         };

@@ -29,7 +29,7 @@ pub(crate) use backpressure::Backpressure;
 pub(crate) use balance::Ready;
 pub use call_error::is_http_not_found;
 pub(crate) use call_error::{
-    CallError, is_connection_lost, not_grpc, status_in, unless_lost, unless_marked,
+    CallError, is_connection_lost, is_refusal, not_grpc, status_in, unless_lost, unless_marked,
 };
 pub(crate) use connection::{CallGuard, Connection, ConnectionState};
 pub(crate) use connection_pool::{Affinity, ConnectionPool, PoolSettings};
