@@ -23,7 +23,7 @@ use tonic::{
     transport::{Server, server::TcpIncoming},
 };
 
-use super::sidecar::{Keys, LONE, MANY, PATIENT, SHARED, SHARERS, Sidecar, item};
+use super::sidecar::{FORWARDED, Keys, LONE, MANY, PATIENT, SHARED, SHARERS, Sidecar, item};
 use crate::support::{
     client::{frame, grpc, with},
     policies,
@@ -31,6 +31,8 @@ use crate::support::{
 };
 
 const GATEWAYS_TEXT: &str = "from the gateway";
+/// The message of every error with HTTP 200.
+const ENVOYS_TIMEOUT: &str = "upstream request timeout";
 const CROWD: usize = 25;
 const READ: Keys = Keys {
     method: "read: true",
@@ -98,6 +100,7 @@ impl Ingress {
 
 fn fail((http, code): Error) -> Response<Body> {
     let mut response = match code {
+        Some(code) if http == 200 => Status::new(code, ENVOYS_TIMEOUT).into_http(),
         Some(code) => Status::new(code, GATEWAYS_TEXT).into_http(),
         None => Response::default(),
     };
@@ -382,4 +385,27 @@ async fn a_body_limit_is_too_large() {
     assert_eq!((shared.code(), sizes.len()), (Code::ResourceExhausted, 1));
     let (lone, _) = behind(413, PATIENT, LONE, 1).await;
     assert_eq!(lone[0].code(), Code::Unknown, "as a direct call gets");
+}
+
+#[tokio::test]
+async fn envoys_timeout_counts_as_http_504() {
+    let timeout = (200, Some(Code::Unavailable));
+    for tiers in [1, 2] {
+        let (status, sizes) = shared(timeout, 1, PATIENT, tiers).await;
+        assert_eq!(status.code(), Code::Unknown, "{status}, {tiers} tiers");
+        assert!(status.message().contains(ENVOYS_TIMEOUT), "{status}");
+        assert_eq!(sizes, [SHARERS]);
+        let (status, _) = shared(timeout, 1, READ, tiers).await;
+        assert_eq!(status.code(), Code::Ok, "{status}, {tiers} tiers");
+    }
+    let (status, _) = shared((200, Some(Code::DeadlineExceeded)), 1, PATIENT, 1).await;
+    assert_eq!(status.code(), Code::DeadlineExceeded);
+    let ingress = Ingress::start(timeout, 0).await;
+    let statuses = burst(
+        &Sidecar::start(ingress.address, PATIENT).await,
+        FORWARDED,
+        1,
+    )
+    .await;
+    assert_eq!(statuses[0].code(), Code::Unavailable);
 }

@@ -2,7 +2,7 @@
 //! status the batch's callers get. `received.rs` detects such an answer, and `deliver.rs` converts
 //! it.
 
-use http::Response;
+use http::{Response, StatusCode};
 use tonic::{Code, Status};
 
 use crate::{
@@ -10,7 +10,15 @@ use crate::{
     upstream::pool::not_grpc,
 };
 
-/// An answer with HTTP status 413, 502 or 504, or another ferry's report of such an answer.
+/// The messages with which Envoy reports its timeouts. It sends them with HTTP 200 and UNAVAILABLE.
+const ENVOY_TIMEOUTS: [&str; 2] = ["upstream request timeout", "stream timeout"];
+
+fn is_envoys_timeout(status: &Status) -> bool {
+    status.code() == Code::Unavailable && ENVOY_TIMEOUTS.contains(&status.message())
+}
+
+/// An answer with HTTP status 413, 502 or 504, or another ferry's report of such an answer. Envoy's
+/// timeouts count as 504.
 #[derive(Debug)]
 pub(super) struct GatewayAnswer {
     pub(super) error: GatewayError,
@@ -36,7 +44,10 @@ impl GatewayAnswer {
     /// Extracts the gateway's answer from `response`, or returns `None` if it is not one. `status`
     /// is the gRPC status in the response's headers.
     pub(super) fn take<B>(response: &mut Response<B>, status: Option<&Status>) -> Option<Self> {
-        let own = GatewayError::of(response.status());
+        let is_envoys =
+            response.status() == StatusCode::OK && status.is_some_and(is_envoys_timeout);
+        let own =
+            GatewayError::of(response.status()).or(is_envoys.then_some(GatewayError::Timeout));
         let relayed = status.and_then(|status| {
             let is_too_large = status.message() == HTTP_TOO_LARGE;
             GatewayError::unmark(response.headers_mut())
@@ -77,7 +88,13 @@ impl GatewayAnswer {
             said,
         } = self;
         let (said, mut sent) = said.unzip();
-        let own = not_grpc(error.http());
+        let own = match said.as_ref().filter(|said| is_envoys_timeout(said)) {
+            Some(said) => Status::unknown(format!(
+                "{}: the batch may have taken effect",
+                said.message()
+            )),
+            None => not_grpc(error.http()),
+        };
         let status = match (error, said) {
             (GatewayError::TooLarge, Some(said)) => said,
             (GatewayError::TooLarge, None) if batch.form == Asked::Shared && !batch.is_copy => {
