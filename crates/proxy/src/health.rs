@@ -131,11 +131,11 @@ impl HealthService {
 impl Known {
     /// Notifies the upstream's current client that a client is watching. This is repeated at each
     /// check, since a reload may replace that client.
-    fn on_watch(&self) {
+    fn on_watch(&self, service: &str) {
         if let Self::ToUpstream(upstream) = self
             && let Some(upstream) = upstream()
         {
-            upstream.on_watch();
+            upstream.on_watch(service);
         }
     }
 
@@ -206,7 +206,7 @@ impl Health for HealthService {
                 let last_sent = last_sent?;
                 loop {
                     let state = *states.borrow_and_update();
-                    service.0.services.on_watch();
+                    service.0.services.on_watch(&service.1);
                     let status = service.0.services.status(&service.1, state);
                     let draining = state == ServingState::Draining;
                     if draining || last_sent != Some(status) {

@@ -350,3 +350,31 @@ async fn a_watch_whose_token_has_expired_stays_where_it_is() {
     let next = soon("a status", watch.message()).await.unwrap().unwrap();
     assert_eq!(next.status(), ServingStatus::NotServing);
 }
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_replica_that_does_not_know_a_watched_service_is_avoided_while_another_serves() {
+    let (a, b) = (replica("a").await, replica("b").await);
+    b.health.set_service_status("echo.Echo", Serving).await;
+    let ferry = before([&a, &b], "").await;
+    let channel = Endpoint::from_shared(format!("http://{}", ferry.address())).unwrap();
+    let mut health = HealthClient::new(channel.connect_lazy());
+    let request = || HealthCheckRequest {
+        service: "echo.Echo".into(),
+    };
+    let polls = || a.asked.lock().unwrap().len();
+    health.check(request()).await.unwrap();
+    let earlier = polls();
+    until("the name is polled", async || {
+        until_reached(&ferry, &["a", "b"]).await;
+        polls() > earlier + 3
+    })
+    .await;
+    let _watch = health.watch(request()).await.unwrap();
+    until_reached(&ferry, &["b"]).await;
+    let mut forgetful = b.health.clone();
+    forgetful.clear_service_status("echo.Echo").await;
+    until_reached(&ferry, &["a", "b"]).await;
+    a.health.set_service_status("echo.Echo", Serving).await;
+    until_reached(&ferry, &["a"]).await;
+}

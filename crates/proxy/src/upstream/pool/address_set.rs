@@ -145,9 +145,10 @@ impl AddressSet {
         }
     }
 
-    /// Lets the health polls fall back on Watch, because a client has called that method.
-    pub(super) fn on_watch(&self) {
-        self.events.polled.on_watch();
+    /// Records that a client watches `service`, and polls its health from now on.
+    pub(super) fn on_watch(&self, service: &str) {
+        self.poll_health(service);
+        self.events.polled.on_watch(service);
     }
 
     /// Keeps the health polls frequent, because a call or a client's Watch depends on them.
@@ -188,9 +189,9 @@ impl AddressSet {
         let chosen = &choose(&pools, method)?.pool;
         // If the chosen pool is full, fall back on any healthy pool with room.
         let others = pools.iter().map(|maintained| &maintained.pool);
-        let others = others.filter(|pool| matches!(pool.load(method).ready, Ready::Yes));
-        let mut pools = std::iter::once(chosen).chain(others);
-        pools.find_map(|pool| Some((Arc::clone(pool), pool.connection()?)))
+        let others = others.filter(|pool| matches!(load(pool, &pools, method).ready, Ready::Yes));
+        let mut candidates = std::iter::once(chosen).chain(others);
+        candidates.find_map(|pool| Some((Arc::clone(pool), pool.connection()?)))
     }
 
     /// Returns a pool and a connection for one call of `method`, and waits for one if necessary.
@@ -306,10 +307,24 @@ impl AddressSet {
     }
 }
 
+/// Returns the state by which `pool` is ranked among `all` pools for a call of `method`. An address
+/// that does not know the service's health counts as not serving while another says SERVING.
+fn load(pool: &ConnectionPool, all: &[Arc<MaintainedPool>], method: &str) -> balance::Load {
+    let mut load = pool.load(method);
+    let is_served_elsewhere = |name: &str| {
+        all.iter()
+            .any(|other| other.pool.is_open() && other.pool.serving.has(name))
+    };
+    if pool.unknown.any_covering(method, is_served_elsewhere) {
+        load.ready = load.ready.min(Ready::NotServing);
+    }
+    load
+}
+
 fn choose<'a>(pools: &'a [Arc<MaintainedPool>], method: &str) -> Option<&'a Arc<MaintainedPool>> {
     let place = balance::choose(
         pools.len(),
-        |place| pools[place].pool.load(method),
+        |place| load(&pools[place].pool, pools, method),
         |own, rival| {
             pools[own]
                 .pool

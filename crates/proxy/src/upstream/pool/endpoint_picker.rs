@@ -202,9 +202,11 @@ impl EndpointPicker {
         sets().any(|set| set.serves(service))
     }
 
-    /// Records that a client calls the health service's Watch, so the polls may use Watch too.
-    pub(crate) fn on_watch(&self) {
-        self.address_sets.iter().for_each(|set| set.on_watch());
+    /// Records that a client watches the health of `service`.
+    pub(crate) fn on_watch(&self, service: &str) {
+        self.address_sets
+            .iter()
+            .for_each(|set| set.on_watch(service));
     }
 
     /// Makes `at` the initial endpoint of all calls, instead of the first endpoint.

@@ -6,8 +6,8 @@
 //! verdicts. Without uses, an address is polled only about once a minute.
 //!
 //! ferry keeps no Watch stream open, since a synchronous server spends a thread on each stream. The
-//! policy does not say whether the upstream has a health service. So only an explicit NOT_SERVING
-//! diverts calls, and no call waits for the first verdict.
+//! policy does not say whether the upstream has a health service. So only an explicit verdict diverts
+//! calls, and no call waits for the first one.
 
 mod ask;
 mod pauses;
@@ -19,7 +19,7 @@ use std::{
     collections::BTreeSet,
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicUsize, Ordering},
+        atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering},
     },
     time::Duration,
 };
@@ -41,7 +41,7 @@ use self::{
     source::Answer,
     staleness::{MAX_WAIT, STALE_AFTER, refresh},
 };
-use super::{connection::Connection, connection_pool::ConnectionPool, dial::Target};
+use super::{connection::Connection, connection_pool::ConnectionPool};
 
 /// How long an address has to answer a client's Check. It is below a kubelet's timeout of one
 /// second.
@@ -62,8 +62,9 @@ pub(super) struct PolledServices {
     names: watch::Sender<Vec<Arc<str>>>,
     /// Wakes the pollers that wait for a use.
     used: watch::Sender<()>,
-    /// Whether a client has called Watch.
-    is_watched: Arc<AtomicBool>,
+    /// The services that clients have watched, as one bit for each index in `names`. Bit
+    /// `MAX_SERVICES` stands for any that is not polled.
+    watched: Arc<AtomicU32>,
     /// Whether a poller is waiting for the next use. Most calls only read this flag, and skip
     /// `used`.
     awaits_use: Arc<AtomicBool>,
@@ -82,10 +83,16 @@ impl PolledServices {
         });
     }
 
-    /// Records that a client calls Watch. The pollers may then call it too, since without ferry
-    /// that client would call it at each address.
-    pub(super) fn on_watch(&self) {
-        if !self.is_watched.swap(true, Ordering::AcqRel) {
+    /// Records that a client watches `service`. The pollers may then call Watch too, since without
+    /// ferry that client would call it at each address.
+    pub(super) fn on_watch(&self, service: &str) {
+        let place = self
+            .names
+            .borrow()
+            .iter()
+            .position(|known| **known == *service);
+        let bit = 1 << place.unwrap_or(MAX_SERVICES);
+        if self.watched.fetch_or(bit, Ordering::AcqRel) & bit == 0 {
             // Wake the pollers. A poller whose Check was refused would otherwise sleep for a
             // minute.
             self.names.send_modify(|_| {});
@@ -113,34 +120,72 @@ impl PolledServices {
     }
 }
 
-/// The services that one address reports as NOT_SERVING.
+/// A set of services, which calls read without a lock.
 #[derive(Debug, Default)]
-pub(super) struct NotServing(ArcSwap<BTreeSet<Arc<str>>>);
+pub(super) struct Services(ArcSwap<BTreeSet<Arc<str>>>);
 
-impl NotServing {
-    /// Returns whether `service` or the whole server is NOT_SERVING. `service` may also be a
-    /// method's path.
+impl Services {
+    /// Returns whether the set has `service` or the whole server. `service` may also be a method's
+    /// path.
     pub(super) fn covers(&self, service: &str) -> bool {
-        let all = self.0.load();
-        let of_path = || Some(service.strip_prefix('/')?.split_once('/')?.0);
-        !all.is_empty() && (all.contains("") || all.contains(of_path().unwrap_or(service)))
+        self.any_covering(service, |_| true)
     }
 
-    fn set(&self, service: &Arc<str>, is_covered: bool, target: &Target) {
-        if self.0.load().contains(service) == is_covered {
-            return;
+    /// Returns whether a name in the set covers `service`, and satisfies `is`.
+    pub(super) fn any_covering(&self, service: &str, is: impl Fn(&str) -> bool) -> bool {
+        let all = self.0.load();
+        let of_path = || Some(service.strip_prefix('/')?.split_once('/')?.0);
+        !all.is_empty()
+            && ["", of_path().unwrap_or(service)]
+                .into_iter()
+                .any(|name| all.contains(name) && is(name))
+    }
+
+    pub(super) fn has(&self, service: &str) -> bool {
+        self.0.load().contains(service)
+    }
+
+    /// Adds or removes `service`. Returns whether the set has changed.
+    fn set(&self, service: &Arc<str>, is_member: bool) -> bool {
+        if self.has(service) == is_member {
+            return false;
         }
         self.0.rcu(|all| {
             let others = all.iter().filter(|known| *known != service);
-            let all = others.chain(is_covered.then_some(service));
+            let all = others.chain(is_member.then_some(service));
             all.cloned().collect::<BTreeSet<_>>()
         });
-        let what = match is_covered {
+        true
+    }
+}
+
+/// Stores what the address of `pool` says about `service`, and logs a change that diverts calls.
+///
+/// UNKNOWN and SERVICE_UNKNOWN count only if a client watches the service. Such a client would avoid
+/// the address (gRFC A17), while a probe may ask for a name that no server knows.
+fn store(pool: &ConnectionPool, service: &Arc<str>, answer: Answer, is_watched: bool) {
+    let says = |status| answer == Answer::Verdict(status);
+    let upstream = &pool.target;
+    let is_not_serving = says(ServingStatus::NotServing);
+    if pool.not_serving.set(service, is_not_serving) {
+        let what = match is_not_serving {
             true => "an endpoint says NOT_SERVING, and gets no calls while another serves",
             false => "an endpoint no longer says NOT_SERVING",
         };
-        tracing::info!(upstream = %target, ?service, "{what}");
+        tracing::info!(%upstream, ?service, "{what}");
     }
+    let is_unknown =
+        is_watched && (says(ServingStatus::Unknown) || says(ServingStatus::ServiceUnknown));
+    if pool.unknown.set(service, is_unknown) {
+        let what = match is_unknown {
+            true => {
+                "an endpoint does not know its health, and gets no calls while another says SERVING"
+            }
+            false => "an endpoint no longer says that its health is unknown",
+        };
+        tracing::info!(%upstream, ?service, "{what}");
+    }
+    pool.serving.set(service, says(ServingStatus::Serving));
 }
 
 /// Polls the `services` at the address of `pool`, one at a time, until the future is dropped.
@@ -159,16 +204,9 @@ pub(super) async fn poll_health(pool: &ConnectionPool, services: PolledServices)
             let connection = pool.first_connection().await;
             let used = services.next_use();
             let all = names.borrow_and_update().clone();
-            let may_watch = services.is_watched.load(Ordering::Acquire);
-            let round = poll_round(
-                pool,
-                &connection,
-                &all,
-                &mut pollers,
-                may_watch,
-                may_be_slow,
-            )
-            .await;
+            let watched = services.watched.load(Ordering::Acquire);
+            let round =
+                poll_round(pool, &connection, &all, &mut pollers, watched, may_be_slow).await;
             (connection, used, round)
         };
         let (connection, mut used, round) = refresh(stale.take(), next_round).await;
@@ -220,35 +258,34 @@ fn jittered(pause: Duration) -> Duration {
     pause.mul_f64(1.0 + JITTER * (2.0 * fastrand::f64() - 1.0))
 }
 
-/// Polls each of the `services` once, and updates the pool's `not_serving`. Stops early if the
-/// connection closes.
+/// Polls each of the `services` once, and stores the verdicts in the pool. Stops early if the
+/// connection closes. `watched` is [`PolledServices::watched`].
 async fn poll_round(
     pool: &ConnectionPool,
     connection: &Arc<Connection>,
     services: &[Arc<str>],
     pollers: &mut [Poller],
-    may_watch: bool,
+    watched: u32,
     may_be_slow: bool,
 ) -> Round {
     let (mut took, mut work) = (Duration::ZERO, Duration::ZERO);
     let mut is_serving = false;
     let (mut has_answer, mut is_silent) = (false, false);
     let (mut has_verdict, mut is_not_serving) = (false, false);
-    for (service, poller) in services.iter().zip(pollers) {
+    for (place, (service, poller)) in services.iter().zip(pollers).enumerate() {
         let subject = Subject {
             connection: Arc::clone(connection),
             target: pool.target.clone(),
             service: Arc::clone(service),
         };
-        let polled = if may_watch {
+        let polled = if watched != 0 {
             poller.poll(subject, may_be_slow).await
         } else {
             poller.check(subject).await
         };
-        let is_covered = polled.answer == Answer::Verdict(ServingStatus::NotServing);
-        pool.not_serving.set(service, is_covered, &pool.target);
+        store(pool, service, polled.answer, watched & 1 << place != 0);
         has_verdict |= polled.answer.is_verdict();
-        is_not_serving |= is_covered;
+        is_not_serving |= polled.answer == Answer::Verdict(ServingStatus::NotServing);
         // A Check that fails quickly does not show what a working one costs.
         is_serving |=
             polled.answer == Answer::Verdict(ServingStatus::Serving) && !poller.has_stand_in();

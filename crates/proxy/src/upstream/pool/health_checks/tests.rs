@@ -64,12 +64,12 @@ impl Replica {
     /// then call Watch too.
     async fn start(check: Does, watch: Does) -> Self {
         let replica = Self::unwatched(check, watch).await;
-        replica.services.on_watch();
+        replica.services.on_watch("");
         replica
     }
 
     async fn unwatched(check: Does, watch: Does) -> Self {
-        let target = Target {
+        let target = crate::upstream::pool::Target {
             address: Address::Tcp(([127, 0, 0, 1], 9).into()),
             name: "replica".into(),
             scheme: Scheme::HTTP,
@@ -252,7 +252,7 @@ async fn watch_is_not_called_before_a_client_calls_it() {
         replica.stop_serving();
         replica.traffic(30 * SECOND).await;
         assert_eq!(lock(&replica.service).watches, 0, "{check:?}");
-        replica.services.on_watch();
+        replica.services.on_watch("");
         replica.traffic(7 * SECOND).await;
         assert!(replica.is_avoided(), "{check:?}");
     }
