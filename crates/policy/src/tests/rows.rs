@@ -250,6 +250,36 @@ fn a_reply_without_one_result_for_each_row_is_no_callers_answer() {
 }
 
 #[test]
+fn each_caller_gets_its_own_uuids() {
+    let milvus = shipped("milvus");
+    let calls = [insert(&[(1, None)], 1), insert(&[(2, None)], 1)];
+    let reply = |ids: &str, count| format!("IDs {{ uuid_id {{ {ids} }} }} insert_cnt: {count}");
+    let answers = milvus.answers(&calls, |_| vec![reply("data: 'a' data: 'b'", 2)]);
+    let own = ["data: 'a'", "data: 'b'"].map(|id| milvus.reply(&reply(id, 1)));
+    assert_eq!(answers, own);
+}
+
+#[test]
+fn the_errors_of_a_text_embedding_function_unbatch_an_insert() {
+    let milvus = shipped("milvus");
+    let rules = &milvus.method.plan.rules().unbatch_on;
+    for (error, lowers) in [
+        ("TextEmbedding function does not support empty text", false),
+        (
+            "embedding supports up to [160] pieces of data at a time, got [200]",
+            true,
+        ),
+    ] {
+        let rule = rules.iter().find(|rule| error.contains(&rule.message));
+        assert_eq!(
+            rule.map(|rule| rule.lower.is_some()),
+            Some(lowers),
+            "{error}"
+        );
+    }
+}
+
+#[test]
 fn a_policy_that_appends_columns_or_tensors_like_entries_batches_none_of_them() {
     let milvus = "milvus.proto.milvus.MilvusService/Insert, batched_field: fields_data";
     let kserve = "inference.GRPCInferenceService/ModelInfer, batched_field: inputs";
