@@ -409,3 +409,51 @@ async fn envoys_timeout_counts_as_http_504() {
     .await;
     assert_eq!(statuses[0].code(), Code::Unavailable);
 }
+
+#[tokio::test]
+async fn a_read_is_not_resent_after_a_status_under_never_resend() {
+    let never = |codes: &str| format!("read: true, on_error: {{never_resend: [{codes}]}}");
+    for (error, listed, code) in [
+        ((200, Some(Code::Internal)), "INTERNAL", Code::Internal),
+        (
+            (200, Some(Code::ResourceExhausted)),
+            "RESOURCE_EXHAUSTED",
+            Code::ResourceExhausted,
+        ),
+        (
+            (200, Some(Code::Unavailable)),
+            "UNAVAILABLE",
+            Code::Unavailable,
+        ),
+        ((504, None), "UNAVAILABLE", Code::Unavailable),
+        (
+            (504, Some(Code::DeadlineExceeded)),
+            "UNAVAILABLE",
+            Code::DeadlineExceeded,
+        ),
+    ] {
+        let (method, other) = (never(listed), never("DATA_LOSS"));
+        let (status, sizes) = shared(
+            error,
+            1,
+            Keys {
+                method: &method,
+                ..PATIENT
+            },
+            1,
+        )
+        .await;
+        assert_eq!((status.code(), sizes), (code, vec![SHARERS]), "{status}");
+        let (status, _) = shared(
+            error,
+            1,
+            Keys {
+                method: &other,
+                ..PATIENT
+            },
+            1,
+        )
+        .await;
+        assert_eq!(status.code(), Code::Ok, "{listed}: {status}");
+    }
+}

@@ -251,8 +251,12 @@ fn on_error(rules: &OnError, plan: &Plan) -> String {
     };
     let own = plan.rules().bisect_codes.iter().map(i32::to_string);
     let standard = rules.bisect.iter().map(|code| name(*code).to_owned());
+    let final_codes = Vec::from_iter(plan.rules().never_resend.iter().copied().map(Code::from));
     let mut errors = plan.rules().errors.iter();
     let bisected = match standard.chain(own).collect::<Vec<_>>() {
+        _ if !final_codes.is_empty() => {
+            format!("bisected, but never resent after {}", names(&final_codes))
+        }
         _ if plan.rules().read => "bisected".to_owned(),
         codes if !codes.is_empty() => format!("bisected on {}", codes.join(", ")),
         _ if errors.any(|error| error.bisect.is_some()) => "bisected on no status".to_owned(),

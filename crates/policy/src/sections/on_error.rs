@@ -35,6 +35,12 @@ pub(super) static ON_ERROR: Keys = Keys::new(&[
             "Errors with which the upstream refuses a batch although it may take each call, such \
              as its limits on size. ferry then sends those calls unbatched.",
         ),
+    key("never_resend", SomeOf(STATUSES))
+        .example("[INTERNAL]")
+        .help(
+            "For a read: statuses that all callers of a batch get at once, without a bisection or \
+             any other resend. UNAVAILABLE also covers a gateway's timeout.",
+        ),
     key("retry", Map(&RETRY))
         .unset("no retries")
         .example("{on: [UNAVAILABLE], idempotent: true}")
@@ -133,6 +139,7 @@ pub(crate) struct Rejections {
     pub(crate) is_atomic: bool,
     pub(crate) bisect_codes: Vec<i32>,
     pub(crate) unbatch_on: Vec<Unbatch>,
+    pub(crate) never_resend: Vec<Code>,
 }
 
 /// Reads `on_error` of a `method`. A retry's `attempt_timeout` must be shorter than
@@ -170,14 +177,40 @@ pub(super) fn read(
         };
         code.fault(on_error.path_of("bisect_codes"), what, found)
     });
+    let own = Vec::from_iter(own);
+    let retried = retry.iter().flat_map(|retry| &retry.on);
+    let resent = Vec::from_iter(bisect.iter().chain(retried).copied());
     let rejections = Rejections {
         is_written: method.node("on_error").is_some(),
         inherited_from: Vec::new(),
         is_atomic: atomic,
-        bisect_codes: own.collect(),
+        bisect_codes: own,
         unbatch_on: unbatch_on(&on_error, atomic, found),
+        never_resend: never_resend(method, &on_error, &resent, found),
     };
     (OnError { bisect, retry }, rejections)
+}
+
+/// Reads `never_resend`. `resent` are the statuses that the rule lists under `bisect` or `retry`.
+fn never_resend(
+    method: &Section<'_>,
+    on_error: &Section<'_>,
+    resent: &[Code],
+    found: &mut Found,
+) -> Vec<Code> {
+    let listed = on_error.choices("never_resend", &codes(), found);
+    for code in &listed {
+        let what = if !method.flag("read", found) {
+            "must have read: true in its rule; a write is resent only under bisect, unbatch_on or retry"
+        } else if resent.contains(&code.value) {
+            "is listed under bisect or retry too; keep one of them"
+        } else {
+            continue;
+        };
+        let (path, name) = (on_error.path_of("never_resend"), name(code.value));
+        found.add::<()>(code.at, format!("{path}: {name}: {what}"));
+    }
+    listed.iter().map(|code| code.value).collect()
 }
 
 fn unbatch_on(on_error: &Section<'_>, is_atomic: bool, found: &mut Found) -> Vec<Unbatch> {

@@ -402,7 +402,7 @@ async fn send_once(
     let sent = client.send_as(
         request.map(|()| Full::new(body)),
         deadline,
-        all.is_idempotent || method.plan.rules().read,
+        all.may_repeat(),
         before_send,
         |_| false,
     );

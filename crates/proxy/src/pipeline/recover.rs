@@ -136,7 +136,9 @@ pub(super) fn recover(
     // The calls of an equal read are identical, so each would have got the same failure. Splitting
     // them cannot help.
     let is_copy = method.merges_equal() && !failure.lacks_part();
-    if !is_own
+    if method.forbids_resend(failure) {
+        Recovery::Answer
+    } else if !is_own
         && !is_copy
         && let Some(why) = method.sends_singly(failure, is_shared)
     {
@@ -269,6 +271,22 @@ impl MethodErrors {
                 .rules()
                 .is_some_and(|it| it.bisect_codes.contains(&number))
             || self.is_read() && blames_read
+    }
+
+    /// Returns whether the rule lists the upstream's status under `never_resend`. A status that ferry
+    /// has made up, as for a missing part, does not count.
+    fn forbids_resend(&self, failure: Failure<'_>) -> bool {
+        let is_listed = |code: Code| {
+            self.rules()
+                .is_some_and(|rules| rules.never_resend.contains(&(code as i32)))
+        };
+        let is_timeout = failure.gateway_error() == Some(GatewayError::Timeout);
+        let is_upstreams = matches!(
+            failure.cause,
+            Some(Cause::Upstream { .. } | Cause::Gateway(_) | Cause::RejectedInReply)
+        );
+        is_upstreams && is_listed(failure.status.code())
+            || is_timeout && is_listed(Code::Unavailable)
     }
 
     /// Returns the reason to resend the failed calls unbatched, or `None` if `failure` gives none.

@@ -112,6 +112,8 @@ pub struct Rules {
     pub inherited_from: Vec<String>,
     /// Errors after which the calls of a batch are resent unbatched.
     pub unbatch_on: Vec<Unbatch>,
+    /// The status codes after which no read of a batch is sent again.
+    pub never_resend: Vec<i32>,
     /// The layout of the rows in requests and replies, if they are stored in columns or tensors.
     pub table: Option<Table>,
     /// The policy sets no size limit for a reply. The default limit applies, which grows with the

@@ -20,6 +20,7 @@ pub(super) fn rules(table: &Table, file: &MethodFile) -> Rules {
         has_models: file.form.tensors.is_some(),
         bisect_codes: file.rejections.bisect_codes.clone(),
         unbatch_on: file.rejections.unbatch_on.clone(),
+        never_resend: Vec::from_iter(file.rejections.never_resend.iter().map(|code| *code as i32)),
         inherited_from: file.rejections.inherited_from.clone(),
         has_default_bound: file.form.reply.max_bytes.is_none(),
         missing: table.layout.missing,
