@@ -8,7 +8,7 @@ use ferry_layers::{limit::Bottleneck, wire::frame::STATUS_NAMES};
 use tonic::Code;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Cause {
+pub(super) enum IncidentCause {
     /// Requests have been in flight for this long without any answer.
     Silence(Duration),
     /// Bisection of batches that failed with `code` makes up `percent` % of the requests.
@@ -33,7 +33,7 @@ pub(super) enum Depth {
     Requests,
 }
 
-impl Cause {
+impl IncidentCause {
     pub(super) const fn depth(self) -> Depth {
         match self {
             Self::Silence(_) | Self::Bisection { .. } => Depth::Requests,
@@ -84,7 +84,7 @@ const fn limit_advice(bottleneck: Bottleneck, may_declare_alone: bool) -> &'stat
     }
 }
 
-impl fmt::Display for Cause {
+impl fmt::Display for IncidentCause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match *self {
             Self::Silence(time) => write!(

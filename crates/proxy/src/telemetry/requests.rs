@@ -16,7 +16,7 @@ use std::{
 use ferry_layers::{clock::now, lock::lock};
 use tonic::Code;
 
-use super::cause::Cause;
+use super::cause::IncidentCause;
 
 /// The shortest silence that is reported if there were recent losses.
 const SILENCE_WITH_LOSSES: Duration = Duration::from_secs(3);
@@ -57,7 +57,7 @@ impl Requests {
     }
 
     /// Returns the advice for the method with this `path`, whose calls fail because of `cause`.
-    pub(super) fn advice(&self, path: &str, cause: Cause) -> String {
+    pub(super) fn advice(&self, path: &str, cause: IncidentCause) -> String {
         if lock(&self.of(path).0).needs_profile() {
             format!("{}. {PROFILE_ADVICE}", cause.advice())
         } else {
@@ -66,13 +66,13 @@ impl Requests {
     }
 
     /// Returns `cause` and its advice as one line, for the method with this `path`.
-    pub(super) fn line(&self, path: &str, cause: Cause) -> String {
+    pub(super) fn line(&self, path: &str, cause: IncidentCause) -> String {
         let method = path.trim_start_matches('/');
         format!("{method}: {cause}. {}", self.advice(path, cause))
     }
 
     /// Returns the current cause for each method that has one, by path.
-    pub(super) fn causes(&self, now: Instant) -> BTreeMap<String, Cause> {
+    pub(super) fn causes(&self, now: Instant) -> BTreeMap<String, IncidentCause> {
         let cause = |(path, method): (&String, &Arc<MethodRequests>)| {
             Some((path.clone(), lock(&method.0).cause(now)?))
         };
@@ -228,7 +228,7 @@ impl History {
         self.lost_at.is_some_and(|at| now < at + LOSSES_COUNT_FOR)
     }
 
-    fn cause(&mut self, now: Instant) -> Option<Cause> {
+    fn cause(&mut self, now: Instant) -> Option<IncidentCause> {
         self.advance(now);
         let has_losses = self.has_losses(now);
         let least = if has_losses {
@@ -243,14 +243,14 @@ impl History {
         // A single request in flight may be a long job or a long poll, so require another sign.
         let has_company = has_losses || self.open > 1 || self.has_queued;
         if self.silent_for >= least && is_unusual && has_company {
-            return Some(Cause::Silence(self.silent_for));
+            return Some(IncidentCause::Silence(self.silent_for));
         }
         let requests = self.period.requests + self.period_before.requests;
         let halves = self.period.halves + self.period_before.halves;
         if !has_losses || requests < MIN_REQUESTS || halves <= requests / 2 {
             return None;
         }
-        Some(Cause::Bisection {
+        Some(IncidentCause::Bisection {
             percent: (100 * u64::from(halves) / u64::from(requests)) as u32,
             code: self.bisected_on?,
         })
@@ -272,7 +272,7 @@ mod tests {
         assert_eq!(history.cause(start + 2 * SECOND), None);
         assert_eq!(
             history.cause(start + 4 * SECOND),
-            Some(Cause::Silence(4 * SECOND))
+            Some(IncidentCause::Silence(4 * SECOND))
         );
         history.on_answered(start + 5 * SECOND, 5 * SECOND);
         assert_eq!(history.cause(start + 5 * SECOND), None);
@@ -305,7 +305,7 @@ mod tests {
             method.on_batch(SECOND);
             lock(&method.0).on_sent(now(), None);
             lock(&method.0).on_answered(now(), latency * SECOND);
-            let line = requests.line("/a.B/C", Cause::Silence(SECOND));
+            let line = requests.line("/a.B/C", IncidentCause::Silence(SECOND));
             let command = "ferry verify --upstream STAGING_URL --write";
             assert_eq!(line.contains(command), is_advised, "{line}");
         }
@@ -327,7 +327,7 @@ mod tests {
         }
         assert_eq!(history.cause(start), None);
         history.lost_at = Some(start);
-        let cause = Cause::Bisection {
+        let cause = IncidentCause::Bisection {
             percent: 75,
             code: Code::NotFound,
         };

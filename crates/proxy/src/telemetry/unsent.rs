@@ -22,7 +22,7 @@ use serde::Serialize;
 
 use super::{
     Requests, UNBATCHED_SUFFIX,
-    cause::{Cause, Depth},
+    cause::{Depth, IncidentCause},
 };
 
 /// Minimum time between two warnings about one kind of call.
@@ -30,6 +30,8 @@ const WARN_EVERY: Duration = Duration::from_secs(10);
 /// How long a warning is delayed after its first failed call, so that an outage can be recognized
 /// as the cause.
 const GATHER_FOR: Duration = Duration::from_millis(500);
+/// How long a warning is current. The margin lets the next warning about unsent calls come first.
+const WARNING_LASTS: Duration = WARN_EVERY.saturating_add(GATHER_FOR.saturating_mul(2));
 /// The fewest cancellations within [`WARN_EVERY`] that cause a warning without other failures.
 /// Callers also leave for reasons of their own.
 const MIN_CANCELLED: u64 = 5;
@@ -43,8 +45,11 @@ const CAUSE_LASTS: Duration = Duration::from_secs(3);
 pub struct UnsentCalls {
     by_kind: BTreeMap<String, Record>,
     requests: Arc<Requests>,
+    /// The current cause for each method whose calls are failing, by path. `diagnose` derives it, and
+    /// the log, `/plan` and the live page read it.
+    causes: BTreeMap<String, IncidentCause>,
     /// For each method's path, when the log last reported a cause, and which cause.
-    named: BTreeMap<String, (Instant, Discriminant<Cause>)>,
+    named: BTreeMap<String, (Instant, Discriminant<IncidentCause>)>,
 }
 
 /// The reason why a method's calls are failing now.
@@ -79,13 +84,13 @@ struct Record {
     /// When calls were last added. `diagnosis` is the limit's state at that time.
     latest: Instant,
     diagnosis: Diagnosis,
-    cause: Cause,
+    cause: IncidentCause,
     /// When `cause` was last seen.
     cause_seen: Instant,
     /// The calls for the next warning, and when the first of them was added.
     pending: Option<(Lost, Instant)>,
     /// The time and the cause of the last warning.
-    warned: Option<(Instant, Cause)>,
+    warned: Option<(Instant, IncidentCause)>,
 }
 
 /// A report of one method's unsent calls, with the limit's state when the latest of them were
@@ -128,7 +133,7 @@ impl UnsentCalls {
                 unsent: kind.calls,
                 late: kind.late(),
             };
-            let cause = Cause::Limit {
+            let cause = IncidentCause::Limit {
                 bottleneck: diagnosis.bottleneck,
                 may_declare_alone: limit.may_declare_alone(),
             };
@@ -138,19 +143,38 @@ impl UnsentCalls {
         for kind in queue.waiting_kinds() {
             self.requests.of(path_of(&kind)).on_waiting();
         }
-        // Silence or bisection replaces the limit as the cause, since the limit only reacts to
-        // them.
-        let causes = self.requests.causes(now);
+        self.diagnose(now);
+    }
+
+    /// Derives the current cause for each method.
+    fn diagnose(&mut self, now: Instant) {
+        // What the requests show replaces the limit as the cause, since the limit only reacts to it.
+        self.causes = self.requests.causes(now);
         for (kind, record) in &mut self.by_kind {
-            if let Some(cause) = causes.get(path_of(kind))
+            if let Some(cause) = self.causes.get(path_of(kind))
                 && now < record.latest + WARN_EVERY
             {
                 record.on_cause(now, *cause);
             }
         }
+        for (kind, record) in &self.by_kind {
+            if let Some((at, cause @ IncidentCause::Limit { .. })) = record.warned
+                && now < at + WARNING_LASTS
+                && now < record.latest + CAUSE_LASTS
+            {
+                self.causes.entry(path_of(kind).to_owned()).or_insert(cause);
+            }
+        }
     }
 
-    fn add(&mut self, now: Instant, kind: String, calls: Lost, diagnosis: Diagnosis, cause: Cause) {
+    fn add(
+        &mut self,
+        now: Instant,
+        kind: String,
+        calls: Lost,
+        diagnosis: Diagnosis,
+        cause: IncidentCause,
+    ) {
         let record = self.by_kind.entry(kind).or_insert(Record {
             total: Lost::default(),
             cause,
@@ -182,42 +206,33 @@ impl UnsentCalls {
         warnings
     }
 
-    /// Returns a warning for each method that currently shows silence or bisection, unless the log
-    /// has reported that cause recently.
+    /// Returns a warning for each method whose requests showed a cause at the last
+    /// [`collect`](Self::collect), unless the log has reported that cause recently.
     pub fn new_causes(&mut self, now: Instant) -> Vec<String> {
         let mut lines = Vec::new();
-        for (path, cause) in self.requests.causes(now) {
-            // The margin of `2 * GATHER_FOR` lets the next warning about unsent calls come first.
-            // It reports the same cause, so this warning is then skipped.
-            let is_named = self.named.get(&path).is_some_and(|(at, named)| {
-                *named == discriminant(&cause) && now < *at + WARN_EVERY + 2 * GATHER_FOR
+        for (path, cause) in &self.causes {
+            let is_named = self.named.get(path).is_some_and(|(at, named)| {
+                *named == discriminant(cause) && now < *at + WARNING_LASTS
             });
-            if !is_named {
-                lines.push(self.requests.line(&path, cause));
-                self.named.insert(path, (now, discriminant(&cause)));
+            // `warnings` reports the limit, together with its numbers.
+            if !is_named && !matches!(cause, IncidentCause::Limit { .. }) {
+                lines.push(self.requests.line(path, *cause));
+                self.named.insert(path.clone(), (now, discriminant(cause)));
             }
         }
         lines
     }
 
-    /// Returns the methods whose calls are failing now, each with the cause that the log reports.
+    /// Returns the methods whose calls were failing at the last [`collect`](Self::collect), each with
+    /// the cause that the log reports.
     #[must_use]
-    pub fn incidents(&self, now: Instant) -> Vec<Incident> {
-        let mut causes = self.requests.causes(now);
-        for (kind, record) in &self.by_kind {
-            if let Some((at, cause @ Cause::Limit { .. })) = record.warned
-                && now < at + WARN_EVERY + 2 * GATHER_FOR
-                && now < record.latest + CAUSE_LASTS
-            {
-                causes.entry(path_of(kind).to_owned()).or_insert(cause);
-            }
-        }
-        let incident = |(path, cause): (String, Cause)| Incident {
-            line: self.requests.line(&path, cause),
+    pub fn incidents(&self, _now: Instant) -> Vec<Incident> {
+        let incident = |(path, cause): (&String, &IncidentCause)| Incident {
+            line: self.requests.line(path, *cause),
             is_beyond_tuning: cause.depth() > Depth::Limit,
-            path,
+            path: path.clone(),
         };
-        causes.into_iter().map(incident).collect()
+        self.causes.iter().map(incident).collect()
     }
 
     /// Returns a report for each kind of call, with its totals since ferry started.
@@ -232,7 +247,7 @@ impl UnsentCalls {
 
 impl Record {
     /// Records `cause`, unless a deeper cause was seen within [`CAUSE_LASTS`].
-    fn on_cause(&mut self, now: Instant, cause: Cause) {
+    fn on_cause(&mut self, now: Instant, cause: IncidentCause) {
         let is_aftermath =
             self.cause.depth() > cause.depth() && now < self.cause_seen + CAUSE_LASTS;
         if !is_aftermath {
@@ -350,7 +365,7 @@ mod tests {
         bottleneck: Bottleneck::Estimate,
     };
 
-    const ESTIMATE: Cause = Cause::Limit {
+    const ESTIMATE: IncidentCause = IncidentCause::Limit {
         bottleneck: LOW.bottleneck,
         may_declare_alone: true,
     };
@@ -440,7 +455,13 @@ mod tests {
             late: 1,
             ..Lost::default()
         };
-        unsent.add(now, "/s.S/M".into(), calls, LOW, Cause::Silence(WARN_EVERY));
+        unsent.add(
+            now,
+            "/s.S/M".into(),
+            calls,
+            LOW,
+            IncidentCause::Silence(WARN_EVERY),
+        );
         for (later, words) in [(GATHER_FOR, "answered nothing"), (WARN_EVERY, "limit.min")] {
             unsent.add(now + later, "/s.S/M".into(), calls, LOW, ESTIMATE);
             let text = unsent.totals(now + later)[0].to_string();
