@@ -54,9 +54,9 @@ use super::{
 use crate::{
     call::{
         Asked, BatchMethod, BatchReply, Batches, Call, Cause, Failure, GatewayError, batch_span,
-        codes::Topic,
+        codes::{Topic, is_too_large},
     },
-    telemetry::{MethodRequests, Requests},
+    telemetry::{MethodRequests, Requests, Size},
 };
 
 /// Wraps a service in [`RetryService`], which resends failed batches where the policy allows it.
@@ -320,6 +320,7 @@ impl<S: Below> Recovering<S> {
         let request = self.requests().on_sent(None);
         let answer = in_time(first, &batch.handed_over, retry).await;
         request.end(code_of(&answer));
+        self.report_size(&answer);
         if let Ok(reply) = &answer {
             self.entry_time()
                 .on_answer(batch.entries, now() - self.sent);
@@ -331,6 +332,26 @@ impl<S: Below> Recovering<S> {
         };
         self.book_cost(&reply, calls);
         Ok(reply)
+    }
+
+    /// Reports whether the upstream took a batch of this size, for the warning about a rate limit's burst.
+    fn report_size(&self, answer: &Result<BatchReply, Status>) {
+        let size = Size {
+            entries: self.batch.entries,
+            bytes: self.batch.bytes,
+        };
+        let is_exhausted = |status: &Status| {
+            status.code() == Code::ResourceExhausted
+                && Failure::of(status).asked() == Some(Asked::Shared)
+                && !is_too_large(status)
+        };
+        match answer {
+            Ok(_) => self.requests().on_accepted(size),
+            Err(status) if is_exhausted(status) && !self.errors().merges_equal() => {
+                self.requests().on_exhausted(size)
+            }
+            Err(_) => {}
+        }
     }
 
     /// Records that the batch has hit a gateway's timeout. Returns whether that timeout is stray.

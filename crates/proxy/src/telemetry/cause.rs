@@ -13,6 +13,9 @@ pub(super) enum IncidentCause {
     Silence(Duration),
     /// Bisection of batches that failed with `code` makes up `percent` % of the requests.
     Bisection { percent: u32, code: Code },
+    /// The upstream refuses batches of `entries` with RESOURCE_EXHAUSTED, and none of that size has ever
+    /// succeeded. They may exceed the burst of a rate limit.
+    Burst { entries: u32 },
     /// The concurrency limit holds calls back.
     Limit {
         bottleneck: Bottleneck,
@@ -25,7 +28,7 @@ pub(super) enum IncidentCause {
 /// it is reported in their place.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Depth {
-    /// Tuning the limit may help.
+    /// Tuning the limit or the window may help.
     Limit,
     /// No request has succeeded lately.
     Stall,
@@ -41,7 +44,7 @@ impl IncidentCause {
                 bottleneck: Bottleneck::Stall,
                 ..
             } => Depth::Stall,
-            Self::Limit { .. } => Depth::Limit,
+            Self::Limit { .. } | Self::Burst { .. } => Depth::Limit,
         }
     }
 
@@ -52,6 +55,10 @@ impl IncidentCause {
             }
             Self::Bisection { .. } => {
                 "Stop those calls at their clients, or have the batch method report a status for each entry"
+            }
+            Self::Burst { .. } => {
+                "Check its load and its quotas. If a batch exceeds the burst of a rate limit, lower \
+                 window.max_entries or window.max_bytes to fit it"
             }
             Self::Limit {
                 bottleneck,
@@ -96,6 +103,11 @@ impl fmt::Display for IncidentCause {
                 f,
                 "bisection takes {percent} % of the requests, because some calls fail their batches with {}",
                 STATUS_NAMES[code as usize]
+            ),
+            Self::Burst { entries } => write!(
+                f,
+                "the upstream refuses requests with RESOURCE_EXHAUSTED, and has never accepted a batch as large \
+                 as one of {entries} entries that it refused"
             ),
             Self::Limit { bottleneck, .. } => f.write_str(match bottleneck {
                 Bottleneck::Refusals => "the upstream refuses requests with RESOURCE_EXHAUSTED",

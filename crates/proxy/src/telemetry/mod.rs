@@ -36,7 +36,7 @@ pub use recent::ListedBatch;
 pub use recent::{Recent, RecentBatch};
 #[doc(hidden)]
 pub use requests::Requests;
-pub(crate) use requests::{MethodRequests, OpenRequest};
+pub(crate) use requests::{MethodRequests, OpenRequest, Size};
 pub use sent::Sent;
 pub use separating_keys::{SeparatingKey, SeparatingKeys};
 pub use traces::{BatchSpan, Traces, TracesError};

@@ -1,8 +1,9 @@
-//! Tracks the upstream requests that hold a permit, to detect two causes of failing calls that the
+//! Tracks the upstream requests that hold a permit, to detect three causes of failing calls that the
 //! limit cannot distinguish from overload:
 //!
 //! - *silence*: requests are in flight, but the upstream answers none;
-//! - *bisection*: more than half of the requests are halves of failed batches.
+//! - *bisection*: more than half of the requests are halves of failed batches;
+//! - *burst*: batches get RESOURCE_EXHAUSTED at a size that has never succeeded.
 //!
 //! A *loss* is a call that failed behind the limit, or a request that was given up. `unsent.rs`
 //! reports the causes. They do not affect how calls are handled.
@@ -80,6 +81,19 @@ impl Requests {
     }
 }
 
+/// The size of a batch.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Size {
+    pub(crate) entries: u32,
+    pub(crate) bytes: usize,
+}
+
+impl Size {
+    const fn exceeds(self, other: Self) -> bool {
+        self.entries > other.entries || self.bytes > other.bytes
+    }
+}
+
 /// The request history of one method.
 #[derive(Debug, Default)]
 pub(crate) struct MethodRequests(Mutex<History>);
@@ -100,6 +114,16 @@ impl MethodRequests {
     /// Records that a batch is being sent whose callers will wait for `timeout` at most.
     pub(crate) fn on_batch(&self, timeout: Duration) {
         lock(&self.0).on_batch(timeout);
+    }
+
+    /// Records that the upstream has accepted a batch of this `size`.
+    pub(crate) fn on_accepted(&self, size: Size) {
+        lock(&self.0).on_accepted(size);
+    }
+
+    /// Records that a shared batch of this `size` got RESOURCE_EXHAUSTED.
+    pub(crate) fn on_exhausted(&self, size: Size) {
+        lock(&self.0).on_exhausted(now(), size);
     }
 
     /// Records that calls wait in the queue.
@@ -163,6 +187,10 @@ struct History {
     period: Counts,
     period_before: Counts,
     bisected_on: Option<Code>,
+    /// The most entries, and the most bytes, that an accepted batch has had.
+    accepted: Size,
+    /// The latest shared batch that exceeded `accepted` and got RESOURCE_EXHAUSTED, and when it did.
+    exhausted: Option<(Size, Instant)>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -192,6 +220,19 @@ impl History {
 
     fn on_batch(&mut self, timeout: Duration) {
         self.timeout = timeout.max(self.timeout - self.timeout / FADE_ANSWERS);
+    }
+
+    fn on_accepted(&mut self, size: Size) {
+        self.accepted.entries = self.accepted.entries.max(size.entries);
+        self.accepted.bytes = self.accepted.bytes.max(size.bytes);
+        self.exhausted
+            .take_if(|(refused, _)| !refused.exceeds(self.accepted));
+    }
+
+    fn on_exhausted(&mut self, now: Instant, size: Size) {
+        if size.exceeds(self.accepted) {
+            self.exhausted = Some((size, now));
+        }
     }
 
     fn needs_profile(&self) -> bool {
@@ -248,7 +289,10 @@ impl History {
         let requests = self.period.requests + self.period_before.requests;
         let halves = self.period.halves + self.period_before.halves;
         if !has_losses || requests < MIN_REQUESTS || halves <= requests / 2 {
-            return None;
+            let (size, at) = self.exhausted?;
+            return (now < at + LOSSES_COUNT_FOR).then_some(IncidentCause::Burst {
+                entries: size.entries,
+            });
         }
         Some(IncidentCause::Bisection {
             percent: (100 * u64::from(halves) / u64::from(requests)) as u32,
@@ -276,6 +320,27 @@ mod tests {
         );
         history.on_answered(start + 5 * SECOND, 5 * SECOND);
         assert_eq!(history.cause(start + 5 * SECOND), None);
+    }
+
+    #[test]
+    fn only_a_refused_size_that_never_succeeded_suggests_a_burst() {
+        let (mut history, start) = (History::default(), now());
+        let size = |entries, bytes| Size { entries, bytes };
+        history.on_accepted(size(40, 400));
+        history.on_exhausted(start, size(30, 300));
+        assert_eq!(history.cause(start), None);
+        for refused in [size(30, 900), size(60, 300)] {
+            history.on_exhausted(start, refused);
+            let cause = history.cause(start).unwrap();
+            assert!(
+                cause
+                    .advice()
+                    .contains("window.max_entries or window.max_bytes")
+            );
+            assert_eq!(history.cause(start + LOSSES_COUNT_FOR), None);
+            history.on_accepted(refused);
+            assert_eq!(history.cause(start), None);
+        }
     }
 
     #[test]
