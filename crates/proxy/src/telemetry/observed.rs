@@ -415,12 +415,18 @@ impl ObservedCounts {
         }
         for (verdict, what) in [
             (REFUSED, "would have been refused"),
-            (EXPIRED, "would have expired"),
             (UNSEEN, "could not be examined completely"),
         ] {
             if of(verdict) > 0 {
                 add(format_args!("; {} {what}", of(verdict)));
             }
+        }
+        // The model's batches take as long as the unbatched calls do, which may be queueing at an overloaded
+        // upstream. So a call that expires there need not expire under `enforce`.
+        if of(EXPIRED) > 0 {
+            add(format_args!(
+                "; the others are left out, since the upstream is now too slow to model their batches"
+            ));
         }
         line
     }
