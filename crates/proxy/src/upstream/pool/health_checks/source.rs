@@ -181,6 +181,9 @@ impl Source {
 
     fn after_check(&mut self, now: Instant, checked: Polled) -> Step {
         if matches!(*self, Self::StandIn { asked, .. } if now >= asked + SKIP_FOR) {
+            if matches!(checked.answer, Answer::Failed | Answer::Silent) {
+                return Step::WatchAfterCheck(checked);
+            }
             *self = Self::check(true);
         }
         let answer = checked.answer;
@@ -212,6 +215,17 @@ impl Source {
     /// Returns the result of a poll in which Check gave no verdict and Watch was called. Also
     /// decides which method the next poll uses.
     fn after_both(&mut self, now: Instant, checked: Polled, watched: Polled) -> Polled {
+        // Keep the last verdict until Watch gives another.
+        if let Self::StandIn { verdict, asked } = self
+            && !watched.answer.is_verdict()
+            && checked.answer != Answer::Refused
+        {
+            *asked = now;
+            return Polled {
+                answer: *verdict,
+                ..checked
+            };
+        }
         let has_worked = self.has_check_worked();
         match (checked.answer, watched.answer) {
             // Check's failure may be transient, so the next poll starts with Check again.
@@ -346,6 +360,18 @@ mod tests {
             polls.at(60, [check, SERVING], CHECK, NOT_SERVING);
             polls.at(61, [check, SERVING], BOTH, SERVING);
             polls.at(62, [check, NOT_SERVING], CHECK, SERVING);
+        }
+    }
+
+    #[test]
+    fn a_stand_in_outlasts_a_watch_that_gives_no_verdict() {
+        for watch in [Failed, Silent] {
+            let mut polls = Polls::new();
+            polls.at(0, [SERVING, SERVING], CHECK, SERVING);
+            polls.at(1, [Failed, NOT_SERVING], BOTH, NOT_SERVING);
+            polls.at(61, [Failed, watch], BOTH, NOT_SERVING);
+            polls.at(62, [Failed, SERVING], CHECK, NOT_SERVING);
+            polls.at(121, [Failed, SERVING], BOTH, SERVING);
         }
     }
 
