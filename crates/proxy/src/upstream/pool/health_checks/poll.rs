@@ -32,7 +32,10 @@ impl Subject {
         let reply = ask(&self.connection, &self.target, method, &self.service);
         let reply = timeout(POLL_TIMEOUT, reply).await;
         let took = now() - began;
+        // No call is much quicker than a round trip. A longer sample includes a stall of the server, as
+        // when it listens before it has started.
         let round_trip = self.connection.state.round_trip.get();
+        let round_trip = round_trip.filter(|time| **time <= 2 * took);
         Polled {
             answer: Answer::of(reply.ok().flatten()),
             took,

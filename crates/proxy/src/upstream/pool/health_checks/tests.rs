@@ -205,6 +205,23 @@ async fn a_costly_check_is_made_seldom() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_late_handshake_does_not_hide_the_cost_of_a_check() {
+    let replica = Replica::start(Does::Answer(250 * MS), ABSENT).await;
+    for connection in replica.pool.open_connections() {
+        replica.pool.lose(&connection);
+    }
+    let ((near, mut held), (mut passed, far)) = (duplex(1 << 16), duplex(1 << 16));
+    tokio::spawn(async move {
+        sleep(2 * SECOND).await;
+        tokio::io::copy_bidirectional(&mut held, &mut passed).await
+    });
+    replica.connect(near, far).await;
+    replica.traffic(60 * SECOND).await;
+    let checks = lock(&replica.service).checks;
+    assert!(checks < 12, "{checks}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn only_the_first_of_many_new_connections_hastens_a_costly_check() {
     let replica = Replica::start(Does::Answer(250 * MS), ABSENT).await;
     replica.traffic(SECOND).await;
