@@ -7,7 +7,7 @@ use std::{
         Arc, Mutex, Weak,
         atomic::{AtomicBool, AtomicU32, Ordering::Relaxed},
     },
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use ferry_layers::{clock::now, lock::lock};
@@ -22,6 +22,8 @@ use crate::{
 /// If the callers' own method has never succeeded, ferry treats it as a stub after this many
 /// UNIMPLEMENTED errors that no probe has confirmed. A single such error may concern only its call.
 const OWN_REFUSALS: u32 = 3;
+/// A stub answers at once, so a write that takes this long no longer holds a bypass back for others.
+const OWN_TRIAL_LASTS: Duration = Duration::from_secs(1);
 /// The setting to suggest if the batch method is a stub.
 const IF_STUB: &str = "call (or set mode: off if the server lacks that method)";
 /// The setting to suggest if the callers' own method is a stub.
@@ -52,8 +54,9 @@ pub(crate) struct Methods {
     own_has_worked: AtomicBool,
     /// Whether the callers' own method has given any answer but UNIMPLEMENTED.
     own_has_answered: AtomicBool,
-    /// The write that tries its own method during a bypass. The trial ends when it is dropped.
-    own_trial: Mutex<Weak<dyn Send + Sync>>,
+    /// The write that tries its own method during a bypass, and when it began. The trial ends when the
+    /// write is dropped, or after [`OWN_TRIAL_LASTS`].
+    own_trial: Mutex<Option<(Weak<dyn Send + Sync>, Instant)>>,
     own_refusals: AtomicU32,
     has_retried_own: AtomicBool,
 }
@@ -69,7 +72,7 @@ impl Methods {
             lacks_own: false.into(),
             own_has_worked: false.into(),
             own_has_answered: false.into(),
-            own_trial: Mutex::new(Weak::<()>::new()),
+            own_trial: Mutex::default(),
             own_refusals: 0.into(),
             has_retried_own: false.into(),
         }
@@ -222,9 +225,11 @@ impl Methods {
             return true;
         }
         let mut trial = lock(&self.own_trial);
-        let is_free = trial.strong_count() == 0;
+        let is_free = trial.as_ref().is_none_or(|(call, began)| {
+            call.strong_count() == 0 || now() >= *began + OWN_TRIAL_LASTS
+        });
         if is_free {
-            *trial = Arc::downgrade(call) as _;
+            *trial = Some((Arc::downgrade(call) as _, now()));
         }
         is_free
     }
