@@ -42,6 +42,8 @@ pub(crate) struct Verdicts {
     taken_calls: u64,
     /// The smallest size that was refused, among those with several calls.
     refused: Option<Size>,
+    /// The largest size that was refused, which is that of the whole batch.
+    whole: Option<Size>,
     /// Whether a single call was refused. An invalid call then explains the other refusals.
     has_invalid: bool,
     /// The index into `Size` of the measure that the error blames, if the error is known to blame
@@ -65,7 +67,10 @@ impl Verdicts {
             }
             (true, _) => {}
             (false, 1) => self.has_invalid = true,
-            (false, _) => self.refused = Some(self.refused.map_or(size, |it| it.min(size))),
+            (false, _) => {
+                self.refused = Some(self.refused.map_or(size, |it| it.min(size)));
+                self.whole = self.whole.max(Some(size));
+            }
         }
     }
 }
@@ -76,6 +81,9 @@ struct Bound {
     most: u64,
     /// The smallest size that was refused.
     refused: u64,
+    /// An accepted batch of this size removes the bound. After timeouts, that is the largest size that
+    /// timed out, since a size near the gateway's timeout passes only at times.
+    removed_by: u64,
     since: Instant,
     hold: Duration,
     /// Cap on `hold` while calls are backlogged.
@@ -125,9 +133,14 @@ impl LargestBatch {
         if let Some(size) = verdicts.taken {
             self.on_taken(now, size, verdicts.taken_calls, calls_wait);
         }
-        let Some(size) = verdicts.refused.filter(|_| !verdicts.has_invalid) else {
+        let Some(mut size) = verdicts.refused.filter(|_| !verdicts.has_invalid) else {
             return;
         };
+        let whole = verdicts.whole.unwrap_or(size);
+        if verdicts.may_be_stray && size[0] <= self.taken[0] {
+            // Pieces of this size have passed, so this one probably timed out in the server's queue.
+            size = whole;
+        }
         (self.strikes, self.struck) = (self.strikes + 1, size[0]);
         let mut suspects = (0..size.len()).filter(|at| verdicts.blamed.is_none_or(|it| it == *at));
         let beyond = suspects.find(|at| size[*at] > self.taken[*at]);
@@ -151,6 +164,11 @@ impl LargestBatch {
         self.bounds[at] = Some(Bound {
             most: self.taken[at].max(refused / 2).max(1),
             refused,
+            removed_by: if verdicts.may_be_stray {
+                before.map_or(0, |it| it.removed_by).max(whole[at])
+            } else {
+                refused
+            },
             since: now,
             hold: before.map_or(first_hold, |it| match now - it.since < it.hold {
                 true => it.hold,
@@ -169,7 +187,7 @@ impl LargestBatch {
         }
         for ((taken, bound), size) in self.taken.iter_mut().zip(&mut self.bounds).zip(size) {
             *taken = size.max(*taken);
-            bound.take_if(|bound| size >= bound.refused);
+            bound.take_if(|bound| size >= bound.removed_by);
             if let Some(bound) = bound
                 && bound.may_grow(now, calls_wait)
                 && size * 2 > bound.most
@@ -264,6 +282,21 @@ mod tests {
             largest.learn(now, timed_out, true);
         }
         assert_eq!(largest.most()[0], 16);
+    }
+
+    #[test]
+    fn a_piece_that_times_out_does_not_free_the_size_of_its_batch() {
+        // The piece times out beside others of its size that pass, or passes only in a later batch.
+        for has_siblings in [true, false] {
+            let (mut largest, now) = (LargestBatch::default(), Instant::now());
+            let mut timed_out = verdicts(28, false);
+            timed_out.add([7; 2], 7, false);
+            timed_out.add(if has_siblings { [7; 2] } else { [1; 2] }, 1, true);
+            timed_out.may_be_stray = true;
+            largest.learn(now, timed_out, true);
+            largest.learn(now, verdicts(7, true), true);
+            assert!(largest.most()[0] <= 14, "{largest:?}");
+        }
     }
 
     #[test]
