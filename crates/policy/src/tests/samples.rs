@@ -325,3 +325,16 @@ fn a_guessed_lift_alone_holds_back_no_draft() {
     );
     Drafts::new(&methods, &types("uint64 term = 4;")).assert_todo("SaveItem", "term");
 }
+
+#[test]
+fn each_drafted_write_has_its_own_id() {
+    let charges = "rpc Charge(Debit) returns (Done); rpc BatchCharge(Debits) returns (Done);";
+    let types =
+        "message Debit { string charge_id = 1; string transaction_id = 2; string item_id = 3; }
+        message Debits { repeated Debit debits = 1; }";
+    let drafts = Drafts::new(&[charges], &[types, ITEM].concat());
+    let lines = drafts.of("Charge");
+    for field in ["charge_id", "transaction_id"] {
+        assert_ne!(lines[0]["request"][field], lines[1]["request"][field]);
+    }
+}

@@ -20,7 +20,7 @@ use crate::{
     },
     method::is_of_edition,
     sections::Method,
-    vocabulary::Name,
+    vocabulary::{Name, names_attempt},
 };
 
 /// The number of message levels of a request that are filled.
@@ -402,6 +402,12 @@ impl Request<'_> {
             {
                 return None;
             }
+            // Two writes with the same id of their own would be one write and its retry.
+            None if self.purpose != Purpose::Read && self.names_write(field) => Written {
+                field: field.clone(),
+                value: self.own_value(field, filled),
+                is_own: false,
+            },
             None => self.scope(field, 0)?,
         };
         // The create's reply may also name the record's owner. That key does not count for a write,
@@ -409,6 +415,16 @@ impl Request<'_> {
         filled.names_record |= written.is_own && (is_own || self.purpose == Purpose::Read);
         filled.values.push(written.clone());
         Some(written.value)
+    }
+
+    /// Returns whether `field` identifies the write itself, as `transaction_id` does, or the `charge_id` of
+    /// a `Charge`.
+    fn names_write(&self, field: &FieldDescriptor) -> bool {
+        let is_namesake =
+            Name::of(self.method.name()).shares_word_with(&name(field).keyed_record());
+        (is_namesake || names_attempt(field.name()))
+            && self.referred(field).is_none()
+            && !self.is_shared(field)
     }
 
     /// Returns a new key for a create, or `None` if the server should assign the key.
