@@ -21,12 +21,19 @@ const PROTO: &str = "syntax = 'proto3'; package b;
       rpc ChargeAll(Debits) returns (Receipts);
       rpc CreateCustomer(Customer) returns (Customer);
       rpc GetCustomer(CustomerKey) returns (Customer);
+      rpc GetCharge(ChargeKey) returns (Receipt);
+      rpc GetTenant(TenantKey) returns (TenantKey);
     }
-    message Debit { string charge_id = 1; string customer_id = 2; int64 credits = 3; string note_id = 4; }
+    message Debit {
+      string tenant_id = 1; string charge_id = 2; string customer_id = 3; int64 credits = 4;
+      string note_id = 5;
+    }
+    message ChargeKey { string charge_id = 1; }
+    message TenantKey { string tenant_id = 1; }
     message Debits { repeated Debit debits = 1; }
-    message Receipt { string charge_id = 1; string note_id = 2; }
+    message Receipt { string tenant_id = 1; string charge_id = 2; string note_id = 3; }
     message Receipts { repeated Receipt receipts = 1; }
-    message Customer { string customer_id = 1; int64 credits = 2; }
+    message Customer { string customer_id = 1; int64 credits = 2; repeated string history = 3; }
     message CustomerKey { string customer_id = 1; }";
 const CHECK: &str = "verify --allow-writes --skip-timing --orders 1";
 const WRITE: &str = "verify --allow-writes --skip-timing --orders 1 --write --atomic ChargeAll";
@@ -42,6 +49,8 @@ struct Ledger {
     amounts: BTreeSet<i64>,
     /// Whether a batch takes every amount twice.
     doubles: bool,
+    /// Whether a customer's record lists that it has been charged.
+    has_history: bool,
 }
 
 fn text(message: &Value, field: &str) -> String {
@@ -66,13 +75,19 @@ impl Ledger {
                 *self = changed;
                 Ok(json!({"receipts": receipts}))
             }
+            "GetCharge" => {
+                let id = self.charges.get(&text(asked, "charge_id"));
+                Ok(json!({"charge_id": id.ok_or(Code::NotFound)?}))
+            }
             "CreateCustomer" => {
                 self.credits.insert(customer, credits(asked));
                 Ok(asked.clone())
             }
             _ => {
                 let left = self.credits.get(&customer).ok_or(Code::NotFound)?;
-                Ok(json!({"customer_id": customer, "credits": left}))
+                let history =
+                    Vec::from_iter((self.has_history && *left % 500 != 0).then_some("charged"));
+                Ok(json!({"customer_id": customer, "credits": left, "history": history}))
             }
         }
     }
@@ -87,7 +102,8 @@ impl Ledger {
             return Err(Code::AlreadyExists);
         }
         *left -= factor * credits(debit);
-        Ok(json!({"charge_id": id, "note_id": text(debit, "note_id")}))
+        let (tenant, note) = (text(debit, "tenant_id"), text(debit, "note_id"));
+        Ok(json!({"tenant_id": tenant, "charge_id": id, "note_id": note}))
     }
 }
 
@@ -314,4 +330,43 @@ async fn a_replaced_key_is_printed_after_not_found() {
         "{told}"
     );
     assert!(out.contains("every single call failed"), "{out}");
+}
+
+/// Returns `samples` with this `tenant` in each charge.
+fn of_tenant(tenant: &str, mut samples: Vec<Value>) -> Vec<Value> {
+    for sample in samples.iter_mut().filter(|it| it["method"] == "Charge") {
+        sample["request"]["tenant_id"] = json!(tenant);
+    }
+    samples
+}
+
+#[tokio::test]
+async fn neither_the_charges_own_record_nor_its_tenant_hides_the_customer() {
+    let read = |number| {
+        let id = format!("{{{{run}}}}-c{number}");
+        json!({"method": "GetCharge", "request": {"charge_id": id}})
+    };
+    let with_own_reads = [of_real(&[0, 1]), vec![read(0), read(1)]].concat();
+    for samples in [with_own_reads, of_tenant("acme", of_real(&[0, 1]))] {
+        let billing = Billing::start("observe", "", &samples).await;
+        let Ran { out, told, .. } = billing.run(WRITE).await;
+        assert_eq!(billing.rule()["mode"], "observe", "{out}");
+        assert_eq!(billing.rule()["entry_key"], json!(["customer_id"]));
+        assert!((out + &told).contains(BY_HAND));
+    }
+}
+
+#[tokio::test]
+async fn neither_a_scope_nor_a_history_changes_the_keys() {
+    for has_history in [false, true] {
+        let billing = Billing::start("observe", "", &of_tenant("{{run}}", of_created())).await;
+        billing.ledger.lock().unwrap().has_history = has_history;
+        let out = billing.run(WRITE).await.out;
+        let rule = billing.rule();
+        assert_eq!(rule["entry_key"], json!(["customer_id"]), "{out}");
+        assert_eq!(
+            rule["reply"]["match"]["key"],
+            json!({"charge_id": "charge_id"})
+        );
+    }
 }

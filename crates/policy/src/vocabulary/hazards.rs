@@ -62,6 +62,25 @@ const STEPS: &[&str] = &[
 const AMOUNTS: &[&str] = &[
     "cost", "amount", "count", "quantity", "permit", "quota", "ack", "lease", "lock",
 ];
+/// Words for a number that a write may add to a record or take from it, and for what a record has left.
+const QUANTITIES: &[&str] = &[
+    "amount",
+    "balance",
+    "cent",
+    "cost",
+    "credit",
+    "delta",
+    "fee",
+    "point",
+    "price",
+    "qty",
+    "quantity",
+    "quota",
+    "remaining",
+    "seat",
+    "stock",
+    "unit",
+];
 /// Words for entries whose order may matter, and for the methods that take such entries.
 const SEQUENCES: &[&str] = &[
     "message",
@@ -109,6 +128,12 @@ const OCCURRENCES: [&str; 7] = [
     "alert",
     "action",
 ];
+
+/// Returns whether a step of `path` is named like a quantity, such as `amount` or `balance`.
+pub fn names_quantity(path: &str) -> bool {
+    path.split(['/', '.'])
+        .any(|step| Name::of(step).has(QUANTITIES))
+}
 
 impl Name {
     pub(crate) fn relates_entries(&self) -> bool {

@@ -146,6 +146,10 @@ impl Keys {
     /// Finds the key of the changed record among `all_fields` of the entries.
     fn record_key(&self, baseline: &Baseline<'_>, all_fields: &Distinct) -> Option<RecordKey> {
         if let Some(key) = &baseline.existing {
+            // Such a record is likely a tenant, whose calls should share batches.
+            if key.is_shared && self.creates && !baseline.templates[0].sample.has_quantity() {
+                return None;
+            }
             let value = as_text(baseline.templates[0].sample.request.pointer(&key.best)?)?;
             // A lift may rename the field, so find it by its value.
             let holders = all_fields
@@ -278,12 +282,9 @@ impl Keys {
     /// Returns the best field for `entry_key`: that of the changed record, or else preferably one that
     /// is not a scope. One field of a composite key is safe: it only keeps more calls apart.
     pub(crate) fn entry_key(&self) -> Option<&String> {
-        let keys = self
-            .ranked()
-            .into_iter()
-            .filter(|path| self.is_key(path) && !self.is_assigned(path));
+        let is_usable = |path: &&String| self.is_key(path) && !self.is_assigned(path);
         self.record_field()
-            .or(keys.min_by_key(|path| self.scopes.contains(&plain_name(path))))
+            .or_else(|| self.ranked().into_iter().find(is_usable))
     }
 
     /// Returns the fields to write under `entry_key`, joined by commas. A field that is not named
@@ -314,15 +315,16 @@ impl Keys {
         self.creates && namesake.is_some_and(|(_, values)| !values.iter().any(has_sent))
     }
 
-    /// Returns the paths of the entries' distinct fields, the most likely key first.
+    /// Returns the paths of the entries' distinct fields, the most likely key first. Scopes come last:
+    /// a match by the tenant would keep all calls of one tenant apart.
     fn ranked(&self) -> Vec<&String> {
         let mut paths = Vec::from_iter(self.entries.keys());
         paths.sort_by_key(|path| {
-            let is_fixed = !self.renewed.contains(&plain_name(path));
+            let name = plain_name(path);
             (
-                self.record_field() != Some(*path),
+                self.scopes.contains(&name),
                 self.rank(path),
-                is_fixed,
+                !self.renewed.contains(&name),
                 &self.entry_numbers[*path],
             )
         });

@@ -101,7 +101,7 @@ impl Diagnosis {
                 metadata: &policy.metadata,
                 request: first.method.input(),
                 had_lift: first.forms.is_some(),
-                are_existing: !first.existing_key().is_empty(),
+                are_existing: !first.existing_keys().is_empty(),
                 only_lists: why_only_lists(rule, &calls, descriptors),
             });
         Self {

@@ -22,7 +22,10 @@ use std::{collections::BTreeMap, path::Path, rc::Rc};
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use bytes::Bytes;
-use ferry_policy::{Descriptors, Effect, Policy, ReplyErrors, vocabulary::names_attempt};
+use ferry_policy::{
+    Descriptors, Effect, Policy, ReplyErrors, is_key_name,
+    vocabulary::{names_attempt, names_quantity},
+};
 use http::{HeaderMap, HeaderName, HeaderValue};
 
 use prost_reflect::MethodDescriptor;
@@ -409,10 +412,10 @@ impl Sample {
         Some(names.join("."))
     }
 
-    /// Returns the fields by which this write names an *existing record*: one that the server must
-    /// have already, since no sample creates it. They are a key that a read of the service takes, and
-    /// have no placeholder. Returns their JSON pointers, or none if there is no such key.
-    pub(crate) fn existing_key(&self) -> Vec<String> {
+    /// Returns the keys by which this write names *existing records*: those that the server must have
+    /// already, since no sample creates them. A read of the service takes each key, and none has a
+    /// placeholder. Each key is the JSON pointers to its fields, and the likeliest key comes first.
+    pub(crate) fn existing_keys(&self) -> Vec<Vec<String>> {
         if self.effect == Effect::Read {
             return Vec::new();
         }
@@ -428,7 +431,14 @@ impl Sample {
             is_fixed.then(|| own.into_iter().map(|(pointer, _)| pointer).collect())
         };
         let keys = ferry_policy::read_keys(&self.method);
-        keys.into_iter().find_map(fixed).unwrap_or_default()
+        keys.into_iter().filter_map(fixed).collect()
+    }
+
+    /// Returns whether the request has a field such as `amount`, which the server may apply to a record.
+    pub(crate) fn has_quantity(&self) -> bool {
+        leaves(&self.request)
+            .iter()
+            .any(|(pointer, _)| names_quantity(pointer) && !is_key_name(last_step(pointer)))
     }
 
     /// Returns whether this is a write with fixed keys, which may name the server's real records.
@@ -437,8 +447,14 @@ impl Sample {
         let is_new_key = |(pointer, value): &(String, &Value)| {
             !Needs::of(value).is_empty() && !names_attempt(last_step(pointer))
         };
-        let has_new_key = leaves(&self.request).iter().any(is_new_key);
-        self.effect != Effect::Read && (!has_new_key || !self.existing_key().is_empty())
+        let is_fixed_key = |(pointer, value): &(String, &Value)| {
+            Needs::of(value).is_empty() && is_key_name(last_step(pointer))
+        };
+        let values = leaves(&self.request);
+        // A quantity may go to the record of any fixed key, even if no read is known to take that key.
+        let names_real = !self.existing_keys().is_empty()
+            || self.has_quantity() && values.iter().any(is_fixed_key);
+        self.effect != Effect::Read && (names_real || !values.iter().any(is_new_key))
     }
 
     pub(crate) fn sets(&self, path: &str) -> bool {

@@ -116,7 +116,8 @@ impl KeySetting {
         if self.are_existing {
             return format!(
                 "give each sample its own {fields}, of a record that exists or that an earlier sample creates. Keep \
-                 that key, since writes of one record can affect each other"
+                 that key, since writes of one record can affect each other. If the server has only one such record, \
+                 you can only enforce the rule by hand"
             );
         }
         let (settings, without_key) = if self.is_entry_key {

@@ -11,7 +11,7 @@
 use std::{cell::RefCell, collections::BTreeSet, rc::Rc};
 
 use ferry_layers::wire::{Piece, rules::StatusRule};
-use ferry_policy::{Effect, Method, compare::Difference};
+use ferry_policy::{Effect, Method, compare::Difference, vocabulary::names_quantity};
 
 use super::compare::{Allowed, Answer, Comparison};
 use crate::samples::{
@@ -101,6 +101,8 @@ pub(crate) struct ExistingKey {
     pub(crate) fields: Vec<String>,
     /// The one of `fields` that has the most distinct values in the samples.
     pub(crate) best: String,
+    /// Whether several samples all have the same value in `best`.
+    pub(crate) is_shared: bool,
 }
 
 impl ExistingKey {
@@ -193,10 +195,13 @@ impl<'a> Baseline<'a> {
     /// Sets `existing` if the valid writes name existing records, and no read shows their change.
     /// Then keeps only one valid template for each record, unless all have the same record.
     pub(crate) fn find_existing_records(&mut self) {
-        if self.is_read() || self.is_scoped || !self.comparing_reads().is_empty() {
+        let first = self.templates[0].sample;
+        // A read of the write's own record, such as a charge, says nothing about the customer's balance.
+        let is_shown = !self.comparing_reads().is_empty()
+            && (!first.has_quantity() || !self.reads_of_changed_record().is_empty());
+        if self.is_read() || self.is_scoped || is_shown {
             return;
         }
-        let fields = self.templates[0].sample.existing_key();
         let values =
             |pointer: &str| {
                 let path = pointer.replace('/', ".");
@@ -206,10 +211,15 @@ impl<'a> Baseline<'a> {
                 }))
             };
         let count = |pointer: &&String| BTreeSet::from_iter(values(pointer)).len();
-        let Some(best) = fields.iter().max_by_key(count).cloned() else {
+        // Prefer a key that differs between the samples to one that they share, such as their tenant.
+        let keys = first.existing_keys().into_iter();
+        let with_best =
+            keys.filter_map(|fields| Some((fields.iter().max_by_key(count)?.clone(), fields)));
+        let Some((best, fields)) = with_best.min_by_key(|(best, _)| count(&best) == 1) else {
             return;
         };
-        if count(&&best) > 1 {
+        let is_shared = count(&&best) == 1 && self.valid > 1;
+        if !is_shared {
             let keys = values(&best);
             for place in (1..keys.len()).rev() {
                 if keys[..place].contains(&keys[place]) {
@@ -220,7 +230,11 @@ impl<'a> Baseline<'a> {
                 }
             }
         }
-        self.existing = Some(ExistingKey { fields, best });
+        self.existing = Some(ExistingKey {
+            fields,
+            best,
+            is_shared,
+        });
     }
 
     /// Returns the names of the reads by which the stored values of the valid writes are compared. A
@@ -256,7 +270,8 @@ impl<'a> Baseline<'a> {
     }
 
     /// Returns the reads that find a record before the first valid write, and other values in it
-    /// afterwards. Omits those whose lists change, since they may only list the write's own record.
+    /// afterwards. Omits those whose lists change, since they may only list the write's own record,
+    /// unless a quantity outside the lists changes too.
     pub(crate) fn reads_of_changed_record(&self) -> Vec<&'a Sample> {
         let Some((before, after)) = self.unapplied.first().zip(self.applied.first()) else {
             return Vec::new();
@@ -276,7 +291,12 @@ impl<'a> Baseline<'a> {
                 && before.is_ok()
             {
                 let differences = records.differences(before, after);
-                if !differences.is_empty() && !differences.iter().any(is_in_list) {
+                let (in_lists, others): (Vec<_>, Vec<_>) =
+                    differences.into_iter().partition(is_in_list);
+                if others
+                    .iter()
+                    .any(|found| in_lists.is_empty() || names_quantity(&found.field))
+                {
                     reads.push(*read);
                 }
             }

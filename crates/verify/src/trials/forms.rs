@@ -235,7 +235,7 @@ impl Lab<'_> {
             // A repeated call shows nothing about an existing record that the write changes.
             let hides_change = self.comparing_reads().is_empty()
                 && !self.is_scoped
-                && !self.templates[0].sample.existing_key().is_empty();
+                && !self.templates[0].sample.existing_keys().is_empty();
             return self.writes_new_records() && self.can_read_back() && !hides_change;
         }
         let mut answers = self.templates[..self.valid]

@@ -21,11 +21,14 @@ pub fn read_keys(write: &MethodDescriptor) -> Vec<Vec<String>> {
     let mut keys = Vec::from_iter(reads.iter().filter_map(|read| {
         let key = key_of(read, write, &slots)?;
         let position = slots.iter().position(|slot| slot == key[0]);
-        Some((!is_of_same_kind(read, write), position, key))
+        let is_scope = key
+            .iter()
+            .all(|slot| name(&slot.field).is_scope_of_sample());
+        Some(((is_scope, !is_of_same_kind(read, write), position), key))
     }));
-    keys.sort_by_key(|(is_unrelated, position, _)| (*is_unrelated, *position));
+    keys.sort_by_key(|(rank, _)| *rank);
     let paths = |key: Vec<&Slot>| Vec::from_iter(key.into_iter().map(Slot::path));
-    keys.into_iter().map(|(_, _, key)| paths(key)).collect()
+    keys.into_iter().map(|(_, key)| paths(key)).collect()
 }
 
 fn is_of_same_kind(read: &MethodDescriptor, write: &MethodDescriptor) -> bool {
@@ -78,9 +81,13 @@ fn supplies(
     let is_namesake_only = written.name() == "name"
         && Effect::of(write) == Effect::Create
         && !is_of_same_kind(read, write);
-    // A `customer` holds the `name` or the `id` of a customer.
-    let refers = name(written).is_like(&noun(read))
-        && name(taken).keyed_record().is_empty()
+    // A `customer`, a `source_customer_id` or a `parent` may hold the `name` or the `id` of a customer.
+    let (kind, taken_kind) = (noun(read), name(taken).keyed_record());
+    let is_parent =
+        written.name() == "parent" && taken.name() == "name" && !is_of_same_kind(read, write);
+    let refers = (is_parent || name(written).keyed_record().ends_in(&kind))
+        && is_key(taken)
+        && (taken_kind.is_empty() || taken_kind.is_like(&kind))
         && written.kind() == taken.kind();
     refers || is_same_field(&noun(read), written, taken) && !is_namesake_only
 }
