@@ -83,7 +83,8 @@ pub(super) static UPSTREAM: Keys = Keys::new(&[
         .example("false")
         .help(
             "true: if there are several addresses, ferry calls grpc.health.v1.Health/Check at each, \
-             and avoids those that answer NOT_SERVING. false: it makes no checks of its own.",
+             and avoids those that answer NOT_SERVING, or UNKNOWN while another answers SERVING. \
+             false: it makes no checks of its own.",
         ),
     key("compression", OneOf(&names(&COMPRESSIONS)))
         .unset("callers")
@@ -114,7 +115,8 @@ pub(super) static UPSTREAM: Keys = Keys::new(&[
         .help(
             "Methods that are safe to call twice: package.Service/Method or package.Service/*. With \
              this setting, a lost connection gives UNAVAILABLE only to these and to reads, and \
-             UNKNOWN to the others. Without it, all get UNAVAILABLE.",
+             UNKNOWN to the others. Without it, all get UNAVAILABLE. \
+             ferry resends these methods after any REFUSED_STREAM.",
         ),
     key("group_commit", Flag).default("false").example("true").help(
         "The server commits all waiting requests with one sync, as etcd does. While it is slow, the \

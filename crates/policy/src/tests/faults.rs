@@ -11,6 +11,11 @@ const CASES: &[(&str, &str, &str)] = &[
     ),
     (
         "reply: replicate",
+        "on_error: {never_resend: [INTERNAL]}",
+        "line 24, column 31: methods[0].on_error.never_resend: INTERNAL: must have read: true in its rule; a write is resent only under bisect, unbatch_on or retry",
+    ),
+    (
+        "reply: replicate",
         "on_error: {bisect: [INVALID_ARGUMENT]}",
         "line 24, column 25: methods[0].on_error.bisect: INVALID_ARGUMENT: must have atomic: true beside it, which confirms that the upstream applies nothing of a batch that it rejects; add it, or take the status off the list",
     ),
