@@ -99,7 +99,7 @@ $(CARGO_DEB):
 
 ##: test-real    real servers with their own clients, such as etcd, PostgreSQL, Milvus and Triton; installs several GB
 .PHONY: test-real
-test-real: setup-real test-real-quick $(addprefix $(REAL)-,milvus/.done milvus-server/.done kserve/.done triton/.done recipes/.done qdrant/.done init/.done mlmd/.done optuna/.done)
+test-real: setup-real test-real-quick test-refusals $(addprefix $(REAL)-,milvus/.done milvus-server/.done kserve/.done triton/.done recipes/.done qdrant/.done init/.done mlmd/.done optuna/.done)
 	$(ISOLATED) $(call real-test,etcd) tests/real/test_interop.py
 	$(ISOLATED) MILVUS_SERVER="$(REAL)-milvus-server/bin/milvus-server" \
 	  $(call real-test,milvus) tests/real/test_milvus_server.py
@@ -169,6 +169,10 @@ test-real-quick: setup-build+clients+working+java debug-binary $(REAL)-working/.
 	  wait $$! && exit $$failed
 	$(call real-test,working) tests/real/test_sql.py tests/real/test_otlp.py tests/real/test_verify_java.py
 	$(call real-test,etcd) tests/real/test_mixed.py
+
+.PHONY: test-refusals
+test-refusals: setup-proxies+working debug-binary $(REAL)-etcd/.done $(VENV)/.bench
+	FERRY_ENVOY="$(VENV)/bin/envoy" $(call real-test,etcd) tests/real/test_refusals.py
 
 # The first two commands test the judge: with planted faults, and with calls that are not merged.
 # The third forces merging, since batches under the default limit depend on timing.
