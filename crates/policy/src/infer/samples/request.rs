@@ -382,6 +382,14 @@ impl Request<'_> {
         let is_own = self.is_own_key(field);
         let written = match (self.purpose, self.record) {
             (Purpose::Create, _) if is_own => self.new_key(field, siblings, filled),
+            // Two writes with the same id of their own would be one write and its retry.
+            (Purpose::Create, _) | (Purpose::Update, _) if !is_own && self.names_write(field) => {
+                Some(Written {
+                    field: field.clone(),
+                    value: self.own_value(field, filled),
+                    is_own: false,
+                })
+            }
             (Purpose::Create, _) => self.new_scope(field, filled),
             (_, Some(record)) => record.value_for(field),
             (_, None) => None,
@@ -402,12 +410,6 @@ impl Request<'_> {
             {
                 return None;
             }
-            // Two writes with the same id of their own would be one write and its retry.
-            None if self.purpose != Purpose::Read && self.names_write(field) => Written {
-                field: field.clone(),
-                value: self.own_value(field, filled),
-                is_own: false,
-            },
             None => self.scope(field, 0)?,
         };
         // The create's reply may also name the record's owner. That key does not count for a write,
@@ -420,8 +422,9 @@ impl Request<'_> {
     /// Returns whether `field` identifies the write itself, as `transaction_id` does, or the `charge_id` of
     /// a `Charge`.
     fn names_write(&self, field: &FieldDescriptor) -> bool {
+        let subject = field.name().strip_suffix("_id");
         let is_namesake =
-            Name::of(self.method.name()).shares_word_with(&name(field).keyed_record());
+            subject.is_some_and(|word| Name::of(self.method.name()).begins_with(&[word]));
         (is_namesake || names_attempt(field.name()))
             && self.referred(field).is_none()
             && !self.is_shared(field)
