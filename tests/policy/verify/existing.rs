@@ -175,7 +175,7 @@ methods:
 /// Returns a charge whose `charge_id` and `note_id` have the same value.
 fn charge(number: usize, customer: &str) -> Value {
     let id = format!("{{{{run}}}}-c{number}");
-    let request = json!({"charge_id": id, "note_id": id, "customer_id": customer, "credits": "10"});
+    let request = json!({"tenant_id": "{{run}}", "charge_id": id, "note_id": id, "customer_id": customer, "credits": "10"});
     json!({"method": "Charge", "request": request})
 }
 
@@ -359,7 +359,7 @@ async fn neither_the_charges_own_record_nor_its_tenant_hides_the_customer() {
 #[tokio::test]
 async fn neither_a_scope_nor_a_history_changes_the_keys() {
     for has_history in [false, true] {
-        let billing = Billing::start("observe", "", &of_tenant("{{run}}", of_created())).await;
+        let billing = Billing::start("observe", "", &of_created()).await;
         billing.ledger.lock().unwrap().has_history = has_history;
         let out = billing.run(WRITE).await.out;
         let rule = billing.rule();

@@ -38,7 +38,7 @@ use self::{
     message::{from_json, plain_integers},
     oddity::leaves,
     optional::Extra,
-    relations::last_step,
+    relations::{last_step, plain_name},
     run::{Run, field_at},
     template::{
         Needs, change_texts, escape_references, is_word_char, placeholder_warning, spell_out,
@@ -447,13 +447,13 @@ impl Sample {
         let is_new_key = |(pointer, value): &(String, &Value)| {
             !Needs::of(value).is_empty() && !names_attempt(last_step(pointer))
         };
-        let is_fixed_key = |(pointer, value): &(String, &Value)| {
-            Needs::of(value).is_empty() && is_key_name(last_step(pointer))
+        let is_fixed_id = |(pointer, value): &(String, &Value)| {
+            Needs::of(value).is_empty() && plain_name(pointer).ends_with("id")
         };
         let values = leaves(&self.request);
-        // A quantity may go to the record of any fixed key, even if no read is known to take that key.
+        // A quantity may go to the record of any fixed id, even if no read is known to take that id.
         let names_real = !self.existing_keys().is_empty()
-            || self.has_quantity() && values.iter().any(is_fixed_key);
+            || self.has_quantity() && values.iter().any(is_fixed_id);
         self.effect != Effect::Read && (names_real || !values.iter().any(is_new_key))
     }
 
