@@ -350,7 +350,7 @@ fn a_scope_that_no_call_can_fill_is_a_doubt() {
         ("int64 shelf_id = 2;", true),
         ("string table_name = 2;", true),
         ("Id project = 2;", true),
-        ("optional string parent = 2;", false),
+        ("optional string parent = 2;", true),
         ("string parent = 2 [deprecated = true];", false),
         ("string request_id = 2;", false),
         ("string batch_id = 2;", false),
