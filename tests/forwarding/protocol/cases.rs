@@ -18,7 +18,7 @@ use super::{
 pub(super) const PUSHBACK: &str = "grpc-retry-pushback-ms";
 pub(super) const DETAILS: &str = "grpc-status-details-bin";
 /// The message of Envoy's UNAVAILABLE for a call that it has already forwarded.
-pub(super) const LOST_BY_ENVOY: &str = "upstream request timeout";
+pub(super) const LOST_BY_ENVOY: &str = "upstream connect error or disconnect/reset before headers. reset reason: connection termination";
 /// The policy has `other: alone`, so a call with this key is not batched.
 const OTHER_KEY: &str = "x-other";
 const ENCODINGS: [Option<&str>; 4] = [None, None, Some("gzip"), Some("deflate")];
