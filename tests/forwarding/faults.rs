@@ -224,20 +224,26 @@ async fn a_refused_call_that_may_have_run_is_not_sent_again() {
 
 #[tokio::test]
 async fn a_refused_call_beyond_a_goaway_or_the_stream_limit_is_sent_again() {
-    const NO_STREAMS: [u8; 6] = [0, 3, 0, 0, 0, 0];
     const ONE_STREAM: [u8; 6] = [0, 3, 0, 0, 0, 1];
     let refuse: u32 = Reason::REFUSED_STREAM.into();
     for is_going_away in [true, false] {
         let refusing = Odd::start(move |before, stream| match before {
-            0 if is_going_away => Act::Say([reset(stream, refuse), going_away(0)].concat()),
-            0 => Act::Say([frame(SETTINGS, 0, 0, &NO_STREAMS), reset(stream, refuse)].concat()),
-            _ => Act::Say([frame(SETTINGS, 0, 0, &ONE_STREAM), ok(stream)].concat()),
+            // This call stays open, and so takes the only stream.
+            0 => Act::Say(reply_head(stream)),
+            1 if is_going_away => {
+                Act::Say([reset(stream, refuse), going_away(stream - 2)].concat())
+            }
+            1 => Act::Say([frame(SETTINGS, 0, 0, &ONE_STREAM), reset(stream, refuse)].concat()),
+            _ => Act::Say(ok(stream)),
         });
         let refusing = refusing.await;
         let served = Served::before(refusing.address).await;
-        let answer = served.line().await.ask(grpc(ANY), framed(b"x")).await;
+        let line = served.line().await;
+        let mut open = line.send(grpc(ANY), framed(b"")).await;
+        let _body = open.head().await.expect("it is answered");
+        let answer = line.ask(grpc(ANY), framed(b"x")).await;
         assert_eq!(answer.status().code(), Code::Ok);
-        assert_eq!(refusing.calls(), 2);
+        assert_eq!(refusing.calls(), 3);
     }
 }
 

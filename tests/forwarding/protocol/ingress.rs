@@ -393,7 +393,8 @@ async fn envoys_timeout_counts_as_http_504() {
     for tiers in [1, 2] {
         let (status, sizes) = shared(timeout, 1, PATIENT, tiers).await;
         assert_eq!(status.code(), Code::Unknown, "{status}, {tiers} tiers");
-        assert!(status.message().contains(ENVOYS_TIMEOUT), "{status}");
+        let text = [ENVOYS_TIMEOUT, "HTTP 504"][tiers - 1];
+        assert!(status.message().contains(text), "{status}");
         assert_eq!(sizes, [SHARERS]);
         let (status, _) = shared(timeout, 1, READ, tiers).await;
         assert_eq!(status.code(), Code::Ok, "{status}, {tiers} tiers");

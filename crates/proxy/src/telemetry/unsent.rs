@@ -440,11 +440,13 @@ mod tests {
         let warning = unsent.warnings(now + GATHER_FOR)[0].to_string();
         let start = format!("s.S/M: {ESTIMATE}");
         assert!(warning.starts_with(&start), "{warning}");
+        unsent.diagnose(now + GATHER_FOR);
         assert!(
             unsent.incidents(now + GATHER_FOR)[0]
                 .line
                 .starts_with(&start)
         );
+        unsent.diagnose(now + 2 * WARN_EVERY);
         assert!(unsent.incidents(now + 2 * WARN_EVERY).is_empty());
     }
 
