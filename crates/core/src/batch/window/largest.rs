@@ -137,8 +137,8 @@ impl LargestBatch {
             return;
         };
         let whole = verdicts.whole.unwrap_or(size);
-        if verdicts.may_be_stray && size[0] <= self.taken[0] {
-            // Pieces of this size have passed, so this one probably timed out in the server's queue.
+        if verdicts.may_be_stray && verdicts.taken.is_some_and(|taken| size[0] <= taken[0]) {
+            // Another piece of this size has passed, so this one probably waited in the server's queue.
             size = whole;
         }
         (self.strikes, self.struck) = (self.strikes + 1, size[0]);
@@ -297,6 +297,20 @@ mod tests {
             largest.learn(now, verdicts(7, true), true);
             assert!(largest.most()[0] <= 14, "{largest:?}");
         }
+    }
+
+    #[test]
+    fn a_piece_that_times_out_bounds_the_batches_of_a_server_that_has_slowed_down() {
+        let (mut largest, now) = (LargestBatch::default(), Instant::now());
+        largest.learn(now, verdicts(64, true), true);
+        for _ in 0..STRIKES {
+            let mut timed_out = verdicts(64, false);
+            timed_out.add([8; 2], 8, false);
+            timed_out.add([1; 2], 1, true);
+            timed_out.may_be_stray = true;
+            largest.learn(now, timed_out, true);
+        }
+        assert_eq!(largest.most()[0], 4);
     }
 
     #[test]
