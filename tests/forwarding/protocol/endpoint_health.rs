@@ -370,6 +370,10 @@ async fn a_replica_that_does_not_know_a_watched_service_is_avoided_while_another
         polls() > earlier + 3
     })
     .await;
+    let watch = health.watch(request()).await.unwrap();
+    until_reached(&ferry, &["b"]).await;
+    drop(watch);
+    until_reached(&ferry, &["a", "b"]).await;
     let _watch = health.watch(request()).await.unwrap();
     until_reached(&ferry, &["b"]).await;
     let mut forgetful = b.health.clone();

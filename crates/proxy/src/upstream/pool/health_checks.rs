@@ -16,10 +16,10 @@ mod source;
 mod staleness;
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     sync::{
-        Arc,
-        atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering},
+        Arc, Mutex,
+        atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     time::Duration,
 };
@@ -28,7 +28,7 @@ use arc_swap::ArcSwap;
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use tokio::{
     sync::watch,
-    time::{sleep, timeout},
+    time::{Instant, sleep, timeout},
 };
 use tonic::Code;
 use tonic_health::pb::health_check_response::ServingStatus;
@@ -42,6 +42,7 @@ use self::{
     staleness::{MAX_WAIT, STALE_AFTER, refresh},
 };
 use super::{connection::Connection, connection_pool::ConnectionPool};
+use ferry_layers::lock::lock;
 
 /// How long an address has to answer a client's Check. It is below a kubelet's timeout of one
 /// second.
@@ -50,6 +51,9 @@ const CHECK_TIMEOUT: Duration = Duration::from_millis(800);
 /// names, so both need a bound.
 const MAX_SERVICES: usize = 8;
 const MAX_NAME_BYTES: usize = 256;
+/// How long a service counts as watched after `on_watch`, which each open Watch repeats several times a
+/// second.
+const WATCH_LASTS: Duration = Duration::from_secs(3);
 /// Pauses vary by this fraction in either direction, so that the sidecars of a fleet do not poll at
 /// the same moments.
 const JITTER: f64 = 0.2;
@@ -62,9 +66,10 @@ pub(super) struct PolledServices {
     names: watch::Sender<Vec<Arc<str>>>,
     /// Wakes the pollers that wait for a use.
     used: watch::Sender<()>,
-    /// The services that clients have watched, as one bit for each index in `names`. Bit
-    /// `MAX_SERVICES` stands for any that is not polled.
-    watched: Arc<AtomicU32>,
+    /// Whether a client has ever called Watch.
+    is_watched: Arc<AtomicBool>,
+    /// When each of the `names` last had a watcher.
+    watched_at: Arc<Mutex<BTreeMap<Arc<str>, Instant>>>,
     /// Whether a poller is waiting for the next use. Most calls only read this flag, and skip
     /// `used`.
     awaits_use: Arc<AtomicBool>,
@@ -86,17 +91,27 @@ impl PolledServices {
     /// Records that a client watches `service`. The pollers may then call Watch too, since without
     /// ferry that client would call it at each address.
     pub(super) fn on_watch(&self, service: &str) {
-        let place = self
+        let mut is_new = !self.is_watched.swap(true, Ordering::AcqRel);
+        if let Some(name) = self
             .names
             .borrow()
             .iter()
-            .position(|known| **known == *service);
-        let bit = 1 << place.unwrap_or(MAX_SERVICES);
-        if self.watched.fetch_or(bit, Ordering::AcqRel) & bit == 0 {
+            .find(|known| ***known == *service)
+        {
+            is_new |= !self.has_watcher(service);
+            lock(&self.watched_at).insert(Arc::clone(name), Instant::now());
+        }
+        if is_new {
             // Wake the pollers. A poller whose Check was refused would otherwise sleep for a
             // minute.
             self.names.send_modify(|_| {});
         }
+    }
+
+    fn has_watcher(&self, service: &str) -> bool {
+        lock(&self.watched_at)
+            .get(service)
+            .is_some_and(|at| at.elapsed() < WATCH_LASTS)
     }
 
     /// Records a use, and wakes the pollers that wait for one.
@@ -204,9 +219,16 @@ pub(super) async fn poll_health(pool: &ConnectionPool, services: PolledServices)
             let connection = pool.first_connection().await;
             let used = services.next_use();
             let all = names.borrow_and_update().clone();
-            let watched = services.watched.load(Ordering::Acquire);
-            let round =
-                poll_round(pool, &connection, &all, &mut pollers, watched, may_be_slow).await;
+
+            let round = poll_round(
+                pool,
+                &connection,
+                &all,
+                &mut pollers,
+                &services,
+                may_be_slow,
+            )
+            .await;
             (connection, used, round)
         };
         let (connection, mut used, round) = refresh(stale.take(), next_round).await;
@@ -259,31 +281,31 @@ fn jittered(pause: Duration) -> Duration {
 }
 
 /// Polls each of the `services` once, and stores the verdicts in the pool. Stops early if the
-/// connection closes. `watched` is [`PolledServices::watched`].
+/// connection closes.
 async fn poll_round(
     pool: &ConnectionPool,
     connection: &Arc<Connection>,
     services: &[Arc<str>],
     pollers: &mut [Poller],
-    watched: u32,
+    shared: &PolledServices,
     may_be_slow: bool,
 ) -> Round {
     let (mut took, mut work) = (Duration::ZERO, Duration::ZERO);
     let mut is_serving = false;
     let (mut has_answer, mut is_silent) = (false, false);
     let (mut has_verdict, mut is_not_serving) = (false, false);
-    for (place, (service, poller)) in services.iter().zip(pollers).enumerate() {
+    for (service, poller) in services.iter().zip(pollers) {
         let subject = Subject {
             connection: Arc::clone(connection),
             target: pool.target.clone(),
             service: Arc::clone(service),
         };
-        let polled = if watched != 0 {
+        let polled = if shared.is_watched.load(Ordering::Acquire) {
             poller.poll(subject, may_be_slow).await
         } else {
             poller.check(subject).await
         };
-        store(pool, service, polled.answer, watched & 1 << place != 0);
+        store(pool, service, polled.answer, shared.has_watcher(service));
         has_verdict |= polled.answer.is_verdict();
         is_not_serving |= polled.answer == Answer::Verdict(ServingStatus::NotServing);
         // A Check that fails quickly does not show what a working one costs.
