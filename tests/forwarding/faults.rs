@@ -223,6 +223,21 @@ async fn a_refused_call_that_may_have_run_is_not_sent_again() {
 }
 
 #[tokio::test]
+async fn a_refused_batch_is_sent_again_if_its_rule_retries() {
+    let refuse: u32 = Reason::REFUSED_STREAM.into();
+    let upstream = Odd::start(move |_, stream| Act::Say(reset(stream, refuse))).await;
+    let queue = "    queue:";
+    let retry = "    on_error: {retry: {attempts: 2, on: [UNAVAILABLE], idempotent: true}}";
+    let served = Served::before_with(upstream.address, queue, &format!("{retry}\n{queue}")).await;
+    served
+        .line()
+        .await
+        .ask(grpc(CREATE), old_form("x", b"s"))
+        .await;
+    assert!(upstream.calls() > 1);
+}
+
+#[tokio::test]
 async fn a_refused_call_beyond_a_goaway_or_the_stream_limit_is_sent_again() {
     const ONE_STREAM: [u8; 6] = [0, 3, 0, 0, 0, 1];
     let refuse: u32 = Reason::REFUSED_STREAM.into();

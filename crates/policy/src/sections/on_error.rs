@@ -140,6 +140,7 @@ pub(crate) struct Rejections {
     pub(crate) bisect_codes: Vec<i32>,
     pub(crate) unbatch_on: Vec<Unbatch>,
     pub(crate) never_resend: Vec<Code>,
+    pub(crate) is_retried: bool,
 }
 
 /// Reads `on_error` of a `method`. A retry's `attempt_timeout` must be shorter than
@@ -187,6 +188,7 @@ pub(super) fn read(
         bisect_codes: own,
         unbatch_on: unbatch_on(&on_error, atomic, found),
         never_resend: never_resend(method, &on_error, &resent, found),
+        is_retried: retry.is_some(),
     };
     (OnError { bisect, retry }, rejections)
 }

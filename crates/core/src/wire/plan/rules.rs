@@ -114,6 +114,8 @@ pub struct Rules {
     pub unbatch_on: Vec<Unbatch>,
     /// The status codes after which no read of a batch is sent again.
     pub never_resend: Vec<i32>,
+    /// Whether the rule has `on_error.retry`, and so confirms that a batch may be applied twice.
+    pub is_retried: bool,
     /// The layout of the rows in requests and replies, if they are stored in columns or tensors.
     pub table: Option<Table>,
     /// The policy sets no size limit for a reply. The default limit applies, which grows with the

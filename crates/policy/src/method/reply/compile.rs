@@ -21,6 +21,7 @@ pub(super) fn rules(table: &Table, file: &MethodFile) -> Rules {
         bisect_codes: file.rejections.bisect_codes.clone(),
         unbatch_on: file.rejections.unbatch_on.clone(),
         never_resend: Vec::from_iter(file.rejections.never_resend.iter().map(|code| *code as i32)),
+        is_retried: file.rejections.is_retried,
         inherited_from: file.rejections.inherited_from.clone(),
         has_default_bound: file.form.reply.max_bytes.is_none(),
         missing: table.layout.missing,
