@@ -72,10 +72,10 @@ pub struct Batch<Req> {
 ///
 /// A policy's `attempt_timeout` starts at that time, so it never expires if no time is reported.
 #[derive(Clone, Debug, Default)]
-pub struct HandedOver(Arc<Handed>);
+pub struct HandedOver(Arc<HandedOverState>);
 
 #[derive(Debug, Default)]
-struct Handed {
+struct HandedOverState {
     id: Option<PartitionId>,
     is_scout: bool,
     verdicts: Mutex<Verdicts>,
@@ -94,10 +94,10 @@ struct Handed {
 
 impl HandedOver {
     pub(super) fn of(id: PartitionId, is_scout: bool) -> Self {
-        Self(Arc::new(Handed {
+        Self(Arc::new(HandedOverState {
             id: Some(id),
             is_scout,
-            ..Handed::default()
+            ..HandedOverState::default()
         }))
     }
 

@@ -106,7 +106,10 @@ impl<K: Clone, P, E: Clone> InFlightBatch<K, P, E> {
                 let mut replies = lock(&self.replies);
                 let rest = replies[gone..].iter_mut();
                 gone += rest
-                    .map(|it| it.as_mut().is_none_or(|it| it.poll_left(cx).is_ready()))
+                    .map(|it| {
+                        it.as_mut()
+                            .is_none_or(|it| it.poll_caller_gone(cx).is_ready())
+                    })
                     .take_while(|is_gone| *is_gone)
                     .count();
                 if gone == replies.len() {

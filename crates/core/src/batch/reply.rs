@@ -42,7 +42,7 @@ impl<P, E> Reply<P, E> {
         self.0.send(outcome.map_err(Box::new)).is_ok()
     }
 
-    pub(super) fn poll_left(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+    pub(super) fn poll_caller_gone(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         self.0.poll_closed(cx)
     }
 

@@ -19,7 +19,7 @@ mod forecast;
 
 use std::time::{Duration, Instant};
 
-use self::forecast::{Forecast, MIN_TELLING_ENTRIES};
+use self::forecast::{Forecast, MIN_CONCLUSIVE_ENTRIES};
 use super::{Outcome, Profile, Sample};
 
 /// The *aim*: the latency for which a batch is sized, as a fraction of its callers' timeout.
@@ -46,9 +46,9 @@ const GIVEN_UP_FACTOR: f64 = 4.0;
 /// If a batch has at least twice the entries of the smallest one and takes at most this multiple of
 /// its latency, splitting gains nothing. Twice the batch's size may then stay together.
 const AS_QUICK: f64 = 1.25;
-/// Factor by which each success raises `left_after`, so that a few impatient callers do not set the
+/// Factor by which each success raises `learned_timeout`, so that a few impatient callers do not set the
 /// assumed timeout permanently.
-const LEFT_AFTER_RISE: f64 = 1.002;
+const LEARNED_TIMEOUT_RISE: f64 = 1.002;
 
 /// Estimates the largest batch that a linger can send and still have answered in time.
 #[derive(Clone, Copy, Debug, Default)]
@@ -69,7 +69,7 @@ pub struct LingerBound {
     smallest: Option<Success>,
     /// The timeout learned for callers without a deadline: how long their batch ran when it last
     /// timed out.
-    left_after: Option<f64>,
+    learned_timeout: Option<f64>,
     /// The latency of the latest error that was treated as a timeout. A slower success clears it.
     cut_after: Option<f64>,
 }
@@ -147,7 +147,7 @@ impl LingerBound {
     /// Returns the callers' `timeout` in seconds, or the learned or assumed one if they have none.
     fn seconds(&self, timeout: Option<Duration>) -> f64 {
         let timeout = timeout.map(|timeout| timeout.as_secs_f64());
-        timeout.or(self.left_after).unwrap_or(ASSUMED_TIMEOUT)
+        timeout.or(self.learned_timeout).unwrap_or(ASSUMED_TIMEOUT)
     }
 
     /// Records that a batch of `entries`, gathered by a linger, is sent `now`.
@@ -174,14 +174,14 @@ impl LingerBound {
         let per_entry = rtt / f64::from(sample.entries.max(1));
         match self.outcome_of(sample) {
             Outcome::Success => {
-                self.left_after = self.left_after.map(|left| LEFT_AFTER_RISE * left);
+                self.learned_timeout = self.learned_timeout.map(|left| LEARNED_TIMEOUT_RISE * left);
                 self.cut_after.take_if(|cut| rtt > *cut);
                 let is_slow = rtt > AIM_OF_TIMEOUT * self.seconds(timeout);
                 if is_slow || self.per_entry.is_none_or(|known| per_entry < known) {
                     self.per_entry = Some(per_entry);
                 }
                 let entries = sample.entries;
-                if is_slow && entries >= MIN_TELLING_ENTRIES && self.profile.is_none() {
+                if is_slow && entries >= MIN_CONCLUSIVE_ENTRIES && self.profile.is_none() {
                     self.forecast.suspect(per_entry);
                 }
                 self.forecast.learn(Success { entries, rtt });
@@ -201,7 +201,7 @@ impl LingerBound {
                     self.cut_after = Some(rtt);
                 }
                 if timeout.is_none() {
-                    self.left_after = Some(rtt);
+                    self.learned_timeout = Some(rtt);
                 }
                 let known = self.per_entry.unwrap_or(0.0);
                 let per_entry = known.max(GIVEN_UP_FACTOR * per_entry);

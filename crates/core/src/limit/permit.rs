@@ -28,7 +28,7 @@ use crate::lock::lock;
 
 /// Maximum time between two polls of a waiter. A waiter at the front of the queue is evicted as
 /// abandoned if it has not polled for twice as long.
-const ASKS_AGAIN: Duration = Duration::from_secs(1);
+const MAX_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the first waiter may leave a free permit untaken before it is evicted as abandoned. It
 /// is woken when the permit becomes free, so a live waiter takes the permit at once.
 const TAKES_AT_ONCE: Duration = Duration::from_millis(10);
@@ -95,8 +95,9 @@ impl SharedLimiter {
         cx: &mut Context<'_>,
     ) -> Result<Permit, Instant> {
         let mut state = self.lock();
-        let waits_no_more =
-            |waiter: &mut Waiter| waiter.ticket != ticket && waiter.asked + 2 * ASKS_AGAIN <= now();
+        let waits_no_more = |waiter: &mut Waiter| {
+            waiter.ticket != ticket && waiter.asked + 2 * MAX_POLL_INTERVAL <= now()
+        };
         while state.line.pop_front_if(waits_no_more).is_some() {}
         state.give_up_first(ticket, &now);
         let (asked, single) = (ask::current(), &mut [Want::default()]);
@@ -114,7 +115,7 @@ impl SharedLimiter {
         for (index, want) in wants.iter().enumerate() {
             let class = state.limiter.class_of(want.id);
             let mut ahead = state.line.iter().take(place);
-            if ahead.any(|waiter| waiter.holds_up(class, priority)) {
+            if ahead.any(|waiter| waiter.takes_precedence(class, priority)) {
                 continue;
             }
             let granted = match state.limiter.try_take(*want, &now) {
@@ -153,7 +154,7 @@ impl SharedLimiter {
             None => state.line.insert(place, waiter),
         }
         ask::answer(self, None);
-        let again = now + ASKS_AGAIN;
+        let again = now + MAX_POLL_INTERVAL;
         Err(late.map_or(again, |late| late.min(again)))
     }
 
@@ -224,7 +225,7 @@ impl Waiter {
 
     /// Returns whether this waiter takes precedence over one behind it that wants a permit of
     /// `class` with `priority`. It does if it wants the same class, or has a higher priority.
-    fn holds_up(&self, class: usize, priority: Option<u8>) -> bool {
+    fn takes_precedence(&self, class: usize, priority: Option<u8>) -> bool {
         self.wants_class(class) || priority.is_some() && self.priority > priority
     }
 }
@@ -285,7 +286,7 @@ impl State {
                 .filter(|(class, _)| !taken.contains(class));
             if wants.any(|(class, want)| {
                 let class = self.limiter.asked_for(*class, *want);
-                self.limiter.is_worth_asking(class)
+                self.limiter.should_wake_waiter(class)
             }) {
                 waiter.waker.wake_by_ref();
             }
@@ -384,7 +385,7 @@ impl Drop for Permit {
                 Some(sent) => _ = state.limiter.lost(sent),
                 None => {
                     let class = state.limiter.index_of(self.class);
-                    state.limiter.give_back(class);
+                    state.limiter.return_permit(class);
                 }
             }
             state.wake_first();

@@ -269,7 +269,7 @@ impl<C> LimitLayer<C> {
     /// limiter uses the algorithm in the settings, even if the old one had a custom rule.
     pub fn renew(&self) {
         let mut current = lock(&self.current);
-        *current = SharedLimiter::new(current.with(Limiter::anew));
+        *current = SharedLimiter::new(current.with(Limiter::for_new_upstream));
     }
 
     /// Takes a permit for a call that cannot share a batch, and records the call as sent. Returns

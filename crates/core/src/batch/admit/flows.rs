@@ -89,7 +89,7 @@ impl Flows {
     /// For example, if one flow holds 90 bytes and another holds 10, the first gets 180 and the
     /// second 20.
     #[inline]
-    pub(crate) fn as_if_all(&self, flow: u8, (batches, bytes): (u64, u64)) -> (u64, u64) {
+    pub(crate) fn scaled_to_all_flows(&self, flow: u8, (batches, bytes): (u64, u64)) -> (u64, u64) {
         let others = u64::try_from(self.active.load(Relaxed)).unwrap_or(0);
         if flow == 0 && others == 0 {
             return (batches, bytes);

@@ -11,7 +11,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::leavers::Leavers;
+use super::leavers::CancelTimes;
 use crate::batch::{Held, window::hold::MIN_HOLD_TO_GIVE_UP};
 
 /// A hold is ignored unless it exceeds the call's remaining time divided by this. Most batches
@@ -65,7 +65,7 @@ impl Delayed {
         took: Duration,
         needs: Duration,
         has_left: bool,
-        leavers: &Leavers,
+        leavers: &CancelTimes,
     ) -> bool {
         match self.left {
             Some(left) => left <= needs.min(took + TIMER_SLACK) && needs < left + self.hold,

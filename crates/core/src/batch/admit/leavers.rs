@@ -17,13 +17,13 @@ const TYPICAL_ONE_IN: usize = 8;
 const TIMER_SPREAD: f64 = 1.05;
 
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Leavers {
+pub(crate) struct CancelTimes {
     /// A ring buffer of the latest waits that ended in cancellation, in seconds.
     waits: [f32; REMEMBERED],
     count: usize,
 }
 
-impl Leavers {
+impl CancelTimes {
     pub(crate) const fn add(&mut self, waited: Duration) {
         self.waits[self.count % REMEMBERED] = waited.as_secs_f32();
         self.count += 1;

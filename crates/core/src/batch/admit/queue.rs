@@ -23,7 +23,7 @@ use crate::batch::{
     KindSettings, QueueSettings, Sealed, ShedReason, Wait,
     admit::bypass::{Bypass, Skip},
     admit::flows::{Flows, Share},
-    admit::leavers::Leavers,
+    admit::leavers::CancelTimes,
     admit::unsent::{UnsentCounter, UnsentOfKind},
     admit::waiter::Waiter,
     schedule::latest::{BatchNote, Latest, Obstacles},
@@ -103,7 +103,7 @@ struct KindState {
     /// Identifies the kind to the limiter. The number stays the same across reloads.
     number: u64,
     merging: Mutex<Latest>,
-    leavers: Arc<Mutex<Leavers>>,
+    leavers: Arc<Mutex<CancelTimes>>,
     /// The memory that the queued entries take, in bytes.
     bytes: AtomicU64,
     /// Nanoseconds within which a batch is almost certainly answered, for the fastest partition; 0
@@ -288,7 +288,7 @@ impl Queue {
         lock(&self.shared.largest).clear();
     }
 
-    pub(crate) fn leavers(&self, kind: usize) -> MutexGuard<'_, Leavers> {
+    pub(crate) fn leavers(&self, kind: usize) -> MutexGuard<'_, CancelTimes> {
         lock(&self.kinds[kind].leavers)
     }
 
@@ -443,7 +443,7 @@ impl Queue {
         let max_wait = self.longest_wait(kind, bounds.max_wait);
         let batches = self.shared.batches.load(Ordering::Relaxed);
         let held = self.kinds[kind].bytes.load(Ordering::Relaxed);
-        let (own_batches, own_bytes) = self.shared.flows.as_if_all(flow, (batches, held));
+        let (own_batches, own_bytes) = self.shared.flows.scaled_to_all_flows(flow, (batches, held));
         let wait = self.time_for(batches.min(own_batches));
         let mut max_bytes = bounds.max_bytes as u64;
         if own_bytes.saturating_add(bytes) <= max_bytes / 2 {
@@ -463,7 +463,7 @@ impl Queue {
         } else {
             return Ok(max_wait);
         };
-        self.turned_away();
+        self.record_shed();
         // Blame the limit for a full queue only if a permit was denied: a linger, a barrier or an
         // outage can fill the queue too. A predicted wait is always due to the limit.
         if refused.0 != ShedReason::QueueBytes || self.is_denied.load(Ordering::Relaxed) {
@@ -473,7 +473,7 @@ impl Queue {
     }
 
     /// Records that a call was shed, for `has_refused`.
-    fn turned_away(&self) {
+    fn record_shed(&self) {
         // A higher limit would help only if some window waits for a permit.
         if !self.spacing().is_zero() {
             self.refused.store(true, Ordering::Relaxed);
@@ -484,7 +484,7 @@ impl Queue {
     /// of the batch's callers.
     pub fn sealed<T>(&self, kind: usize, sealed: &Sealed<T>) {
         if !sealed.doomed.is_empty() {
-            self.turned_away();
+            self.record_shed();
         }
         let patience = sealed.patience().map_or(0, |it| nanos(it.length()));
         self.kinds[kind].patience.store(patience, Ordering::Relaxed);

@@ -1,4 +1,4 @@
-//! A guard that records in `Leavers` how long a caller without a deadline waited before it
+//! A guard that records in `CancelTimes` how long a caller without a deadline waited before it
 //! cancelled. `Queue::waiter` creates it.
 
 use std::{
@@ -6,14 +6,14 @@ use std::{
     time::Instant,
 };
 
-use crate::batch::admit::leavers::Leavers;
+use crate::batch::admit::leavers::CancelTimes;
 use crate::{clock::now, lock::lock};
 
 /// A guard held while a caller without a deadline waits. Dropping it records a cancellation.
 #[derive(Debug)]
 pub struct Waiter {
     /// `None` once the caller has its answer.
-    pub(crate) leavers: Option<Arc<Mutex<Leavers>>>,
+    pub(crate) leavers: Option<Arc<Mutex<CancelTimes>>>,
     pub(crate) since: Instant,
 }
 

@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// The inputs, other than the window itself, that decide when a window is due.
-pub(super) struct Moment {
+pub(super) struct DueInputs {
     pub(super) now: Instant,
     pub(super) upstream: UpstreamState,
     /// Whether merging is futile for the window's method (`merging.rs`).
@@ -54,7 +54,7 @@ impl Discipline {
     pub(super) fn due<T>(
         &self,
         window: &mut Window<T>,
-        moment: &Moment,
+        moment: &DueInputs,
         timer: &mut Option<Instant>,
     ) -> Due {
         match self {

@@ -7,7 +7,7 @@
 
 use std::time::Instant;
 
-use super::discipline::Moment;
+use super::discipline::DueInputs;
 use crate::batch::{Close, ClosedBy, Due, UpstreamState, Window, settings::after};
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -17,7 +17,7 @@ pub(super) struct Lingering {
 }
 
 impl Lingering {
-    pub(super) fn due<T>(self, window: &Window<T>, moment: &Moment) -> Due {
+    pub(super) fn due<T>(self, window: &Window<T>, moment: &DueInputs) -> Due {
         let mut upstream = moment.upstream;
         if moment.is_futile || self.is_open {
             // Waiting would gain nothing, so treat the upstream as idle. An adaptive window is then

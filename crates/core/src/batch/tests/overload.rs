@@ -54,8 +54,8 @@ fn who_comes_after_the_services_runtime_has_ended_is_told_so_and_not_to_try_agai
     });
     let _wait = [0, 1].map(|number| front.submit(ask(number)));
     drop(runtime);
-    let told = front.submit(ask(2)).now_or_never();
-    assert_eq!(told, Some(Err(BatchError::Closed)));
+    let returned = front.submit(ask(2)).now_or_never();
+    assert_eq!(returned, Some(Err(BatchError::Closed)));
 }
 
 fn waiting_at_most(max_wait: Duration) -> Rules {
@@ -146,10 +146,10 @@ async fn who_left_or_was_out_of_time_before_max_wait_is_not_counted_as_shed() {
     let stays = call(&front, ask(3));
     settle().await;
     leaves.abort();
-    let told = impatient.await.expect("no panic");
+    let returned = impatient.await.expect("no panic");
     assert!(
-        matches!(told, Err(BatchError::DeadlineExceeded)),
-        "{told:?}"
+        matches!(returned, Err(BatchError::DeadlineExceeded)),
+        "{returned:?}"
     );
     let shed = stays.await.expect("no panic");
     assert!(matches!(shed, Err(BatchError::Shed { .. })), "{shed:?}");
@@ -361,8 +361,8 @@ async fn who_has_time_is_answered_although_that_of_another_in_its_batch_is_over(
     // Their batch leaves at 10 ms, and is answered at 20 ms.
     let hasty = call(&front, within(1, Duration::from_millis(14)));
     let patient = call(&front, ask(2));
-    let told = hasty.await.expect("no panic");
-    assert_eq!(told, Err(BatchError::DeadlineExceeded));
+    let returned = hasty.await.expect("no panic");
+    assert_eq!(returned, Err(BatchError::DeadlineExceeded));
     assert_eq!(patient.await.expect("no panic"), Ok(2));
     assert_eq!(first.await.expect("no panic"), Ok(0));
     assert_eq!(numbers(batches.recv().await), [0]);

@@ -48,8 +48,8 @@ async fn a_service_that_breaks_while_it_waits_for_a_permit_keeps_none_from_the_o
     settle().await;
     is_broken.store(true, Ordering::Relaxed);
     assert_eq!(first.await.expect("no panic"), Ok(0));
-    let told = waits.await.expect("no panic");
-    assert_eq!(told, Err(BatchError::Upstream("broken")));
+    let returned = waits.await.expect("no panic");
+    assert_eq!(returned, Err(BatchError::Upstream("broken")));
     assert_eq!(call(&works, ask(2)).await.expect("no panic"), Ok(2));
 }
 
@@ -113,8 +113,8 @@ async fn whom_a_broken_service_has_refused_takes_no_partitions_place() {
         .layer(BatchLayer::new(Arc::clone(&rules)))
         .service(Breakable(Upstream(seen), Arc::new(true.into())));
     for number in 0..3 {
-        let told = front.submit(ask(number)).await;
-        assert_eq!(told, Err(BatchError::Upstream("broken")));
+        let returned = front.submit(ask(number)).await;
+        assert_eq!(returned, Err(BatchError::Upstream("broken")));
     }
     assert_eq!(rules.0.load(Ordering::Relaxed), 0);
     assert_eq!((front.queue().entries(), front.queue().bytes()), (0, 0));

@@ -322,7 +322,7 @@ fn a_limiter_that_begins_anew_looks_at_the_same_moments_as_the_others() {
     let mut retuned = aligned(8);
     retuned.retune(aligned(9).settings());
     let expected = format!("{:?}", aligned(9).rule());
-    for limiter in [retuned, aligned(9).anew()] {
+    for limiter in [retuned, aligned(9).for_new_upstream()] {
         assert_eq!(format!("{:?}", limiter.rule()), expected);
     }
 }
@@ -392,7 +392,7 @@ fn a_paced_batch_waits_for_its_gap_unless_nothing_is_in_flight() {
     assert!(limiter.try_admit());
     let first = limiter.sent(now, 1, HeldBack::Nothing, 0);
     assert!(!limiter.try_admit() && !limiter.try_pass(now + GAP / 2));
-    assert!(limiter.is_worth_asking(FIRST) && !limiter.is_free(FIRST, now));
+    assert!(limiter.should_wake_waiter(FIRST) && !limiter.is_free(FIRST, now));
     assert_eq!(limiter.passes_at(), Some(now + GAP));
     assert!(limiter.try_pass(now + GAP));
     let second = limiter.sent(now + GAP, 1, HeldBack::Batch, 0);

@@ -16,7 +16,7 @@ const SCATTER: f64 = 1.5;
 /// Minimum size at which a slow batch always counts as evidence of costly entries. A smaller batch
 /// may have met a hiccup or a cold server, so it counts only if its latency is at most proportional
 /// to its size.
-pub(super) const MIN_TELLING_ENTRIES: u32 = 4;
+pub(super) const MIN_CONCLUSIVE_ENTRIES: u32 = 4;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Forecast {
@@ -76,7 +76,7 @@ impl Forecast {
             Some([small, large]) if large.entries > small.entries => {
                 let further = f64::from(large.entries - small.entries);
                 let proportional = small.rtt * f64::from(large.entries) / f64::from(small.entries);
-                let is_hiccup = large.entries < MIN_TELLING_ENTRIES && large.rtt > proportional;
+                let is_hiccup = large.entries < MIN_CONCLUSIVE_ENTRIES && large.rtt > proportional;
                 let least = if is_hiccup {
                     0.0
                 } else {

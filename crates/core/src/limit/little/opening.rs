@@ -5,7 +5,7 @@
 //! while the upstream is not congested: they may exceed it. Full batches may exceed it only if
 //! entries have a cost and the upstream works in parallel.
 
-use super::{FLAT_REPLIES, Little, silence::WITNESSES};
+use super::{FLAT_REPLIES, Little, silence::MIN_IN_FLIGHT_FOR_EVIDENCE};
 use crate::limit::{Profile, Rule as _};
 
 /// Factor by which full batches may exceed the limit, while the upstream has spare workers and
@@ -28,7 +28,10 @@ impl Little {
     /// Returns the limit for calls that cannot merge.
     pub(super) fn unmerged_limit(&self) -> f64 {
         if self.is_congested() && self.silence.is_in_doubt() && !self.claims.has_cheap_entries() {
-            return self.limit().max(WITNESSES.into()).min(self.most());
+            return self
+                .limit()
+                .max(MIN_IN_FLIGHT_FOR_EVIDENCE.into())
+                .min(self.most());
         }
         // With cheap entries the limit never opens, since the server may be able to carry its load
         // only in batches.

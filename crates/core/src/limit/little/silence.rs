@@ -16,7 +16,7 @@ use super::latency::Latency;
 use crate::limit::{Outcome, Sample};
 
 /// Minimum number of batches in flight at which a reply can show that requests do not queue.
-pub(super) const WITNESSES: u32 = 2;
+pub(super) const MIN_IN_FLIGHT_FOR_EVIDENCE: u32 = 2;
 /// How long timeouts of single calls count as long polls, after a prompt reply has overtaken one
 /// such call.
 const POLLS_REMEMBERED: Duration = Duration::from_secs(300);
@@ -104,7 +104,7 @@ impl Silence {
                 self.was_congested = is_congested;
                 self.on_success(sample, latency, has_overtaken)
             }
-            Outcome::TimedOut if latency.is_shown_by(sample) => {
+            Outcome::TimedOut if latency.is_informative(sample) => {
                 self.on_timeout(sample, latency, limit)
             }
             _ => Finding::Nothing,
@@ -153,7 +153,7 @@ impl Silence {
             self.onset = None;
             return Finding::Nothing;
         }
-        let has_company = sample.in_flight >= WITNESSES;
+        let has_company = sample.in_flight >= MIN_IN_FLIGHT_FOR_EVIDENCE;
         let were_hasty = latency.least().is_none() && rtt > onset.waited;
         // `is_prompt` is not enough, since its baseline may come from a server that was already
         // overloaded. So also compare with the time that callers waited.

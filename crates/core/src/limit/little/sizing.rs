@@ -29,7 +29,7 @@ const QUICK_ENTRIES_OF_FIXED: f64 = 12.0;
 const QUICK_ENTRIES: f64 = 0.03;
 /// Latency that a batch's entries may add even without a queue, in seconds, but at most twice the
 /// fixed cost that merging saves.
-const UNNOTICED: f64 = 0.004;
+const NEGLIGIBLE_LATENCY: f64 = 0.004;
 /// Merging is futile if each further call adds at least this fraction of the least latency.
 const FUTILE_OF_LEAST: f64 = 0.6;
 
@@ -73,7 +73,7 @@ impl Little {
         let if_quick = (QUICK_ENTRIES_OF_FIXED * fixed).min(QUICK_ENTRIES);
         let worthwhile = (ENTRIES_OF_FIXED * fixed).max(if_quick);
         let if_queued = (ENTRIES_OF_QUEUE * self.latency.queued()).max(self.capped * worthwhile);
-        let always = (ENTRIES_OF_LEAST * least).max(UNNOTICED.min(2.0 * fixed));
+        let always = (ENTRIES_OF_LEAST * least).max(NEGLIGIBLE_LATENCY.min(2.0 * fixed));
         let budget = always + if_queued.min(worthwhile);
         ((budget / per_entry) as u32).saturating_add(1)
     }

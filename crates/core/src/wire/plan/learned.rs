@@ -34,7 +34,7 @@ pub struct Learned {
     pub(crate) rewrites: AtomicU32,
     /// One bit for each field in `Rules::unexplained`. A bit is set once a complete reply has had
     /// that field, which shows that the field does not signal missing parts.
-    pub(crate) in_complete: AtomicU64,
+    pub(crate) seen_in_complete_reply: AtomicU64,
     has_shared: AtomicBool,
 }
 

@@ -93,7 +93,7 @@ impl Marked {
             alone_if.push((place.name, condition.is));
         }
         if let Some(wrap) = shape.wrap.as_ref().filter(|wrap| wrap.entry.is_some()) {
-            builder.nowhere(wrap, &mut alone_if);
+            builder.mark_unmapped_fields(wrap, &mut alone_if);
         }
         Ok(Self {
             messages: builder.messages,
@@ -255,7 +255,7 @@ impl MarkBuilder {
     /// Marks each of the request's fields that is neither lifted into the entry nor shared with the
     /// other method's request. A batch has no place for such a field, so a call that sets it is
     /// sent unbatched. Lifted fields are not listed in the request's type, so they need no check.
-    fn nowhere(&mut self, wrap: &Wrap, alone_if: &mut Vec<(String, FieldState)>) {
+    fn mark_unmapped_fields(&mut self, wrap: &Wrap, alone_if: &mut Vec<(String, FieldState)>) {
         let fields = self.messages[self.request].fields.iter();
         for (field, mark) in fields.zip(&mut self.marks[self.request]) {
             let is_shared = wrap.share.iter().any(|shared| shared.from == field.number);

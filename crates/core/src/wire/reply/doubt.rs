@@ -113,13 +113,13 @@ impl Doubt {
                 .is_ok_and(|value| value.is_some_and(|it| !it.is_empty())),
             _ => path.key(reply).is_ok_and(|value| !value.is_empty()),
         };
-        let usual = learned.in_complete.load(Relaxed);
+        let usual = learned.seen_in_complete_reply.load(Relaxed);
         let others = (0..u64::BITS)
             .map(|place| 1 << place)
             .zip(&plan.rules.unexplained);
         let mut unusual = others.filter(|(bit, path)| usual & bit == 0 && is_set(path));
         if !has_gaps {
-            unusual.for_each(|(bit, _)| _ = learned.in_complete.fetch_or(bit, Relaxed));
+            unusual.for_each(|(bit, _)| _ = learned.seen_in_complete_reply.fetch_or(bit, Relaxed));
             return None;
         }
         let sign = plan

@@ -101,7 +101,7 @@ impl Guessed<'_> {
         if self.identifies {
             self.column.has_cycle()
         } else {
-            self.column.pairs_off() && self.column.has_moved_part()
+            self.column.is_permutation() && self.column.has_moved_part()
         }
     }
 }

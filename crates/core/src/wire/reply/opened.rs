@@ -30,7 +30,7 @@ use crate::wire::{
 
 /// After a reply that seems to have a rewritten key, ferry suspects the same of this many further
 /// replies. In those replies, a read without a part is in doubt rather than missing.
-const WARY_REPLIES: u32 = 256;
+const SUSPECT_REPLIES_AFTER_REWRITE: u32 = 256;
 
 /// A reply (`whole`), and the message in it that holds the list of parts (`within`). Usually both
 /// are the same.
@@ -300,7 +300,7 @@ impl<'a> Opened<'a> {
     }
 
     /// Marks as unclear each entry whose part may be wrong or wrongly missing. That applies if the
-    /// reply is in `doubt`, or if a read lacks a part soon after a rewritten key (`WARY_REPLIES`).
+    /// reply is in `doubt`, or if a read lacks a part soon after a rewritten key (`SUSPECT_REPLIES_AFTER_REWRITE`).
     fn withhold(&mut self, plan: &Plan, learned: &Learned, doubt: &mut Option<Doubt>) {
         let Some(owned) = &mut self.owned else { return };
         let (rewrites, is_read) = (&learned.rewrites, plan.rules.read);
@@ -308,7 +308,7 @@ impl<'a> Opened<'a> {
             .fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1))
             .is_ok();
         if matches!(doubt, Some(Doubt::Repeated | Doubt::Unasked)) {
-            rewrites.store(WARY_REPLIES, Relaxed);
+            rewrites.store(SUSPECT_REPLIES_AFTER_REWRITE, Relaxed);
         }
         let one_each = owned.len() == self.parts.len();
         let in_place = |(entry, owned): (usize, &Owned)| one_each && *owned == Owned::Part(entry);

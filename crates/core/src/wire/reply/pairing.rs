@@ -296,7 +296,7 @@ impl<'a> Column<'a> {
 
     /// Returns whether the entries have distinct keys, and the parts have exactly those keys, in
     /// any order.
-    pub(super) fn pairs_off(&self) -> bool {
+    pub(super) fn is_permutation(&self) -> bool {
         let count = self.entries.len();
         count == self.parts.len()
             && self.likenesses().iter().any(|&likeness| {

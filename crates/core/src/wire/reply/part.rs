@@ -22,7 +22,7 @@ impl Plan {
         others: &[Record],
         out: &mut BytesMut,
     ) -> Result<(), SplitError> {
-        let part = &self.as_the_caller_knows_it(shape, part)?[..];
+        let part = &self.renumber_for_caller(shape, part)?[..];
         for fill in &shape.fill {
             let outer = others.iter().filter(|record| record.number == fill.from);
             match fill.message {
@@ -51,7 +51,7 @@ impl Plan {
     }
 
     /// Returns `part` with its fields renumbered to those of the caller's reply type.
-    fn as_the_caller_knows_it<'a>(
+    fn renumber_for_caller<'a>(
         &self,
         shape: &SplitShape,
         part: &'a [u8],

@@ -302,7 +302,7 @@ impl Plan {
                 Form::Fields if let Some(field) = &self.rules.legacy_reply => {
                     self.in_legacy_field(field, &opened, first, missing, &mut out)?
                 }
-                form => self.alike(&opened, form, own, missing, &mut out)?,
+                form => self.write_same_type_reply(&opened, form, own, missing, &mut out)?,
             };
             if matches!(written, Err(Failure::Alone | Failure::Unmatched(_)))
                 && matches!(missing, Ok(None | Some(Missing::Alone)))
@@ -499,7 +499,7 @@ impl Plan {
 
     /// Writes the reply for a caller whose method has the same reply type as the batch. It gets the
     /// batch's reply with only the parts and statuses of its `own` entries.
-    fn alike(
+    fn write_same_type_reply(
         &self,
         opened: &Opened<'_>,
         form: Form,

@@ -126,7 +126,7 @@ impl Plan {
         };
         let mut form = form.map_err(|refusal| *refusal)?;
         if let Takes::Fields | Takes::WholeAndShared = self.takes {
-            form = self.for_another(form, buf, &mut tally);
+            form = self.finish_for_other_method(form, buf, &mut tally);
         }
         if form == Form::Single && self.rules.takes_both_forms {
             form = Form::Fields;
@@ -235,10 +235,13 @@ impl Plan {
                 let known = &self.messages[self.request].fields[*index];
                 self.value(known, &known.field.name, buf, read, 1, tally)?;
                 tally.held = hold(tally.held, known, read, buf);
-                // `contends` walks all earlier fields, so skip it once the call is unbatched
+                // `has_oneof_conflict` walks all earlier fields, so skip it once the call is unbatched
                 // anyway.
                 let may_merge = tally.alone.is_none();
-                if may_merge && known.field.choice.is_some() && self.contends(0, known, tally) {
+                if may_merge
+                    && known.field.choice.is_some()
+                    && self.has_oneof_conflict(0, known, tally)
+                {
                     tally.alone(Reason::Oneof);
                 }
                 if tally.others.len() < MAX_OTHERS {

@@ -17,7 +17,7 @@ fn an_empty_required_field_is_refused_by_its_path() {
 
 #[test]
 fn what_a_required_field_must_be_is_told_by_its_kind() {
-    for (kind, told) in [
+    for (kind, expected_error) in [
         (
             Kind::Message(2),
             "will: is missing: must be there; fill it in",
@@ -34,7 +34,7 @@ fn what_a_required_field_must_be_is_told_by_its_kind() {
         let plan = Plan::new(shape).expect("the shape is sound");
         let lacking = len(1, [len(1, "a"), len(2, "1")].concat());
         let error = plan.scan(&lacking.into()).expect_err("it is refused");
-        assert_eq!(error.to_string(), format!("sessions[0].{told}"));
+        assert_eq!(error.to_string(), format!("sessions[0].{expected_error}"));
     }
 }
 

@@ -48,7 +48,7 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
             if (is_patient || class.discipline.is_paced()) && class.is_backlogged(window) {
                 let lateness = class.lateness.entry(method).or_default();
                 window.is_late = window.front().is_some_and(|held| lateness.judge(now, held));
-                gone = window.take_lost(|held: &Held<T>| {
+                gone = window.take_front_while(|held: &Held<T>| {
                     rules.caller(&held.entry, now) == Caller::Left
                         || is_patient && lateness.is_hopeless(now, held)
                 });

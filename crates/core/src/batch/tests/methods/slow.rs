@@ -140,8 +140,8 @@ async fn who_was_shed_behind_a_batch_that_hangs_is_not_told_to_come_back_at_once
         reason: ShedReason::QueueWait,
         retry_after: ms(10),
     });
-    let told = call(&front, BIG, None).await.expect("no panic");
-    assert_eq!(told, (shed, ms(1_000)), "when a batch usually ends");
+    let returned = call(&front, BIG, None).await.expect("no panic");
+    assert_eq!(returned, (shed, ms(1_000)), "when a batch usually ends");
 }
 
 /// Makes 100 light calls, each with a timeout of 50 ms, and returns how many succeed. They begin

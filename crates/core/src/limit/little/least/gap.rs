@@ -13,7 +13,7 @@
 
 use std::{collections::VecDeque, time::Instant};
 
-use super::{Beliefs, ENTRIES_MARGIN, is_far_above};
+use super::{ENTRIES_MARGIN, RuleEstimates, is_far_above};
 use crate::limit::{Outcome, Sample};
 
 /// The number of latest successes that are compared.
@@ -85,7 +85,12 @@ impl Gap {
 
     /// Learns from a success or a timeout. Returns the latency of the work if `least` turns out to
     /// have come from shortcuts.
-    pub(super) fn learn(&mut self, sample: &Sample, least: f64, beliefs: Beliefs) -> Option<f64> {
+    pub(super) fn learn(
+        &mut self,
+        sample: &Sample,
+        least: f64,
+        beliefs: RuleEstimates,
+    ) -> Option<f64> {
         let mut reply = Reply {
             sent: sample.sent,
             rtt: sample.rtt().as_secs_f64(),

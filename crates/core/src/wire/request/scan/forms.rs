@@ -149,7 +149,7 @@ impl Plan {
             let known = &message.fields[field];
             if read.number != *inner {
                 self.value(known, &known.field.name, within, &read, depth, tally)
-                    .map_err(|refusal| seen_from_request(refusal, path))?;
+                    .map_err(|refusal| prefix_field_path(refusal, path))?;
                 let may_merge = tally.alone.is_none();
                 // A field in the same oneof as the list's holder may replace that holder.
                 let displaces = || {
@@ -158,7 +158,7 @@ impl Plan {
                 };
                 if may_merge
                     && known.field.choice.is_some()
-                    && (displaces() || self.contends(level, known, tally))
+                    && (displaces() || self.has_oneof_conflict(level, known, tally))
                 {
                     tally.alone(Reason::Oneof);
                 }
@@ -264,7 +264,12 @@ impl Plan {
     /// Returns whether the scan has seen another member of the oneof of `known`, which is a field
     /// of the message at `level`.
     #[cold]
-    pub(super) fn contends(&self, level: usize, known: &KnownField, tally: &Tally) -> bool {
+    pub(super) fn has_oneof_conflict(
+        &self,
+        level: usize,
+        known: &KnownField,
+        tally: &Tally,
+    ) -> bool {
         let message = self.levels.get(level).map_or(self.request, |l| l.message);
         let message = &self.messages[message];
         let choice = |number| {
@@ -334,7 +339,12 @@ impl Plan {
     /// request is a whole entry and shares some fields with the batch, or its entry is made of some
     /// of its fields.
     #[inline(never)]
-    pub(super) fn for_another(&self, form: Form, buf: &[u8], tally: &mut Tally) -> Form {
+    pub(super) fn finish_for_other_method(
+        &self,
+        form: Form,
+        buf: &[u8],
+        tally: &mut Tally,
+    ) -> Form {
         match form {
             Form::Whole => {
                 for read in record::records(buf).flatten() {
@@ -395,7 +405,7 @@ fn note(tally: &mut Tally, other: (u32, usize, usize)) {
 
 /// Prefixes the field path in `refusal` with `path`, so that it starts at the request.
 #[cold]
-fn seen_from_request(refusal: Refusal, path: &str) -> Refusal {
+fn prefix_field_path(refusal: Refusal, path: &str) -> Refusal {
     match path.strip_suffix('.') {
         None => refusal,
         Some(parent) => Box::new(refusal.under(parent, None)),
