@@ -12,8 +12,8 @@ static GRPC_TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 /// of at most eight digits and a unit.
 #[must_use]
 pub fn timeout(headers: &HeaderMap) -> Option<Duration> {
-    let (_, told) = headers.iter().find(|(name, _)| **name == GRPC_TIMEOUT)?;
-    let text = told.to_str().ok()?;
+    let (_, timeout_header) = headers.iter().find(|(name, _)| **name == GRPC_TIMEOUT)?;
+    let text = timeout_header.to_str().ok()?;
     let (digits, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
     if digits.len() > 8 || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
         return None;

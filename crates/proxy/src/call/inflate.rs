@@ -136,15 +136,18 @@ mod tests {
         ] {
             let whole = inflated(encoding, &compressed, message.len());
             assert_eq!(whole.as_deref(), Ok(&message[..]));
-            let told = inflated(encoding, &compressed, message.len() - 1).unwrap_err();
+            let error_text = inflated(encoding, &compressed, message.len() - 1).unwrap_err();
             let bytes = compressed.len();
             assert!(
-                told.starts_with(&format!(
+                error_text.starts_with(&format!(
                     "message of {bytes} compressed bytes: must be at most 1019 bytes decompressed"
                 )),
-                "{told}"
+                "{error_text}"
             );
-            assert!(told.contains("raise max_message_bytes"), "{told}");
+            assert!(
+                error_text.contains("raise max_message_bytes"),
+                "{error_text}"
+            );
         }
     }
 
@@ -154,8 +157,8 @@ mod tests {
         // stream.
         let bomb = gzip(&vec![0; 4 << 20]);
         assert!(bomb.len() < 8 << 10, "{} bytes", bomb.len());
-        let told = inflated(Encoding::Gzip, &bomb, 1 << 10).unwrap_err();
-        assert!(told.contains("must be at most 1024"), "{told}");
+        let error_text = inflated(Encoding::Gzip, &bomb, 1 << 10).unwrap_err();
+        assert!(error_text.contains("must be at most 1024"), "{error_text}");
         let members = [&bomb[..], &bomb[..]].concat();
         assert!(inflated(Encoding::Gzip, &members, 1 << 10).is_err());
         let mut looked_at = Counting(0);
@@ -186,10 +189,10 @@ mod tests {
             (Encoding::Deflate, &gzip(b"another's")),
             (Encoding::Gzip, &[&gzip(b"x")[..], b"more"].concat()),
         ] {
-            let told = inflated(encoding, bytes, 1 << 10).unwrap_err();
+            let error_text = inflated(encoding, bytes, 1 << 10).unwrap_err();
             assert!(
-                told.contains("is not compressed as grpc-encoding says"),
-                "{told}"
+                error_text.contains("is not compressed as grpc-encoding says"),
+                "{error_text}"
             );
         }
     }

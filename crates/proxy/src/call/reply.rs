@@ -148,7 +148,7 @@ mod tests {
 
     #[test]
     fn details_are_told_only_beside_the_code_that_they_tell() {
-        for (code, told) in [
+        for (code, expected) in [
             (5, (Code::NotFound, &b"x"[..])),
             (100, (Code::Unknown, b"")),
         ] {
@@ -157,7 +157,7 @@ mod tests {
                 message: String::new(),
                 details: Bytes::from_static(b"x"),
             });
-            assert_eq!((status.code(), status.details()), told);
+            assert_eq!((status.code(), status.details()), expected);
         }
     }
 

@@ -102,12 +102,16 @@ pub fn too_many_unread() -> Status {
 pub fn of_batch(error: BatchError<Status>, shed: ShedAnswer, spread: f64) -> Status {
     match error {
         BatchError::Upstream(mut status) => {
-            let told = status.metadata().get(PUSHBACK);
-            let told = told.and_then(|told| told.to_str().ok()?.parse().ok());
+            let pushback_value = status.metadata().get(PUSHBACK);
+            let pushback_value = pushback_value
+                .and_then(|pushback_value| pushback_value.to_str().ok()?.parse().ok());
             // A negative pushback forbids a retry, and stays unchanged. Jitter only lengthens a
             // positive one, by up to half, since the upstream wants no call any earlier.
-            if let Some(told) = told.filter(|told| *told > 0) {
-                let pushback = pushback_ms(Duration::from_millis(told), 0.5 + spread / 2.0);
+            if let Some(pushback_value) =
+                pushback_value.filter(|pushback_value| *pushback_value > 0)
+            {
+                let pushback =
+                    pushback_ms(Duration::from_millis(pushback_value), 0.5 + spread / 2.0);
                 status
                     .metadata_mut()
                     .insert(PUSHBACK, MetadataValue::from(pushback));
@@ -182,14 +186,14 @@ mod tests {
 
     #[test]
     fn pushback_is_jittered_per_caller() {
-        let told = |spread| {
+        let pushback_value = |spread| {
             let status = of_batch(shed(QueueWait, Duration::from_millis(100)), SHED, spread);
             let pushback = status.metadata().get(PUSHBACK).expect("it was asked for");
             pushback.to_str().expect("a number").to_owned()
         };
-        assert_eq!(told(0.0), "50");
-        assert_eq!(told(0.5), "100");
-        assert_eq!(told(1.0), "150");
+        assert_eq!(pushback_value(0.0), "50");
+        assert_eq!(pushback_value(0.5), "100");
+        assert_eq!(pushback_value(1.0), "150");
     }
 
     #[test]

@@ -262,7 +262,7 @@ impl Source {
     /// unread chunks, and detaches the readers that needed them.
     fn trim(&mut self) {
         let slowest = |source: &Self| source.cursors.values().copied().min().unwrap_or(usize::MAX);
-        let is_short = self.is_stream() && memory::room_to_hold() < SHORT_LAG_BYTES;
+        let is_short = self.is_stream() && memory::max_bufferable_bytes() < SHORT_LAG_BYTES;
         let bound = if is_short {
             SHORT_LAG_BYTES
         } else {
@@ -365,11 +365,11 @@ mod tests {
                 .chain([Frame::trailers(trailers_of(&Status::ok("")))]);
             let body = StreamBody::new(stream::iter(frames.map(Ok::<_, Status>)));
             let tee = Tee::new(&HeaderMap::new(), Body::new(body), 2);
-            let (told, streams) = mpsc::channel();
+            let (stream_tx, streams) = mpsc::channel();
             for (bytes, status) in [(bytes, "0"), of_slow] {
                 let own = async { Status::not_found("its own call").into_http() };
-                let told = told.clone();
-                let response = tee.take(own, Box::new(move || told.send(()).unwrap()));
+                let stream_tx = stream_tx.clone();
+                let response = tee.take(own, Box::new(move || stream_tx.send(()).unwrap()));
                 let read = response.await.collect().await.unwrap();
                 assert_eq!(read.trailers().unwrap()["grpc-status"], status);
                 assert_eq!(read.aggregate().remaining(), bytes);

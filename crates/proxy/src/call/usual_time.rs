@@ -59,7 +59,7 @@ impl UsualTime {
     }
 
     /// Returns whether a call that was cancelled after it had `waited` counts as a timeout.
-    pub(crate) fn is_outlasted(&self, waited: Duration) -> bool {
+    pub(crate) fn counts_as_timeout(&self, waited: Duration) -> bool {
         waited > lock(&self.0).least.unwrap_or(FIRST_GUESS)
     }
 }
@@ -75,7 +75,7 @@ mod tests {
         for took in [400, 1] {
             usual.on_answer(took * ms, 100 * ms);
         }
-        assert!(!usual.is_outlasted(300 * ms));
-        assert!(usual.is_outlasted(500 * ms));
+        assert!(!usual.counts_as_timeout(300 * ms));
+        assert!(usual.counts_as_timeout(500 * ms));
     }
 }

@@ -123,7 +123,7 @@ impl Endpoints {
         let tracker = self.tracker.as_ref();
         let leader_call = tracker.map(|tracker| tracker.pick(request.uri().path()));
         let is_idempotent = self.idempotent.has(request.uri().path());
-        let sent = self.clients[at].send_as(
+        let sent = self.clients[at].send_with_hooks(
             request,
             Some(deadline),
             is_idempotent,

@@ -284,7 +284,7 @@ impl Forwarder {
                         .await
                     }
                     None => {
-                        let sent = client.send_as(
+                        let sent = client.send_with_hooks(
                             request,
                             deadline,
                             is_idempotent,
@@ -610,10 +610,10 @@ mod tests {
             let mut trailers = HeaderMap::new();
             came.add_header(&mut trailers).expect("a text is a header");
             hide_leader(&mut trailers, Some(&tracker.pick("/s.S/Set")), false);
-            let told = Status::from_header_map(&trailers).expect("it has a status");
-            assert_eq!(told.code(), Code::Unavailable);
-            assert!(!told.message().contains("10.0.0.3"), "{told}");
-            assert!(told.details().is_empty());
+            let returned = Status::from_header_map(&trailers).expect("it has a status");
+            assert_eq!(returned.code(), Code::Unavailable);
+            assert!(!returned.message().contains("10.0.0.3"), "{returned}");
+            assert!(returned.details().is_empty());
         }
     }
 }

@@ -353,7 +353,7 @@ impl<IO> FrameFilter<IO> {
 
     /// Processes bytes from `held` into `ready`. Stops once `ready` has about a frame's worth,
     /// since a repaired block may be far longer than the original.
-    fn work_off(&mut self) -> io::Result<()> {
+    fn process_held(&mut self) -> io::Result<()> {
         let mut received = lock(&self.received);
         while self.used < self.held.len() && self.ready.len() < MAX_FRAME {
             let held = &self.held[self.used..];
@@ -407,7 +407,7 @@ impl<IO: AsyncRead + Unpin> AsyncRead for FrameFilter<IO> {
         }
         while buffer.filled().len() == start {
             if this.ready.is_empty() && !this.held.is_empty() {
-                this.work_off()?;
+                this.process_held()?;
             }
             if !this.ready.is_empty() {
                 let ready = &this.ready[this.taken..];

@@ -84,9 +84,9 @@ pub(crate) struct Windows {
     /// The initial windows of a stream and of the connection.
     first: (u32, u32),
     is_doubled: bool,
-    /// The stream window that the network path needs. `told` is the one last sent to the peer.
+    /// The stream window that the network path needs. `advertised` is the one last sent to the peer.
     path: u32,
-    told: u32,
+    advertised: u32,
     unread: Unread,
     /// The number of open streams, if they may belong to several clients.
     sharing: Option<u32>,
@@ -108,7 +108,7 @@ impl Windows {
             first: (stream, connection),
             is_doubled: false,
             path: stream,
-            told: stream,
+            advertised: stream,
             unread,
             sharing: None,
             has_sole_client: false,
@@ -149,7 +149,7 @@ impl Windows {
         if self.unread.bytes() > 0 {
             memory::intake();
         }
-        if self.stream_window() != self.told && self.send_settings(machine) {
+        if self.stream_window() != self.advertised && self.send_settings(machine) {
             cx.waker().wake_by_ref();
         }
     }
@@ -235,7 +235,7 @@ impl Windows {
         let window = self.stream_window();
         let is_sent = machine.set_stream_window(window);
         if is_sent {
-            self.told = window;
+            self.advertised = window;
             self.settings_sent += 1;
         }
         is_sent

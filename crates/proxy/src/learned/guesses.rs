@@ -6,7 +6,7 @@ use crate::breaker::Evidence;
 
 /// The current state of a guess.
 #[derive(Debug)]
-pub(super) struct Standing {
+pub(super) struct GuessState {
     /// The most entries that a batch may have, or `None` while calls may not merge.
     pub(super) max_entries: Option<u32>,
     /// Whether the guess needs no more tests.
@@ -24,7 +24,7 @@ pub(super) struct Progress {
     pub(super) needed: u32,
 }
 
-impl Standing {
+impl GuessState {
     /// The standing of a method that has no guess, or no longer has one.
     pub(super) const PROVEN: Self = Self {
         max_entries: Some(u32::MAX),

@@ -9,7 +9,7 @@ use ferry_layers::wire::{
 };
 
 use super::{
-    guesses::Standing,
+    guesses::GuessState,
     subject::Subject,
     trials::{Trials, Urgency},
 };
@@ -54,9 +54,9 @@ impl GuessedKeys {
     /// Returns the standing of the keys for a batch whose first call has waited for `waited`. Calls
     /// may merge before the tests are complete, because every shared reply is still checked against
     /// the keys.
-    pub(super) fn standing(&self, waited: Duration) -> Standing {
+    pub(super) fn standing(&self, waited: Duration) -> GuessState {
         if self.state.is_clear() {
-            return Standing::PROVEN;
+            return GuessState::PROVEN;
         }
         self.state.with(|State { trials, backlog }, now| {
             let urgency = if backlog.on_wait(now, waited) {
@@ -69,7 +69,7 @@ impl GuessedKeys {
             let what = "the reply to a single call does not repeat its key";
             let objection = || Evidence::new(Trigger::Guess, what).see("reply.match");
             let may_merge = trials.is_settled() || trials.allow_early(urgency);
-            Standing {
+            GuessState {
                 max_entries: may_merge.then_some(u32::MAX),
                 is_proven: trials.is_settled(),
                 is_disputed: trials.is_disputed(),

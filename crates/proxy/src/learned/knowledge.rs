@@ -12,7 +12,7 @@ use ferry_layers::{
 };
 
 use super::{
-    absences::Absences, audits::AuditSchedule, conflicts::Conflicts, guesses::Standing,
+    absences::Absences, audits::AuditSchedule, conflicts::Conflicts, guesses::GuessState,
     keys::GuessedKeys, methods::Methods, resends::Resends, rows::ModelRows, subject::Subject,
 };
 use crate::breaker::{Breaker, Event, Evidence, Notices, Scope, Trigger};
@@ -55,11 +55,11 @@ impl Knowledge {
 
     /// Returns the standing of the method's guess, for a batch whose first call has waited for
     /// `waited`.
-    pub(super) fn standing(&self, waited: Duration) -> Standing {
+    pub(super) fn standing(&self, waited: Duration) -> GuessState {
         match (&self.keys, &self.rows) {
             (Some(keys), _) => keys.standing(waited),
             (None, Some(rows)) => rows.standing(),
-            (None, None) => Standing::PROVEN,
+            (None, None) => GuessState::PROVEN,
         }
     }
 

@@ -66,7 +66,7 @@ impl Methods {
         Self {
             subject: Arc::clone(subject),
             breaker: Arc::clone(breaker),
-            presence: Gated::new(Presence::default(), Presence::is_shown),
+            presence: Gated::new(Presence::default(), Presence::has_no_doubts),
             permitted: Permitted::default(),
             has_worked: false.into(),
             lacks_own: false.into(),

@@ -42,7 +42,7 @@ pub(crate) use self::{
     knowledge::Knowledge,
     methods::Refusal,
     model::ConfigAnswer,
-    passage::{Company, Passage},
+    passage::{OtherCalls, SendMode},
 };
 use crate::{breaker::Trigger, telemetry::BreakerMetrics};
 

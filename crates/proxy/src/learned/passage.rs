@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use ferry_layers::wire::rules::Guess;
 
-use super::{guesses::Standing, knowledge::Knowledge};
+use super::{guesses::GuessState, knowledge::Knowledge};
 use crate::breaker::{Admission, Event, Scope, Trigger};
 
 /// How a batch of one is sent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Passage {
+pub(crate) enum SendMode {
     /// As the policy's `lone_call` specifies.
     #[default]
     Usual,
@@ -27,7 +27,7 @@ pub(crate) enum Passage {
 
 /// Whether the method has other calls, in flight or waiting, when a batch of one is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Company {
+pub(crate) enum OtherCalls {
     None,
     InFlight,
     Waiting,
@@ -50,23 +50,23 @@ impl Knowledge {
         }
     }
 
-    /// Decides how a batch of one of `scope` is sent now. After [`Passage::Trial`], the caller must
+    /// Decides how a batch of one of `scope` is sent now. After [`SendMode::Trial`], the caller must
     /// call `end_trial` when the batch has finished.
-    pub(crate) fn passage(&self, scope: impl Fn() -> Scope, company: Company) -> Passage {
+    pub(crate) fn passage(&self, scope: impl Fn() -> Scope, company: OtherCalls) -> SendMode {
         if self.subject.stop.is_some() {
-            return Passage::Suspended(Trigger::Descriptors);
+            return SendMode::Suspended(Trigger::Descriptors);
         }
         let admission = self.breaker.admit(&scope, Duration::ZERO);
         let otherwise = match admission {
             Admission::Suspended(cause) | Admission::Waived(cause) => {
-                return Passage::Suspended(cause);
+                return SendMode::Suspended(cause);
             }
             Admission::Probe => {
                 self.breaker.on(scope, &Event::Probing);
-                return Passage::Unchanged;
+                return SendMode::Unchanged;
             }
-            Admission::InDebt | Admission::Trial => Passage::Unchanged,
-            Admission::Free => Passage::Usual,
+            Admission::InDebt | Admission::Trial => SendMode::Unchanged,
+            Admission::Free => SendMode::Usual,
         };
         let standing = self.standing(Duration::ZERO);
         let has_lone_path = self.subject.plan.rules().lone_path.is_some();
@@ -74,13 +74,13 @@ impl Knowledge {
             // A trial may fail its call, so risk one only if batches are needed. Fixed batching
             // needs them even if no other call waits: its windows gather no calls until the trial
             // has succeeded.
-            let needs_batches = company == Company::Waiting
+            let needs_batches = company == OtherCalls::Waiting
                 || !has_lone_path
                 || admission == Admission::Trial && self.subject.is_fixed;
             return if needs_batches && self.methods.begin_trial() {
-                Passage::Trial
+                SendMode::Trial
             } else {
-                Passage::Unchanged
+                SendMode::Unchanged
             };
         }
         let keeps_lone_path = has_lone_path && self.may_skip_test(&standing, company);
@@ -91,17 +91,17 @@ impl Knowledge {
         if let Some(objection) = standing.objection {
             self.subject.count_suspended(objection.trigger);
         }
-        Passage::Test
+        SendMode::Test
     }
 
     /// Returns whether a batch of one may go to its own method although the guess is unproven.
     /// Fields that are only clues to the parts' order need no test if the method has no other
     /// calls, or if its calls already merge as reads or under fixed batching. A dispute always
     /// needs tests.
-    fn may_skip_test(&self, standing: &Standing, company: Company) -> bool {
+    fn may_skip_test(&self, standing: &GuessState, company: OtherCalls) -> bool {
         let needs_no_test = self.subject.is_fixed || self.subject.plan.rules().read;
         self.subject.guess == Some(Guess::Clues)
-            && (company == Company::None || needs_no_test && standing.max_entries.is_some())
+            && (company == OtherCalls::None || needs_no_test && standing.max_entries.is_some())
             && !standing.is_disputed
     }
 }

@@ -22,7 +22,7 @@ pub(super) struct Presence {
 
 impl Presence {
     /// Returns whether the batch method is in doubt for no call.
-    pub(super) const fn is_shown(&self) -> bool {
+    pub(super) const fn has_no_doubts(&self) -> bool {
         self.doubted.is_none()
     }
 
@@ -99,7 +99,7 @@ mod tests {
         presence.on_success(false);
         assert!(presence.needs_trial(scope(1)));
         presence.on_success(true);
-        assert!(presence.is_shown());
+        assert!(presence.has_no_doubts());
     }
 
     #[test]

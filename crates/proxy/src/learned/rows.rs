@@ -12,7 +12,7 @@ use ferry_layers::{
 use ferry_policy::kserve;
 
 use super::{
-    guesses::Standing,
+    guesses::GuessState,
     model::{ConfigAnswer, Model, Rows},
     proof::Proof,
     subject::Subject,
@@ -52,10 +52,10 @@ impl ModelRows {
 
     /// Returns the model's standing. Calls merge only once the proof is complete, because a shared
     /// reply does not show which row belongs to which caller.
-    pub(super) fn standing(&self) -> Standing {
+    pub(super) fn standing(&self) -> GuessState {
         let State { model, proof } = &*lock(&self.state);
         let max_entries = if proof.holds() { model.max_rows } else { None };
-        Standing {
+        GuessState {
             max_entries,
             is_proven: max_entries.is_some(),
             is_disputed: false,

@@ -29,7 +29,7 @@ use self::rule::{Shortage, allowance, floor, is_near, reserve};
 pub use self::system::cgroup_limit;
 pub(crate) use self::{
     account::{Account, Charge, SMALL_MESSAGE},
-    replies::{Reading, room_for_replies, room_to_hold},
+    replies::{Reading, max_bufferable_bytes, room_for_replies},
     rule::{HOLD, Intake},
 };
 
@@ -214,7 +214,7 @@ pub(crate) fn recount_unread(before: usize, bytes: usize) {
 
 /// Returns whether unread replies alone exceed the allowance. Finishing more calls would then free
 /// no memory.
-fn is_spent_on_answers() -> bool {
+fn is_exhausted_by_replies() -> bool {
     BUDGET.get().is_some_and(|budget| {
         let unread = budget.unread.load(Relaxed);
         unread > floor(budget.limit) && unread > budget.allowance(&mut lock(&budget.state), now())

@@ -13,7 +13,9 @@ use tokio::{
 };
 use tonic::Status;
 
-use super::{BUDGET, Charge, HOLD, Intake, RECHECK, Spent, allows, intake, is_spent_on_answers};
+use super::{
+    BUDGET, Charge, HOLD, Intake, RECHECK, Spent, allows, intake, is_exhausted_by_replies,
+};
 
 /// The size in bytes from which a reply waits for a turn. A smaller reply fits into its
 /// flow-control window, so leaving it unread would save no memory.
@@ -42,7 +44,7 @@ impl Reading {
     /// there is no room.
     pub(crate) fn reserve(&mut self, bytes: usize) -> bool {
         let more = bytes.saturating_sub(self.reserved.bytes());
-        let fits = more <= room_to_hold();
+        let fits = more <= max_bufferable_bytes();
         if fits {
             self.reserved.grow(more);
         }
@@ -65,7 +67,7 @@ impl Reading {
             Box::pin(sleep(RECHECK)).await;
             // Grant the turn whenever the reply fits. Without one, it may outlast its batch's
             // timeout although the batch has taken effect.
-            if !is_spent_on_answers() || allows(2 * bytes) {
+            if !is_exhausted_by_replies() || allows(2 * bytes) {
                 self.turn = TURN.try_acquire().ok();
             }
         }
@@ -74,7 +76,7 @@ impl Reading {
 
 /// Returns the size in bytes of the largest reply that may be buffered now, if it could also be
 /// streamed.
-pub(crate) fn room_to_hold() -> usize {
+pub(crate) fn max_bufferable_bytes() -> usize {
     BUDGET.get().map_or(usize::MAX, |budget| {
         let room = (budget.limit / HELD_IN_BUDGET).saturating_sub(budget.held.load(Relaxed));
         room.max(LARGE)
@@ -89,7 +91,7 @@ pub(crate) fn room_to_hold() -> usize {
 /// has failed too.
 pub(crate) async fn room_for_replies(calls: usize) -> Result<bool, Status> {
     let mut since = None;
-    while is_spent_on_answers() {
+    while is_exhausted_by_replies() {
         if since.get_or_insert_with(Instant::now).elapsed() >= 2 * HOLD {
             BUDGET
                 .get()

@@ -71,7 +71,7 @@ impl UsualTime {
             self.add_to_mean(2 * took);
             2 * took
         };
-        let is_timeout = self.is_outlasted(took);
+        let is_timeout = self.counts_as_timeout(took);
         tokio::time::sleep((lasts - took).min(timeout)).await;
         if is_timeout || batch.deadline.is_some_and(|at| at <= now()) {
             return Err(unanswered());

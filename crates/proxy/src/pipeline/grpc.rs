@@ -45,7 +45,7 @@ use crate::{
         usual_time::UsualTime,
     },
     codec::Codec,
-    learned::Company,
+    learned::OtherCalls,
     memory,
     upstream::{
         EarliestDeadline, GRPC_TIMEOUT, LeaderHint, LeaderTracker, MAX_REDIRECTS, RemoteClient,
@@ -147,11 +147,11 @@ impl RemoteBatches {
         let method = &own.method;
         // The service holds one reference, and so does each of the method's batches in flight.
         let company = if batch.backlog > 0 {
-            Company::Waiting
+            OtherCalls::Waiting
         } else if Arc::strong_count(&own) > 2 {
-            Company::InFlight
+            OtherCalls::InFlight
         } else {
-            Company::None
+            OtherCalls::None
         };
         let (first, sending) = (&batch.requests[0], Sending::of(method, &batch, company));
         if sending.avoids_stub() {
@@ -219,7 +219,7 @@ impl RemoteBatches {
             Some(at) if !holds_barrier(method, batch) => given_up.min(at.into()),
             _ => given_up,
         };
-        let told = (!self.timeout.is_endless(batch)).then_some(deadline);
+        let upstream_deadline = (!self.timeout.is_endless(batch)).then_some(deadline);
         let all = Delivery {
             method,
             batch,
@@ -241,9 +241,9 @@ impl RemoteBatches {
                     let time = time.min(self.timeout.after);
                     let attempt = method.attempt_timeout.unwrap_or(time);
                     let stall_timeout = attempt.min(time).max(2 * RECENT);
-                    send_to_leader(tracker, all, told, stall_timeout).await
+                    send_to_leader(tracker, all, upstream_deadline, stall_timeout).await
                 }
-                None => send(&self.client, all, told).await,
+                None => send(&self.client, all, upstream_deadline).await,
             }
         };
         let reply = self.timeout.wait(batch, answer).await;
@@ -399,7 +399,7 @@ async fn send_once(
             .insert(EarliestDeadline(earliest.into()));
     }
     let begun = Instant::now();
-    let sent = client.send_as(
+    let sent = client.send_with_hooks(
         request.map(|()| Full::new(body)),
         deadline,
         all.may_repeat(),
@@ -473,9 +473,12 @@ async fn send_once(
             *request.headers_mut() = headers;
             // Boxed: few batches are probed, and every batch pays for the size of its future.
             return Err(if all.is_converted() {
-                Box::pin(probe::examined(all, status, probe, request)).await
+                Box::pin(probe::diagnose_unimplemented(all, status, probe, request)).await
             } else {
-                Box::pin(probe::examined_own(all, status, probe, request)).await
+                Box::pin(probe::diagnose_own_unimplemented(
+                    all, status, probe, request,
+                ))
+                .await
             });
         }
         reply => reply,

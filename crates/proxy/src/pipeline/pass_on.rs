@@ -31,10 +31,11 @@ pub(super) fn pass_on(
     // The reply may be a stream, which `batch_timeout` must not cut short. Check whether the
     // upstream got an earlier deadline than some caller's.
     let is_cut_short = unfinished.trailers.is_none()
-        && deadline.is_some_and(|told| {
-            calls
-                .iter()
-                .any(|call| call.deadline.is_none_or(|own| own > told.into_std()))
+        && deadline.is_some_and(|upstream_deadline| {
+            calls.iter().any(|call| {
+                call.deadline
+                    .is_none_or(|own| own > upstream_deadline.into_std())
+            })
         });
     if is_cut_short && !unfinished.is_large {
         return Cause::Streams.of(status);
@@ -52,7 +53,7 @@ pub(super) fn pass_on(
     let trailers = unfinished.trailers.map(|all| Ok(Frame::trailers(*all)));
     let rest = stream::iter(trailers)
         .chain(BodyStream::new(rest))
-        .map_err(as_read)
+        .map_err(lost_to_unavailable)
         .map_ok(move |mut frame: Frame<Bytes>| {
             frame.trailers_mut().into_iter().for_each(&keep_own);
             frame
@@ -82,7 +83,7 @@ fn metadata_filter(all: Delivery<'_>) -> impl Fn(&mut HeaderMap) + use<> {
 }
 
 /// Turns a lost connection into UNAVAILABLE, since clients may safely retry a read.
-fn as_read(status: Status) -> Status {
+fn lost_to_unavailable(status: Status) -> Status {
     if is_connection_lost(&status) {
         return Status::unavailable(status.message());
     }

@@ -93,7 +93,7 @@ impl Probe<'_> {
 /// Diagnoses an UNIMPLEMENTED `status` from the batch method, probing with `head` if necessary, and
 /// records the result. Returns `status`, with [`Cause::NoBatchMethod`] if the calls should be
 /// resent to their own method.
-pub(super) async fn examined(
+pub(super) async fn diagnose_unimplemented(
     delivery: Delivery<'_>,
     status: Status,
     probe: Probe<'_>,
@@ -149,7 +149,7 @@ pub(super) async fn examined(
 /// Diagnoses an UNIMPLEMENTED `status` from a caller's own method, probing with `head` if the call
 /// is a write. Returns `status`, with [`Cause::NoOwnMethod`] if the call should be resent to the
 /// batch method.
-pub(super) async fn examined_own(
+pub(super) async fn diagnose_own_unimplemented(
     delivery: Delivery<'_>,
     status: Status,
     probe: Probe<'_>,

@@ -27,7 +27,9 @@ use crate::{
         inflate::{Encoding, InflateError},
     },
     memory::{self, Reading},
-    upstream::pool::{is_connection_lost, not_grpc, status_in, unless_lost, unless_marked},
+    upstream::pool::{
+        check_lost_by_proxy, check_outcome_unknown, is_connection_lost, not_grpc, status_in,
+    },
 };
 
 /// The largest compressed message, in bytes, that is decoded inline, blocking the thread's other
@@ -113,7 +115,7 @@ where
                 headers: None,
                 trailers: std::mem::take(response.headers_mut()),
             };
-            match unless_lost(response.status(), status) {
+            match check_lost_by_proxy(response.status(), status) {
                 Ok(status) => (status, Bytes::new(), metadata),
                 Err(lost) => return Err(Unread::Cut(lost, Box::new(metadata))),
             }
@@ -143,7 +145,7 @@ where
             let status = status_in(&trailers);
             let status =
                 status.ok_or_else(|| Status::unknown("the upstream's reply has no grpc-status"))?;
-            let status = unless_marked(&headers, status);
+            let status = check_outcome_unknown(&headers, status);
             let metadata = ReplyMetadata {
                 headers: Some(headers),
                 trailers,
@@ -161,7 +163,7 @@ where
     let message = match (stream, &failure) {
         (None, Some(_)) => Bytes::new(),
         (None, None) if rules.merges_equal => {
-            let message = message(&body, encoding, bound.min(memory::room_to_hold())).await;
+            let message = message(&body, encoding, bound.min(memory::max_bufferable_bytes())).await;
             if matches!(message, Err(Unread::TooLarge(_))) {
                 *response.headers_mut() = metadata.headers.unwrap_or_default();
                 return Err(Unread::Unfinished(Unfinished {

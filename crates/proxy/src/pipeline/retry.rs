@@ -37,7 +37,7 @@ use tonic::{Code, Status};
 use tower::{Layer, Service};
 
 use self::{
-    attempt::{Attempt, Share, code_of, in_time},
+    attempt::{Attempt, Share, code_of, with_attempt_timeout},
     blame::Blame,
     election::Backoff,
     entry_time::EntryTime,
@@ -279,7 +279,7 @@ struct Recovering<S> {
     /// When the batch was first sent.
     sent: std::time::Instant,
     /// The batch's cost in upstream requests: its first attempt, plus its halves and unbatched
-    /// calls. `book_cost` compares this with the number of calls.
+    /// calls. `report_cost` compares this with the number of calls.
     upstream_calls: AtomicU64,
     /// Whether a reply was in doubt. The breaker then gets no credit for the batch.
     was_in_doubt: AtomicBool,
@@ -318,7 +318,7 @@ impl<S: Below> Recovering<S> {
         }
         let retry = self.errors().on_error.retry.as_ref();
         let request = self.requests().on_sent(None);
-        let answer = in_time(first, &batch.handed_over, retry).await;
+        let answer = with_attempt_timeout(first, &batch.handed_over, retry).await;
         request.end(code_of(&answer));
         self.report_size(&answer);
         if let Ok(reply) = &answer {
@@ -330,7 +330,7 @@ impl<S: Below> Recovering<S> {
             Ok(reply @ BatchReply::Same(_)) => reply,
             answer => self.settle(all, Attempt { answer, calls }).await?,
         };
-        self.book_cost(&reply, calls);
+        self.report_cost(&reply, calls);
         Ok(reply)
     }
 
@@ -411,7 +411,7 @@ impl<S: Below> Recovering<S> {
                 let failure = Failure::of(&status);
                 let parts = match self.recovery(failure, &share, last.calls, made) {
                     Recovery::Answer => return self.answer(share, last.calls, status),
-                    Recovery::Conflict => return Err(self.book_conflict(&share, status)),
+                    Recovery::Conflict => return Err(self.report_conflict(&share, status)),
                     Recovery::Retry(pause) => {
                         if failure.gateway_error() == Some(GatewayError::Timeout) {
                             // Judge only the first timeout of these calls.
@@ -447,7 +447,7 @@ impl<S: Below> Recovering<S> {
                     }
                     Recovery::Isolate => self.isolate(share, status).await,
                     Recovery::Singly(why) => {
-                        self.book_unbatching(&status);
+                        self.report_unbatching(&status);
                         let calls: Vec<_> = share.places.clone().map(|at| (at, why)).collect();
                         self.singly(&share, &calls).await
                     }
@@ -483,7 +483,7 @@ impl<S: Below> Recovering<S> {
         let is_unchanged = failure.asked() == Some(Asked::Unchanged);
         let is_copy = self.errors().merges_equal();
         if !is_unchanged && !is_copy {
-            self.book_failure(failure, calls);
+            self.report_failure(failure, calls);
         }
         let is_diverted =
             failure.asked() == Some(Asked::Converted) && self.errors().keeps_lone_calls();
@@ -557,7 +557,7 @@ impl<S: Below> Recovering<S> {
             parts[place - first] = own;
         }
         for &(place, code) in &unconfirmed {
-            self.book_confirmation(place, code, &parts[place - first], unconfirmed.len() > 1);
+            self.report_confirmation(place, code, &parts[place - first], unconfirmed.len() > 1);
         }
         BatchReply::Each(parts)
     }

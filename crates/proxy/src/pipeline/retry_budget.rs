@@ -28,8 +28,8 @@ use tower::retry::budget::{Budget, TpsBudget};
 const REMEMBERED: Duration = Duration::from_secs(10);
 /// The resends per second that are always allowed. At low traffic, a fraction of the batches would
 /// allow none.
-const ALWAYS: u32 = 10;
-/// The fraction of all batches that may be resent, in addition to [`ALWAYS`].
+const MIN_RESENDS_PER_SECOND: u32 = 10;
+/// The fraction of all batches that may be resent, in addition to [`MIN_RESENDS_PER_SECOND`].
 const PART: f32 = 0.2;
 /// The mean delay before a queued resend, if the previous one failed.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -68,7 +68,7 @@ impl RetryBudget {
     /// `counted` counts resends by reason.
     pub(super) fn new(methods: usize, counted: IntCounterVec) -> Self {
         Self {
-            budget: TpsBudget::new(REMEMBERED, ALWAYS, PART),
+            budget: TpsBudget::new(REMEMBERED, MIN_RESENDS_PER_SECOND, PART),
             line: Semaphore::new(1),
             width: AtomicUsize::new(1),
             failed: AtomicBool::default(),

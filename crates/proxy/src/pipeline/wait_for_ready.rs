@@ -124,7 +124,7 @@ impl Unscanned {
 
     /// Waits for a connection and submits the call, and repeats that as long as the call could not
     /// be sent. `has_failed` says whether an earlier submission has already failed.
-    fn outlast(self, mut has_failed: bool) -> BoxFuture<'static, Outcome> {
+    fn submit_when_connected(self, mut has_failed: bool) -> BoxFuture<'static, Outcome> {
         Box::pin(async move {
             let waiting = &self.common.waiting;
             loop {
@@ -149,10 +149,10 @@ impl Submit for WaitForReady {
         };
         let kept = Unscanned::of(&call, waiting);
         if !waiting.upstream.is_connected() {
-            return Either::Right(kept.outlast(false));
+            return Either::Right(kept.submit_when_connected(false));
         }
         let again = move |error| match kept.common.waiting.was_not_sent(&error) {
-            true => kept.outlast(true),
+            true => kept.submit_when_connected(true),
             false => std::future::ready(Err(error)).boxed(),
         };
         // Submit now, not when the future is first polled, so that calls keep their order.

@@ -204,7 +204,7 @@ impl Drop for Turn {
             return holder.release(End::Status(Code::Cancelled));
         };
         let took = now() - *at;
-        let code = if self.is_past_deadline() || usual.is_outlasted(took) {
+        let code = if self.is_past_deadline() || usual.counts_as_timeout(took) {
             Code::DeadlineExceeded
         } else {
             Code::Cancelled

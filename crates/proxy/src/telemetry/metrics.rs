@@ -461,7 +461,7 @@ impl MethodMetrics {
                 },
                 may_be_applied: !definitely_not_applied,
             };
-            self.failures.on_failed(kind, entries, || told(error));
+            self.failures.on_failed(kind, entries, || error_text(error));
         }
     }
 
@@ -510,13 +510,13 @@ pub const fn outcome_name<E>(error: &BatchError<E>, definitely_not_applied: bool
 }
 
 /// Returns the text of `error` for the log, truncated to [`REPEATED`] bytes.
-fn told(error: &BatchError<Status>) -> String {
-    let mut told = match error {
+fn error_text(error: &BatchError<Status>) -> String {
+    let mut error_text = match error {
         BatchError::Upstream(status) => format!("{:?}: {}", status.code(), status.message()),
         other => other.to_string(),
     };
-    told.truncate(told.floor_char_boundary(REPEATED));
-    told
+    error_text.truncate(error_text.floor_char_boundary(REPEATED));
+    error_text
 }
 
 /// Records the time from each of `arrivals` to `now`, with a single update of the shared histogram.
@@ -566,14 +566,14 @@ mod tests {
             committed: 1,
             own_errors: 0,
         });
-        let told = TextEncoder::new().encode_to_string(&metrics.registry().gather());
-        let told = told.expect("it is text");
+        let error_text = TextEncoder::new().encode_to_string(&metrics.registry().gather());
+        let error_text = error_text.expect("it is text");
         for sum in [
             "ferry_queue_seconds_sum{method=\"/s.S/M\"} 1\n",
             "ferry_batch_seconds_sum{method=\"/s.S/M\"} 2\n",
             "ferry_entry_seconds_sum{method=\"/s.S/M\"} 3\n",
         ] {
-            assert!(told.contains(sum), "{sum}{told}");
+            assert!(error_text.contains(sum), "{sum}{error_text}");
         }
     }
 

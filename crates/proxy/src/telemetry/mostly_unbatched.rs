@@ -22,7 +22,7 @@ const NEARLY_ALL: f64 = 0.9;
 
 /// The reasons to warn about, by their labels in metrics, each with its advice. Metadata that keeps
 /// calls apart, suspensions and resent reads have their own warnings.
-const CURES: [(&str, &str); 5] = [
+const ADVICE_BY_REASON: [(&str, &str); 5] = [
     (
         "unknown_field",
         "They have fields that the descriptors lack. If the clients are newer, update the \
@@ -44,7 +44,7 @@ const CURES: [(&str, &str); 5] = [
 #[derive(Debug)]
 pub(super) struct MostlyUnbatched {
     score: AtomicU32,
-    warnings: [Once; CURES.len()],
+    warnings: [Once; ADVICE_BY_REASON.len()],
     overflow_warning: Once,
 }
 
@@ -52,7 +52,7 @@ impl MostlyUnbatched {
     pub(super) const fn new() -> Self {
         Self {
             score: AtomicU32::new(0),
-            warnings: [const { Once::new() }; CURES.len()],
+            warnings: [const { Once::new() }; ADVICE_BY_REASON.len()],
             overflow_warning: Once::new(),
         }
     }
@@ -65,7 +65,10 @@ impl MostlyUnbatched {
     }
 
     pub(super) fn on_unbatched(&self, path: &str, reason: &str, plan: Option<&Plan>) {
-        let Some(place) = CURES.iter().position(|(known, _)| *known == reason) else {
+        let Some(place) = ADVICE_BY_REASON
+            .iter()
+            .position(|(known, _)| *known == reason)
+        else {
             return;
         };
         if self.score.fetch_add(1, Relaxed) + 1 < WARN_AT {
@@ -74,7 +77,11 @@ impl MostlyUnbatched {
         self.score.store(0, Relaxed);
         self.warnings[place].call_once(|| {
             let advice = plan.and_then(|plan| for_old_clients(reason, plan));
-            let cure = Vec::from_iter([CURES[place].1].into_iter().chain(advice.as_deref()));
+            let cure = Vec::from_iter(
+                [ADVICE_BY_REASON[place].1]
+                    .into_iter()
+                    .chain(advice.as_deref()),
+            );
             warn(path, reason, &cure.join(". "));
         });
     }

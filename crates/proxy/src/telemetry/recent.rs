@@ -243,11 +243,11 @@ mod tests {
         let recent = Recent::default();
         answered(&recent, start, Duration::from_secs(4), true);
         answered(&recent, start, Duration::from_millis(8), false);
-        let told = recent.batches(start + Duration::from_secs(5));
-        let outcomes: Vec<_> = told.iter().map(|batch| batch.outcome).collect();
+        let reported = recent.batches(start + Duration::from_secs(5));
+        let outcomes: Vec<_> = reported.iter().map(|batch| batch.outcome).collect();
         assert_eq!(outcomes, ["failed", "committed"]);
-        assert_eq!(told[1].seconds_ago, 1.0);
-        let slow = told[1].stages;
+        assert_eq!(reported[1].seconds_ago, 1.0);
+        let slow = reported[1].stages;
         let (half, whole) = (Duration::from_millis(500), Duration::from_secs(1));
         assert_eq!((slow.queue, slow.permit, slow.wire), (half, half, whole));
         assert_eq!((slow.upstream, slow.reply), (whole, whole));

@@ -123,14 +123,14 @@ impl<B> RequestBody<B> {
 
     /// Returns whether the body can be sent from its start: either it was complete from the outset,
     /// or its rest is held here. That rest has then not been sent yet, or has been rewound.
-    pub(super) fn is_here(&self) -> bool {
+    pub(super) fn can_send_from_start(&self) -> bool {
         self.whole || self.rest.is_some()
     }
 
     /// Returns whether a whole gRPC message may have been sent. A server runs no unary call without
     /// one. Call this after [`Self::take_back`].
     pub(super) fn may_have_sent_message(&self) -> bool {
-        if !self.is_here() {
+        if !self.can_send_from_start() {
             return true;
         }
         let rewound = self.rest.iter().flat_map(|rest| rest.rewound());
@@ -145,7 +145,7 @@ impl<B> RequestBody<B> {
     }
 
     /// Takes the rest of the body back from the pump, and rewinds it for a retry. The [`Pump`] must
-    /// have been dropped. Afterwards `is_here` returns true, unless more was sent than could be
+    /// have been dropped. Afterwards `can_send_from_start` returns true, unless more was sent than could be
     /// recorded.
     pub(super) async fn take_back(&mut self) {
         let Some(Lent { recording, ask }) = self.lent.take() else {
@@ -324,7 +324,7 @@ pub struct ReplyBody {
     /// Whether the first frame, if it has data, should be reported as proof that the endpoint is
     /// serving. Set only for a successful HTTP status, since any other body may be a proxy's error
     /// page.
-    is_news: bool,
+    reports_serving: bool,
     _pump: Option<Pump>,
 }
 
@@ -341,7 +341,7 @@ impl ReplyBody {
             inbox,
             carried,
             origin,
-            is_news: is_answer,
+            reports_serving: is_answer,
             _pump: pump,
         }
     }
@@ -380,7 +380,7 @@ impl ReplyBody {
                 return Err(error.status);
             }
             self.origin.picked.learn_from(StatusCode::OK, trailers);
-        } else if std::mem::take(&mut self.is_news) {
+        } else if std::mem::take(&mut self.reports_serving) {
             // Do not wait for the trailers to report health: a stream may run for days.
             if frame.data_ref().is_some_and(|part| !part.is_empty()) {
                 self.origin.picked.pool.report(HealthSignal::Serving);

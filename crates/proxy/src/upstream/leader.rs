@@ -186,12 +186,12 @@ impl LeaderCall {
         B: Body<Data = Bytes> + Send + Unpin + 'static,
         B::Error: Into<BodyError>,
     {
-        let goes_on = move |answer: &Response<ReplyBody>| {
+        let is_redirect = move |answer: &Response<ReplyBody>| {
             let said = status_in(answer.headers());
             said.and_then(|said| self.learn(&said)) == Some(LeaderHint::Known)
         };
         self.make(deadline, move |leader| {
-            leader.send_as(request, deadline, is_idempotent, |_, _| Ok(()), goes_on)
+            leader.send_with_hooks(request, deadline, is_idempotent, |_, _| Ok(()), is_redirect)
         })
     }
 

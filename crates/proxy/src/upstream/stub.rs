@@ -37,8 +37,8 @@ pub(crate) fn succeed(mut respond: SendResponse<Bytes>) {
 /// Answers a call with a Trailers-Only response that carries `status`.
 pub(crate) fn fail(mut respond: SendResponse<Bytes>, status: &Status) {
     let mut head = Response::new(());
-    let told = status.add_header(head.headers_mut());
-    told.expect("a text is a header's");
+    let added = status.add_header(head.headers_mut());
+    added.expect("a text is a header's");
     let sent = respond.send_response(head, true);
     sent.expect("ferry is there");
 }

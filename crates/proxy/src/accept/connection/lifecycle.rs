@@ -31,7 +31,7 @@ use crate::{
 };
 
 /// Maximum time for which checks are suspended. An idle timeout can be too long to set a timer for.
-const LONGEST_DOZE: Duration = Duration::from_secs(3_600);
+const MAX_CHECK_SUSPENSION: Duration = Duration::from_secs(3_600);
 
 /// The reason why a connection is no longer served.
 pub(super) enum Closed<T> {
@@ -66,7 +66,7 @@ pub(super) struct Lifecycle<'a, C, S> {
     /// connections to admit new ones.
     idle: Option<Idle<'a>>,
     /// When the checks were suspended, while the connection dozes.
-    dozes_since: Option<Instant>,
+    checks_suspended_at: Option<Instant>,
     leaving: Option<Leaving>,
 }
 
@@ -101,7 +101,7 @@ impl<'a, C: Future + Unpin, S: Future> Lifecycle<'a, C, S> {
             streams_opened: 0,
             idle_for: Duration::ZERO,
             idle: None,
-            dozes_since: None,
+            checks_suspended_at: None,
             leaving: None,
         }
     }
@@ -207,7 +207,7 @@ impl<'a, C: Future + Unpin, S: Future> Lifecycle<'a, C, S> {
                 self.client.set_spare_streams(self.table.spare(), true);
                 self.idle = None;
                 machine_of(self.inline.connection().get_mut()).leave();
-            } else if !check_due || in_use == 0 && self.doze(cx) {
+            } else if !check_due || in_use == 0 && self.suspend_checks(cx) {
                 return Poll::Pending;
             }
         }
@@ -238,7 +238,7 @@ impl<'a, C: Future + Unpin, S: Future> Lifecycle<'a, C, S> {
     /// Suspends the checks of an idle connection until shortly before its idle timeout, and returns
     /// whether it did. The checks continue while a frame is incomplete, or the connection keeps
     /// many unused stream slots.
-    fn doze(&mut self, cx: &mut Context<'_>) -> bool {
+    fn suspend_checks(&mut self, cx: &mut Context<'_>) -> bool {
         let rest = self
             .client
             .guards()
@@ -251,14 +251,14 @@ impl<'a, C: Future + Unpin, S: Future> Lifecycle<'a, C, S> {
         {
             return false;
         }
-        self.checks.reset_after(rest.min(LONGEST_DOZE));
-        self.dozes_since = self.checks.poll_tick(cx).is_pending().then(Instant::now);
-        self.dozes_since.is_some()
+        self.checks.reset_after(rest.min(MAX_CHECK_SUSPENSION));
+        self.checks_suspended_at = self.checks.poll_tick(cx).is_pending().then(Instant::now);
+        self.checks_suspended_at.is_some()
     }
 
     /// Resumes the checks if the connection was dozing.
     fn wake(&mut self) {
-        if let Some(since) = self.dozes_since.take() {
+        if let Some(since) = self.checks_suspended_at.take() {
             self.idle_for += since.elapsed();
             self.table.advance(since.elapsed());
             self.monitor.resume();

@@ -45,7 +45,7 @@ const UPLOADS: u32 = 8;
 const RESETS_A_TURN: usize = 256;
 
 /// The parts of a connection that its machine uses.
-pub(super) struct Surroundings<Fut> {
+pub(super) struct MachineContext<Fut> {
     pub(super) certificate: Option<ClientCertificate>,
     pub(super) requests: Arc<Requests>,
     pub(super) streams: Streams<Stream<Fut>>,
@@ -58,7 +58,7 @@ pub(super) struct Machine<IO, F, Fut> {
     state: State<IO>,
     window: u32,
     is_leaving: bool,
-    around: Surroundings<Fut>,
+    around: MachineContext<Fut>,
     answer: F,
 }
 
@@ -70,7 +70,7 @@ enum State<IO> {
 impl<IO, F, Fut> Unpin for Machine<IO, F, Fut> {}
 
 impl<IO: AsyncRead + AsyncWrite + Unpin, F, Fut> Machine<IO, F, Fut> {
-    pub(super) fn new(socket: IO, around: Surroundings<Fut>, answer: F) -> Self {
+    pub(super) fn new(socket: IO, around: MachineContext<Fut>, answer: F) -> Self {
         let client = around.requests.client();
         let (least, most) = CONNECTION_WINDOW;
         let share = u32::try_from(client.share_of_bytes()).unwrap_or(most);

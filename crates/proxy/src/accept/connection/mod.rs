@@ -34,7 +34,7 @@ use self::{
     http1::SpeaksHttp1,
     inline::{Inline, Streams},
     lifecycle::{Closed, Lifecycle},
-    machine::{Machine, Surroundings},
+    machine::{Machine, MachineContext},
 };
 use crate::{
     accept::{
@@ -154,7 +154,7 @@ where
     let monitor = FrameMonitor::new(client);
     let socket = FrameFilter::of_client(monitor.wrap(socket), client.guards().max_header_bytes);
     let requests = Requests::of(client);
-    let around = Surroundings {
+    let around = MachineContext {
         certificate,
         requests: Arc::clone(&requests),
         streams: streams.clone(),

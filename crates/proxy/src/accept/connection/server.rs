@@ -41,7 +41,7 @@ const HELLO: usize = 1 << 10;
 
 /// How long a round of a drain leaves the new clients of an inherited socket waiting, before it
 /// accepts them again.
-const UNSERVED: Duration = Duration::from_millis(700);
+const DRAIN_ACCEPT_PAUSE: Duration = Duration::from_millis(700);
 
 /// A round that begins later than this after the start of the drain accepts no new clients, so that
 /// the calls of those already accepted have time to finish.
@@ -168,7 +168,7 @@ impl Server {
                 .reopen
                 .take_if(|_| begun.elapsed() > LAST_SERVING_ROUND);
             let all_ended = async {
-                if timeout(UNSERVED, stopped.ended()).await.is_err() && !is_over {
+                if timeout(DRAIN_ACCEPT_PAUSE, stopped.ended()).await.is_err() && !is_over {
                     serving = stopped.reopen.take().map(|reopen| reopen());
                     stopped.ended().await;
                 }

@@ -38,7 +38,7 @@ const PING: u64 = 4;
 const SETTINGS_COST: u64 = 10 * PING;
 /// Number of bytes written to the client that earn it one token. The answer to a PING (17 bytes)
 /// must not pay for that PING, but a message with its trailers must.
-const PAID_BY: u64 = 16;
+const BYTES_PER_TOKEN: u64 = 16;
 /// Further tokens that the client earns for each non-empty DATA frame written to it, however small.
 /// Go clients answer such a frame with a PING and a WINDOW_UPDATE, to measure their bandwidth.
 const PAID_BY_FRAME: u64 = PING + PING / 4;
@@ -224,7 +224,7 @@ pub(super) struct AbuseDetector {
     settings_seen: bool,
     /// The highest stream ID whose malformed headers have been reported.
     explained: u32,
-    /// Bytes written to the client that have not earned a token yet; always below `PAID_BY`.
+    /// Bytes written to the client that have not earned a token yet; always below `BYTES_PER_TOKEN`.
     written: u64,
 }
 
@@ -417,9 +417,9 @@ impl AbuseDetector {
         });
         self.control.earn(frames * PAID_BY_FRAME);
         self.written += bytes.len() as u64;
-        self.control.earn(self.written / PAID_BY);
-        self.resets.earn(self.written / PAID_BY);
-        self.written %= PAID_BY;
+        self.control.earn(self.written / BYTES_PER_TOKEN);
+        self.resets.earn(self.written / BYTES_PER_TOKEN);
+        self.written %= BYTES_PER_TOKEN;
         // Charge double, because each of these streams has earned nearly two tokens: one for its
         // call, and almost one for the bytes of its RST_STREAM.
         match self.resets.spend(provoked * 2 * RAPID_RESET_COST) {

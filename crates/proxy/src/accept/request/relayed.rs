@@ -175,7 +175,7 @@ mod tests {
     #[test]
     fn callers_that_are_shed_together_are_told_to_come_again_at_different_times() {
         let to = ClientConnection::of_a_test(Guards::default());
-        let told = |_| {
+        let pushback_for = |_| {
             let shed = BatchError::Shed {
                 reason: ShedReason::QueueWait,
                 retry_after: Duration::from_secs(1),
@@ -186,7 +186,7 @@ mod tests {
             };
             failure(shed, &(answer, None), None, &to).headers()[status::PUSHBACK].clone()
         };
-        let times: HashSet<HeaderValue> = (0..100).map(told).collect();
+        let times: HashSet<HeaderValue> = (0..100).map(pushback_for).collect();
         assert!(times.len() > 1, "{times:?}");
     }
 }

@@ -296,8 +296,8 @@ mod tests {
         assert!(!from.exceeds_byte_share());
         let long = of(2 * SMALL);
         assert!(from.exceeds_byte_share());
-        let told = Status::from_header_map(long.headers()).expect("it is one still");
-        assert_eq!(told.message().len(), 2 * SMALL);
+        let returned = Status::from_header_map(long.headers()).expect("it is one still");
+        assert_eq!(returned.message().len(), 2 * SMALL);
         drop((short, long));
         assert!(!from.exceeds_byte_share());
     }

@@ -171,8 +171,10 @@ async fn a_batch_that_the_upstream_cancels_at_its_deadline_was_not_answered_in_t
     // Like a tonic server, the stub answers CANCELLED at the deadline. If the timeout is long, it
     // does so at once instead, which must count as an ordinary failure.
     let stub = Stub::start(9, 9, |(request, respond): Came| {
-        let told = request.headers()["grpc-timeout"].to_str();
-        let micros = told.expect("digits and a letter").trim_end_matches('u');
+        let timeout_header = request.headers()["grpc-timeout"].to_str();
+        let micros = timeout_header
+            .expect("digits and a letter")
+            .trim_end_matches('u');
         let time = Duration::from_micros(micros.parse().expect("less than 100 s"));
         tokio::spawn(async move {
             if time < Duration::from_secs(10) {
@@ -185,8 +187,12 @@ async fn a_batch_that_the_upstream_cancels_at_its_deadline_was_not_answered_in_t
     for (millis, outcome) in [(200, Outcome::TimedOut), (50_000, Outcome::Failed)] {
         let mut one = batch(&["client".into()]);
         one.deadline = Some(now() + Duration::from_millis(millis));
-        let told = remote.clone().oneshot(one).await;
-        assert_eq!(ByStatus.classify(&told), outcome, "{told:?}");
+        let timeout_header = remote.clone().oneshot(one).await;
+        assert_eq!(
+            ByStatus.classify(&timeout_header),
+            outcome,
+            "{timeout_header:?}"
+        );
     }
 }
 
@@ -235,14 +241,18 @@ async fn a_batch_that_envoy_had_passed_on_and_lost_is_never_unavailable() {
 async fn a_proxys_status_of_grpc_counts_unless_the_proxy_may_have_lost_the_batch() {
     // The first two cases are nginx's UNAUTHENTICATED and UNAVAILABLE. The others are Kong's
     // answers if it has no server (503), or has lost the server that it called (502).
-    for (http, said, told) in [(204, 16, 16), (204, 14, 2), (503, 14, 14), (502, 14, 2)] {
+    for (http, said, timeout_header) in [(204, 16, 16), (204, 14, 2), (503, 14, 14), (502, 14, 2)] {
         let mut answer = Status::new(tonic::Code::from(said), "why").into_http::<Full<Bytes>>();
         *answer.status_mut() = http::StatusCode::from_u16(http).expect("a status");
         let status = read_reply(&mut answer, 1 << 10)
             .await
             .expect_err("it failed");
-        assert_eq!(status.code() as i32, told, "{status}");
-        assert_eq!(is_from_upstream(&status), said == told, "{status}");
+        assert_eq!(status.code() as i32, timeout_header, "{status}");
+        assert_eq!(
+            is_from_upstream(&status),
+            said == timeout_header,
+            "{status}"
+        );
     }
 }
 

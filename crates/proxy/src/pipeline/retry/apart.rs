@@ -19,9 +19,9 @@ use crate::{
     },
 };
 
-/// Bisection stops with `1 / SPARED` of the callers' time left. If one half hangs, the callers of
+/// Bisection stops with `1 / TIME_RESERVE_DIVISOR` of the callers' time left. If one half hangs, the callers of
 /// the unsent halves can then still learn that their calls had no effect.
-pub(super) const SPARED: u32 = 16;
+pub(super) const TIME_RESERVE_DIVISOR: u32 = 16;
 
 impl<S: Below> Recovering<S> {
     /// Resends the calls of `share`, which failed with `status`, in two halves, and returns each
@@ -72,7 +72,7 @@ impl<S: Below> Recovering<S> {
     /// Records that `share` failed with `status` and is being split, and waits out any pushback.
     async fn begin_split(&self, share: &mut Share, status: &Status) {
         if share.places.len() == self.batch.requests.len() {
-            share.end -= share.remains() / SPARED;
+            share.end -= share.remains() / TIME_RESERVE_DIVISOR;
         }
         lock(&self.blame).on_rejected(status.code());
         share.bisected_on = Some(status.code());
@@ -82,7 +82,7 @@ impl<S: Below> Recovering<S> {
             // merging.
             self.upstream_calls.fetch_sub(1, Relaxed);
         }
-        obey(status, share).await;
+        wait_for_pushback(status, share).await;
     }
 
     /// Resends each of `calls` unbatched, and returns the answers in the same order. Each item is a
@@ -191,7 +191,7 @@ impl<S: Below> Recovering<S> {
 /// Waits for the delay that `status` asks for, at most until `share.end`, before the batch is
 /// split. Ignores a negative pushback: it forbids repeating the request, but each half or single
 /// call is a new request.
-pub(super) async fn obey(status: &Status, share: &Share) {
+pub(super) async fn wait_for_pushback(status: &Status, share: &Share) {
     if let Throttle::After(delay) = Throttle::of(status)
         && !delay.is_zero()
     {

@@ -97,7 +97,7 @@ impl<S: Below> Recovering<S> {
         drop(place);
         let sent = async move { sent.await.unwrap_or_else(|_| Err(unanswered())) };
         let retry = self.errors().on_error.retry.as_ref();
-        let sent = in_time(sent, &batch.handed_over, retry);
+        let sent = with_attempt_timeout(sent, &batch.handed_over, retry);
         let request = self.requests().on_sent(share.bisected_on);
         let answer = match answered_by(share.end, pin!(sent)).await {
             Some(Ok(reply)) if stay.len() < places.len() => Ok(expand_reply(reply, &stay, places)),
@@ -164,7 +164,7 @@ fn unbatch(attempt: &mut Batch<Call>, why: Unbatched) {
 /// The timeout starts when the batch is handed over to the upstream. A batch that still waits for a
 /// connection has not been attempted: a retry would only queue a second copy, and both would be
 /// sent at the same moment.
-pub(super) async fn in_time<F>(
+pub(super) async fn with_attempt_timeout<F>(
     answer: F,
     handed_over: &HandedOver,
     retry: Option<&Retry>,

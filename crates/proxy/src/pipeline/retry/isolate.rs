@@ -23,7 +23,7 @@ use tonic::Status;
 
 use super::{
     Below, Part, Parts, Recovering,
-    apart::{SPARED, obey},
+    apart::{TIME_RESERVE_DIVISOR, wait_for_pushback},
     attempt::Share,
 };
 use crate::{
@@ -91,7 +91,7 @@ impl<S: Below> Recovering<S> {
         {
             return parts;
         }
-        obey(&status, &share).await;
+        wait_for_pushback(&status, &share).await;
         let spent = AtomicI64::new(0);
         let apart = |place: usize| {
             let cost = COST * i64::from(batch.requests[place].piece.entries());
@@ -147,12 +147,12 @@ impl<S: Below> Recovering<S> {
         let patience = lone_read_patience(share.remains());
         let timed_out_after = now() - self.sent;
         let mut lone = share.part(place..place + 1);
-        lone.end -= share.remains() / SPARED;
+        lone.end -= share.remains() / TIME_RESERVE_DIVISOR;
         let lone_entries = batch.requests[place].piece.entries();
         let cost = COST * i64::from(lone_entries);
         allowance.0.fetch_add(cost, Relaxed);
         let mut own = pin!(async {
-            obey(status, &lone).await;
+            wait_for_pushback(status, &lone).await;
             self.send_apart(lone.clone(), status).await
         });
         let Ok(own) = timeout(patience, &mut own).await else {

@@ -52,7 +52,7 @@ fn on_error(bisect: &[Code], retry: Option<(u32, &[Code])>) -> OnError {
 }
 
 /// Returns the answer that each caller of a batch receives.
-fn told(reply: BatchReply, callers: usize) -> Vec<Result<Bytes, Status>> {
+fn caller_results(reply: BatchReply, callers: usize) -> Vec<Result<Bytes, Status>> {
     let status = |error| match error {
         BatchError::Upstream(status) | BatchError::Own(status) => status,
         other => panic!("the upstream said nothing else: {other}"),
@@ -151,7 +151,7 @@ async fn of_a_rejected_batch_the_innocent_succeed_and_the_poison_gets_its_own_er
         Some(Status::invalid_argument(poison))
     });
     let reply = front.oneshot(batch(&clients)).await.expect("parts");
-    let parts = told(reply, clients.len());
+    let parts = caller_results(reply, clients.len());
     for (at, part) in parts.iter().enumerate() {
         match part {
             Ok(_) => assert!(!poison.contains(&at)),
@@ -199,7 +199,7 @@ async fn who_was_served_is_told_so_in_time_although_another_part_hangs() {
     // The reply must precede the deadline, at which all callers would get an unknown outcome.
     let reply = tokio::time::timeout(time - Duration::from_millis(1), answer).await;
     let reply = reply.expect("it comes before the deadline").expect("parts");
-    let parts = told(reply, 4).into_iter();
+    let parts = caller_results(reply, 4).into_iter();
     let codes: Vec<_> = parts
         .map(|part| part.map_or_else(|status| status.code(), |_| Code::Ok))
         .collect();
@@ -349,7 +349,7 @@ async fn batches_until_final(fails: Fails) -> usize {
     let layer = RetryLayer::new(vec![rules], minute, counted());
     let remote = layer.layer(remote_upstream(client, None, vec![target], minute));
     let error = match remote.oneshot(batch(&names(2))).await {
-        Ok(reply) => told(reply, 2).swap_remove(1).map(drop),
+        Ok(reply) => caller_results(reply, 2).swap_remove(1).map(drop),
         Err(status) => Err(status),
     };
     assert_eq!(error.map_err(|status| status.code()), Err(Code::Internal));
@@ -622,7 +622,7 @@ async fn what_one_attempt_may_have_done_is_never_unavailable_after_the_next() {
         })
     });
     let reply = front.oneshot(batch(&names(2))).await.expect("parts");
-    for part in told(reply, 2) {
+    for part in caller_results(reply, 2) {
         assert_eq!(part.map_err(|status| status.code()), Err(Code::Unknown));
     }
     assert_eq!(sent.lock().expect("no holder panics").len(), 4);
@@ -646,7 +646,7 @@ async fn what_was_perhaps_done_is_not_denied_to_a_caller_whose_half_is_not_sent_
     rules.retry = on_error(&[], Some((2, &[Code::Unknown]))).retry;
     let layer = RetryLayer::new(vec![rules], Duration::from_secs(10), counted());
     let reply = layer.layer(upstream).oneshot(batch(&names(2))).await;
-    let parts = told(reply.expect("parts"), 2).into_iter();
+    let parts = caller_results(reply.expect("parts"), 2).into_iter();
     let codes: Vec<_> = parts.map(|part| part.map_err(|s| s.code())).collect();
     assert_eq!(codes, [Err(Code::Unknown), Err(Code::Unknown)]);
 }

@@ -13,7 +13,7 @@ use crate::{
 };
 
 impl<S: Below> Recovering<S> {
-    pub(super) fn book(&self, event: &Event) {
+    pub(super) fn report_event(&self, event: &Event) {
         let first = &self.batch.requests[0];
         if let Some(knowledge) = first.knowledge() {
             let _entered = batch_span(&self.batch.requests).entered();
@@ -23,7 +23,7 @@ impl<S: Below> Recovering<S> {
 
     /// Reports to the breaker how many upstream requests the batch saved or wasted, compared with
     /// forwarding its `calls` calls. `reply` is the batch's final answer.
-    pub(super) fn book_cost(&self, reply: &BatchReply, calls: usize) {
+    pub(super) fn report_cost(&self, reply: &BatchReply, calls: usize) {
         let (calls, made) = (calls as u64, self.upstream_calls.load(Relaxed));
         // Do not count a gateway's timeout against merging: batches shrink afterwards, or the stall
         // ends. Suspending merging would only add load.
@@ -35,20 +35,20 @@ impl<S: Below> Recovering<S> {
                     .caused_by(blame.fatal(plan.rules(), codes_in(reply))),
                 _ => Evidence::new(Trigger::Cost, what),
             };
-            self.book(&Event::Harm(Harm {
+            self.report_event(&Event::Harm(Harm {
                 cost: made - calls,
                 sent: self.sent,
                 evidence,
             }));
         } else if made < calls && !self.was_in_doubt.load(Relaxed) && is_answered(reply) {
-            self.book(&Event::Saved(calls - made));
+            self.report_event(&Event::Saved(calls - made));
         }
     }
 
     /// Reports to the breaker that `calls` calls get their batch's `failure`. Ignores transient
     /// failures, statuses that are not the upstream's, and the failure of a single call once the
     /// method has worked.
-    pub(super) fn book_failure(&self, failure: Failure<'_>, calls: usize) {
+    pub(super) fn report_failure(&self, failure: Failure<'_>, calls: usize) {
         let Some(knowledge) = self.batch.requests[0].knowledge() else {
             return;
         };
@@ -63,12 +63,12 @@ impl<S: Below> Recovering<S> {
         };
         let evidence = Evidence::new(Trigger::Failures, "batches keep failing");
         let evidence = evidence.with_status(failure.status).see(key);
-        self.book(&Event::failed(calls, self.sent, evidence));
+        self.report_event(&Event::failed(calls, self.sent, evidence));
     }
 
     /// Records that the upstream rejected the batch with `status`, and that its calls are resent
     /// unbatched.
-    pub(super) fn book_unbatching(&self, status: &Status) {
+    pub(super) fn report_unbatching(&self, status: &Status) {
         let Some(knowledge) = self.batch.requests[0].knowledge() else {
             return;
         };
@@ -88,7 +88,7 @@ impl<S: Below> Recovering<S> {
     /// Handles a shared write that failed with `status` because of one of its records. Remembers
     /// the calls of `share`, so that their retries go unbatched, and reports the failure to the
     /// breaker. Returns the status for the callers.
-    pub(super) fn book_conflict(&self, share: &Share, status: Status) -> Status {
+    pub(super) fn report_conflict(&self, share: &Share, status: Status) -> Status {
         let calls = &self.batch.requests[share.places.clone()];
         let Some(knowledge) = calls[0].knowledge() else {
             return status;
@@ -100,7 +100,7 @@ impl<S: Below> Recovering<S> {
             .remember(&Vec::from_iter(calls.iter().map(of_call)));
         let evidence = Evidence::new(Trigger::Conflict, "a shared batch failed");
         let evidence = evidence.with_status(&status).see("on_error.bisect");
-        self.book(&Event::failed(calls.len(), self.sent, evidence));
+        self.report_event(&Event::failed(calls.len(), self.sent, evidence));
         // Do not pass `status` on: each client would take it as an answer about its own record, and
         // often as success.
         Status::unknown(
@@ -112,7 +112,13 @@ impl<S: Below> Recovering<S> {
     /// Records whether an unbatched resend confirmed an error in a shared reply. The reply had
     /// `code` for the call at index `place`, and the resend returned `own`. `had_company` says
     /// whether the reply had other unconfirmed errors.
-    pub(super) fn book_confirmation(&self, place: usize, code: i32, own: &Part, had_company: bool) {
+    pub(super) fn report_confirmation(
+        &self,
+        place: usize,
+        code: i32,
+        own: &Part,
+        had_company: bool,
+    ) {
         let call = &self.batch.requests[place];
         let Some(knowledge) = call.knowledge() else {
             return;

@@ -178,7 +178,7 @@ async fn however_many_connections_go_away_at_once_the_next_call_is_answered() {
 async fn a_reply_that_outlives_its_client_keeps_no_connection_but_its_own() {
     let stub = Stub::start(1, 9, answered()).await;
     let client = client_of(&[&stub]);
-    let [goes_on, ends] = two_dialogues(&client).await;
+    let [continuing, ends] = two_dialogues(&client).await;
     assert_eq!(stub.connections(), 2);
     drop((ends, client));
     let closed = async {
@@ -187,7 +187,7 @@ async fn a_reply_that_outlives_its_client_keeps_no_connection_but_its_own() {
         }
     };
     timeout(PATIENCE, closed).await.expect("nobody needs it");
-    let mut body = goes_on.expect("it is answered").into_body();
+    let mut body = continuing.expect("it is answered").into_body();
     assert!(body.frame().now_or_never().is_none(), "it goes on");
     assert_eq!(stub.closed(), 1);
 }
@@ -485,13 +485,18 @@ async fn an_upstream_that_speaks_gets_its_share_of_streams_again_before_one_of_t
     panic!("the other got all 100 calls");
 }
 
-fn told(remains: Duration) -> Option<String> {
+fn timeout_header(remains: Duration) -> Option<String> {
     let mut headers = HeaderMap::new();
     headers.insert(GRPC_TIMEOUT, HeaderValue::from_static("1H"));
     update_timeout(&mut headers, Instant::now() + remains).ok()?;
-    let told = &headers[GRPC_TIMEOUT];
-    assert!(told.is_sensitive(), "it fills no table");
-    Some(told.to_str().expect("digits and a letter").to_owned())
+    let timeout_header = &headers[GRPC_TIMEOUT];
+    assert!(timeout_header.is_sensitive(), "it fills no table");
+    Some(
+        timeout_header
+            .to_str()
+            .expect("digits and a letter")
+            .to_owned(),
+    )
 }
 
 #[tokio::test(start_paused = true)]
@@ -503,9 +508,9 @@ async fn a_call_says_what_remains_of_its_time_in_eight_digits() {
         (Duration::from_secs(3_600 * 24 * 365), "31536000S"),
         (Duration::from_secs(99_999_999 * 3_600), "99999999S"),
     ] {
-        assert_eq!(told(remains).as_deref(), Some(said));
+        assert_eq!(timeout_header(remains).as_deref(), Some(said));
     }
-    assert_eq!(told(Duration::ZERO), None, "its time is up");
+    assert_eq!(timeout_header(Duration::ZERO), None, "its time is up");
 }
 
 #[tokio::test]

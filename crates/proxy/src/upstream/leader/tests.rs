@@ -81,10 +81,10 @@ async fn a_hint_is_followed_to_endpoints_of_the_policy_only_and_never_told() {
         None
     );
     for status in [elsewhere("127.0.0.1:2"), elsewhere("192.0.2.1:2"), nobody] {
-        let told = tracker.pick(SET).status_for_caller(&status, false);
-        let told = told.expect("it says who leads");
-        assert_eq!(told.code(), Code::Unavailable);
-        assert!(!told.message().contains("forward"), "{told}");
+        let returned = tracker.pick(SET).status_for_caller(&status, false);
+        let returned = returned.expect("it says who leads");
+        assert_eq!(returned.code(), Code::Unavailable);
+        assert!(!returned.message().contains("forward"), "{returned}");
     }
     let other = Status::internal("disk full");
     assert!(tracker.pick(SET).status_for_caller(&other, false).is_none());
@@ -421,8 +421,8 @@ async fn what_is_read_comes_from_whoever_took_the_last_write() {
 async fn a_forwarded_write_goes_on_to_the_leader_that_its_refusal_names() {
     for leader in [0, 1] {
         let cluster = Cluster::led_by(leader).await;
-        let told = status_of(cluster.forward("/s.S/Delete").await).await;
-        assert_eq!(told.code(), Code::Ok, "{told}");
+        let returned = status_of(cluster.forward("/s.S/Delete").await).await;
+        assert_eq!(returned.code(), Code::Ok, "{returned}");
     }
 }
 
@@ -517,12 +517,12 @@ async fn a_write_whose_entry_was_discarded_is_unknown_and_sent_once() {
         });
         let led = led.await;
         let (remote, forwarder) = before([led.address, leads.address]);
-        let told = match is_batch {
+        let returned = match is_batch {
             true => write(&remote).await.expect_err("nobody knows"),
             false => status_of(forward(&forwarder, "/s.S/Append").await).await,
         };
-        assert_eq!(told.code(), Code::Unknown, "{told}");
-        assert!(!told.message().contains("forward"), "{told}");
+        assert_eq!(returned.code(), Code::Unknown, "{returned}");
+        assert!(!returned.message().contains("forward"), "{returned}");
         let came = || [0, 1].map(|at| came[at].load(Ordering::SeqCst));
         assert_eq!(came(), [1, 0]);
         write(&remote).await.expect("the other leads");
@@ -537,14 +537,14 @@ async fn a_dialogue_that_had_an_answer_before_the_leader_changed_is_unknown() {
         let mut body = body.expect("ferry is there");
         body.send_data(framed(b"done"), false).expect("it has room");
         let mut trailers = HeaderMap::new();
-        let told = elsewhere("127.0.0.1:2").add_header(&mut trailers);
-        told.expect("a text is a header's");
+        let returned = elsewhere("127.0.0.1:2").add_header(&mut trailers);
+        returned.expect("a text is a header's");
         body.send_trailers(trailers).expect("ferry is there");
     });
     let member = member.await;
     let (_, forwarder) = before([member.address; 2]);
-    let told = status_of(forward(&forwarder, "/s.S/Dialogue").await).await;
-    assert_eq!(told.code(), Code::Unknown, "{told}");
+    let returned = status_of(forward(&forwarder, "/s.S/Dialogue").await).await;
+    assert_eq!(returned.code(), Code::Unknown, "{returned}");
 }
 
 #[tokio::test]

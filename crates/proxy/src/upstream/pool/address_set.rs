@@ -234,7 +234,7 @@ impl AddressSet {
                             }
                         },
                     };
-                    match (connection, self.hope()) {
+                    match (connection, self.viable_pool()) {
                         (Ok(connection), _) => return Ok((pool, connection)),
                         // Try another pool, since an address that refuses connections fails long
                         // before a slower one has connected.
@@ -269,7 +269,7 @@ impl AddressSet {
 
     /// Returns a pool that has a connection, or is making its first attempt to connect or
     /// reconnect.
-    fn hope(&self) -> Option<Arc<ConnectionPool>> {
+    fn viable_pool(&self) -> Option<Arc<ConnectionPool>> {
         let pools = self.pools.load();
         let maintained = pools
             .iter()

@@ -207,7 +207,7 @@ const LOST_BY_ENVOY: [&str; 7] = [
 ///   counts as lost.
 /// - Kong keeps the HTTP status beside the gRPC status. It is interpreted as in [`not_grpc`].
 /// - Another ferry marks a lost call with `OUTCOME_UNKNOWN`.
-pub(crate) fn unless_lost(http: StatusCode, status: Status) -> Result<Status, Status> {
+pub(crate) fn check_lost_by_proxy(http: StatusCode, status: Status) -> Result<Status, Status> {
     let said = status.message();
     let is_lost = match http.as_u16() {
         _ if status.metadata().contains_key(OUTCOME_UNKNOWN) => true,
@@ -216,7 +216,7 @@ pub(crate) fn unless_lost(http: StatusCode, status: Status) -> Result<Status, St
         _ => true,
     };
     if is_lost && status.code() == Code::Unavailable {
-        return Err(lost_beyond(&status));
+        return Err(lost_behind_proxy(&status));
     }
     Ok(status)
 }
@@ -224,18 +224,18 @@ pub(crate) fn unless_lost(http: StatusCode, status: Status) -> Result<Status, St
 /// Returns `status`, which was read from the trailers of a response with these `headers`. If it is
 /// UNAVAILABLE and another ferry has marked it with `OUTCOME_UNKNOWN`, returns UNKNOWN as an error
 /// instead.
-pub(crate) fn unless_marked(headers: &HeaderMap, status: Status) -> Result<Status, Status> {
+pub(crate) fn check_outcome_unknown(headers: &HeaderMap, status: Status) -> Result<Status, Status> {
     if status.code() == Code::Unavailable
         && (status.metadata().contains_key(OUTCOME_UNKNOWN)
             || headers.contains_key(OUTCOME_UNKNOWN))
     {
-        return Err(lost_beyond(&status));
+        return Err(lost_behind_proxy(&status));
     }
     Ok(status)
 }
 
 /// Returns UNKNOWN for a call that a proxy between ferry and the service may have lost.
-fn lost_beyond(status: &Status) -> Status {
+fn lost_behind_proxy(status: &Status) -> Status {
     let text = format!("{}: the batch may have taken effect", status.message());
     Cause::LostBeyond(None).of(Status::unknown(text))
 }
@@ -255,17 +255,17 @@ mod tests {
             headers.insert(name, value.parse().expect("a header's value"));
         }
         let status = status_in(&headers).expect("it has one");
-        let told = (status.code(), status.message());
-        assert_eq!(told, (Code::InvalidArgument, "no key \u{fffd}"));
+        let returned = (status.code(), status.message());
+        assert_eq!(returned, (Code::InvalidArgument, "no key \u{fffd}"));
     }
 
     #[test]
     fn a_proxys_503_is_unavailable_and_what_it_may_have_passed_on_is_unknown() {
-        let told = |status| not_grpc(StatusCode::from_u16(status).expect("a status")).code();
-        assert_eq!([429, 503].map(told), [Code::Unavailable; 2]);
-        assert_eq!([500, 502, 504].map(told), [Code::Unknown; 3]);
+        let returned = |status| not_grpc(StatusCode::from_u16(status).expect("a status")).code();
+        assert_eq!([429, 503].map(returned), [Code::Unavailable; 2]);
+        assert_eq!([500, 502, 504].map(returned), [Code::Unknown; 3]);
         assert_eq!(
-            [404, 401].map(told),
+            [404, 401].map(returned),
             [Code::Unimplemented, Code::Unauthenticated]
         );
     }
@@ -277,9 +277,9 @@ mod tests {
             "stream timeout",
             "upstream max stream duration reached",
         ] {
-            let told = unless_lost(StatusCode::OK, Status::unavailable(said));
-            let told = told.expect_err("the service had it");
-            assert_eq!(told.code(), Code::Unknown, "{said}");
+            let returned = check_lost_by_proxy(StatusCode::OK, Status::unavailable(said));
+            let returned = returned.expect_err("the service had it");
+            assert_eq!(returned.code(), Code::Unknown, "{said}");
         }
     }
 

@@ -52,7 +52,7 @@ const HEADER_BYTES: u32 = 256 << 10;
 /// How many reset streams h2 remembers, each for five seconds, in order to ignore their late
 /// frames. h2 answers a frame for a forgotten stream with another reset, and servers count resets
 /// as a sign of abuse.
-const LEFT_REMEMBERED: usize = 10_000;
+const MAX_RESET_STREAMS: usize = 10_000;
 /// The limit on concurrent streams until the upstream's SETTINGS state its own.
 const FIRST_STREAMS: usize = 100;
 /// ferry's health checks may use at most 1/10 of the streams that the upstream allows, rounded
@@ -228,7 +228,7 @@ impl Connection {
             .initial_window_size(STREAM_WINDOW)
             .initial_connection_window_size(CONNECTION_WINDOW)
             .max_header_list_size(HEADER_BYTES)
-            .max_concurrent_reset_streams(LEFT_REMEMBERED)
+            .max_concurrent_reset_streams(MAX_RESET_STREAMS)
             // Disable these two limits. They count late frames over the connection's whole life,
             // and would eventually close it. `inbox.rs` bounds the memory of small frames instead.
             .data_frame_budget(usize::MAX)

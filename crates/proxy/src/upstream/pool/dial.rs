@@ -247,9 +247,12 @@ mod tests {
         let address = listener.local_addr().expect("it is bound");
         let socket = TcpStream::connect(address).await.expect("it listens");
         tune(&socket, true).expect("a TCP socket");
-        let told = SockRef::from(&socket);
-        assert_eq!(told.keepalive().ok(), Some(true));
-        assert_eq!(told.tcp_keepalive_time().ok(), Some(KEEPALIVE_IDLE));
-        assert_eq!(told.tcp_user_timeout().ok(), Some(Some(SHORT_USER_TIMEOUT)));
+        let sock_ref = SockRef::from(&socket);
+        assert_eq!(sock_ref.keepalive().ok(), Some(true));
+        assert_eq!(sock_ref.tcp_keepalive_time().ok(), Some(KEEPALIVE_IDLE));
+        assert_eq!(
+            sock_ref.tcp_user_timeout().ok(),
+            Some(Some(SHORT_USER_TIMEOUT))
+        );
     }
 }

@@ -73,7 +73,7 @@ struct EndpointHealth {
     unavailable: AtomicBool,
     /// Whether calls have failed over from this endpoint because it reports NOT_SERVING. They fail
     /// over only once until it serves again, so that a leader hint can bring them back.
-    is_left: AtomicBool,
+    has_failed_over: AtomicBool,
 }
 
 /// The kind of work that proves that an endpoint is working.
@@ -91,7 +91,7 @@ impl EndpointHealth {
             served: AtomicU64::new(0),
             took_batch: AtomicU64::new(0),
             unavailable: AtomicBool::new(true),
-            is_left: AtomicBool::new(false),
+            has_failed_over: AtomicBool::new(false),
         }
     }
 }
@@ -138,11 +138,11 @@ impl EndpointPicker {
             return 0;
         }
         let at = self.methods().at(method);
-        let is_left = &self.health[at].is_left;
+        let has_failed_over = &self.health[at].has_failed_over;
         if !self.address_sets[at].refuses("") {
-            is_left.store(false, Ordering::Relaxed);
+            has_failed_over.store(false, Ordering::Relaxed);
         } else if let Some(next) = self.next_serving(at)
-            && !is_left.swap(true, Ordering::Relaxed)
+            && !has_failed_over.swap(true, Ordering::Relaxed)
         {
             self.methods().fail_over(at, next);
             return next;

@@ -29,7 +29,8 @@ pub(crate) use backpressure::Backpressure;
 pub(crate) use balance::Ready;
 pub use call_error::is_http_not_found;
 pub(crate) use call_error::{
-    CallError, is_connection_lost, is_refusal, not_grpc, status_in, unless_lost, unless_marked,
+    CallError, check_lost_by_proxy, check_outcome_unknown, is_connection_lost, is_refusal,
+    not_grpc, status_in,
 };
 pub(crate) use connection::{CallGuard, Connection, ConnectionState};
 pub(crate) use connection_pool::{Affinity, ConnectionPool, PoolSettings};

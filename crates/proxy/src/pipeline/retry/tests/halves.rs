@@ -37,7 +37,10 @@ async fn round_trips(clients: [&str; 4]) -> u128 {
     }));
     let began = Instant::now();
     let reply = service.oneshot(batch).await;
-    let answers: Vec<_> = told(reply.unwrap(), 4).into_iter().flatten().collect();
+    let answers: Vec<_> = caller_results(reply.unwrap(), 4)
+        .into_iter()
+        .flatten()
+        .collect();
     assert_eq!(answers, clients);
     began.elapsed().as_millis() / 100
 }

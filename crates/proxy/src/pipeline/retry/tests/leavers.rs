@@ -17,7 +17,7 @@ async fn a_caller_that_leaves_during_a_retrys_backoff_is_not_sent_again() {
     // The callers leave between the first attempt and the second, whose backoff is at least 5 ms.
     batch.callers = leaving(Duration::from_millis(1), &[1, 2]);
     let reply = served.oneshot(batch).await.expect("the leader is back");
-    let parts = told(reply, 4);
+    let parts = caller_results(reply, 4);
     let answered: Vec<_> = parts.iter().map(Result::is_ok).collect();
     assert_eq!(
         answered,
@@ -60,7 +60,7 @@ async fn who_left_before_a_rejected_batch_is_halved_is_in_neither_half() {
     let mut batch = batch(&names(8));
     batch.callers = leaving(Duration::ZERO, &[0, 1, 2, 4, 6]);
     let reply = front.oneshot(batch).await.expect("parts");
-    let answered: Vec<_> = told(reply, 8).iter().map(Result::is_ok).collect();
+    let answered: Vec<_> = caller_results(reply, 8).iter().map(Result::is_ok).collect();
     assert_eq!([answered[3], answered[5], answered[7]], [true, false, true]);
     let sent = sent.lock().expect("no holder panics");
     let again = sent[1..].concat();
@@ -89,7 +89,7 @@ async fn an_innocent_caller_is_not_told_the_error_of_one_that_has_left_meanwhile
     let mut batch = batch(&names(2));
     batch.callers = Callers::new(move |place| place == 1 && left.load(Ordering::Relaxed));
     let reply = front.oneshot(batch).await.expect("parts");
-    let own = told(reply, 2).swap_remove(0);
+    let own = caller_results(reply, 2).swap_remove(0);
     assert!(own.is_ok(), "{own:?}");
     let sent = sent.lock().expect("no holder panics");
     assert_eq!(*sent, [names(2), names(1)]);

@@ -30,7 +30,7 @@ async fn after(rules: OnError, status: Status) -> (bool, u128) {
     let first = move |attempt, _: &[String]| (attempt == 0).then(|| status.clone());
     let (began, (front, ..)) = (Instant::now(), front(rules, first));
     let reply = front.oneshot(batch(&names(2))).await;
-    let is_ok = reply.is_ok_and(|reply| told(reply, 2).iter().all(Result::is_ok));
+    let is_ok = reply.is_ok_and(|reply| caller_results(reply, 2).iter().all(Result::is_ok));
     (is_ok, began.elapsed().as_millis())
 }
 

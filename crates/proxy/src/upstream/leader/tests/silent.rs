@@ -84,8 +84,10 @@ async fn a_leader_that_is_cut_off_from_its_peers_is_left_though_it_can_be_read()
 #[tokio::test]
 async fn a_leader_that_is_cut_off_is_left_though_it_ends_calls_at_their_callers_deadline() {
     let cut_off = Stub::start(100, 9, |(request, respond): Came| {
-        let told = request.headers()["grpc-timeout"].to_str();
-        let micros = told.expect("digits and a letter").trim_end_matches('u');
+        let timeout_header = request.headers()["grpc-timeout"].to_str();
+        let micros = timeout_header
+            .expect("digits and a letter")
+            .trim_end_matches('u');
         let time = Duration::from_micros(micros.parse().expect("less than 100 s"));
         tokio::spawn(async move {
             tokio::time::sleep(time).await;
@@ -100,8 +102,8 @@ async fn a_leader_that_is_cut_off_is_left_though_it_ends_calls_at_their_callers_
         while tracker.0.client.picker().at(SET) == 0 {
             let mut batch = batch(&["client-0".to_owned()]);
             batch.deadline = Some(now() + Duration::from_secs(1));
-            let told = remote.clone().oneshot(batch).await;
-            assert!(told.is_err(), "it takes nothing");
+            let timeout_header = remote.clone().oneshot(batch).await;
+            assert!(timeout_header.is_err(), "it takes nothing");
         }
     };
     timeout(long / 2, left).await.expect("it is left");

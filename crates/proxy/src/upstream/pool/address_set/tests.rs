@@ -146,8 +146,10 @@ async fn nobody_waits_at_an_address_that_is_no_longer_the_upstreams() {
     set.replace(&name, [b]);
     // A call that chose the old pool asks it for a connection only much later.
     tokio::time::advance(Duration::from_secs(60)).await;
-    let told = timeout(Duration::from_secs(1), pool.connected()).await;
-    let why = told.expect("it is told at once").expect_err("it is gone");
+    let returned = timeout(Duration::from_secs(1), pool.connected()).await;
+    let why = returned
+        .expect("it is told at once")
+        .expect_err("it is gone");
     assert!(why.contains("no longer resolves to"), "{why}");
 }
 
