@@ -15,21 +15,21 @@ use crate::{
 #[must_use]
 pub fn describe_node(file: &NodeFile) -> String {
     let mut text = String::new();
-    let mut told = |name, what: &str| line(&mut text, name, what);
-    told(
+    let mut add_line = |name, what: &str| line(&mut text, name, what);
+    add_line(
         "cluster",
         &format!("{}, as node {}", file.cluster, file.node),
     );
-    told("data_dir", &file.data_dir.display().to_string());
-    told("listen", &file.listen.to_string());
+    add_line("data_dir", &file.data_dir.display().to_string());
+    add_line("listen", &file.listen.to_string());
     let admin = file.admin.as_ref().map(|admin| admin.address.to_string());
-    told("admin", admin.as_deref().unwrap_or("off"));
-    told("peer", &peer(file));
+    add_line("admin", admin.as_deref().unwrap_or("off"));
+    add_line("peer", &peer(file));
     let members = file.members.iter();
     let members: Vec<_> = members
         .map(|(node, address)| format!("{node} at {address}"))
         .collect();
-    told(
+    add_line(
         "members",
         &match &members[..] {
             [] => "none: it waits to be added to a cluster".to_owned(),
@@ -42,7 +42,7 @@ pub fn describe_node(file: &NodeFile) -> String {
         file.timing.election_min,
         file.timing.election_max,
     );
-    told(
+    add_line(
         "election",
         &format!(
             "once the leader was silent for {} to {}; it sends a heartbeat every {}",
@@ -51,7 +51,7 @@ pub fn describe_node(file: &NodeFile) -> String {
             show(heartbeat)
         ),
     );
-    told("groups", &groups(file));
+    add_line("groups", &groups(file));
     text
 }
 

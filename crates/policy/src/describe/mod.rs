@@ -64,8 +64,8 @@ pub fn describe(policy: &Policy) -> String {
     line(&mut text, "health", health);
     line(&mut text, "upstream", &upstream(&resolved));
     connections(&mut text, &resolved);
-    if let Some(outlook) = resolved.defaults.outlook() {
-        line(&mut text, "version", outlook);
+    if let Some(upgrade_note) = resolved.defaults.upgrade_note() {
+        line(&mut text, "version", upgrade_note);
     }
     if !resolved.upstream.broadcast.is_empty() {
         let names: Vec<_> = resolved

@@ -29,7 +29,7 @@ pub fn summary(policy: &Policy) -> String {
     lines.extend(
         resolved
             .defaults
-            .outlook()
+            .upgrade_note()
             .map(|it| format!("version {it}")),
     );
     lines.join("\n") + "\n"

@@ -28,7 +28,7 @@ impl Policy {
             };
             let loaded = files.load();
             let section = format!("listen[{i}].tls");
-            faults.extend(told(root.as_ref(), &section, key_of, loaded));
+            faults.extend(error_at_key(root.as_ref(), &section, key_of, loaded));
         }
         let upstream = match &self.upstream {
             Upstream::Remote { tls, .. } => Some(("upstream.tls", tls)),
@@ -42,7 +42,7 @@ impl Policy {
                 Some((_, key)) if path == key => "key",
                 _ => "ca",
             };
-            faults.extend(told(root.as_ref(), section, key_of, files.load()));
+            faults.extend(error_at_key(root.as_ref(), section, key_of, files.load()));
         }
         for fault in &mut faults {
             fault.what = self.redact(&fault.what);
@@ -53,7 +53,7 @@ impl Policy {
 
 /// Converts a failure in `loaded` to an error at its key within `section`. `key_of` returns the key
 /// that names a file.
-fn told<'a, C>(
+fn error_at_key<'a, C>(
     root: Option<&Node>,
     section: &str,
     key_of: impl Fn(&Path) -> &'a str,

@@ -23,7 +23,7 @@ pub(crate) fn rule_warnings(policy: &Policy) -> Vec<String> {
         let own = method.plan.rules().warnings.iter();
         own.map(|warning| format!("{}: {warning}", &method.path[1..]))
     });
-    let in_vain = policy.extensions().limited_in_vain.iter().map(|path| {
+    let in_vain = policy.extensions().limited_without_rule.iter().map(|path| {
         format!("limited: {}: has while_enforced and no rule under methods, so it never applies; remove the entry or that key", &path[1..])
     });
     all.chain(in_vain)

@@ -36,14 +36,17 @@ pub(super) fn is_read(pairing: &Pairing<'_>, is_keyed: bool) -> bool {
     let may_count = own.counts_calls()
         || Name::of(single.parent_service().name()).counts_calls()
         || own.only_gets() && takes_amount;
-    only_answers(single) && only_answers(batch) && !may_count && !fields.iter().any(is_call_id)
+    looks_like_read(single)
+        && looks_like_read(batch)
+        && !may_count
+        && !fields.iter().any(is_call_id)
 }
 
 /// Returns whether the name of `method` suggests a read, and its reply is neither empty nor a
 /// long-running operation.
-fn only_answers(method: &MethodDescriptor) -> bool {
+fn looks_like_read(method: &MethodDescriptor) -> bool {
     let reply = method.output();
-    Name::of(method.name()).only_answers()
+    Name::of(method.name()).looks_like_read()
         && reply.fields().len() > 0
         && !reply.name().ends_with("Operation")
 }

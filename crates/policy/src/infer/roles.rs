@@ -46,9 +46,11 @@ pub(super) fn doubts(
         doubt(shareable, |fields| {
             format!("a batch leaves the required {fields} empty (fill it with share)")
         });
-        let (portable, homeless) = always_apart(single, plan).into_iter().partition(|field| {
-            has_counterpart(&single.input(), field, vacant(single, batch, list, plan))
-        });
+        let (portable, homeless) = always_unbatching_fields(single, plan)
+            .into_iter()
+            .partition(|field| {
+                has_counterpart(&single.input(), field, vacant(single, batch, list, plan))
+            });
         doubt(homeless, |fields| {
             format!(
                 "every call sets {fields}, which no batch carries, so none would merge under any policy"
@@ -338,7 +340,7 @@ fn vacant(
 }
 
 /// Returns the fields that every call of `single` sets, and that keep a call unbatched when set.
-fn always_apart(single: &MethodDescriptor, plan: &Plan) -> Vec<String> {
+fn always_unbatching_fields(single: &MethodDescriptor, plan: &Plan) -> Vec<String> {
     let is_always_set = |field: &str| is_required(&single.input(), field) || field == "parent";
     let conditions = plan.alone_if().iter();
     let apart = conditions.filter(|(field, is)| *is == FieldState::Present && is_always_set(field));
@@ -399,7 +401,7 @@ fn without_role(
         rules.read && plan.wrap().is_some() && field.is_list() && words.lists_misses();
     if !is_summary
         && !is_new_version
-        && (is_read_status || completes_status || lists_misses || is_of_the_moment(field))
+        && (is_read_status || completes_status || lists_misses || is_serving_metadata(field))
     {
         return;
     }
@@ -437,12 +439,12 @@ fn is_of_status(field: &FieldDescriptor) -> bool {
 
 /// Returns whether `field` says when, where or at which revision the request was served, and so has
 /// the same value for every caller.
-fn is_of_the_moment(field: &FieldDescriptor) -> bool {
+fn is_serving_metadata(field: &FieldDescriptor) -> bool {
     let is_instant = field
         .kind()
         .as_message()
         .is_some_and(|it| it.name() == "Timestamp");
-    let is_same = is_instant || name(field).is_of_the_moment();
+    let is_same = is_instant || name(field).is_serving_metadata();
     is_single(field) && field.kind() != Kind::Bool && is_same
 }
 

@@ -307,7 +307,7 @@ fn plan(
         types.forget(request_type, |number| number == id.request);
     }
     alone_if.extend(columns::guard(form, &mut rules));
-    set_exits(file, form.target != *method, write, &mut rules);
+    set_unbatching(file, form.target != *method, write, &mut rules);
     let entry_key = if !is_own_key {
         let path = |steps: &Vec<_>| [around_entry.as_slice(), &fields::numbers(steps)].concat();
         keys.iter().map(path).collect()
@@ -358,7 +358,7 @@ fn keep_required(
 }
 
 /// Sets which calls may be sent unbatched, and to which method.
-fn set_exits(file: &MethodFile, calls_another: bool, write: Option<Write>, rules: &mut Rules) {
+fn set_unbatching(file: &MethodFile, calls_another: bool, write: Option<Write>, rules: &mut Rules) {
     // Do not forward an unreadable call if the rule declares checks, since that call would bypass
     // them.
     let has_checks = !file.require.is_empty() || !file.form.max_field_bytes.is_empty();

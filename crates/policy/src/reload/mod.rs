@@ -284,8 +284,8 @@ impl ReloadablePolicy {
             return; // Another reload succeeded while this one waited for its turn.
         }
         let outcome = self.replace().await;
-        let told = lock(&self.recent).back().map(|last| last.faults.clone());
-        if outcome.as_ref().err() != told.as_ref() {
+        let last_faults = lock(&self.recent).back().map(|last| last.faults.clone());
+        if outcome.as_ref().err() != last_faults.as_ref() {
             self.note(ReloadCause::File, outcome);
         }
     }

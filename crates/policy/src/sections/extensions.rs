@@ -30,7 +30,7 @@ pub(crate) struct Extensions {
     /// The paths of the `limited` items that have `while_enforced`.
     pub(crate) limited_while_enforced: Vec<String>,
     /// The paths of the `limited` items that have `while_enforced` but no rule, and so never apply.
-    pub(crate) limited_in_vain: Vec<String>,
+    pub(crate) limited_without_rule: Vec<String>,
     /// The paths of the `limited` items without `while_enforced` whose method has a rule that the
     /// file does not enforce.
     pub(crate) limited_beyond_mode: Vec<String>,
@@ -120,7 +120,7 @@ impl Policy {
     /// Records the `text` from which the policy was loaded, and copies the extensions into
     /// `idempotent`. The copy is tagged with the `Arc` of that text, so that an `idempotent` taken
     /// from another policy can be detected.
-    pub(crate) fn made_of(mut self, text: &str) -> Self {
+    pub(crate) fn with_source_text(mut self, text: &str) -> Self {
         self.text = text.into();
         let own = Arc::new(self.metadata.extensions.clone());
         self.idempotent.extensions = Some((Arc::clone(&self.text), own));

@@ -87,7 +87,7 @@ pub(super) static GUARDS: Keys = Keys::new(&[
 
 /// The maximum number of connections that may still be closing after they were evicted to make room
 /// for new ones. Most of them close within a moment.
-const LEAVING: usize = 512;
+const MAX_CLOSING_CONNECTIONS: usize = 512;
 
 /// The limits of the `guards` section, with defaults filled in.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -131,14 +131,14 @@ impl Guards {
     /// `max_connections`, plus the evicted connections that are still closing.
     #[must_use]
     pub fn most_open(&self) -> usize {
-        let leaving = self.max_connections.min(LEAVING);
+        let leaving = self.max_connections.min(MAX_CLOSING_CONNECTIONS);
         self.max_connections.saturating_add(leaving)
     }
 
     /// Returns the highest `max_connections` for which [`Guards::most_open`] is at most `most`.
     #[doc(hidden)]
     pub fn connections_of(most: usize) -> usize {
-        (most / 2).max(most.saturating_sub(LEAVING))
+        (most / 2).max(most.saturating_sub(MAX_CLOSING_CONNECTIONS))
     }
 
     /// Returns the interval at which a connection is checked for expired timeouts.

@@ -91,7 +91,7 @@ pub enum OtherMetadata {
 const PER_CALL: [&str; 3] = [WRITE_ID, "idempotency-key", "x-idempotency-key"];
 /// The headers in which a service mesh's proxies identify the caller. They are part of the
 /// identity, unless the policy ignores them.
-const VOUCHED: [&str; 2] = ["l5d-client-id", "x-forwarded-client-cert"];
+const MESH_IDENTITY_HEADERS: [&str; 2] = ["l5d-client-id", "x-forwarded-client-cert"];
 /// The name that stands for a client's TLS certificate in the policy's lists. It is not a metadata
 /// key.
 const CERTIFICATE: &str = "client_certificate";
@@ -497,7 +497,9 @@ pub(crate) fn check(
     };
     let ignore = names(&file.ignore, "ignore", true, found);
     let is_ignored = |name: &str| ignore.iter().any(|held| matches(held, name));
-    let vouched = VOUCHED.into_iter().filter(|name| !is_ignored(name));
+    let vouched = MESH_IDENTITY_HEADERS
+        .into_iter()
+        .filter(|name| !is_ignored(name));
     identity.extend(vouched.map(str::to_owned));
     for (name, written) in ignore.iter().zip(&file.ignore) {
         if identity.contains(name) {
@@ -599,7 +601,7 @@ mod tests {
             let mut found = Found::default();
             let rules = check(&file, false, &mut found);
             assert!(found.finish("", Some(())).is_ok(), "{ignore:?}");
-            VOUCHED.map(|name| rules.classify(name))
+            MESH_IDENTITY_HEADERS.map(|name| rules.classify(name))
         };
         assert_eq!(classes(&[]), [Classify::Identity; 2]);
         assert_eq!(

@@ -149,7 +149,7 @@ static ELECTION: Keys = Keys::new(&[
 
 /// The minimum election timeout, in heartbeats, so that an occasional lost heartbeat does not start
 /// an election.
-const HEARTBEATS_AN_ELECTION: u32 = 3;
+const MIN_HEARTBEATS_PER_ELECTION: u32 = 3;
 const NAME_MAX: usize = 64;
 
 /// A checked node file.
@@ -379,9 +379,9 @@ fn tls(peer: &Section<'_>, folder: &Path, found: &mut Found) -> Option<PeerTls> 
 fn election(top: &Section<'_>, found: &mut Found) -> Timing {
     let election = top.part("election", found);
     let [heartbeat, min, max] = ["heartbeat", "min", "max"].map(|it| election.duration(it, found));
-    if min < heartbeat * HEARTBEATS_AN_ELECTION {
+    if min < heartbeat * MIN_HEARTBEATS_PER_ELECTION {
         let what = format!(
-            "min {min:?}: must be at least {HEARTBEATS_AN_ELECTION} heartbeats of {heartbeat:?}; \
+            "min {min:?}: must be at least {MIN_HEARTBEATS_PER_ELECTION} heartbeats of {heartbeat:?}; \
              else a lost one starts an election"
         );
         found.add::<()>(election.at, format!("election: {what}"));

@@ -18,14 +18,18 @@ const MAX_BYTES: u64 = 4_096;
 pub struct Secret(Arc<[u8]>);
 
 impl Secret {
-    /// Returns whether `told` equals the secret.
+    /// Returns whether `presented` equals the secret.
     ///
     /// The comparison does not stop at the first difference, so its duration does not reveal how
     /// many bytes were right.
     #[must_use]
-    pub fn is(&self, told: &[u8]) -> bool {
-        let differences = self.0.iter().zip(told).fold(0, |all, (a, b)| all | (a ^ b));
-        std::hint::black_box(differences) == 0 && self.0.len() == told.len()
+    pub fn is(&self, presented: &[u8]) -> bool {
+        let differences = self
+            .0
+            .iter()
+            .zip(presented)
+            .fold(0, |all, (a, b)| all | (a ^ b));
+        std::hint::black_box(differences) == 0 && self.0.len() == presented.len()
     }
 
     /// Returns the secret's bytes, for sending them.

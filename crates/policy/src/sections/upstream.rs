@@ -192,7 +192,7 @@ impl Upstream {
 
     /// Returns whether any endpoint receives the `:authority` that callers used. A TLS endpoint
     /// does not: calls to it use the endpoint's own authority.
-    pub(crate) fn is_told_authority(&self) -> bool {
+    pub(crate) fn forwards_authority(&self) -> bool {
         match self {
             Self::Embedded { .. } => false,
             Self::Remote { endpoints, .. } => endpoints.iter().any(|to| !to.is_secure()),

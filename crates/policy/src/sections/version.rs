@@ -52,7 +52,7 @@ impl Defaults {
 
     /// Describes version 1 and what the newest version would change. Returns `None` if these are
     /// the newest defaults.
-    pub(crate) fn outlook(self) -> Option<&'static str> {
+    pub(crate) fn upgrade_note(self) -> Option<&'static str> {
         (self != Self::of(NEWEST)).then_some(
             "1. Where keys are not set, version 2 would shed no call that has time left, invent no \
              deadline, report a lost connection as UNAVAILABLE, send lone calls unchanged, obey \

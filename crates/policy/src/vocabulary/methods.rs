@@ -211,7 +211,7 @@ impl Name {
 
     /// Returns whether the method fetches or computes an answer, and its name mentions no other
     /// action.
-    pub(crate) fn only_answers(&self) -> bool {
+    pub(crate) fn looks_like_read(&self) -> bool {
         let first = self.subject().next().unwrap_or_default();
         let answers = is_among(first, &COMPUTES) || verb(first) == Some(Verb::Get);
         let changes = self.words().filter_map(verb).any(|verb| verb != Verb::Get);
@@ -253,7 +253,7 @@ impl Name {
     }
 
     pub(crate) fn only_reads(&self) -> bool {
-        self.only_answers() || self.begins_with(&READS) && !self.has_word(&["and", "or"])
+        self.looks_like_read() || self.begins_with(&READS) && !self.has_word(&["and", "or"])
     }
 
     pub(crate) fn stores(&self) -> bool {

@@ -21,7 +21,7 @@ const REFUSALS: [&str; 8] = [
 const ABSENCES: [&str; 3] = ["missing", "absent", "unknown"];
 /// Last words of fields that say when, where or at which revision a request was served. Such a
 /// value is the same for all entries of a batch.
-const OF_THE_MOMENT: &[&str] = &[
+const SERVING_METADATA: &[&str] = &[
     "revision",
     "version",
     "epoch",
@@ -77,7 +77,7 @@ pub fn is_clock(path: &str) -> bool {
 /// to one call, such as a receipt number.
 pub fn is_log_position(name: &str) -> bool {
     let name = Name::of(name);
-    name.ends_in_one_of(OF_THE_MOMENT) || name.words().next_back().is_some_and(loader::is_index)
+    name.ends_in_one_of(SERVING_METADATA) || name.words().next_back().is_some_and(loader::is_index)
 }
 
 /// Returns whether two fields may hold the same value, because their names share a word. One name
@@ -140,11 +140,11 @@ impl Name {
 
     /// Returns whether the field says when, where or at which revision the request was served, and
     /// so is equally valid for every entry.
-    pub(crate) fn is_of_the_moment(&self) -> bool {
+    pub(crate) fn is_serving_metadata(&self) -> bool {
         let is_servers = self.names_one() && self.has(SERVED_BY);
         // Any other time, such as `processing_time`, may be the cost of this particular call.
         let is_moment = self.ends_in_one_of(&["time"]) && self.has_only(MOMENTS);
-        is_servers || is_moment || self.ends_in_one_of(OF_THE_MOMENT)
+        is_servers || is_moment || self.ends_in_one_of(SERVING_METADATA)
     }
 
     pub(crate) fn is_aside(&self) -> bool {

@@ -112,7 +112,7 @@ impl Name {
     }
 
     /// Returns whether a server may act on the field's value, rather than just store it.
-    pub(crate) fn may_steer(&self) -> bool {
+    pub(crate) fn may_affect_behaviour(&self) -> bool {
         self.has(OUTSIDE)
             || self.has(LIFETIMES)
             || self.ends_in_one_of(&["at"])

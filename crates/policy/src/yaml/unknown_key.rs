@@ -19,26 +19,28 @@ impl UnknownKey {
     pub(super) fn of(name: &str, keys: &Keys, top: Option<&Keys>) -> Self {
         // If a nested section has a key of this name, the key is more likely misplaced than
         // misspelt.
-        let is_inner = !homes(name, keys, "").is_empty();
+        let is_inner = !paths_of_key(name, keys, "").is_empty();
         let meant = match name {
             _ if is_inner => None,
             // Some tools parse the key `on` as a boolean, and write it back as `true`.
             "true" => keys.names().find(|known| *known == "on"),
             _ => fault::meant(name, keys.names()),
         };
-        let homes = top.map(|top| homes(name, top, "")).unwrap_or_default();
-        let homes = homes.join(" or ");
+        let paths_of_key = top
+            .map(|top| paths_of_key(name, top, ""))
+            .unwrap_or_default();
+        let paths_of_key = paths_of_key.join(" or ");
         let has = |key: &str| keys.names().any(|known| known == key);
         let may_mean_linger = LINGER_SYNONYMS.contains(&name);
         let hint = match meant {
             Some("on") => "; did you mean \"on\"? keep it in quotes".to_owned(),
             Some(known) => format!("; did you mean {known}?"),
             None if may_mean_linger && has("linger") => "; did you mean linger?".to_owned(),
-            None if homes.is_empty() => String::new(),
+            None if paths_of_key.is_empty() => String::new(),
             None if may_mean_linger && has("window") => format!(
-                " here; to let calls gather, set window.linger; to fail late calls, move it to {homes}"
+                " here; to let calls gather, set window.linger; to fail late calls, move it to {paths_of_key}"
             ),
-            None => format!(" here; move it to {homes}"),
+            None => format!(" here; move it to {paths_of_key}"),
         };
         let valid = Vec::from_iter(keys.names()).join(", ");
         let what = format!("unknown key{hint} (valid keys: {valid})");
@@ -48,7 +50,7 @@ impl UnknownKey {
 
 /// Returns the full path of every key called `name` in `keys` and in their nested sections. `path`
 /// is the prefix that leads to `keys`.
-fn homes(name: &str, keys: &Keys, path: &str) -> Vec<String> {
+fn paths_of_key(name: &str, keys: &Keys, path: &str) -> Vec<String> {
     let mut found = Vec::new();
     for key in keys.known {
         if key.name == name {
@@ -65,7 +67,11 @@ fn homes(name: &str, keys: &Keys, path: &str) -> Vec<String> {
             ""
         };
         if let Some(within) = key.takes.keys() {
-            found.extend(homes(name, within, &format!("{path}{}{list}.", key.name)));
+            found.extend(paths_of_key(
+                name,
+                within,
+                &format!("{path}{}{list}.", key.name),
+            ));
         }
     }
     found

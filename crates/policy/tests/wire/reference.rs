@@ -86,8 +86,10 @@ pub(super) fn hostile_edits(
 /// Returns whether `bytes` may contain a varint of more than five bytes. prost accepts such a tag
 /// or length, but some decoders do not, so ferry rejects it.
 pub(super) fn has_long_number(bytes: &[u8]) -> bool {
-    let goes_on = |byte: &u8| *byte >= 0x80;
-    bytes.windows(5).any(|number| number.iter().all(goes_on))
+    let has_continuation_bit = |byte: &u8| *byte >= 0x80;
+    bytes
+        .windows(5)
+        .any(|number| number.iter().all(has_continuation_bit))
 }
 
 /// Returns whether a message was rejected for a tag or length of more than five bytes.

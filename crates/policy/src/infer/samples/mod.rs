@@ -35,7 +35,7 @@ use crate::{
 
 /// The number of samples per method. A shared batch needs at least two calls, and `verify` derives
 /// more from them.
-const SAMPLES_A_METHOD: usize = 2;
+const SAMPLES_PER_METHOD: usize = 2;
 
 impl Drafts {
     /// Drafts samples for the methods of `policy`, one JSON object per line. The samples of
@@ -161,7 +161,7 @@ impl<'a> Drafter<'a> {
     fn draft(&mut self, method: &MethodDescriptor) {
         let stage = self.stage(method);
         if stage == Stage::Create {
-            while self.made_by(method).len() < SAMPLES_A_METHOD {
+            while self.made_by(method).len() < SAMPLES_PER_METHOD {
                 self.create(method);
             }
             return;
@@ -175,7 +175,7 @@ impl<'a> Drafter<'a> {
         let merges_equal = self
             .rule(method)
             .is_some_and(|it| it.plan.rules().merges_equal);
-        for number in 0..SAMPLES_A_METHOD {
+        for number in 0..SAMPLES_PER_METHOD {
             // If the rule merges only equal calls, both samples must name the same record.
             let own = if merges_equal { 0 } else { number };
             let place = places.get(own).copied();
@@ -301,10 +301,10 @@ impl<'a> Drafter<'a> {
         };
         let mut places = self.made_by(&creator);
         places.retain(|place| !self.records[*place].is_deleted);
-        while places.len() < SAMPLES_A_METHOD {
+        while places.len() < SAMPLES_PER_METHOD {
             places.push(self.create(&creator));
         }
-        places.truncate(SAMPLES_A_METHOD);
+        places.truncate(SAMPLES_PER_METHOD);
         // Give the minimal update the record with optional values. That reveals a batch method
         // which clears the fields that an update leaves out.
         if purpose == Purpose::Update {

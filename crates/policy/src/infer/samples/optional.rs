@@ -156,7 +156,10 @@ impl Extras<'_> {
                 .iter()
                 .any(|slot| slot.field == *field)
             || !stores && words.may_bound_range();
-        !selects && !is_output_only(field) && !self.request.is_control(field) && !words.may_steer()
+        !selects
+            && !is_output_only(field)
+            && !self.request.is_control(field)
+            && !words.may_affect_behaviour()
     }
 
     /// Returns a value for a scalar, a wrapper or a map, or one element for a list.

@@ -259,7 +259,7 @@ fn compile(
             Err(error) if error.is_file_not_found() => {
                 not_found.insert(root, error);
             }
-            Err(error) => return Err(at_its_place(&error)),
+            Err(error) => return Err(format_with_location(&error)),
         }
     }
     let nowhere = "; imports are searched for in the file's folder, in the folders above it, and in \
@@ -267,7 +267,7 @@ fn compile(
     let surveys = roots.map(|root| (root, Survey::of(&path, &files(root, folders))));
     let fullest = surveys.min_by_key(|(_, survey)| Reverse(survey.present));
     let (root, survey) = fullest.ok_or("has no folder")?;
-    let mut absent = at_its_place(&not_found[root]);
+    let mut absent = format_with_location(&not_found[root]);
     if survey.absent.len() > 1 {
         absent += &format!(" (missing: {})", survey.absent.join(", "));
     }
@@ -285,7 +285,7 @@ fn compile(
     open(&mut compiler, root).map_err(|needed| {
         format!(
             "{absent}{nowhere}{with_buf}. Without the missing imports: {}",
-            at_its_place(&needed)
+            format_with_location(&needed)
         )
     })
 }
@@ -307,7 +307,7 @@ fn files(root: &Path, folders: &[PathBuf]) -> ShallowImports<ChainFileResolver> 
 }
 
 /// Formats a compiler error with its file, line and column.
-fn at_its_place(error: &protox::Error) -> String {
+fn format_with_location(error: &protox::Error) -> String {
     let told = format!("{error:?}");
     match told.ends_with("but found 'edition'") {
         true => format!("{told}: {EDITION}"),

@@ -11,7 +11,7 @@ use super::{
     dropped,
     envelope::Envelope,
     fit::Fit,
-    lists::no_list_for_all,
+    lists::reject_copied_lists,
     named, no_failure, none_of,
     parts::{Parts, Splitting},
     silence, statuses, summary,
@@ -171,7 +171,7 @@ impl Subject<'_> {
         if self.whole.form.tensors.is_none() && file.columns.is_none() {
             let remedy = "name the field of its parts with reply.subresponse_field, or write reply: \
                           {replicate: true} if that is right";
-            no_list_for_all(
+            reject_copied_lists(
                 (path, self.at),
                 file,
                 &reply,

@@ -12,7 +12,7 @@ use crate::{
 
 /// Reports a list in `reply` outside the fields `parts`, unless the policy sets `reply.replicate`.
 /// Every caller gets a copy of whatever is not a part.
-pub(super) fn no_list_for_all(
+pub(super) fn reject_copied_lists(
     (path, at): (&str, Position),
     file: &ReplyFile,
     reply: &MessageDescriptor,

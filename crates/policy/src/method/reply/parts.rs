@@ -5,7 +5,7 @@ use ferry_layers::wire::rules::Stream;
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 
 use super::{
-    lists::no_list_for_all,
+    lists::reject_copied_lists,
     matching::Sides,
     named, none_of, statuses, summary,
     table::{Conversion, Role, Rows, Split},
@@ -217,7 +217,7 @@ impl Splitting<'_> {
                 _ => {}
             }
         }
-        no_list_for_all(at, file, self.reply, &divided, &remedy, found)?;
+        reject_copied_lists(at, file, self.reply, &divided, &remedy, found)?;
         for step in &parts.holder.steps {
             // Skip the other members of the step's oneof, which no caller gets.
             let rivals = Place::root(step.kind())
@@ -227,7 +227,7 @@ impl Splitting<'_> {
                 .remove(0)
                 .rivals;
             let own = [&rivals[..], &[step.number()]].concat();
-            no_list_for_all(at, file, step.parent_message(), &own, &remedy, found)?;
+            reject_copied_lists(at, file, step.parent_message(), &own, &remedy, found)?;
         }
         Some(())
     }
