@@ -84,7 +84,7 @@ impl<'d> Inquiry<'_, 'd> {
     /// Proposes the first candidate for `reply.match` that gives each caller its own part, if the
     /// setting is open or wrong. If the rule is left to match by position, checks that the trials
     /// confirm the order.
-    pub(super) fn whose_part(&mut self, known: Option<Vec<Match<'d>>>) {
+    pub(super) fn decide_match(&mut self, known: Option<Vec<Match<'d>>>) {
         let (case, selector) = (self.case, self.case.selector());
         if self.rule().plan.reply().split.is_none() {
             return;

@@ -234,7 +234,7 @@ impl Reason {
     }
 
     /// Returns whether this reason covers `other`, so that a report need not give both.
-    pub(crate) fn says(&self, other: &Self) -> bool {
+    pub(crate) fn subsumes(&self, other: &Self) -> bool {
         let is_detail = matches!(
             (self, other),
             (

@@ -91,7 +91,7 @@ impl<'a> Selection<'a> {
 
     /// Returns the indices of some `others` that can all be in one batch with `call`, chosen
     /// greedily.
-    fn company<'c>(
+    fn mergeable_calls<'c>(
         &self,
         call: &'c Heard,
         others: impl IntoIterator<Item = &'c Heard>,
@@ -109,11 +109,10 @@ impl<'a> Selection<'a> {
 
     /// Returns the size of the largest batch that is found among the saved calls.
     pub(crate) fn largest_batch(&self) -> usize {
-        let sizes = self
-            .saved
-            .iter()
-            .enumerate()
-            .map(|(place, call)| 1 + self.company(call, &self.saved[place + 1..]).len());
+        let sizes =
+            self.saved.iter().enumerate().map(|(place, call)| {
+                1 + self.mergeable_calls(call, &self.saved[place + 1..]).len()
+            });
         sizes.max().unwrap_or(0)
     }
 
@@ -135,7 +134,7 @@ impl<'a> Selection<'a> {
             .iter()
             .chain(&self.misses)
             .all(|known| known.content != call.content);
-        if !has_room || !is_new || self.company(&call, &self.saved).is_empty() {
+        if !has_room || !is_new || self.mergeable_calls(&call, &self.saved).is_empty() {
             return None;
         }
         self.misses.push(call.clone());
@@ -157,15 +156,15 @@ impl<'a> Selection<'a> {
         }
         let is_new = |field: &String| !self.saved.iter().any(|saved| saved.fields.contains(field));
         let is_novel = self.novel < MAX_NOVEL && call.fields.iter().any(is_new);
-        let company = self.company(&call, self.saved.iter().chain(&self.waiting));
+        let mergeable_calls = self.mergeable_calls(&call, self.saved.iter().chain(&self.waiting));
         let largest = self.largest_batch();
         // Once the saved calls make a batch of `ENOUGH`, only extend a saved batch. Do not start
         // another from waiting calls.
-        let is_better = company.len() >= largest
+        let is_better = mergeable_calls.len() >= largest
             && largest < PLENTY
-            && (largest < ENOUGH || company.iter().all(|place| *place < before));
+            && (largest < ENOUGH || mergeable_calls.iter().all(|place| *place < before));
         if is_better {
-            for place in company
+            for place in mergeable_calls
                 .into_iter()
                 .rev()
                 .filter_map(|place| place.checked_sub(before))

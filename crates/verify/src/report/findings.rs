@@ -243,7 +243,7 @@ impl Findings {
                 .observed
                 .clone()
                 .or(self.vacuous())
-                .is_none_or(|said| !said.says(&reason))
+                .is_none_or(|said| !said.subsumes(&reason))
         {
             self.warnings.push(Warning::Doubt(reason));
         }

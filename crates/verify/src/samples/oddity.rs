@@ -20,7 +20,7 @@ use super::{
 /// The most values of a sample that are changed, one at a time.
 const MAX_VALUES: usize = 32;
 /// The number of variants of `Change`.
-const CHANGES_A_VALUE: usize = 4;
+const CHANGES_PER_VALUE: usize = 4;
 /// The most oddities that `Oddity::selectors_of` returns.
 const MAX_SELECTORS: usize = 8;
 /// A prefix that most rules for names and texts reject.
@@ -161,7 +161,7 @@ impl Oddity {
 
     /// Returns an upper bound on the number of oddities that `changes_of` returns.
     pub(crate) fn max_changes(sample: &Sample) -> usize {
-        CHANGES_A_VALUE * leaves(&sample.request).len().min(MAX_VALUES)
+        CHANGES_PER_VALUE * leaves(&sample.request).len().min(MAX_VALUES)
     }
 
     /// Returns oddities that each give another value to a top-level bool, enum or number of a read.

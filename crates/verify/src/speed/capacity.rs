@@ -38,7 +38,7 @@ impl Capacity {
     }
 
     /// Returns whether `upstream.group_commit` would be harmless for this method.
-    pub(crate) const fn bears_group_commit(self) -> bool {
+    pub(crate) const fn tolerates_group_commit(self) -> bool {
         self.group_commit || self.concurrency >= WIDE
     }
 

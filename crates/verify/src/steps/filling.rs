@@ -20,7 +20,7 @@ const ATTEMPTS: usize = 2;
 pub(crate) fn max_records(samples: &Samples) -> usize {
     let full = samples.full();
     let records = |sample: &Sample| {
-        ATTEMPTS * (sample.optional.len() + 2) * evidence::records_a_call(&full, &sample.selector)
+        ATTEMPTS * (sample.optional.len() + 2) * evidence::records_per_call(&full, &sample.selector)
     };
     samples
         .all()
@@ -109,7 +109,7 @@ impl Filler<'_> {
                 .is_some_and(|answer| answer.accepts(&full)))
         };
         for _ in 0..ATTEMPTS {
-            if !self.server.patiently(&attempt).await? {
+            if !self.server.with_retries(&attempt).await? {
                 return Ok(false);
             }
         }

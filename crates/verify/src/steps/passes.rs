@@ -151,7 +151,7 @@ impl Passes<'_> {
     /// Makes one pass: directly, or through a `proxy`. Starts over after a transient error.
     async fn send(&self, proxy: Option<&Proxy>, pass: &Pass<'_>) -> Result<Answers> {
         self.server
-            .patiently(async || self.send_once(proxy, pass).await)
+            .with_retries(async || self.send_once(proxy, pass).await)
             .await
     }
 
@@ -198,7 +198,7 @@ impl Passes<'_> {
     /// without setups may find no record, which can put its whole batch in doubt. The other `calls`
     /// are therefore sent again without such reads, and stay in doubt only if that recurs. The
     /// answers to the drafted reads are still compared.
-    async fn excuse_drafts(
+    async fn resend_without_drafted_reads(
         &self,
         proxy: Option<&Proxy>,
         calls: &[(&Sample, Bytes)],
@@ -259,7 +259,8 @@ impl Passes<'_> {
                 let sending = calls.iter();
                 let sending = sending.map(|(it, message)| self.call(proxy, it, message.clone()));
                 let mut got = try_join_all(sending).await?;
-                self.excuse_drafts(proxy, &calls, &mut got).await?;
+                self.resend_without_drafted_reads(proxy, &calls, &mut got)
+                    .await?;
                 for ((sample, message), mut answer) in calls.iter().zip(got) {
                     answer.request = message.clone();
                     keep_reply(sample, &answer, &mut run);

@@ -82,7 +82,7 @@ pub(crate) fn declare_group_commit(session: &Session<'_>, outcome: &mut Verified
         let (_, capacity) = timed.iter().find(|(method, _)| *method == selector)?;
         capacity.filter(|_| !original.has(selector, PROFILE))
     };
-    let bears = |selector: &str| capacity(selector).is_some_and(Capacity::bears_group_commit);
+    let bears = |selector: &str| capacity(selector).is_some_and(Capacity::tolerates_group_commit);
     let policy = &original.policy;
     let mut writes = policy.methods.iter().filter(|it| !it.plan.rules().read);
     if writes.any(|it| capacity(&it.path[1..]).is_some_and(|own| own.group_commit))

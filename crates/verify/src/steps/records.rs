@@ -29,7 +29,7 @@ pub(crate) fn max_records(flags: &Options, samples: &Samples, policy: &Policy) -
     let trials = rules.map(|rule| evidence::max_records(samples, rule, !flags.skip_timing));
     let limited = timed_limited(flags, samples, policy).into_iter();
     let limited = limited
-        .map(|method| Survey::MAX_CALLS * evidence::records_a_call(samples, &method.path[1..]));
+        .map(|method| Survey::MAX_CALLS * evidence::records_per_call(samples, &method.path[1..]));
     let rounds = if flags.write { MAX_ROUNDS } else { 1 };
     // The extra round covers the first direct pass, which finds the refused samples.
     trials.chain(limited).sum::<usize>()

@@ -24,7 +24,7 @@ pub(crate) fn max_records(samples: &Samples) -> usize {
     REPEATS
         * selectors
             .iter()
-            .map(|selector| evidence::records_a_call(samples, selector))
+            .map(|selector| evidence::records_per_call(samples, selector))
             .sum::<usize>()
 }
 
@@ -78,13 +78,13 @@ async fn reordered(
         Ok(lists.unwrap_or_default())
     };
     let began = Instant::now();
-    let first = server.patiently(&mut call).await?;
+    let first = server.with_retries(&mut call).await?;
     let mut found = BTreeSet::new();
     for _ in 1..REPEATS {
         if found.len() == first.len() || began.elapsed() > MAX_TIME {
             break;
         }
-        for (field, lists) in server.patiently(&mut call).await? {
+        for (field, lists) in server.with_retries(&mut call).await? {
             let mut pairs = lists.iter().zip(first.get(&field).into_iter().flatten());
             if pairs.any(|(one, other)| one != other && sorted(one) == sorted(other)) {
                 found.insert(field);

@@ -45,8 +45,8 @@ const ORDERED_CALLS: usize = 5;
 const EQUAL_READS: usize = 3;
 /// For `max_records`, upper bounds on the calls in the small trials: for each sample, for each
 /// oddity, and a fixed remainder.
-const CALLS_A_SAMPLE: usize = 20;
-const CALLS_AN_ODDITY: usize = 14;
+const CALLS_PER_SAMPLE: usize = 20;
+const CALLS_PER_ODDITY: usize = 14;
 const FURTHER_CALLS: usize = 50;
 
 /// The server's limit on the size of a batch, as the search has bracketed it.
@@ -92,7 +92,7 @@ pub(crate) struct Evidence {
 }
 
 /// Returns the most records that one call of a method writes, including those of its setups.
-pub(crate) fn records_a_call(samples: &Samples, selector: &str) -> usize {
+pub(crate) fn records_per_call(samples: &Samples, selector: &str) -> usize {
     let all = Vec::from_iter(samples.all());
     let records = |sample: &Sample| {
         let setups = relations::setups(sample, &all, &Needs::default());
@@ -109,7 +109,7 @@ pub(crate) fn max_records(samples: &Samples, rule: &Method, is_timed: bool) -> u
     let count = own.len().min(MAX_SAMPLES);
     let oddities = count + changes.max().unwrap_or(0) + selectors.max().unwrap_or(0);
     // Double the count, since a write may be repeated to see whether it was applied.
-    let small = 2 * (CALLS_A_SAMPLE * count + CALLS_AN_ODDITY * oddities + FURTHER_CALLS);
+    let small = 2 * (CALLS_PER_SAMPLE * count + CALLS_PER_ODDITY * oddities + FURTHER_CALLS);
     let windows = if rule.plan.rules().merges_equal {
         0
     } else if rule.plan.rules().read {
@@ -125,7 +125,7 @@ pub(crate) fn max_records(samples: &Samples, rule: &Method, is_timed: bool) -> u
     };
     let timed = if is_timed { Survey::MAX_CALLS } else { 0 };
     let deleted = usize::from(samples.all().any(|sample| sample.effect == Effect::Delete));
-    (1 + deleted) * (small + repeated + window + timed) * records_a_call(samples, &rule.path[1..])
+    (1 + deleted) * (small + repeated + window + timed) * records_per_call(samples, &rule.path[1..])
 }
 
 impl Evidence {
@@ -205,7 +205,10 @@ impl Evidence {
                 .await?;
             }
         }
-        self.counters = lab.server.patiently(async || lab.counters().await).await?;
+        self.counters = lab
+            .server
+            .with_retries(async || lab.counters().await)
+            .await?;
         lab.learn_again().await
     }
 
@@ -277,7 +280,7 @@ impl Evidence {
             let trial = Trial::send(lab, None, what.clone(), entries).await?;
             trial.look(lab).await.map(Some)
         };
-        self.trials.extend(lab.server.patiently(attempt).await?);
+        self.trials.extend(lab.server.with_retries(attempt).await?);
         Ok(())
     }
 
@@ -359,7 +362,7 @@ impl Evidence {
                 unused = calls;
                 Ok(Some((trial, refusal)))
             };
-            let Some((trial, status)) = lab.server.patiently(attempt).await? else {
+            let Some((trial, status)) = lab.server.with_retries(attempt).await? else {
                 return Ok(());
             };
             match status {
@@ -460,7 +463,7 @@ impl Evidence {
                 }
                 Ok(status)
             };
-            match lab.server.patiently(attempt).await? {
+            match lab.server.with_retries(attempt).await? {
                 Some(status) => {
                     refusal = Some(status);
                     refused = count;
@@ -605,7 +608,7 @@ impl Evidence {
                         .look(lab)
                         .await
                 };
-                trials.push(lab.server.patiently(attempt).await?);
+                trials.push(lab.server.with_retries(attempt).await?);
             }
         }
         let mut at_once = unsent.len();
@@ -619,7 +622,7 @@ impl Evidence {
                 }
                 trial
             };
-            trials.extend(lab.server.patiently(attempt).await?);
+            trials.extend(lab.server.with_retries(attempt).await?);
             unsent = &unsent[at_once..];
             at_once = at_once.min(unsent.len());
             if unsent.is_empty() {
@@ -642,7 +645,7 @@ impl Evidence {
                 .look(lab)
                 .await
             };
-            trials.push(lab.server.patiently(attempt).await?);
+            trials.push(lab.server.with_retries(attempt).await?);
         }
         lab.learn_again().await?;
         Ok(trials)
@@ -768,12 +771,12 @@ async fn proxied(lab: &Lab<'_>, proxy: &Proxy, kinds: &[Odd]) -> Result<Option<T
 }
 
 /// Reads back each call's record by the id in its part under `rule`. Also reads it by the part that
-/// `judge::exchanged` gives the call, so that the judge can see whether a mix-up would show.
+/// `judge::swapped_parts` gives the call, so that the judge can see whether a mix-up would show.
 async fn follow(lab: &Lab<'_>, trial: &mut Trial, rule: &Method) -> Result<()> {
     let Split::Parts(own) = judge::split(lab, trial, rule) else {
         return Ok(());
     };
-    for parts in [judge::exchanged(trial, &own), own] {
+    for parts in [judge::swapped_parts(trial, &own), own] {
         for (entry, part) in trial.entries.iter_mut().zip(&parts) {
             if let Some(part) = part
                 && let Some(reply) = part.bytes()

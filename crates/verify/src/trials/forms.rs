@@ -142,7 +142,7 @@ impl Lab<'_> {
         if !self.is_read()
             && self
                 .server
-                .patiently(async || self.touches_others(forms).await)
+                .with_retries(async || self.touches_others(forms).await)
                 .await?
         {
             return Ok(Likeness::Different(

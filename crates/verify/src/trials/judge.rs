@@ -293,7 +293,7 @@ impl Judgement {
         let mut flaw = first_flaw(baseline, trial, &parts);
         if flaw.is_some()
             && trial.purpose == Purpose::Twice
-            && first_flaw(baseline, trial, &exchanged(trial, &parts)).is_none()
+            && first_flaw(baseline, trial, &swapped_parts(trial, &parts)).is_none()
         {
             flaw = None;
         }
@@ -347,7 +347,7 @@ fn stored_by(baseline: &Baseline<'_>, trial: &Trial) -> Stores {
 
 /// Returns the `parts` given to the wrong callers. The two equal calls of a `Twice` trial swap
 /// theirs, and in other trials each call gets its neighbour's.
-pub(crate) fn exchanged(trial: &Trial, parts: &[Option<Answer>]) -> Vec<Option<Answer>> {
+pub(crate) fn swapped_parts(trial: &Trial, parts: &[Option<Answer>]) -> Vec<Option<Answer>> {
     let mut others = parts.to_vec();
     if trial.purpose == Purpose::Twice {
         others.swap(0, parts.len() - 1);
@@ -419,7 +419,7 @@ pub(crate) fn order(baseline: &Baseline<'_>, trials: &[Trial], rule: &Method) ->
             if parts.iter().all(|part| bytes(part) == bytes(&parts[0])) {
                 continue;
             }
-            if first_flaw(baseline, trial, &exchanged(trial, &parts)).is_some() {
+            if first_flaw(baseline, trial, &swapped_parts(trial, &parts)).is_some() {
                 return Order::Confirmed;
             }
             order = Order::Unknown;

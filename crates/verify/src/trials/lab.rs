@@ -197,7 +197,7 @@ impl<'a> Lab<'a> {
                 let answer = self.server.call(None, sample, piece.message().clone());
                 Ok(Some((answer.await?, run, piece)))
             };
-            let Some((answer, mut run, piece)) = self.server.patiently(attempt).await? else {
+            let Some((answer, mut run, piece)) = self.server.with_retries(attempt).await? else {
                 continue;
             };
             if !answer.accepts(sample) {
@@ -264,7 +264,7 @@ impl<'a> Lab<'a> {
             Some(call) => self.send(&call).await.map(Some),
             None => Ok(None),
         };
-        let answer = self.server.patiently(attempt).await?;
+        let answer = self.server.with_retries(attempt).await?;
         match answer {
             Some(_) => self.baseline.templates[place].answer = answer,
             None => _ = self.baseline.templates.pop(),
@@ -350,7 +350,7 @@ impl<'a> Lab<'a> {
     /// if the call cannot be made, or would be unbatched.
     pub(crate) async fn call(&self, template: usize, oddity: &Oddity) -> Result<Option<Call>> {
         self.server
-            .patiently(async || self.prepare(template, oddity).await)
+            .with_retries(async || self.prepare(template, oddity).await)
             .await
     }
 
@@ -390,7 +390,7 @@ impl<'a> Lab<'a> {
             Some(call) => step(call).await.map(Some),
             None => Ok(None),
         };
-        self.server.patiently(attempt).await
+        self.server.with_retries(attempt).await
     }
 
     async fn prepare_apart(&self, template: usize, oddity: &Oddity) -> Result<Option<Call>> {
@@ -470,7 +470,7 @@ impl<'a> Lab<'a> {
             let samples = self.all_samples.all();
             for delete in samples.filter(|it| deletable.deletes.contains(&it.line)) {
                 self.server
-                    .patiently(async || self.server.run(delete, &mut run).await)
+                    .with_retries(async || self.server.run(delete, &mut run).await)
                     .await?;
             }
             anyhow::Ok(())

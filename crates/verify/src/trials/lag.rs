@@ -47,7 +47,7 @@ pub(crate) fn max_records(samples: &Samples) -> usize {
     let selectors = BTreeSet::from_iter(samples.all().map(|sample| &sample.selector));
     let records = selectors
         .iter()
-        .map(|selector| evidence::records_a_call(samples, selector));
+        .map(|selector| evidence::records_per_call(samples, selector));
     2 * THOROUGH_PROBES * records.sum::<usize>()
 }
 
@@ -76,7 +76,7 @@ pub(crate) async fn measure(server: &Server, samples: &Samples, count: usize) ->
         };
         probe.learn_unwritten().await?;
         for _ in 0..count {
-            let Some(lag) = server.patiently(async || probe.lag().await).await? else {
+            let Some(lag) = server.with_retries(async || probe.lag().await).await? else {
                 break;
             };
             ensure!(

@@ -80,7 +80,7 @@ impl LargeReads {
             let trial = Trial::send(lab, None, what, entries.to_vec()).await?;
             trial.look(lab).await
         };
-        let trial = lab.server.patiently(attempt).await?;
+        let trial = lab.server.with_retries(attempt).await?;
         Ok(self.add(lab, trial, rules))
     }
 

@@ -26,10 +26,10 @@ use crate::samples::{
 const MAX_CHANGES: usize = 5;
 /// The most calls of one trial. It sends its pair twice directly and once as a batch, and each
 /// read-back may repeat one call. Two more calls may serve as a control.
-const CALLS_A_TRIAL: usize = 3 * (2 + 1) + 2;
+const CALLS_PER_TRIAL: usize = 3 * (2 + 1) + 2;
 /// The most calls of all these trials, including those that are prepared only to compare their
 /// keys.
-pub(super) const MAX_CALLS: usize = (1 + 2 * MAX_CHANGES) * CALLS_A_TRIAL + 4;
+pub(super) const MAX_CALLS: usize = (1 + 2 * MAX_CHANGES) * CALLS_PER_TRIAL + 4;
 
 /// Whether the server treats a batch like calls in sequence.
 pub(crate) enum Sequences {
@@ -69,7 +69,11 @@ pub(crate) async fn run(
     }
     let mut verdict = Sequences::Unknown("the server accepted no two writes to one key");
     for pair in pairs(lab, evidence, apart).await? {
-        let Some(trial) = lab.server.patiently(async || pair.send(lab).await).await? else {
+        let Some(trial) = lab
+            .server
+            .with_retries(async || pair.send(lab).await)
+            .await?
+        else {
             continue;
         };
         if let Some(how) = difference(lab, evidence, &trial, merged) {

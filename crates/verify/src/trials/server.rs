@@ -74,7 +74,7 @@ impl Server {
     /// gives up if the credentials are rejected, or once about `timeout` has passed.
     ///
     /// A write that met a trouble may have been applied, so each attempt must use new keys.
-    pub(crate) async fn patiently<T>(
+    pub(crate) async fn with_retries<T>(
         &self,
         mut attempt: impl AsyncFnMut() -> Result<T>,
     ) -> Result<T> {
@@ -117,15 +117,15 @@ impl Server {
         result: Result<Result<Replies, Status>>,
         control: impl AsyncFnOnce() -> Result<()>,
     ) -> Result<Result<Replies, Status>> {
-        let acquit = || self.troubles.borrow_mut().acquit(selector, kind);
+        let reset_strikes = || self.troubles.borrow_mut().reset_strikes(selector, kind);
         let trouble = match result {
             Ok(answer) => {
-                acquit();
+                reset_strikes();
                 return Ok(answer);
             }
             Err(error) => error.downcast::<Trouble>()?,
         };
-        Box::pin(control()).await.inspect_err(|_| acquit())?;
+        Box::pin(control()).await.inspect_err(|_| reset_strikes())?;
         if self
             .troubles
             .borrow_mut()
@@ -146,7 +146,7 @@ impl Server {
     ) -> Result<Answer> {
         let attempt = async || self.call_once(proxy, sample, message.clone()).await;
         let result = if sample.effect == Effect::Read && proxy.is_none() {
-            self.patiently(attempt).await?
+            self.with_retries(attempt).await?
         } else {
             attempt().await?
         };
@@ -203,7 +203,7 @@ impl Server {
     pub(crate) async fn fresh_run_for(&self, sample: &Sample, samples: &Samples) -> Result<Run> {
         let callable = Vec::from_iter(samples.all().filter(|other| self.may_call(other)));
         let setups = relations::setups(sample, &callable, &Needs::default());
-        self.patiently(async || self.set_up(&setups, Run::fresh()).await)
+        self.with_retries(async || self.set_up(&setups, Run::fresh()).await)
             .await
     }
 

@@ -19,7 +19,7 @@ impl Lab<'_> {
                     None => Ok(false),
                 }
             };
-            self.server.patiently(attempt).await
+            self.server.with_retries(attempt).await
         };
         // Single calls may change an earlier record too, as when a new release clears the previous
         // one's `latest` flag. The batch is then not to blame.

@@ -95,7 +95,7 @@ impl Troubles {
 
     /// Resets the strikes of a `kind` of request, because it has passed or the control has failed
     /// too. A kind that already counts as the cause stays so.
-    pub(crate) fn acquit(&mut self, selector: &str, kind: &str) {
+    pub(crate) fn reset_strikes(&mut self, selector: &str, kind: &str) {
         if let Some(strikes @ ..STRIKES) = self.strikes.get_mut(&(selector.into(), kind.into())) {
             *strikes = 0;
         }
@@ -153,7 +153,7 @@ mod tests {
         let strike =
             |troubles: &mut Troubles| troubles.strike("a.B/Put", "large", Code::ResourceExhausted);
         assert_eq!([(); 2].map(|()| strike(&mut troubles)), [false; 2]);
-        troubles.acquit("a.B/Put", "large");
+        troubles.reset_strikes("a.B/Put", "large");
         assert_eq!(
             [(); 3].map(|()| strike(&mut troubles)),
             [false, false, true]
