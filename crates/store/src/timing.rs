@@ -18,7 +18,7 @@ const KEEP_ENTRIES: (u64, u64) = (100, 1_000);
 /// The minimum of openraft's election timeout, in heartbeat intervals. openraft requires the
 /// timeout to exceed the longest gap between two heartbeats. The lease and the timeout together
 /// then outlast one lost heartbeat.
-const HEARTBEATS_A_WAIT: f64 = 1.5;
+const MIN_TIMEOUT_HEARTBEATS: f64 = 1.5;
 
 /// Returns openraft's configuration for `timing`. `log_bytes_max` is the amount of log after which
 /// a snapshot may be due.
@@ -56,10 +56,10 @@ pub(super) fn config(timing: &Timing, log_bytes_max: u64) -> Config {
 /// M + m and 2 M, which gives M = `election_max` / 2 and m = `election_min` - M. For example, the
 /// defaults of 1.5 s and 2 s give m = 0.5 s and M = 1 s.
 ///
-/// m is raised to `HEARTBEATS_A_WAIT` heartbeats if it would be shorter, and M is kept above m.
+/// m is raised to `MIN_TIMEOUT_HEARTBEATS` heartbeats if it would be shorter, and M is kept above m.
 fn waits(timing: &Timing) -> (Duration, Duration) {
     let longest = timing.election_max / 2;
-    let least = timing.heartbeat.mul_f64(HEARTBEATS_A_WAIT);
+    let least = timing.heartbeat.mul_f64(MIN_TIMEOUT_HEARTBEATS);
     let shortest = timing.election_min.saturating_sub(longest).max(least);
     (shortest, longest.max(shortest + Duration::from_millis(1)))
 }

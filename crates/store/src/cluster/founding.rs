@@ -61,7 +61,7 @@ impl Founding {
         if self.members.keys().next() != Some(&own) {
             return;
         }
-        let mut told = String::new();
+        let mut last_logged = String::new();
         // A restarted node already has its cluster's id, so it need not log that it was added.
         let belonged = self.peers.identity().id().is_some();
         if !belonged && self.members.len() == 1 {
@@ -91,7 +91,7 @@ impl Founding {
                 return self.warn_if_others_are_unlisted().await;
             };
             let (Obstacle::Waiting(what) | Obstacle::Refused(what)) = &obstacle;
-            if *what != told {
+            if *what != last_logged {
                 match &obstacle {
                     Obstacle::Waiting(what) => {
                         tracing::info!("the cluster is not founded yet: {what}")
@@ -100,7 +100,7 @@ impl Founding {
                         tracing::error!("founded no cluster: {what}")
                     }
                 }
-                told.clone_from(what);
+                last_logged.clone_from(what);
             }
             let pause = match obstacle {
                 Obstacle::Waiting(_) => RETRY_INTERVAL,

@@ -62,7 +62,7 @@ impl ClusterService {
     /// Checks that every group has a leader backed by a majority, and waits until this node has
     /// applied all earlier changes. Returns one committed log entry for each group, which is at or
     /// after all of those changes.
-    async fn is_led(&self) -> Result<Vec<LogId>, Status> {
+    async fn ensure_leaders(&self) -> Result<Vec<LogId>, Status> {
         let asked = join_all(self.groups.all().iter().map(Group::committed)).await;
         let mut committed = Vec::new();
         for (group, asked) in asked.into_iter().enumerate() {
@@ -164,7 +164,7 @@ impl Cluster for ClusterService {
                 protocol::VERSION
             )));
         }
-        let fences = self.is_led().await?;
+        let fences = self.ensure_leaders().await?;
         // A node that already has the cluster's id is not new. It is accepted only to complete an
         // unfinished addition.
         let is_known = match found.cluster_id.is_empty() {
@@ -218,7 +218,7 @@ impl Cluster for ClusterService {
     ) -> Result<Response<RemoveReply>, Status> {
         let node = request.into_inner().node;
         self.cluster_id()?;
-        self.is_led().await?;
+        self.ensure_leaders().await?;
         if !self.is_member(node) {
             return Err(Status::not_found(format!(
                 "node {node} is not a member of this cluster"

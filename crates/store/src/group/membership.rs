@@ -120,7 +120,7 @@ impl Group {
             MemberRole::Learner | MemberRole::OutgoingVoter => true,
         };
         if is_learning {
-            self.lacks_little(node).await?;
+            self.wait_until_nearly_caught_up(node).await?;
             self.has_snapshot(node).await?;
         }
         let voters = &membership.voters | &BTreeSet::from([node]);
@@ -183,7 +183,7 @@ impl Group {
                  `ferry cluster status`"
             )));
         }
-        self.lacks_little(node).await?;
+        self.wait_until_nearly_caught_up(node).await?;
         let timeout = self.route()?.peers().request_timeout();
         match self.offer_leadership(node, timeout).await? {
             Some(leader) if leader == node => Ok(()),
@@ -287,7 +287,7 @@ impl Group {
 
     /// Waits until `node` lacks at most `CAUGHT_UP_ENTRIES` log entries. Fails after the request
     /// timeout.
-    async fn lacks_little(&self, node: u64) -> Result<(), Status> {
+    async fn wait_until_nearly_caught_up(&self, node: u64) -> Result<(), Status> {
         if self
             .shows(|now| lag(now, node) <= CAUGHT_UP_ENTRIES)
             .await?

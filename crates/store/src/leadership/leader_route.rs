@@ -236,7 +236,7 @@ impl LeaderRoute {
             self.peers.on_refused(address, &status);
             match never_sent(&status) {
                 true => {
-                    self.leader_watch.on_uncalled(node, address);
+                    self.leader_watch.on_leader_unreachable(node, address);
                     refused(&status)
                 }
                 false => ProposeError::Unknown(
@@ -317,7 +317,7 @@ impl LeaderRoute {
             }
             self.peers.on_refused(address, &status);
             if never_sent(&status) {
-                self.leader_watch.on_uncalled(node, address);
+                self.leader_watch.on_leader_unreachable(node, address);
             }
             ReadError::Unconfirmed("the Raft group's leader did not confirm it".into())
         };

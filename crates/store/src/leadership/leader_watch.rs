@@ -103,7 +103,7 @@ struct Shared {
     /// How long this node's log has had uncommitted entries, without any being committed.
     uncommitted: Mutex<Duration>,
     /// The leader that this node's calls cannot reach, and since when.
-    uncalled: Mutex<Option<(u64, Instant)>>,
+    unreachable_leader: Mutex<Option<(u64, Instant)>>,
     loss: watch::Sender<LeaderLoss>,
     /// Whether a member has reported this node's removal, and no leader has been heard since.
     is_removed: watch::Sender<bool>,
@@ -131,7 +131,7 @@ impl LeaderWatch {
             heard: Mutex::default(),
             stall: Mutex::default(),
             uncommitted: Mutex::default(),
-            uncalled: Mutex::default(),
+            unreachable_leader: Mutex::default(),
             loss: watch::Sender::default(),
             is_removed: watch::Sender::default(),
             upholds_waived_lease: AtomicBool::default(),
@@ -235,9 +235,9 @@ impl LeaderWatch {
             Err(error) => return Some(error.to_string()),
             Ok(leader) => leader,
         };
-        let uncalled = *lock(&self.0.uncalled);
+        let unreachable_leader = *lock(&self.0.unreachable_leader);
         let lasts = |since: Instant| since.elapsed() > self.0.timing.election_max;
-        if uncalled.is_some_and(|(node, since)| node == leader && lasts(since)) {
+        if unreachable_leader.is_some_and(|(node, since)| node == leader && lasts(since)) {
             return Some(format!(
                 "is led by node {leader}, whose heartbeats arrive but which this node cannot reach"
             ));
@@ -262,12 +262,12 @@ impl LeaderWatch {
     /// Records that a call did not reach the leader, `node` at `address`. Then sends it `Greet`
     /// calls until it answers or no longer leads. Clients may avoid a node that is not ready, so
     /// their calls cannot be relied on to detect the recovery.
-    pub(crate) fn on_uncalled(&self, node: u64, address: &str) {
-        let mut uncalled = lock(&self.0.uncalled);
-        if uncalled.is_some() {
+    pub(crate) fn on_leader_unreachable(&self, node: u64, address: &str) {
+        let mut unreachable_leader = lock(&self.0.unreachable_leader);
+        if unreachable_leader.is_some() {
             return;
         }
-        *uncalled = Some((node, Instant::now()));
+        *unreachable_leader = Some((node, Instant::now()));
         let (watch, address) = (self.clone(), address.to_owned());
         tokio::spawn(async move {
             while watch.leader() == Ok(node)
@@ -275,7 +275,7 @@ impl LeaderWatch {
             {
                 sleep(watch.0.timing.election_max / POLLS).await;
             }
-            *lock(&watch.0.uncalled) = None;
+            *lock(&watch.0.unreachable_leader) = None;
         });
     }
 
@@ -356,7 +356,9 @@ impl LeaderWatch {
                 }
                 Err(_) => {}
             }
-            for event in silent_members.observe(&self.heard_here(), Instant::now(), election_max) {
+            for event in
+                silent_members.observe(&self.observed_members(), Instant::now(), election_max)
+            {
                 match event {
                     MemberEvent::Silent(node) => tracing::warn!(
                         group,
@@ -438,7 +440,7 @@ impl LeaderWatch {
 
     /// Returns what this leader knows of each other member. The map is empty if this node does not
     /// lead.
-    fn heard_here(&self) -> BTreeMap<u64, Seen> {
+    fn observed_members(&self) -> BTreeMap<u64, Seen> {
         let metrics = self.0.raft.metrics();
         let now = metrics.borrow_watched();
         if !leads(&now) {

@@ -63,8 +63,8 @@ impl LagLimit {
         answers: impl Stream<Item = Answer> + Send + 's,
     ) -> impl Stream<Item = Answer> + Send + 's {
         let begin = (self, matching, Box::pin(answers));
-        stream::unfold(Some(begin), async |goes_on| {
-            let (mut limit, mut matching, mut answers) = goes_on?;
+        stream::unfold(Some(begin), async |unfold_state| {
+            let (mut limit, mut matching, mut answers) = unfold_state?;
             let answer = loop {
                 if limit.is_exceeded(matching) {
                     drop(answers);

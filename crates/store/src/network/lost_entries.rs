@@ -17,7 +17,7 @@ use crate::disk::RESTORE;
 
 /// The minimum interval between two reports. The error is repeated because it needs an operator to
 /// fix it.
-const TELL_EVERY: Duration = Duration::from_secs(60);
+const LOG_EVERY: Duration = Duration::from_secs(60);
 
 /// Reports one peer's lost entries, at a limited rate.
 #[derive(Default)]
@@ -30,7 +30,7 @@ impl LostEntries {
         let Ok(Err(AppendError::Conflict { log_id: lost, .. })) = answer else {
             return;
         };
-        let told = lock(&self.0).count(1, Instant::now(), TELL_EVERY);
+        let told = lock(&self.0).count(1, Instant::now(), LOG_EVERY);
         if told.is_none() {
             return;
         }

@@ -25,7 +25,7 @@ use crate::{snapshot, state::StateStore, state_machine};
 const PIECE_BYTES: usize = 1 << 20;
 /// The minimum interval between two warnings about the same node. Failures can repeat quickly,
 /// because openraft resends the snapshot after a backoff of only two heartbeats.
-const TELL_EVERY: Duration = Duration::from_secs(60);
+const LOG_EVERY: Duration = Duration::from_secs(60);
 
 /// Handles a group's failed snapshot transfers. Holds the rate limit of the warnings for each
 /// receiving node.
@@ -54,7 +54,7 @@ impl FailedSnapshots {
     fn tell(&self, group: u32, node: u64, status: &Status) {
         let mut told = lock(&self.0);
         let told = told.entry(node).or_default();
-        if let Some(times) = told.count(1, Instant::now(), TELL_EVERY) {
+        if let Some(times) = told.count(1, Instant::now(), LOG_EVERY) {
             let answered = || format!("says: {}", status.message());
             let why = transport_error(status, "").unwrap_or_else(answered);
             tracing::warn!(

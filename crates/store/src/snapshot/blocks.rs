@@ -110,7 +110,7 @@ impl<'a, R: Read> Blocks<'a, R> {
         loop {
             let block = match self.next()? {
                 Next::Block(block) => block,
-                Next::End(told) if told == count => return Ok(count),
+                Next::End(stored_count) if stored_count == count => return Ok(count),
                 Next::End(_) => return Err(self.label.corrupt("its number of records is wrong")),
             };
             let mut batch = WriteBatch::default();

@@ -23,7 +23,7 @@ use crate::disk::database;
 
 /// A state is compacted once 1/4 of its bytes are dead. The compaction then writes at most three
 /// bytes for each byte that it frees.
-const WORTH_ONE_IN: u64 = 4;
+const DEAD_SHARE_DIVISOR: u64 = 4;
 /// The fewest dead bytes that are worth a compaction, however small the state is.
 const LEAST_BYTES: u64 = 1 << 20;
 /// The number of deletions after which the sampling stride grows by one. Each of the first 256
@@ -91,7 +91,7 @@ impl Tables {
     }
 
     pub(crate) fn are_worth_rewriting(&self, dead_bytes: u64) -> bool {
-        dead_bytes >= (self.bytes / WORTH_ONE_IN).max(LEAST_BYTES)
+        dead_bytes >= (self.bytes / DEAD_SHARE_DIVISOR).max(LEAST_BYTES)
     }
 }
 

@@ -117,7 +117,7 @@ impl StateStore {
         let current = match current(home) {
             Ok(number) => number,
             Err(error) if error.kind() == ErrorKind::NotFound => {
-                refuse_states(home)?;
+                ensure_no_state_directory(home)?;
                 database::write_atomically(&home.join(CURRENT), name(1).as_bytes())?;
                 1
             }
@@ -334,7 +334,7 @@ fn current(home: &Path) -> io::Result<u64> {
 
 /// Fails if `home` contains a state directory. The caller has found no `CURRENT`, so it cannot know
 /// which directory was in use, and must not create a new state beside it.
-fn refuse_states(home: &Path) -> io::Result<()> {
+fn ensure_no_state_directory(home: &Path) -> io::Result<()> {
     for entry in fs::read_dir(home)? {
         let name = entry?.file_name();
         let name = name.to_string_lossy();
