@@ -246,11 +246,11 @@ mod tests {
     }
 
     /// Returns everything that arrives on `socket` until the peer closes it.
-    async fn told(mut socket: impl AsyncRead + Unpin) -> String {
-        let mut told = Vec::new();
+    async fn received(mut socket: impl AsyncRead + Unpin) -> String {
+        let mut received = Vec::new();
         // A connection reset also counts as closing.
-        let _ = socket.read_to_end(&mut told).await;
-        String::from_utf8(told).expect("text")
+        let _ = socket.read_to_end(&mut received).await;
+        String::from_utf8(received).expect("text")
     }
 
     const HALF: &str = "GET / HTTP/1.1\r\nhost: here\r\n";
@@ -265,7 +265,7 @@ mod tests {
         let peer = ([127, 0, 0, 1], 1).into();
         let serving = connection(there, peer, pages(), Arc::default(), stopped);
         here.write_all(text.as_bytes()).await.expect("it is open");
-        let both = async { tokio::join!(serving, told(here)).1 };
+        let both = async { tokio::join!(serving, received(here)).1 };
         let both = timeout(REQUEST_WITHIN * 2, both).await;
         both.expect("it is closed in time")
     }
@@ -292,12 +292,12 @@ mod tests {
         for _ in 1..CONNECTIONS {
             halves.push(saying(address, HALF).await);
         }
-        let whole = told(saying(address, WHOLE).await).await;
+        let whole = received(saying(address, WHOLE).await).await;
         assert!(whole.ends_with("\r\n\r\nhere"), "{whole}");
         assert!(whole.contains("content-length: 4"), "{whole}");
-        assert_eq!(told(halves.swap_remove(0)).await, "");
+        assert_eq!(received(halves.swap_remove(0)).await, "");
         assert_eq!(refusals.accept_errors(), 0);
-        let rest = timeout(Duration::ZERO, told(long)).await;
+        let rest = timeout(Duration::ZERO, received(long)).await;
         assert!(rest.is_err(), "it was cut");
     }
 
@@ -310,7 +310,7 @@ mod tests {
             one.read_u8().await.expect("an answer begins");
             long.push(one);
         }
-        assert_eq!(told(saying(address, WHOLE).await).await, "");
+        assert_eq!(received(saying(address, WHOLE).await).await, "");
         assert_eq!(refusals.accept_errors(), 1);
     }
 }

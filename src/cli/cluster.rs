@@ -128,13 +128,14 @@ impl Cluster {
         let refused = |status: Status| self.refused(&status, Asked::Change);
         match &self.command {
             Command::Status { output, ready } => {
-                let told = client.status(StatusRequest {}).await;
-                let told = told.map_err(|status| self.refused(&status, Asked::Look))?;
-                let told = told.into_inner();
-                let others: &[Member] = if *ready { &[] } else { &told.members };
-                self.show(&told, others, *output).await?;
+                let node_status = client.status(StatusRequest {}).await;
+                let node_status =
+                    node_status.map_err(|status| self.refused(&status, Asked::Look))?;
+                let node_status = node_status.into_inner();
+                let others: &[Member] = if *ready { &[] } else { &node_status.members };
+                self.show(&node_status, others, *output).await?;
                 if *ready {
-                    takes_writes(&told)?;
+                    takes_writes(&node_status)?;
                 }
             }
             Command::Check { output } => {
@@ -264,9 +265,14 @@ impl Cluster {
         }))
     }
 
-    /// Queries the status of each of `members`, and prints the results. `told` is the reply of the
+    /// Queries the status of each of `members`, and prints the results. `node_status` is the reply of the
     /// node at `--node`, and supplies the member list.
-    async fn show(&self, told: &StatusReply, members: &[Member], output: Output) -> Result<()> {
+    async fn show(
+        &self,
+        node_status: &StatusReply,
+        members: &[Member],
+        output: Output,
+    ) -> Result<()> {
         let mut asked = Vec::new();
         for member in members {
             let (node, mut client) = (member.node, self.client(&member.address)?);
@@ -282,10 +288,10 @@ impl Cluster {
         // Always include the node at `--node`. It may not be a member yet, or may have moved from
         // the address in the member list.
         views
-            .entry(told.node)
+            .entry(node_status.node)
             .or_default()
-            .get_or_insert_with(|| told.clone());
-        let report = Report::of(told, &views);
+            .get_or_insert_with(|| node_status.clone());
+        let report = Report::of(node_status, &views);
         match output {
             Output::Json => print_json(&report),
             Output::Table => print_result(report.table().as_bytes()),
@@ -293,13 +299,13 @@ impl Cluster {
     }
 }
 
-/// Fails unless the node's status `told` shows that all its groups can accept writes.
-fn takes_writes(told: &StatusReply) -> Result<()> {
-    let mut groups = told.groups.iter();
+/// Fails unless the node's status `node_status` shows that all its groups can accept writes.
+fn takes_writes(node_status: &StatusReply) -> Result<()> {
+    let mut groups = node_status.groups.iter();
     let Some(group) = groups.find(|group| !group.obstacle.is_empty()) else {
         return Ok(());
     };
-    let (node, number, why) = (told.node, group.group, &group.obstacle);
+    let (node, number, why) = (node_status.node, group.group, &group.obstacle);
     Err(anyhow!(
         "node {node} is not ready: Raft group {number} {why}"
     ))
@@ -336,9 +342,12 @@ struct GroupReport {
 }
 
 impl Report {
-    fn of(told: &StatusReply, views: &BTreeMap<u64, Option<StatusReply>>) -> Self {
+    fn of(node_status: &StatusReply, views: &BTreeMap<u64, Option<StatusReply>>) -> Self {
         let nodes = views.iter().map(|(node, view)| {
-            let member = told.members.iter().find(|member| member.node == *node);
+            let member = node_status
+                .members
+                .iter()
+                .find(|member| member.node == *node);
             let groups = view.iter().flat_map(|view| &view.groups);
             NodeReport {
                 node: *node,
@@ -365,8 +374,8 @@ impl Report {
             }
         });
         Self {
-            cluster: told.cluster.clone(),
-            cluster_id: told.cluster_id.clone(),
+            cluster: node_status.cluster.clone(),
+            cluster_id: node_status.cluster_id.clone(),
             nodes: nodes.collect(),
         }
     }

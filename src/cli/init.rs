@@ -285,13 +285,13 @@ impl Init {
             Ok(reflected) => return Ok(reflected),
             Err(error) => error.to_string(),
         };
-        let cure = match client.unreachable() {
-            Some(why) => tls_hint::cure(endpoint, upstream, &why, tls_hint::Settings::Flags)
+        let tls_advice = match client.unreachable() {
+            Some(why) => tls_hint::tls_advice(endpoint, upstream, &why, tls_hint::Settings::Flags)
                 .await
                 .unwrap_or("Check the address, and that the server is running".into()),
             None => self.without_reflection(),
         };
-        bail!("{endpoint}: {error}. {cure}")
+        bail!("{endpoint}: {error}. {tls_advice}")
     }
 
     /// Returns the `tls` line for the policy's `upstream` section, or an empty string if no TLS

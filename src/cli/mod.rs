@@ -176,14 +176,14 @@ fn command() -> clap::Command {
 impl Cli {
     /// Parses the process's arguments. Flags that are not given are read from the environment.
     fn of_process() -> Result<Self, clap::Error> {
-        let mut command = settings::typed_first(command(), env::args_os());
+        let mut command = settings::prefer_flags_to_env(command(), env::args_os());
         let matches = command.clone().try_get_matches()?;
         let cli = Self::from_arg_matches(&matches).map_err(|error| error.format(&mut command))?;
-        Ok(cli.remembering(&command, &matches))
+        Ok(cli.with_flag_sources(&command, &matches))
     }
 
     /// Stores each flag's value and source in the subcommand, if it supports `--print-config`.
-    fn remembering(mut self, command: &clap::Command, matches: &ArgMatches) -> Self {
+    fn with_flag_sources(mut self, command: &clap::Command, matches: &ArgMatches) -> Self {
         let kept = match &mut self.command {
             Command::Proxy(proxy) => &mut proxy.settings,
             #[cfg(feature = "store")]
@@ -236,7 +236,7 @@ const LOG: &str = "info,openraft=error,h2=error,rustls=error";
 
 /// How long ferry waits at exit for threads that are still blocked on file IO. A read from a disk
 /// that has disappeared may never return.
-const LAST_THREADS: Duration = Duration::from_secs(1);
+const RUNTIME_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Runs a command that has no `--log-level` flag, through `serve_logging`.
 fn serve(run: impl Future<Output = Result<ExitCode>>) -> Result<ExitCode> {
@@ -290,7 +290,7 @@ fn serve_logging(
     let runtime = runtime.context("cannot start the runtime")?;
     runtime.spawn(trim::wake_idle_threads(threads));
     let ended = runtime.block_on(run);
-    runtime.shutdown_timeout(LAST_THREADS);
+    runtime.shutdown_timeout(RUNTIME_SHUTDOWN_TIMEOUT);
     ended
 }
 

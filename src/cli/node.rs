@@ -15,7 +15,7 @@ use ferry_store::{GroupSettings, Identity, Member, MemberSettings};
 use tokio::signal::unix::Signal;
 
 use super::{
-    proxy::{AskedBy, announce, drain, end, end_stopped, or_close},
+    proxy::{AskedBy, announce, close_groups_on_error, drain, end, end_stopped},
     settings::{Setting, effective},
     signals::{Signals, hangups, unless_interrupted_twice},
     stderr::say,
@@ -113,7 +113,7 @@ impl Node {
         let groups = unless_interrupted_twice(stack::open_node(settings, &metrics)).await??;
         let admin = self.admin.map(NodeAdmin::from);
         let stack = Stack::node(groups.clone(), self.listen, admin, metrics).await;
-        let stack = or_close(stack, Some(&groups)).await?;
+        let stack = close_groups_on_error(stack, Some(&groups)).await?;
         announce("ferry node", &stack);
         tokio::select! {
             () = shutdown_requested(&mut signals, &mut hangups) => {}

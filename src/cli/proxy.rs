@@ -77,7 +77,7 @@ pub(super) struct Proxy {
 
 impl Proxy {
     pub(super) async fn run(self) -> Result<ExitCode> {
-        // This is not declared as a clap conflict, because `typed_first` would then silently ignore
+        // This is not declared as a clap conflict, because `prefer_flags_to_env` would then silently ignore
         // a policy that is set in the environment.
         anyhow::ensure!(
             self.data_dir.is_none() || self.policy.is_none(),
@@ -96,8 +96,8 @@ impl Proxy {
         };
         if self.print_config {
             let in_force = policy::describe(&policy);
-            let told = effective(&self.settings, file.as_deref(), &in_force)?;
-            super::print_result(told.as_bytes())?;
+            let summary = effective(&self.settings, file.as_deref(), &in_force)?;
+            super::print_result(summary.as_bytes())?;
             return Ok(ExitCode::SUCCESS);
         }
         open_files::raise_limit(open_files::per_connection(&policy), &policy.guards);
@@ -119,7 +119,7 @@ impl Proxy {
             groups?
         };
         let stack = Stack::of_source(&policy, source, groups.clone(), metrics).await;
-        let stack = or_close(stack, groups.as_ref()).await;
+        let stack = close_groups_on_error(stack, groups.as_ref()).await;
         let stack =
             stack.map_err(|error| anyhow::anyhow!(policy.redact(&super::with_causes(&error))))?;
         announce("ferry proxy", &stack);
@@ -129,8 +129,8 @@ impl Proxy {
         let asked = async {
             let asked_by = tokio::select! {
                 biased;
-                never = say_states(&stack).then(|()| pending()) => never,
-                asked_by = until_asked(&stack, &mut signals, &mut hangups) => asked_by,
+                never = print_method_states(&stack).then(|()| pending()) => never,
+                asked_by = wait_for_shutdown_request(&stack, &mut signals, &mut hangups) => asked_by,
             };
             stack.announce_shutdown();
             let delay = self.shutdown_delay;
@@ -138,8 +138,11 @@ impl Proxy {
                 say(format_args!(
                     "serving for another {delay:?} before the drain"
                 ));
-                _ = tokio::time::timeout(delay, until_asked(&stack, &mut signals, &mut hangups))
-                    .await;
+                _ = tokio::time::timeout(
+                    delay,
+                    wait_for_shutdown_request(&stack, &mut signals, &mut hangups),
+                )
+                .await;
             }
             asked_by
         };
@@ -159,7 +162,7 @@ impl Proxy {
 /// Prints a line about what ferry does with each method. Waits up to `REFLECTION_TIME` for server
 /// reflection first. While methods are still pending after that, prints the lines again whenever
 /// they change.
-async fn say_states(stack: &Stack) {
+async fn print_method_states(stack: &Stack) {
     const POLL: Duration = Duration::from_millis(50);
     const REFLECTION_TIME: Duration = Duration::from_secs(2);
     let Some(live) = stack.live_policy() else {
@@ -219,7 +222,11 @@ pub(super) enum AskedBy {
 
 /// Waits for a shutdown signal or a drain request. Meanwhile, each SIGHUP reloads the policy, one
 /// reload at a time. A reload that is stuck on a slow file does not delay the shutdown.
-async fn until_asked(stack: &Stack, signals: &mut Signals, hangups: &mut Signal) -> AskedBy {
+async fn wait_for_shutdown_request(
+    stack: &Stack,
+    signals: &mut Signals,
+    hangups: &mut Signal,
+) -> AskedBy {
     let mut reload = pin!(Fuse::terminated());
     loop {
         tokio::select! {
@@ -236,7 +243,7 @@ async fn until_asked(stack: &Stack, signals: &mut Signals, hangups: &mut Signal)
 
 /// Unwraps `stack`. If it is an error, first shuts down the `groups` that were opened for it:
 /// groups that are merely dropped log errors of their own, which would hide the real one.
-pub(super) async fn or_close(
+pub(super) async fn close_groups_on_error(
     stack: Result<Stack, StackError>,
     groups: Option<&Groups>,
 ) -> Result<Stack> {
@@ -326,8 +333,8 @@ pub(super) async fn drain(stack: Stack, asked_by: AskedBy) -> Result<ExitCode> {
 /// Reports the connections that the drain had to cut, and returns the exit code. Only an unanswered
 /// call is a failure. Cutting a forwarded stream is not, since such a stream may never end.
 fn ended(cut: &DrainReport) -> ExitCode {
-    if let Some(told) = told(cut) {
-        say(told);
+    if let Some(summary) = summary(cut) {
+        say(summary);
     }
     match cut.unanswered {
         0 => ExitCode::SUCCESS,
@@ -335,7 +342,7 @@ fn ended(cut: &DrainReport) -> ExitCode {
     }
 }
 
-fn told(cut: &DrainReport) -> Option<String> {
+fn summary(cut: &DrainReport) -> Option<String> {
     let open = match cut.connections {
         0 => return None,
         1 => "1 connection was still open after the drain and was cut".to_owned(),
@@ -353,16 +360,16 @@ mod tests {
 
     #[test]
     fn a_stream_that_outlives_the_drain_is_told_and_no_failure_and_an_unanswered_call_is_one() {
-        let told = |connections, unanswered| {
-            told(&DrainReport {
+        let summary = |connections, unanswered| {
+            summary(&DrainReport {
                 connections,
                 unanswered,
             })
         };
-        assert_eq!(told(0, 0), None);
-        let one = told(1, 0).expect("it is told");
+        assert_eq!(summary(0, 0), None);
+        let one = summary(1, 0).expect("it is told");
         assert!(one.starts_with("warning: 1 connection was "), "{one}");
-        let two = told(2, 3).expect("it is told");
+        let two = summary(2, 3).expect("it is told");
         assert!(two.starts_with("error: 2 connections were "), "{two}");
     }
 

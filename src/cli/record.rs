@@ -19,7 +19,7 @@ use super::{
 use crate::stack::{Stack, open_files};
 
 /// The interval between progress reports.
-const NEWS_EVERY: Duration = Duration::from_millis(250);
+const PROGRESS_EVERY: Duration = Duration::from_millis(250);
 
 /// The flags of `ferry record`.
 #[derive(Debug, clap::Args)]
@@ -69,7 +69,7 @@ impl Record {
             signals.shutdown_requested().await;
             drain(stack, AskedBy::Signal).await
         }));
-        let mut news = tokio::time::interval(NEWS_EVERY);
+        let mut news = tokio::time::interval(PROGRESS_EVERY);
         let mut saved = Ok(());
         let mut withheld = Vec::new();
         let code = loop {

@@ -18,16 +18,16 @@ const LEAST_MEMORY: u64 = 16 << 20;
 /// Returns the number of worker threads: `TOKIO_WORKER_THREADS` if set, and otherwise one for each
 /// core, up to `MOST_THREADS_BY_DEFAULT`.
 pub(super) fn threads() -> Result<usize> {
-    let Some(told) = env::var_os(THREADS) else {
+    let Some(env_value) = env::var_os(THREADS) else {
         return Ok(
             available_parallelism().map_or(1, |cores| cores.get().min(MOST_THREADS_BY_DEFAULT))
         );
     };
-    let count = told.to_str().and_then(|text| text.parse().ok());
+    let count = env_value.to_str().and_then(|text| text.parse().ok());
     count.map(NonZeroUsize::get).with_context(|| {
         format!(
             "{THREADS} {}: must be a number of threads; leave it out for the default",
-            told.display()
+            env_value.display()
         )
     })
 }
@@ -35,18 +35,18 @@ pub(super) fn threads() -> Result<usize> {
 /// Sets the memory budget from `FERRY_MEMORY_LIMIT`, or from the cgroup's limit if the variable is
 /// unset or empty. The value `off` sets no budget.
 pub(super) fn limit_memory() -> Result<()> {
-    let limit = match env::var_os(MEMORY).filter(|told| !told.is_empty()) {
+    let limit = match env::var_os(MEMORY).filter(|env_value| !env_value.is_empty()) {
         None => memory::cgroup_limit(),
-        Some(told) if told == "off" => None,
-        Some(told) => {
-            let size = told
+        Some(env_value) if env_value == "off" => None,
+        Some(env_value) => {
+            let size = env_value
                 .to_str()
                 .and_then(|text| parse_size::parse_size(text.trim()).ok());
             let size = size.filter(|size| *size >= LEAST_MEMORY);
             Some(size.with_context(|| {
                 format!(
                     "{MEMORY} {}: must be a size of at least 16MiB, or off",
-                    told.display()
+                    env_value.display()
                 )
             })?)
         }

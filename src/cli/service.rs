@@ -68,13 +68,13 @@ pub(super) async fn reflect(policy: &Policy, more: &[Header]) -> Result<Arc<[u8]
     let client = client(policy)?;
     match client.reflect(&all).await {
         Ok(set) => Ok(set),
-        Err(error) => Err(with_cure(error.into(), policy, &client).await),
+        Err(error) => Err(with_tls_advice(error.into(), policy, &client).await),
     }
 }
 
 /// Returns `error`, with advice added if TLS is the reason why `client` cannot reach the upstream
 /// of `policy`.
-pub(super) async fn with_cure(
+pub(super) async fn with_tls_advice(
     error: anyhow::Error,
     policy: &Policy,
     client: &RemoteClient,
@@ -82,7 +82,7 @@ pub(super) async fn with_cure(
     if let Upstream::Remote { endpoints, .. } = &policy.upstream
         && let Some((endpoint, why)) = endpoints.first().zip(client.unreachable())
         && policy.resolve().upstream.proxy.is_none()
-        && let Some(cure) = super::tls_hint::cure(
+        && let Some(tls_advice) = super::tls_hint::tls_advice(
             &endpoint.to_string(),
             "",
             &why,
@@ -90,7 +90,7 @@ pub(super) async fn with_cure(
         )
         .await
     {
-        return anyhow!("{error}. {cure}");
+        return anyhow!("{error}. {tls_advice}");
     }
     error
 }

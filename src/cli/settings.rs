@@ -60,7 +60,10 @@ fn below(command: Command, prefix: &str) -> Command {
 
 /// Disables the environment variable of each flag that conflicts with a flag given in `args`. The
 /// command line takes precedence, but clap would reject the combination.
-pub(super) fn typed_first(command: Command, args: impl Iterator<Item = OsString>) -> Command {
+pub(super) fn prefer_flags_to_env(
+    command: Command,
+    args: impl Iterator<Item = OsString>,
+) -> Command {
     // Ignore errors in this first parse; the real parse reports them.
     let read = command
         .clone()

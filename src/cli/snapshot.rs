@@ -116,7 +116,7 @@ impl Snapshot {
             Self::Restore(restore) => restore.run().await?,
             Self::Check { file } => {
                 let contents = read(&file).await?;
-                let (file, contents) = (file.display(), told(&contents));
+                let (file, contents) = (file.display(), summary(&contents));
                 print_line(format_args!("{file}: complete, {contents}"))?;
             }
         }
@@ -158,7 +158,7 @@ impl Save {
         synced.with_context(|| format!("{}: cannot be synced", folder.display()))?;
         print_line(format_args!(
             "saved {} to {}",
-            told(&contents),
+            summary(&contents),
             to.display()
         ))
     }
@@ -198,7 +198,7 @@ impl Save {
                     "it has no data to save: give the admin address of a node, or of a proxy with \
                      an embedded store"
                 }
-                told => told,
+                summary => summary,
             };
             bail!("{admin}: {status}: {why}");
         }
@@ -279,7 +279,7 @@ impl Restore {
         let (into, of) = (data_dir.clone(), target.clone());
         let restoring = move || backup::restore(&backup.path, &into, &of);
         let contents = tokio::task::spawn_blocking(restoring).await??;
-        let (restored, into) = (told(&contents), data_dir.display());
+        let (restored, into) = (summary(&contents), data_dir.display());
         print_line(format_args!("restored {restored} into {into}"))?;
         if let Some(peer) = &target.peer {
             print_line(format_args!(
@@ -395,7 +395,7 @@ fn taken(file: &Path) -> String {
     )
 }
 
-fn told(contents: &Contents) -> String {
+fn summary(contents: &Contents) -> String {
     let Identity {
         cluster,
         node,

@@ -32,7 +32,7 @@ use tracing_subscriber::fmt::{
 /// again.
 const WAITING_MAX: usize = 4 << 20;
 /// How long the process waits at exit for the queued lines to be written.
-const LAST_LINES: Duration = Duration::from_secs(1);
+const EXIT_FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The process's queue. Until [`start`] creates it, [`say`] writes directly to stderr.
 static STDERR: OnceLock<Queue> = OnceLock::new();
@@ -124,10 +124,10 @@ fn in_json(line: &str) -> serde_json::Value {
     })
 }
 
-/// Waits until all queued lines are written, or until [`LAST_LINES`] has passed.
+/// Waits until all queued lines are written, or until [`EXIT_FLUSH_TIMEOUT`] has passed.
 pub(super) fn finish() {
     if let Some(queue) = STDERR.get() {
-        queue.finish(LAST_LINES);
+        queue.finish(EXIT_FLUSH_TIMEOUT);
     }
 }
 

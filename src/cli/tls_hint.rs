@@ -32,7 +32,7 @@ impl Settings {
 /// Returns advice for a call to `endpoint` that failed with `error`, or `None` if TLS does not seem
 /// to be the cause. An `http://` endpoint is tried again with TLS to find out. `upstream` holds the
 /// extra lines of the `upstream` section for that attempt.
-pub(super) async fn cure(
+pub(super) async fn tls_advice(
     endpoint: &str,
     upstream: &str,
     error: &str,
@@ -74,6 +74,6 @@ fn of_handshake(error: &str, settings: Settings) -> Option<String> {
     ];
     cures
         .into_iter()
-        .find_map(|(sign, cure)| error.contains(sign).then_some(cure))
+        .find_map(|(sign, tls_advice)| error.contains(sign).then_some(tls_advice))
         .filter(|_| !error.contains("write http://"))
 }

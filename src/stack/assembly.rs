@@ -160,7 +160,7 @@ impl Assembly {
         let broadcast = Broadcast::of(policy, &forward)?;
         let knowledge = self
             .evidence
-            .keep_for(resolved, &forward, self.bypass.is_on());
+            .retain_valid(resolved, &forward, self.bypass.is_on());
         let Lanes { services, keys, .. } = lanes;
         let plain: Vec<_> = methods.iter().map(|state| &state.method).collect();
         let requests = Arc::clone(lock(&self.unsent).requests());
@@ -224,7 +224,7 @@ impl Assembly {
         let mut admission = None;
         let batched = self.lanes.iter().zip(services).map(|(lane, upstream)| {
             let mut queue = lock(&lane.queue);
-            if lanes.lead_elsewhere {
+            if lanes.is_new_upstream {
                 // Batches that hang at the previous upstream must not use up the new one's limit,
                 // and the batch sizes learned there do not apply.
                 lane.limit.renew();

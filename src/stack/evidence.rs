@@ -43,7 +43,11 @@ impl Known {
     }
 
     /// Returns the knowledge of `method`, if it is still valid under `policy`.
-    fn holding_for(&self, policy: &Policy, method: &MethodState) -> Option<&Arc<MethodKnowledge>> {
+    fn valid_knowledge(
+        &self,
+        policy: &Policy,
+        method: &MethodState,
+    ) -> Option<&Arc<MethodKnowledge>> {
         let knowledge = self.at_upstream(policy, method)?;
         // A method in the mode `off` learns nothing, so it keeps its knowledge whatever its rule
         // says.
@@ -61,7 +65,7 @@ impl Evidence {
 
     /// Drops the knowledge that is invalid under the `resolved` policy. Returns the methods that
     /// use knowledge, each with its kept or new knowledge.
-    pub(super) fn keep_for<'a>(
+    pub(super) fn retain_valid<'a>(
         &self,
         resolved: &'a Resolved<'_>,
         forward: &Forward,
@@ -76,7 +80,7 @@ impl Evidence {
             self.metrics.start_at_zero(&method.path);
             let is_audited = method.mode == Mode::Observe && method.plan.rules().audit.is_some();
             let is_used = sees_replies && (is_audited || method.mode == Mode::Enforce);
-            let knowledge = match known.holding_for(policy, method) {
+            let knowledge = match known.valid_knowledge(policy, method) {
                 Some(knowledge) => Arc::clone(knowledge),
                 None if is_used => {
                     let knowledge = MethodKnowledge::new(policy, method, &self.metrics);

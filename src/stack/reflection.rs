@@ -21,7 +21,7 @@ const RETRY_EVERY: Duration = Duration::from_secs(1);
 const REFRESH_EVERY: Duration = Duration::from_secs(60);
 /// The interval between two reads while a rule is stopped or a rollout is under way. It also caps
 /// `Schedule::gap`.
-const HURRIED_EVERY: Duration = Duration::from_secs(10);
+const FAST_REFRESH_EVERY: Duration = Duration::from_secs(10);
 /// How long ferry searches for the release whose reply had a field that the descriptors lack. Such
 /// a reply suspends merging, and a rollback can end the suspension only if that release was found.
 const SEARCH_FOR: Duration = Duration::from_secs(30);
@@ -49,7 +49,7 @@ impl Schedule {
         let interval = if has_new_connection {
             self.gap
         } else if expects_release {
-            HURRIED_EVERY
+            FAST_REFRESH_EVERY
         } else {
             REFRESH_EVERY
         };
@@ -61,7 +61,7 @@ impl Schedule {
         self.gap = if was_quiet {
             RETRY_EVERY / 2
         } else {
-            HURRIED_EVERY.min(2 * self.gap)
+            FAST_REFRESH_EVERY.min(2 * self.gap)
         };
         self.last_read = Some(now);
     }

@@ -153,10 +153,10 @@ impl Sidecar {
     /// Returns a function that checks a token against the current policy's admin token.
     pub(super) fn is_token(&self) -> impl Fn(&[u8]) -> bool + Send + Sync + use<> {
         let live = Arc::clone(&self.live);
-        move |told| {
+        move |presented| {
             let policy = live.policy();
             let token = policy.admin_token.as_ref();
-            token.is_some_and(|token| token.is(told))
+            token.is_some_and(|token| token.is(presented))
         }
     }
 

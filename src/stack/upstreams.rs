@@ -28,7 +28,7 @@ pub(super) struct Lanes {
     pub(super) keys: Vec<GroupKey>,
     /// Whether the upstream shares no endpoint with the previous policy's. The limit then starts
     /// afresh.
-    pub(super) lead_elsewhere: bool,
+    pub(super) is_new_upstream: bool,
     /// Whether the embedded groups are pipelined. The limit then expects group commit, even if the
     /// policy does not set `upstream.group_commit`.
     pub(super) has_group_commit: bool,
@@ -39,7 +39,7 @@ impl Lanes {
         Self {
             services: vec![service],
             keys: Vec::new(),
-            lead_elsewhere: false,
+            is_new_upstream: false,
             has_group_commit: false,
         }
     }
@@ -66,7 +66,7 @@ pub(super) fn of(
             },
         ) => {
             let old = kept.map(|(client, _)| client);
-            let lead_elsewhere = old.is_some_and(|old| !old.has_any(endpoints));
+            let is_new_upstream = old.is_some_and(|old| !old.has_any(endpoints));
             let kept = kept.filter(|(client, _)| {
                 client.serves(endpoints, tls, *connections) && client.follows(resolved.upstream)
             });
@@ -90,7 +90,7 @@ pub(super) fn of(
                 None => None,
             };
             let mut lanes = Lanes::single(batches(&client, tracker.as_ref(), &methods, resolved));
-            lanes.lead_elsewhere = lead_elsewhere;
+            lanes.is_new_upstream = is_new_upstream;
             Ok((lanes, Forward::Remote(client, tracker)))
         }
         (None, Upstream::Embedded { .. }) => Err(StackError::NoGroup),

@@ -106,7 +106,7 @@ impl Workload {
 
     /// Skips the sessions of `calls` calls that were due but will not be sent, and records them as
     /// unsent.
-    pub(super) fn pass_over(&mut self, calls: u64) {
+    pub(super) fn skip_as_unsent(&mut self, calls: u64) {
         let sessions = calls.saturating_mul(self.batch).min(self.unsent());
         self.next += sessions;
         self.tally.lateness.on_unsent(sessions);
@@ -362,9 +362,9 @@ mod tests {
     fn sessions_that_are_passed_over_are_not_sent_later() {
         let plan = plan(([127, 0, 0, 1], 1).into());
         let mut workload = Workload::new(&plan, Instant::now());
-        workload.pass_over(60);
+        workload.skip_as_unsent(60);
         assert_eq!(workload.unsent(), 40);
-        workload.pass_over(60);
+        workload.skip_as_unsent(60);
         assert!(workload.is_spent(Instant::now()));
     }
 

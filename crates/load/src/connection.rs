@@ -38,7 +38,7 @@ const READ: usize = 64 << 10;
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The longest sleep of a connection in an open loop. At a low rate its next call may be far off,
 /// and it must notice sooner that other connections have sent the load's last call.
-const LOOK_AGAIN: Duration = Duration::from_millis(100);
+const MAX_SLEEP: Duration = Duration::from_millis(100);
 
 /// The reason why [`Connection::run`] returned.
 #[derive(Debug)]
@@ -271,7 +271,7 @@ impl Connection {
         if let Some(closed) = workload.closes().filter(|closes| *closes <= now) {
             // Count overdue calls as unsent, except those due within `LATE` of the close: no timer
             // could have woken the task in time for them.
-            workload.pass_over(schedule.pass_until(closed - LATE));
+            workload.skip_as_unsent(schedule.pass_until(closed - LATE));
         }
         if std::mem::take(&mut self.is_holding) {
             self.held_until = now;
@@ -309,7 +309,7 @@ impl Connection {
         self.eager.clear();
     }
 
-    /// In an open loop, returns `Ready` when the next call is due, the load closes, or `LOOK_AGAIN`
+    /// In an open loop, returns `Ready` when the next call is due, the load closes, or `MAX_SLEEP`
     /// has passed. Always returns `Pending` in a closed loop.
     fn poll_due(&mut self, cx: &mut Context<'_>, workload: &Workload) -> Result<Poll<()>, Broken> {
         let Some((schedule, timer)) = &mut self.schedule else {
@@ -320,7 +320,7 @@ impl Connection {
             // Nothing can happen until a call ends or the server allows more streams.
             return Ok(Poll::Pending);
         }
-        let moment = schedule.next().min(now + LOOK_AGAIN);
+        let moment = schedule.next().min(now + MAX_SLEEP);
         let moment = workload
             .closes()
             .map_or(moment, |closes| closes.min(moment));

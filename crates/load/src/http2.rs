@@ -60,7 +60,7 @@ pub(super) struct Http2 {
     streams: HashMap<u32, Stream, BuildHasherDefault<IdHasher>>,
     /// Streams that this client has reset. A response may still arrive on them, and is then
     /// ignored.
-    taken_back: HashSet<u32, BuildHasherDefault<IdHasher>>,
+    reset_streams: HashSet<u32, BuildHasherDefault<IdHasher>>,
     next_stream: u32,
     /// Whether the server's SETTINGS have arrived. No call is sent until then.
     has_settings: bool,
@@ -112,7 +112,7 @@ impl Http2 {
             block: None,
             outbound,
             streams: HashMap::default(),
-            taken_back: HashSet::default(),
+            reset_streams: HashSet::default(),
             next_stream: 1,
             has_settings: false,
             max_streams: usize::MAX,
@@ -170,7 +170,7 @@ impl Http2 {
     pub(super) fn reset(&mut self, stream: u32) {
         if self.streams.remove(&stream).is_some() {
             self.uploads.forget(stream);
-            self.taken_back.insert(stream);
+            self.reset_streams.insert(stream);
             put_word(&mut self.outbound, RST_STREAM, stream, CANCEL);
         }
     }
@@ -358,7 +358,7 @@ impl Http2 {
             Head::Foreign(told) => Err(told.into()),
         };
         if !ends {
-            self.taken_back.insert(stream);
+            self.reset_streams.insert(stream);
             put_word(&mut self.outbound, RST_STREAM, stream, CANCEL);
         }
         self.end(stream, verdict, answers);
@@ -368,11 +368,11 @@ impl Http2 {
     /// Handles a header block on a stream that is not open. That is harmless if this client reset
     /// the stream. Otherwise the server has answered a call twice, which fails the connection.
     fn stray(&mut self, stream: u32, ends: bool) -> Result<(), Broken> {
-        let taken_back = match ends {
-            true => self.taken_back.remove(&stream),
-            false => self.taken_back.contains(&stream),
+        let reset_streams = match ends {
+            true => self.reset_streams.remove(&stream),
+            false => self.reset_streams.contains(&stream),
         };
-        match taken_back {
+        match reset_streams {
             true => Ok(()),
             false => Err(Broken(format!("stream {stream} was answered twice"))),
         }

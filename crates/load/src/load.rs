@@ -233,7 +233,7 @@ async fn serve(
             if over
                 || workload.borrow().unsent() == 0 && !crew.callers.iter().any(Caller::is_loaded)
             {
-                pass_over(&workload, &mut crew);
+                skip_as_unsent(&workload, &mut crew);
                 return;
             }
             match Connection::connect(&plan, &content, crew).await {
@@ -252,7 +252,7 @@ async fn serve(
 }
 
 fn give_up(workload: &SharedWorkload, crew: &mut Crew, error: &str) {
-    pass_over(workload, crew);
+    skip_as_unsent(workload, crew);
     let why = format!(
         "stopped early: their connection was lost {MAX_LOST_IN_A_ROW} times in a row without an \
          answer (last: {error})"
@@ -269,11 +269,11 @@ fn cut_short(workload: &SharedWorkload, crew: &Crew, why: &str) {
 
 /// Records the remaining calls of `crew`'s schedule as unsent. Does nothing in a closed loop, or if
 /// the load has no duration.
-fn pass_over(workload: &SharedWorkload, crew: &mut Crew) {
+fn skip_as_unsent(workload: &SharedWorkload, crew: &mut Crew) {
     let mut workload = workload.borrow_mut();
     if let Some((schedule, closes)) = crew.schedule.as_mut().zip(workload.closes()) {
         let calls = schedule.pass_until(closes);
-        workload.pass_over(calls);
+        workload.skip_as_unsent(calls);
     }
 }
 

@@ -39,7 +39,7 @@ use super::{
 };
 
 /// The number of callers for each connection, unless `--connections` is given.
-const CALLERS_A_CONNECTION: u32 = 500;
+const CALLERS_PER_CONNECTION: u32 = 500;
 /// The minimum for the default number of connections, unless there are even fewer callers.
 const FEWEST_CONNECTIONS: u32 = 4;
 /// The default number of callers in a closed loop.
@@ -260,7 +260,7 @@ async fn until_interrupted(plan: LoadPlan, content: Content, name: &str) -> Resu
 fn connections_for(concurrency: NonZeroU32) -> NonZeroU32 {
     let wanted = concurrency
         .get()
-        .div_ceil(CALLERS_A_CONNECTION)
+        .div_ceil(CALLERS_PER_CONNECTION)
         .max(FEWEST_CONNECTIONS);
     NonZeroU32::new(wanted).map_or(concurrency, |wanted| wanted.min(concurrency))
 }

@@ -61,11 +61,11 @@ impl DemoServer {
         };
         let mut gateway = None;
         if leg.entrance == Entrance::TwoTiers {
-            gateway = Some(proxy(&policy_before(&server)?).await?);
+            gateway = Some(proxy(&policy_in_front_of(&server)?).await?);
         }
         let mut sidecars = Vec::new();
         if matches!(leg.entrance, Entrance::Fleet | Entrance::TwoTiers) {
-            let policy = policy_before(gateway.as_ref().unwrap_or(&server))?;
+            let policy = policy_in_front_of(gateway.as_ref().unwrap_or(&server))?;
             for _ in 0..SIDECARS {
                 sidecars.push(proxy(&policy).await?);
             }
@@ -170,7 +170,7 @@ impl DemoServer {
 }
 
 /// Returns the policy for a sidecar or gateway in front of `upstream`.
-fn policy_before(upstream: &Stack) -> Result<Policy> {
+fn policy_in_front_of(upstream: &Stack) -> Result<Policy> {
     let source = Source::new("the demo's policy".into(), AddressOverrides::default());
     let source = source.with_endpoints(vec![upstream.local_addr().to_string()]);
     Ok(source.load(include_str!("fleet.yaml"))?)

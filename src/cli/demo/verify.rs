@@ -10,7 +10,7 @@ use ferry_load::{Acknowledged, Sessions};
 use serde::Serialize;
 
 /// The number of sessions that are read back over gRPC in each leg.
-const SAMPLED_A_LEG: u64 = 100;
+const SAMPLED_PER_LEG: u64 = 100;
 
 /// The counts of sessions that were checked, and of those that were missing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
@@ -85,7 +85,7 @@ pub(super) async fn read_back(
         .with_context(|| format!("{server}: no connection to read sessions back"))?;
     let dice = RandomState::new();
     let mut throws = 0_u64;
-    let sample = acknowledged.sample(SAMPLED_A_LEG, || {
+    let sample = acknowledged.sample(SAMPLED_PER_LEG, || {
         throws += 1;
         dice.hash_one(throws)
     });

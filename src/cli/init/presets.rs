@@ -88,12 +88,12 @@ static EARLIER_MILVUS: LazyLock<String> = LazyLock::new(|| {
 
 /// Returns the texts of the presets whose rules `ferry verify` trusts where no trial can decide.
 /// [`OWN_STORE`] is included only if the upstream is that store.
-pub(in crate::cli) fn vouching(is_own_store: bool) -> Vec<&'static str> {
-    let vouching = PRESETS
+pub(in crate::cli) fn trusted_texts(is_own_store: bool) -> Vec<&'static str> {
+    let trusted_texts = PRESETS
         .iter()
         .filter(|preset| is_own_store || preset.name != OWN_STORE)
         .filter(|preset| preset.tested_with().is_some() || preset.name == "otlp");
-    vouching
+    trusted_texts
         .map(|preset| preset.text)
         .chain([EARLIER_MILVUS.as_str()])
         .collect()

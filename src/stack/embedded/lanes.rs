@@ -41,7 +41,7 @@ pub(in crate::stack) fn lanes(
     let lanes = Lanes {
         services: vec![upstream; groups.all().len()],
         keys,
-        lead_elsewhere: false,
+        is_new_upstream: false,
         has_group_commit: groups.is_pipelined(),
     };
     // The services must accept any message that the dispatcher does. That includes unbatched calls,

@@ -58,7 +58,7 @@ impl<V: ?Sized> Verifier<V> {
     /// Accepts a `leaf` that rustls rejected with `error`, if it is in `trusted` and passes
     /// `check_trusted`. Otherwise returns the error, with advice where there is some. `name` is the
     /// expected name of a server, or `None` for a client.
-    fn reconsider(
+    fn accept_if_trusted(
         &self,
         leaf: &CertificateDer<'_>,
         name: Option<&ServerName<'_>>,
@@ -185,7 +185,7 @@ impl ServerCertVerifier for Verifier<WebPkiServerVerifier> {
     ) -> Result<ServerCertVerified, Error> {
         let verified = self.below.verify_server_cert(leaf, chain, name, ocsp, now);
         verified.or_else(|error| {
-            self.reconsider(leaf, Some(name), now, error)?;
+            self.accept_if_trusted(leaf, Some(name), now, error)?;
             Ok(ServerCertVerified::assertion())
         })
     }
@@ -206,7 +206,7 @@ impl ClientCertVerifier for Verifier<dyn ClientCertVerifier> {
     ) -> Result<ClientCertVerified, Error> {
         let verified = self.below.verify_client_cert(leaf, chain, now);
         verified.or_else(|error| {
-            self.reconsider(leaf, None, now, error)?;
+            self.accept_if_trusted(leaf, None, now, error)?;
             Ok(ClientCertVerified::assertion())
         })
     }
