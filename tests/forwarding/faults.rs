@@ -213,7 +213,7 @@ async fn a_refused_call_that_may_have_run_is_not_sent_again() {
     for is_whole in [true, false] {
         let mut call = line.begin(grpc(ANY)).await;
         call.write(framed(b"x"), is_whole);
-        let error = call.answer().await.err().expect("a reset");
+        let error = call.answer().await.expect_err("a reset");
         assert_eq!(error.reason(), Some(Reason::REFUSED_STREAM));
     }
     let batched = line.ask(grpc(CREATE), old_form("x", b"s")).await.status();
