@@ -20,8 +20,8 @@ pub(crate) fn describe(method: &Method) -> Option<String> {
     let remedy = if !method.plan.rules().read {
         format!(
             "Only if the batch method applies its entries one after another, let them merge with \
-             `ferry verify --allow-writes --write --sequential {}` at a staging server. That helps only \
-             while calls overlap, and if verify refuses it, no setting does; see \
+             `ferry verify --upstream STAGING_URL --allow-writes --write --sequential {}`. That \
+             helps only while calls overlap, and if verify refuses it, no setting does; see \
              docs/reference/verify.md#writes-to-one-key",
             &method.path[1..]
         )

@@ -538,7 +538,7 @@
       : !called ? `Point a client at ${byId("listeners").textContent}.`
       : !told.methods.length && !listed ? "No method batches. Write a policy with: ferry init --upstream URL"
       : !listed ? "Calls arrive, but none of a method in the policy. Compare its selectors with what clients call."
-      : forecasts.length ? "If the forecast is worth it, run ferry verify --write, which sets mode: enforce."
+      : forecasts.length ? "If the forecast is worth it, run ferry verify --upstream STAGING_URL --write, which sets mode: enforce."
       : "";
     say("next", next && `Next: ${next}`);
   }
