@@ -120,7 +120,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       initContainers:
         - name: ferry
-          image: registry.example/ferry:0.1.9
+          image: registry.example/ferry:0.1.10
           # This makes the init container a sidecar.
           restartPolicy: Always
           args: [proxy, --policy, /etc/ferry/policy.yaml]
