@@ -11,8 +11,8 @@ const CASES: &[(&str, &str, &str)] = &[
     ),
     (
         "reply: replicate",
-        "on_error: {never_resend: [INTERNAL]}",
-        "line 24, column 31: methods[0].on_error.never_resend: INTERNAL: must have read: true in its rule; a write is resent only under bisect, unbatch_on or retry",
+        "on_error: {never_resend: [INTERNAL], atomic: true, bisect: [INTERNAL]}",
+        "line 24, column 31: methods[0].on_error.never_resend: INTERNAL: is listed under bisect or retry too; keep one of them",
     ),
     (
         "reply: replicate",
