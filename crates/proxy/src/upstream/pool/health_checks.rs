@@ -98,8 +98,9 @@ impl PolledServices {
             .iter()
             .find(|known| ***known == *service)
         {
-            is_new |= !self.has_watcher(service);
-            lock(&self.watched_at).insert(Arc::clone(name), Instant::now());
+            let earlier = lock(&self.watched_at).insert(Arc::clone(name), Instant::now());
+            // A watcher that returns must not shorten the pause after a costly Check.
+            is_new |= earlier.is_none();
         }
         if is_new {
             // Wake the pollers. A poller whose Check was refused would otherwise sleep for a

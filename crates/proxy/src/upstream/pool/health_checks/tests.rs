@@ -205,6 +205,17 @@ async fn a_costly_check_is_made_seldom() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn watchers_that_come_and_go_do_not_hasten_a_costly_check() {
+    let replica = Replica::start(Does::Answer(500 * MS), QUICK).await;
+    for _ in 0..15 {
+        replica.traffic(4 * SECOND).await;
+        replica.services.on_watch("");
+    }
+    let checks = lock(&replica.service).checks;
+    assert!(checks < 8, "{checks}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_late_handshake_does_not_hide_the_cost_of_a_check() {
     let replica = Replica::start(Does::Answer(250 * MS), ABSENT).await;
     for connection in replica.pool.open_connections() {
