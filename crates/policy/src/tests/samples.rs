@@ -20,20 +20,26 @@ const WRITES: &str = "
     rpc UpdateItem(Item) returns (Item); rpc BatchUpdateItems(Items) returns (Items);
     rpc DeleteItem(Id) returns (Done); rpc BatchDeleteItems(Ids) returns (Done);";
 
+/// Returns the policy, the descriptors and the samples that `init` makes for a service.
+fn drafted(methods: &[&str], types: &str) -> (Policy, Descriptors, String) {
+    let home = tempfile::tempdir().unwrap();
+    let file = home.path().join("s.proto");
+    let methods = methods.concat();
+    std::fs::write(&file, format!("{HEAD} service S {{ {methods} }} {types}")).unwrap();
+    let descriptors = Descriptors::of(&[file], None).unwrap();
+    let inferred = infer(&descriptors, false);
+    let items = inferred.methods.concat() + &inferred.equal_reads.concat();
+    let yaml = format!("version: 2\nupstream: db:1\ndescriptors: s.proto\nmethods:\n{items}");
+    let policy = Policy::load(&yaml, &home.path().join("p.yaml")).unwrap();
+    let text = draft_samples_with(&policy, &descriptors, &inferred);
+    (policy, descriptors, text)
+}
+
 struct Drafts(Vec<Value>);
 
 impl Drafts {
     fn new(methods: &[&str], types: &str) -> Self {
-        let home = tempfile::tempdir().unwrap();
-        let file = home.path().join("s.proto");
-        let methods = methods.concat();
-        std::fs::write(&file, format!("{HEAD} service S {{ {methods} }} {types}")).unwrap();
-        let descriptors = Descriptors::of(&[file], None).unwrap();
-        let inferred = infer(&descriptors, false);
-        let items = inferred.methods.concat() + &inferred.equal_reads.concat();
-        let yaml = format!("version: 2\nupstream: db:1\ndescriptors: s.proto\nmethods:\n{items}");
-        let policy = Policy::load(&yaml, &home.path().join("p.yaml")).unwrap();
-        let text = draft_samples_with(&policy, &descriptors, &inferred);
+        let (_, _, text) = drafted(methods, types);
         let lines = text.lines().map(|line| serde_json::from_str(line).unwrap());
         Self(lines.collect())
     }
@@ -337,4 +343,31 @@ fn each_drafted_write_has_its_own_id() {
     for field in ["charge_id", "transaction_id"] {
         assert_ne!(lines[0]["request"][field], lines[1]["request"][field]);
     }
+}
+
+#[test]
+fn an_update_repeats_the_transaction_of_its_record() {
+    let item = "message Item { string id = 1; string transaction_id = 2; string title = 3; }";
+    let drafts = Drafts::new(&[WRITES, GETS], item);
+    let transaction = |line: &&Value| line["request"]["transaction_id"].clone();
+    let created = Vec::from_iter(drafts.of("CreateItem").iter().map(transaction));
+    for updated in drafts.of("UpdateItem").iter().map(transaction) {
+        assert!(
+            updated.is_string() && created.contains(&updated),
+            "{updated}"
+        );
+    }
+}
+
+#[test]
+fn a_second_scope_has_no_hyphen_and_is_found_by_another_spelling() {
+    let methods = "rpc CreateItem(Item) returns (Done); rpc BatchCreateItems(Items) returns (Done);
+        rpc GetItem(Key) returns (Item);";
+    let types = "message Item { string tenant_id = 1; string project_id = 2; string id = 3; }
+        message Key { string tenant = 1; string project = 2; string id = 3; }";
+    let drafts = Drafts::new(&[methods], types);
+    let (create, read) = (drafts.of("CreateItem")[0], drafts.of("GetItem")[0]);
+    assert_eq!(create["request"]["project_id"], "{{run}}x2");
+    assert_eq!(read["request"]["project"], "{{run}}x2");
+    assert_eq!(read["request"]["tenant"], create["request"]["tenant_id"]);
 }

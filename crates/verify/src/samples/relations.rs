@@ -68,8 +68,9 @@ pub(crate) fn setups<'a>(sample: &Sample, all: &[&'a Sample], shared: &Needs) ->
 fn is_alike(earlier: &Sample, sample: &Sample) -> bool {
     let has = |word: &str| sample.needs.words.contains(word);
     let has_stem = |word: &str| {
-        word.rsplit_once("-x")
-            .is_some_and(|(stem, number)| number.parse::<u8>().is_ok() && has(stem))
+        word.rsplit_once('x').is_some_and(|(stem, number)| {
+            number.parse::<u8>().is_ok() && has(stem.trim_end_matches('-'))
+        })
     };
     !earlier
         .needs

@@ -380,16 +380,18 @@ impl Request<'_> {
         filled: &mut Filled,
     ) -> Option<Value> {
         let is_own = self.is_own_key(field);
+        // An update must repeat the create's value, which may be part of the record's key.
+        let is_of_record = self.purpose == Purpose::Update
+            && self.record.is_some_and(|it| it.written(field).is_some());
+        let needs_own_id = !is_own && !is_of_record && self.names_write(field);
         let written = match (self.purpose, self.record) {
             (Purpose::Create, _) if is_own => self.new_key(field, siblings, filled),
             // Two writes with the same id of their own would be one write and its retry.
-            (Purpose::Create, _) | (Purpose::Update, _) if !is_own && self.names_write(field) => {
-                Some(Written {
-                    field: field.clone(),
-                    value: self.own_value(field, filled),
-                    is_own: false,
-                })
-            }
+            (Purpose::Create | Purpose::Update, _) if needs_own_id => Some(Written {
+                field: field.clone(),
+                value: self.own_value(field, filled),
+                is_own: false,
+            }),
             (Purpose::Create, _) => self.new_scope(field, filled),
             (_, Some(record)) => record.value_for(field),
             (_, None) => None,
@@ -410,7 +412,7 @@ impl Request<'_> {
             {
                 return None;
             }
-            None => self.scope(field, 0)?,
+            None => self.scope(field, self.earlier_variant(field).unwrap_or(0))?,
         };
         // The create's reply may also name the record's owner. That key does not count for a write,
         // which must not touch the owner's other records.
@@ -494,21 +496,28 @@ impl Request<'_> {
     fn new_scope(&self, field: &FieldDescriptor, filled: &mut Filled) -> Option<Written> {
         let mut scope = self.scope(field, 0)?;
         if self.referred(field).is_none() {
-            let mut earlier = self.records.iter().flat_map(|record| &record.values);
-            let known =
-                earlier.find(|written| !written.is_own && written.field.name() == field.name());
             let variants = |variant| {
                 self.scope(field, variant)
                     .map_or(Value::Null, |scope| scope.value)
             };
-            let has_value =
-                |variant: &usize| known.is_some_and(|written| written.value == variants(*variant));
-            let reused = (0..MAX_SCOPES).find(has_value);
+            let reused = self.earlier_variant(field);
             scope.value = filled.invent(&noun(self.method), field, |variant| {
                 variants(reused.unwrap_or(variant))
             });
         }
         Some(scope)
+    }
+
+    /// Returns the variant that an earlier create gave to the scope `field`, also under another
+    /// spelling, such as `project_id` for `project`.
+    fn earlier_variant(&self, field: &FieldDescriptor) -> Option<usize> {
+        let kind = name(field).referent();
+        let mut earlier = self.records.iter().flat_map(|record| &record.values);
+        let known = earlier.find(|it| !it.is_own && name(&it.field).referent().is_like(&kind))?;
+        (0..MAX_SCOPES).find(|variant| {
+            self.scope(&known.field, *variant)
+                .is_some_and(|scope| scope.value == known.value)
+        })
     }
 
     /// Returns this `variant` of the value for a scope. All samples get the same value, so that they
@@ -520,7 +529,9 @@ impl Request<'_> {
             None => {
                 let pattern = path_pattern(self.method, field.name());
                 let pattern = pattern.unwrap_or_else(|| "*".into()).replace("**", "*");
-                text_for(field, &pattern.replace('*', &numbered("{{run}}", variant)))
+                // Many servers allow no hyphen in the name of a table or a dataset.
+                let word = numbered("{{run}}", variant).replace('-', "");
+                text_for(field, &pattern.replace('*', &word))
             }
         };
         Some(Written {
