@@ -8,6 +8,7 @@ mod legacy;
 pub(super) mod notes;
 mod owner;
 mod recordings;
+mod references;
 mod refusals;
 mod safety;
 mod sequential;

@@ -50,9 +50,9 @@ pub use {
         warnings,
     },
     infer::{
-        DraftedRule, Drafts, Effect, Inferred, Style, Unaccounted, draft_samples,
-        draft_samples_with, has_no_side_effects, infer, infer_some, is_output_only, read_keys,
-        without_stale_remarks,
+        DraftedRule, Drafts, Effect, Inferred, ReadKey, Style, Unaccounted, draft_samples,
+        draft_samples_with, gets_record, has_no_side_effects, infer, infer_some, is_output_only,
+        read_keys, without_stale_remarks,
     },
     method::{Descriptors, ReplyErrors},
     reload::Vantage,

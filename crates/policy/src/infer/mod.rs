@@ -63,7 +63,7 @@ pub use self::{
     remarks::without_stale_remarks,
     roles::Unaccounted,
     rule::{DraftedRule, Drafts},
-    samples::read_keys,
+    samples::{ReadKey, gets_record, read_keys},
 };
 use crate::{
     method::{self, Descriptors},

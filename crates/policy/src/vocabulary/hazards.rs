@@ -62,17 +62,14 @@ const STEPS: &[&str] = &[
 const AMOUNTS: &[&str] = &[
     "cost", "amount", "count", "quantity", "permit", "quota", "ack", "lease", "lock",
 ];
-/// Words for a number that a write may add to a record or take from it, and for what a record has left.
-const QUANTITIES: &[&str] = &[
+/// Words for what a record has left, which a write may add to or take from.
+const BALANCES: &[&str] = &[
     "amount",
+    "available",
     "balance",
     "cent",
-    "cost",
     "credit",
-    "delta",
-    "fee",
     "point",
-    "price",
     "qty",
     "quantity",
     "quota",
@@ -81,6 +78,8 @@ const QUANTITIES: &[&str] = &[
     "stock",
     "unit",
 ];
+/// Further words for a number that a write may apply to a balance.
+const CHARGES: &[&str] = &["cost", "delta", "fee", "price"];
 /// Words for entries whose order may matter, and for the methods that take such entries.
 const SEQUENCES: &[&str] = &[
     "message",
@@ -132,10 +131,16 @@ const OCCURRENCES: [&str; 7] = [
 /// Returns whether a step of `path` is named like a quantity, such as `amount` or `balance`.
 pub fn names_quantity(path: &str) -> bool {
     path.split(['/', '.'])
-        .any(|step| Name::of(step).has(QUANTITIES))
+        .map(Name::of)
+        .any(|step| step.has(BALANCES) || step.has(CHARGES))
 }
 
 impl Name {
+    /// Returns whether a record's field with this name may be a balance or a stock. A price is neither.
+    pub(crate) fn may_be_balance(&self) -> bool {
+        self.has(BALANCES) && !self.has(CHARGES)
+    }
+
     pub(crate) fn relates_entries(&self) -> bool {
         self.has(&RELATES) || self.is_transaction() || self.replaces()
     }

@@ -23,7 +23,7 @@ use std::{collections::BTreeMap, path::Path, rc::Rc};
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use bytes::Bytes;
 use ferry_policy::{
-    Descriptors, Effect, Policy, ReplyErrors, is_key_name,
+    Descriptors, Effect, Policy, ReadKey, ReplyErrors, is_key_name,
     vocabulary::{names_attempt, names_quantity},
 };
 use http::{HeaderMap, HeaderName, HeaderValue};
@@ -419,19 +419,32 @@ impl Sample {
         if self.effect == Effect::Read {
             return Vec::new();
         }
-        let values = leaves(&self.request);
-        let fixed = |key: Vec<String>| {
-            let mut own = values.clone();
-            own.retain(|(pointer, _)| {
-                self.path_of(pointer)
-                    .is_some_and(|path| key.contains(&path))
-            });
-            let is_fixed =
-                !own.is_empty() && own.iter().all(|(_, value)| Needs::of(value).is_empty());
-            is_fixed.then(|| own.into_iter().map(|(pointer, _)| pointer).collect())
-        };
         let keys = ferry_policy::read_keys(&self.method);
-        keys.into_iter().filter_map(fixed).collect()
+        keys.iter().filter_map(|key| self.fixed(key)).collect()
+    }
+
+    /// Returns the JSON pointers to the fields of `key`, or `None` if the request sets none of them, or
+    /// one has a placeholder.
+    fn fixed(&self, key: &ReadKey) -> Option<Vec<String>> {
+        let mut own = leaves(&self.request);
+        own.retain(|(pointer, _)| {
+            self.path_of(pointer)
+                .is_some_and(|path| key.paths.contains(&path))
+        });
+        let is_fixed = !own.is_empty() && own.iter().all(|(_, value)| Needs::of(value).is_empty());
+        is_fixed.then(|| own.into_iter().map(|(pointer, _)| pointer).collect())
+    }
+
+    /// Returns whether this write creates a record that can be read, and seems only to refer to
+    /// existing ones, as an order refers to its customer. No read of those shows a balance or a stock.
+    pub(crate) fn only_refers(&self) -> bool {
+        let keys = ferry_policy::read_keys(&self.method);
+        let (existing, others): (Vec<_>, Vec<_>) =
+            keys.iter().partition(|key| self.fixed(key).is_some());
+        let is_set = |key: &&ReadKey| key.paths.iter().any(|path| self.sets(path));
+        // A sample has a name if a later one needs its reply, as for an id that the server assigns.
+        let can_be_read = others.iter().any(is_set) || self.name.is_some();
+        self.effect == Effect::Create && can_be_read && !existing.iter().any(|key| key.has_balance)
     }
 
     /// Returns whether the request has a field such as `amount`, which the server may apply to a record.
@@ -454,7 +467,9 @@ impl Sample {
         // A quantity may go to the record of any fixed id, even if no read is known to take that id.
         let names_real = !self.existing_keys().is_empty()
             || self.has_quantity() && values.iter().any(is_fixed_id);
-        self.effect != Effect::Read && (names_real || !values.iter().any(is_new_key))
+        self.effect != Effect::Read
+            && !self.only_refers()
+            && (names_real || !values.iter().any(is_new_key))
     }
 
     pub(crate) fn sets(&self, path: &str) -> bool {

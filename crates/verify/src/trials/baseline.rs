@@ -11,7 +11,7 @@
 use std::{cell::RefCell, collections::BTreeSet, rc::Rc};
 
 use ferry_layers::wire::{Piece, rules::StatusRule};
-use ferry_policy::{Effect, Method, compare::Difference, vocabulary::names_quantity};
+use ferry_policy::{Effect, Method, compare::Difference, gets_record};
 
 use super::compare::{Allowed, Answer, Comparison};
 use crate::samples::{
@@ -197,8 +197,9 @@ impl<'a> Baseline<'a> {
     pub(crate) fn find_existing_records(&mut self) {
         let first = self.templates[0].sample;
         // A read of the write's own record, such as a charge, says nothing about the customer's balance.
+        let may_hide = first.has_quantity() && !first.only_refers();
         let is_shown = !self.comparing_reads().is_empty()
-            && (!first.has_quantity() || !self.reads_of_changed_record().is_empty());
+            && (!may_hide || !self.reads_of_changed_record().is_empty());
         if self.is_read() || self.is_scoped || is_shown {
             return;
         }
@@ -271,7 +272,7 @@ impl<'a> Baseline<'a> {
 
     /// Returns the reads that find a record before the first valid write, and other values in it
     /// afterwards. Omits those whose lists change, since they may only list the write's own record,
-    /// unless a quantity outside the lists changes too.
+    /// unless the read gets one record.
     pub(crate) fn reads_of_changed_record(&self) -> Vec<&'a Sample> {
         let Some((before, after)) = self.unapplied.first().zip(self.applied.first()) else {
             return Vec::new();
@@ -291,12 +292,9 @@ impl<'a> Baseline<'a> {
                 && before.is_ok()
             {
                 let differences = records.differences(before, after);
-                let (in_lists, others): (Vec<_>, Vec<_>) =
-                    differences.into_iter().partition(is_in_list);
-                if others
-                    .iter()
-                    .any(|found| in_lists.is_empty() || names_quantity(&found.field))
-                {
+                let may_only_list =
+                    differences.iter().any(is_in_list) && !gets_record(&read.method);
+                if !differences.is_empty() && !may_only_list {
                     reads.push(*read);
                 }
             }

@@ -182,7 +182,11 @@ impl Evidence {
         }
         let entries = lab.calls(0, 1, &Oddity::None).await?;
         let entries = entries.first().map_or(1, |it| it.piece.entries() as usize);
-        if !lab.is_read() && !lab.is_scoped && lab.distinct() == lab.valid {
+        // A create that can be repeated makes a new record each time, whose id the server assigns.
+        let assigns_keys = takes_equal
+            && lab.existing.is_none()
+            && lab.templates[0].sample.effect == Effect::Create;
+        if !lab.is_read() && !lab.is_scoped && !assigns_keys && lab.distinct() == lab.valid {
             self.bound_by_fixed_keys(lab, entries).await?;
         }
         let allowed = lab.rule.window.max_entries.get() as usize;

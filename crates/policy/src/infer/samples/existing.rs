@@ -12,9 +12,18 @@ use crate::{
     vocabulary::{Name, Verb},
 };
 
-/// Returns the keys that the reads of its service could take from `write`. Each key is a list of
-/// dotted paths in the write's request. The key that the write most likely changes comes first.
-pub fn read_keys(write: &MethodDescriptor) -> Vec<Vec<String>> {
+/// The fields of a write that one read of its service could take as a key.
+#[derive(Debug)]
+pub struct ReadKey {
+    /// The fields' dotted paths in the write's request.
+    pub paths: Vec<String>,
+    /// Whether the read's reply has a field such as `balance`, outside its lists.
+    pub has_balance: bool,
+}
+
+/// Returns the keys that the reads of its service could take from `write`. The key that the write
+/// most likely changes comes first.
+pub fn read_keys(write: &MethodDescriptor) -> Vec<ReadKey> {
     let slots = Slot::all(&write.input(), &|_, _| false);
     let mut reads = relatives(write, &Name::of(""));
     reads.retain(|read| Effect::of(read) == Effect::Read);
@@ -24,11 +33,32 @@ pub fn read_keys(write: &MethodDescriptor) -> Vec<Vec<String>> {
         let is_scope = key
             .iter()
             .all(|slot| name(&slot.field).is_scope_of_sample());
+        let replied = Slot::all(&read.output(), &|_, field| field.is_list());
+        let key = ReadKey {
+            paths: key.into_iter().map(Slot::path).collect(),
+            has_balance: replied
+                .iter()
+                .any(|slot| name(&slot.field).may_be_balance()),
+        };
         Some(((is_scope, !is_of_same_kind(read, write), position), key))
     }));
     keys.sort_by_key(|(rank, _)| *rank);
-    let paths = |key: Vec<&Slot>| Vec::from_iter(key.into_iter().map(Slot::path));
-    keys.into_iter().map(|(_, key)| paths(key)).collect()
+    keys.into_iter().map(|(_, key)| key).collect()
+}
+
+/// Returns whether `read` returns one record by its key, as `GetAccount` does with an `Account`. That
+/// record may have lists of its own.
+pub fn gets_record(read: &MethodDescriptor) -> bool {
+    let is_kind = |field: &FieldDescriptor| name(field).is_like(&noun(read));
+    // `GetOrders` and `GetHistory` return their subject as a list.
+    let lists_subject = read
+        .output()
+        .fields()
+        .any(|it| it.is_list() && is_kind(&it));
+    let has_own_field = read.output().fields().any(|field| {
+        !field.is_list() && (is_key(&field) || is_kind(&field) || name(&field).may_be_balance())
+    });
+    Name::of(read.name()).has_verb(Verb::Get) && has_own_field && !lists_subject
 }
 
 fn is_of_same_kind(read: &MethodDescriptor, write: &MethodDescriptor) -> bool {

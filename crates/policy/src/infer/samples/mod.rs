@@ -15,7 +15,7 @@ mod todo;
 use prost_reflect::{FieldDescriptor, MessageDescriptor, MethodDescriptor};
 use serde_json::{Value, json};
 
-pub use self::existing::read_keys;
+pub use self::existing::{ReadKey, gets_record, read_keys};
 use self::{
     address::{Address, Slot},
     record::Record,

@@ -63,7 +63,7 @@ impl Descriptors {
         request: &Value,
     ) -> Vec<String> {
         let address = self.address(write, rule, request);
-        let read_by = read_keys(write).concat();
+        let read_by = Vec::from_iter(read_keys(write).into_iter().flat_map(|key| key.paths));
         let mut slots = address.slots.clone();
         slots.retain(|slot| {
             let is_reference =
