@@ -371,3 +371,20 @@ fn a_second_scope_has_no_hyphen_and_is_found_by_another_spelling() {
     assert_eq!(read["request"]["project"], "{{run}}x2");
     assert_eq!(read["request"]["tenant"], create["request"]["tenant_id"]);
 }
+
+#[test]
+fn a_recorded_create_keeps_its_transaction_and_its_bytes() {
+    let item = "message Item {
+        string id = 1; string transaction_id = 2; bytes nonce = 3; string idempotency_key = 4;
+    }";
+    let (policy, descriptors, _) = drafted(&[WRITES, GETS], item);
+    let rule = policy
+        .methods
+        .iter()
+        .find(|it| it.path.ends_with("/CreateItem"));
+    let create = descriptors.method("s.S/CreateItem").unwrap();
+    let request =
+        json!({"id": "a", "transaction_id": "t", "nonce": "AA==", "idempotency_key": "k"});
+    let keys = descriptors.idempotency_keys(&create, rule, &request);
+    assert_eq!(keys, ["idempotency_key"]);
+}

@@ -13,7 +13,7 @@ use crate::{
     infer::{effect::Effect, fields::name},
     method::Descriptors,
     sections::Method,
-    vocabulary::{Name, is_idempotency_key, names_attempt},
+    vocabulary::{Name, is_idempotency_key, is_request_id, names_attempt},
 };
 
 impl Descriptors {
@@ -55,7 +55,8 @@ impl Descriptors {
     }
 
     /// Returns the dotted paths of the fields of `request` that are named like idempotency keys.
-    /// Omits those that the calls of a batch must share, and those by which a read finds a record.
+    /// Omits those that the calls of a batch must share, those that may refer to a record, and
+    /// bytes, whose length the server may check.
     pub fn idempotency_keys(
         &self,
         write: &MethodDescriptor,
@@ -64,11 +65,16 @@ impl Descriptors {
     ) -> Vec<String> {
         let address = self.address(write, rule, request);
         let read_by = Vec::from_iter(read_keys(write).into_iter().flat_map(|key| key.paths));
+        // A create with a new key is a new write, whose `transaction_id` may name a real record.
+        let is_new = Effect::of(write) == Effect::Create
+            && self.field_to_renew(write, rule, request).is_some();
         let mut slots = address.slots.clone();
         slots.retain(|slot| {
-            let is_reference =
-                !is_idempotency_key(slot.field.name()) && read_by.contains(&slot.path());
-            names_attempt(slot.field.name()) && !address.is_shared(slot) && !is_reference
+            let field = slot.field.name();
+            let is_reference = !is_idempotency_key(field)
+                && (read_by.contains(&slot.path()) || is_new && !is_request_id(field));
+            let can_renew = !address.is_shared(slot) && slot.field.kind() != Kind::Bytes;
+            names_attempt(field) && can_renew && !is_reference
         });
         slots.iter().map(Slot::path).collect()
     }
