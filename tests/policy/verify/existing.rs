@@ -22,6 +22,7 @@ const PROTO: &str = "syntax = 'proto3'; package b;
       rpc CreateCustomer(Customer) returns (Customer);
       rpc GetCustomer(CustomerKey) returns (Customer);
       rpc GetCharge(ChargeKey) returns (Receipt);
+      rpc GetClient(ClientKey) returns (Customer);
       rpc GetTenant(TenantKey) returns (TenantKey);
     }
     message Debit {
@@ -29,6 +30,7 @@ const PROTO: &str = "syntax = 'proto3'; package b;
       string note_id = 5;
     }
     message ChargeKey { string charge_id = 1; }
+    message ClientKey { string tenant_id = 1; string id = 2; }
     message TenantKey { string tenant_id = 1; }
     message Debits { repeated Debit debits = 1; }
     message Receipt { string tenant_id = 1; string charge_id = 2; string note_id = 3; }
@@ -51,6 +53,8 @@ struct Ledger {
     doubles: bool,
     /// Whether a customer's record lists that it has been charged.
     has_history: bool,
+    /// Whether a customer's record omits the credits.
+    hides_credits: bool,
 }
 
 fn text(message: &Value, field: &str) -> String {
@@ -79,6 +83,7 @@ impl Ledger {
                 let id = self.charges.get(&text(asked, "charge_id"));
                 Ok(json!({"charge_id": id.ok_or(Code::NotFound)?}))
             }
+            "GetClient" => self.answer("GetCustomer", &json!({"customer_id": asked["id"]})),
             "CreateCustomer" => {
                 self.credits.insert(customer, credits(asked));
                 Ok(asked.clone())
@@ -87,6 +92,7 @@ impl Ledger {
                 let left = self.credits.get(&customer).ok_or(Code::NotFound)?;
                 let history =
                     Vec::from_iter((self.has_history && *left % 500 != 0).then_some("charged"));
+                let left = if self.hides_credits { 0 } else { *left };
                 Ok(json!({"customer_id": customer, "credits": left, "history": history}))
             }
         }
@@ -358,9 +364,10 @@ async fn neither_the_charges_own_record_nor_its_tenant_hides_the_customer() {
 
 #[tokio::test]
 async fn neither_a_scope_nor_a_history_changes_the_keys() {
-    for has_history in [false, true] {
+    for (has_history, hides_credits) in [(false, false), (true, false), (true, true)] {
         let billing = Billing::start("observe", "", &of_created()).await;
         billing.ledger.lock().unwrap().has_history = has_history;
+        billing.ledger.lock().unwrap().hides_credits = hides_credits;
         let out = billing.run(WRITE).await.out;
         let rule = billing.rule();
         assert_eq!(rule["entry_key"], json!(["customer_id"]), "{out}");
@@ -369,4 +376,48 @@ async fn neither_a_scope_nor_a_history_changes_the_keys() {
             json!({"charge_id": "charge_id"})
         );
     }
+}
+
+#[tokio::test]
+async fn a_read_may_call_the_customers_key_by_another_name() {
+    let mut samples = of_created();
+    for read in samples
+        .iter_mut()
+        .filter(|it| it["method"] == "GetCustomer")
+    {
+        let request = json!({"tenant_id": "{{run}}", "id": read["request"]["customer_id"]});
+        *read = json!({"method": "GetClient", "request": request});
+    }
+    let billing = Billing::start("observe", "", &samples).await;
+    let out = billing.run(WRITE).await.out;
+    assert_eq!(billing.rule()["entry_key"], json!(["customer_id"]), "{out}");
+}
+
+#[tokio::test]
+async fn a_key_that_the_read_takes_from_a_reply_does_not_leave_the_tenant_as_the_key() {
+    let mut samples = of_created();
+    for (sample, name) in samples.iter_mut().zip(["a", "b"]) {
+        sample["name"] = json!(name);
+    }
+    for (read, id) in samples[4..]
+        .iter_mut()
+        .zip(["{{a.customer_id}}", "{{b.customer_id}}"])
+    {
+        *read = json!({"method": "GetClient", "request": {"tenant_id": "{{run}}", "id": id}});
+    }
+    let billing = Billing::start("observe", "", &samples).await;
+    let out = billing.run(WRITE).await.out;
+    assert_eq!(billing.rule()["mode"], "enforce", "{out}");
+    assert_ne!(billing.rule()["entry_key"], json!(["tenant_id"]));
+}
+
+#[tokio::test]
+async fn without_any_read_the_charges_of_one_customer_stay_apart() {
+    let mut samples = of_created();
+    samples
+        .retain(|it| it["method"] != "GetCustomer" && it["request"]["customer_id"] != "{{run}}-b");
+    samples.push(charge(1, "{{run}}-a"));
+    let billing = Billing::start("observe", "", &samples).await;
+    let out = billing.run(WRITE).await.out;
+    assert_eq!(billing.rule()["entry_key"], json!(["customer_id"]), "{out}");
 }

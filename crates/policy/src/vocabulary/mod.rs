@@ -37,5 +37,6 @@ pub use self::{
         may_need_all_entries, suggests_refusal,
     },
     requests::is_range_word,
+    scopes::names_scope,
     secrets::{may_be_secret, may_hold_secret, only_routes},
 };

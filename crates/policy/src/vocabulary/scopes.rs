@@ -70,6 +70,12 @@ const OF_SAMPLES: [&str; 9] = [
     "topic",
 ];
 
+/// Returns whether a field called `name` is named like a scope, such as `tenant_id` or `bucket`.
+pub fn names_scope(name: &str) -> bool {
+    let name = Name::of(name);
+    name.is_scope_of_key() || name.is_scope_of_sample()
+}
+
 impl Name {
     /// Returns whether a field with this name, at the start of a record, is a scope that belongs in
     /// the record's key.

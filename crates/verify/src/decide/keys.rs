@@ -3,7 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ferry_policy::{Effect, compare::in_json, is_key_name, vocabulary::key_rank};
+use ferry_policy::{
+    Effect,
+    compare::in_json,
+    is_key_name,
+    vocabulary::{key_rank, names_scope},
+};
 use prost_reflect::{Kind, MessageDescriptor, MethodDescriptor};
 use serde_json::Value;
 
@@ -56,6 +61,8 @@ pub(crate) struct Keys {
     /// The names of the request fields in which the first two samples agree, such as a tenant.
     scopes: BTreeSet<String>,
     creates: bool,
+    /// Whether the write has a field such as `amount`, and no sample reads the records that it names.
+    may_draw_unseen: bool,
     /// The record that the write changes, if it existed before the write.
     record: Option<RecordKey>,
     /// For a write that replaces its record: the entry's fields that every read of the first
@@ -135,6 +142,7 @@ impl Keys {
                 .map(|(pointer, _)| plain_name(pointer))
                 .collect(),
             creates: first.effect == Effect::Create,
+            may_draw_unseen: first.has_quantity() && names.is_empty(),
             entries,
             parts,
             read_by: names,
@@ -172,8 +180,19 @@ impl Keys {
             });
         }
         let reads = baseline.reads_of_changed_record();
-        let values = reads.iter().flat_map(|read| leaves(&read.request));
-        let names = BTreeSet::from_iter(values.map(|(pointer, _)| plain_name(&pointer)));
+        let written = leaves(&baseline.templates[0].sample.request);
+        let (mut names, mut is_partial) = (BTreeSet::new(), false);
+        for (pointer, key) in reads.iter().flat_map(|read| leaves(&read.request)) {
+            let name = plain_name(&pointer);
+            // The write may call the field by another name, as `user.id` for `user_id`.
+            if !written.iter().any(|(own, _)| plain_name(own) == name) {
+                let holders = written.iter().filter(|(_, value)| *value == key);
+                let holders = Vec::from_iter(holders.map(|(own, _)| plain_name(own)));
+                is_partial |= holders.is_empty() && !Needs::of(key).is_empty();
+                names.extend(holders);
+            }
+            names.insert(name);
+        }
         let fields = self
             .entries
             .keys()
@@ -185,7 +204,9 @@ impl Keys {
                 &self.entry_numbers[*path],
             )
         })?;
-        Some(RecordKey {
+        // The record's own id may come from a reply. What is left of its key is then only the scope.
+        let is_only_scope = is_partial && self.scopes.contains(&plain_name(field));
+        (!is_only_scope).then(|| RecordKey {
             field: field.clone(),
             names,
         })
@@ -316,15 +337,21 @@ impl Keys {
     }
 
     /// Returns the paths of the entries' distinct fields, the most likely key first. Scopes come last:
-    /// a match by the tenant would keep all calls of one tenant apart.
+    /// a match by the tenant would keep all calls of one tenant apart. But if the write may draw on a
+    /// record that no read shows, a reference such as `account_id` comes before the write's own id.
     fn ranked(&self) -> Vec<&String> {
         let mut paths = Vec::from_iter(self.entries.keys());
         paths.sort_by_key(|path| {
             let name = plain_name(path);
+            let (is_shared, is_fixed) =
+                (self.scopes.contains(&name), !self.renewed.contains(&name));
+            let is_drawn_on =
+                self.may_draw_unseen && (is_shared || is_fixed) && !names_scope(last_step(path));
             (
-                self.scopes.contains(&name),
+                is_shared && !is_drawn_on,
                 self.rank(path),
-                !self.renewed.contains(&name),
+                !is_drawn_on,
+                is_fixed,
                 &self.entry_numbers[*path],
             )
         });
