@@ -105,9 +105,10 @@ pub(crate) struct ConnectionState {
     pub(super) is_crowded: AtomicBool,
     /// The reason, if ferry closed the connection because the upstream was dead.
     pub(super) closed_for: OnceLock<&'static str>,
-    /// The network's round-trip time, as the upstream's acknowledgement of ferry's first SETTINGS
-    /// showed it.
-    pub(super) round_trip: OnceLock<Duration>,
+    /// How long the upstream took to acknowledge ferry's first SETTINGS.
+    pub(super) handshake: OnceLock<Duration>,
+    /// The least time in which a call has got its response headers, in milliseconds.
+    quickest_answer_ms: AtomicU64,
     is_closed: AtomicBool,
     closing: Notify,
 }
@@ -122,6 +123,15 @@ impl ConnectionState {
 
     pub(super) fn is_closed(&self) -> bool {
         self.is_closed.load(Ordering::Acquire)
+    }
+
+    /// Estimates the network's round-trip time. A busy server answers the handshake late, so the
+    /// quickest call bounds the estimate. Returns `None` before the handshake has ended.
+    pub(super) fn round_trip(&self) -> Option<Duration> {
+        let quickest = self.quickest_answer_ms.load(Ordering::Relaxed);
+        // The added millisecond makes up for the rounding.
+        let bound = Duration::from_millis(quickest.saturating_add(1));
+        self.handshake.get().map(|handshake| bound.min(*handshake))
     }
 
     /// Waits until the connection is closed to new calls.
@@ -174,7 +184,9 @@ impl CallGuard {
     /// stay open and silent for weeks, and must not steer other calls away from the pool.
     pub(super) fn on_answer(&mut self) {
         if let Some(began) = self.unanswered.take() {
-            self.pool.unanswered.answer(began);
+            let took = self.pool.unanswered.answer(began);
+            let quickest = &self.connection.quickest_answer_ms;
+            quickest.fetch_min(took, Ordering::Relaxed);
         }
     }
 
@@ -250,7 +262,8 @@ impl Connection {
             clients: Pinned::default(),
             is_crowded: AtomicBool::new(false),
             closed_for: OnceLock::new(),
-            round_trip: OnceLock::new(),
+            handshake: OnceLock::new(),
+            quickest_answer_ms: AtomicU64::new(u64::MAX),
             is_closed: AtomicBool::new(false),
             closing: Notify::new(),
         });

@@ -159,7 +159,7 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> Future for Driver<IO> {
             .cloned();
         drop(received);
         if acks > 0 {
-            this.state.round_trip.get_or_init(|| this.began.elapsed());
+            this.state.handshake.get_or_init(|| this.began.elapsed());
         }
         if let Some(go_away) = go_away {
             this.on_go_away(go_away);

@@ -292,6 +292,7 @@ async fn poll_round(
     may_be_slow: bool,
 ) -> Round {
     let (mut took, mut work) = (Duration::ZERO, Duration::ZERO);
+    let round_trip = connection.state.round_trip();
     let mut is_serving = false;
     let (mut has_answer, mut is_silent) = (false, false);
     let (mut has_verdict, mut is_not_serving) = (false, false);
@@ -335,6 +336,7 @@ async fn poll_round(
         scope: RoundScope {
             connection: connection.id,
             services: services.len(),
+            round_trip,
         },
         took,
         work,

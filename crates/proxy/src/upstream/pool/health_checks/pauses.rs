@@ -46,6 +46,8 @@ pub(super) struct RoundScope {
     pub(super) connection: u64,
     /// The number of polled services.
     pub(super) services: usize,
+    /// The estimate of a round trip when the round began. A higher one understated the work.
+    pub(super) round_trip: Option<Duration>,
 }
 
 /// The result of polling each service once at one address.
@@ -114,6 +116,7 @@ mod tests {
             scope: RoundScope {
                 connection: 0,
                 services: 1,
+                round_trip: None,
             },
             took: Duration::from_millis(ms),
             work: Duration::from_millis(ms),

@@ -34,12 +34,12 @@ impl Subject {
         let took = now() - began;
         // No call is much quicker than a round trip. A longer sample includes a stall of the server, as
         // when it listens before it has started.
-        let round_trip = self.connection.state.round_trip.get();
-        let round_trip = round_trip.filter(|time| **time <= 2 * took);
+        let round_trip = self.connection.state.round_trip();
+        let round_trip = round_trip.filter(|time| *time <= 2 * took);
         Polled {
             answer: Answer::of(reply.ok().flatten()),
             took,
-            work: took.saturating_sub(round_trip.copied().unwrap_or_default()),
+            work: took.saturating_sub(round_trip.unwrap_or_default()),
         }
     }
 }
