@@ -411,18 +411,19 @@ async fn an_upstream_that_hangs_up_on_each_call_gets_one_now_and_then_while_anot
     let answers = Odd::start(|_, stream| Act::Say(ok(stream))).await;
     let one = format!("http://{}", hangs_up.address);
     let both = format!("{one}, http://{}", answers.address);
+    let began = Instant::now();
     let served = Served::before_with(hangs_up.address, &one, &both).await;
     let line = served.line().await;
-    let began = Instant::now();
     // Make enough calls that ferry reconnects to `hangs_up` many times.
     while answers.calls() < 2_000 {
         line.ask(grpc(ANY), framed(b"x")).await;
     }
     let (tries, seconds) = (hangs_up.calls(), began.elapsed().as_secs());
-    // ferry's own health check is a call too. It is repeated after 1 s, 2 s, 4 s and so on.
-    let watches = u64::from((1 + seconds).ilog2()) + 1;
+    // ferry's own health check is a call too. It is repeated 0.5 s after it has lost its
+    // connection, and then after pauses that more than double.
+    let checks = 2 + u64::from((1 + seconds).ilog2());
     assert!(
-        tries as u64 <= 1 + seconds + watches,
+        tries as u64 <= 1 + seconds + checks,
         "{tries} in {seconds} s"
     );
 }
