@@ -14,6 +14,7 @@ mod safety;
 mod sequential;
 mod steps;
 mod troubles;
+mod unread;
 
 use serde_json::{Value, json};
 use tonic::Code;

@@ -80,6 +80,26 @@ const BALANCES: &[&str] = &[
 ];
 /// Further words for a number that a write may apply to a balance.
 const CHARGES: &[&str] = &["cost", "delta", "fee", "price"];
+/// Words for records that usually have a balance.
+const HOLDERS: &[&str] = &["account", "budget", "card", "customer", "wallet"];
+/// Words for records whose creation usually takes from a balance or a stock.
+const WITHDRAWALS: &[&str] = &[
+    "allocation",
+    "charge",
+    "debit",
+    "deduction",
+    "hold",
+    "order",
+    "payment",
+    "payout",
+    "purchase",
+    "redemption",
+    "refund",
+    "reservation",
+    "transaction",
+    "transfer",
+    "withdrawal",
+];
 /// Words for entries whose order may matter, and for the methods that take such entries.
 const SEQUENCES: &[&str] = &[
     "message",
@@ -133,6 +153,18 @@ pub fn names_quantity(path: &str) -> bool {
     path.split(['/', '.'])
         .map(Name::of)
         .any(|step| step.has(BALANCES) || step.has(CHARGES))
+}
+
+/// Returns whether a key called `name` is that of a record which usually has a balance, as
+/// `account_id` is.
+pub fn names_holder(name: &str) -> bool {
+    Name::of(name).has(HOLDERS)
+}
+
+/// Returns whether a method called `name` usually takes from a balance or a stock, as `CreateCharge`
+/// does.
+pub fn names_withdrawal(name: &str) -> bool {
+    Name::of(name).has(WITHDRAWALS)
 }
 
 impl Name {

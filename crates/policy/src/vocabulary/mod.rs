@@ -30,7 +30,7 @@ pub(crate) use self::{
     name::Name,
 };
 pub use self::{
-    hazards::names_quantity,
+    hazards::{names_holder, names_quantity, names_withdrawal},
     keys::{is_idempotency_key, is_request_id, key_rank, names_attempt},
     replies::{
         Counts, counts, is_clock, is_log_position, is_outcome, may_be_same_value,

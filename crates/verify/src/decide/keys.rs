@@ -7,7 +7,7 @@ use ferry_policy::{
     Effect,
     compare::in_json,
     is_key_name,
-    vocabulary::{key_rank, names_scope},
+    vocabulary::{key_rank, names_attempt, names_holder, names_scope, names_withdrawal},
 };
 use prost_reflect::{Kind, MessageDescriptor, MethodDescriptor};
 use serde_json::Value;
@@ -44,6 +44,17 @@ struct RecordKey {
     field: String,
 }
 
+/// Why a field may name the record that a write draws on. The strongest reason comes first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum DrawnOn {
+    /// It is named like `account_id`.
+    Holder,
+    /// Its value comes from the reply to an earlier sample, which creates the record.
+    Created,
+    /// Its value is fixed, or the samples share it.
+    Reference,
+}
+
 /// The evidence about which fields of a method are keys.
 #[derive(Default)]
 pub(crate) struct Keys {
@@ -61,8 +72,9 @@ pub(crate) struct Keys {
     /// The names of the request fields in which the first two samples agree, such as a tenant.
     scopes: BTreeSet<String>,
     creates: bool,
-    /// Whether the write has a field such as `amount`, and no sample reads the records that it names.
-    may_draw_unseen: bool,
+    /// The request fields that may name a record whose balance the write changes, by their names.
+    /// It is empty if a sample reads the write's records, which is better evidence.
+    drawn_on: BTreeMap<String, DrawnOn>,
     /// The record that the write changes, if it existed before the write.
     record: Option<RecordKey>,
     /// For a write that replaces its record: the entry's fields that every read of the first
@@ -142,13 +154,45 @@ impl Keys {
                 .map(|(pointer, _)| plain_name(pointer))
                 .collect(),
             creates: first.effect == Effect::Create,
-            may_draw_unseen: first.has_quantity() && names.is_empty(),
+            drawn_on: BTreeMap::new(),
             entries,
             parts,
             read_by: names,
         };
         keys.record = keys.record_key(baseline, &all_fields);
+        if first.has_quantity() && keys.read_by.is_empty() {
+            keys.drawn_on = keys.find_drawn_on(first);
+        }
         keys
+    }
+
+    /// Guesses which fields of `write` name the record that its quantity goes to.
+    ///
+    /// A create such as `CreateProduct` only stores its quantity, and calls of one seller should
+    /// share batches. So any reference counts only if the write looks like a withdrawal.
+    fn find_drawn_on(&self, write: &Sample) -> BTreeMap<String, DrawnOn> {
+        let fields = leaves(&write.request);
+        let is_withdrawal = !self.creates
+            || names_withdrawal(write.method.name())
+            || fields.iter().any(|(at, _)| names_attempt(last_step(at)));
+        let mut found = BTreeMap::new();
+        for (pointer, value) in &fields {
+            let (name, written) = (plain_name(pointer), last_step(pointer));
+            let is_reference = self.scopes.contains(&name) || !self.renewed.contains(&name);
+            let reason = if names_scope(written) {
+                continue;
+            } else if names_holder(written) {
+                DrawnOn::Holder
+            } else if is_withdrawal && !Needs::of(value).replies.is_empty() {
+                DrawnOn::Created
+            } else if is_withdrawal && is_reference {
+                DrawnOn::Reference
+            } else {
+                continue;
+            };
+            found.insert(name, reason);
+        }
+        found
     }
 
     /// Finds the key of the changed record among `all_fields` of the entries.
@@ -345,12 +389,13 @@ impl Keys {
             let name = plain_name(path);
             let (is_shared, is_fixed) =
                 (self.scopes.contains(&name), !self.renewed.contains(&name));
-            let is_drawn_on =
-                self.may_draw_unseen && (is_shared || is_fixed) && !names_scope(last_step(path));
+            let drawn_on = self.drawn_on.get(&name);
             (
-                is_shared && !is_drawn_on,
+                is_shared && drawn_on.is_none(),
                 self.rank(path),
-                !is_drawn_on,
+                drawn_on.is_none(),
+                drawn_on,
+                is_shared,
                 is_fixed,
                 &self.entry_numbers[*path],
             )
