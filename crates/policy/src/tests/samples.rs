@@ -388,3 +388,23 @@ fn a_recorded_create_keeps_its_transaction_and_its_bytes() {
     let keys = descriptors.idempotency_keys(&create, rule, &request);
     assert_eq!(keys, ["idempotency_key"]);
 }
+
+#[test]
+fn a_read_finds_scopes_that_it_calls_by_other_words() {
+    let methods = "rpc CreateItem(Item) returns (Done); rpc BatchCreateItems(Items) returns (Done);
+        rpc GetItem(Key) returns (Item);";
+    let types = "message Item {
+          string tenant_id = 1; string organization_id = 2; string collection = 3; string id = 4;
+        }
+        message Key { string org_id = 1; string tenant_id = 2; string parent = 3; string id = 4; }";
+    let drafts = Drafts::new(&[methods], types);
+    let (create, read) = (drafts.of("CreateItem")[0], drafts.of("GetItem")[0]);
+    for (written, taken) in [
+        ("tenant_id", "tenant_id"),
+        ("organization_id", "org_id"),
+        ("collection", "parent"),
+    ] {
+        assert!(create["request"][written].is_string(), "{create}");
+        assert_eq!(read["request"][taken], create["request"][written], "{read}");
+    }
+}

@@ -16,7 +16,9 @@ use super::{
 use crate::{
     infer::{
         effect::noun,
-        fields::{holds_uuid, is_call_id, is_optional, is_required, name, path_pattern},
+        fields::{
+            holds_uuid, is_call_id, is_optional, is_required, name, path_pattern, two_levels,
+        },
     },
     method::is_of_edition,
     sections::Method,
@@ -412,7 +414,11 @@ impl Request<'_> {
             {
                 return None;
             }
-            None => self.scope(field, self.earlier_variant(field).unwrap_or(0))?,
+            None => {
+                let variant = self.earlier_variant(field);
+                let variant = variant.or_else(|| self.unclaimed_variant(filled));
+                self.scope(field, variant.unwrap_or(0))?
+            }
         };
         // The create's reply may also name the record's owner. That key does not count for a write,
         // which must not touch the owner's other records.
@@ -511,9 +517,25 @@ impl Request<'_> {
     /// Returns the variant that an earlier create gave to the scope `field`, also under another
     /// spelling, such as `project_id` for `project`.
     fn earlier_variant(&self, field: &FieldDescriptor) -> Option<usize> {
-        let kind = name(field).referent();
         let mut earlier = self.records.iter().flat_map(|record| &record.values);
-        let known = earlier.find(|it| !it.is_own && name(&it.field).referent().is_like(&kind))?;
+        self.variant_of(earlier.find(|it| it.is_scope_like(field))?)
+    }
+
+    /// Returns the variant of the record's first scope that no field of this request is named after,
+    /// and that is not `filled` in yet. A read's `org_id` thus gets the create's `organization_id`.
+    fn unclaimed_variant(&self, filled: &Filled) -> Option<usize> {
+        let fields = two_levels(&Kind::Message(self.method.input()));
+        let is_claimed = |scope: &Written| {
+            fields.iter().any(|field| scope.is_scope_like(field))
+                || filled.values.iter().any(|it| it.value == scope.value)
+        };
+        let scopes = self.record?.values.iter().filter(|it| !it.is_own);
+        let mut unclaimed = scopes.filter(|scope| !is_claimed(scope));
+        unclaimed.find_map(|scope| self.variant_of(scope))
+    }
+
+    /// Returns the variant for which [`Self::scope`] gives the value of `known`.
+    fn variant_of(&self, known: &Written) -> Option<usize> {
         (0..MAX_SCOPES).find(|variant| {
             self.scope(&known.field, *variant)
                 .is_some_and(|scope| scope.value == known.value)
