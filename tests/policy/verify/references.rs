@@ -23,7 +23,7 @@ const PROTO: &str = "syntax = 'proto3'; package s;
     message Orders { repeated Order orders = 1; }
     message OrderKey { string order_id = 1; }
     message ProductKey { string product_id = 1; }
-    message Product { string product_id = 1; int32 price = 2; }";
+    message Product { string product_id = 1; int32 price = 2; bool available = 3; string unit = 4; }";
 const WRITE: &str = "verify --allow-writes --skip-timing --orders 1 --write --atomic CreateOrders";
 
 #[derive(Clone, Default)]

@@ -36,14 +36,23 @@ pub fn read_keys(write: &MethodDescriptor) -> Vec<ReadKey> {
         let replied = Slot::all(&read.output(), &|_, field| field.is_list());
         let key = ReadKey {
             paths: key.into_iter().map(Slot::path).collect(),
-            has_balance: replied
-                .iter()
-                .any(|slot| name(&slot.field).may_be_balance()),
+            has_balance: replied.iter().any(|slot| may_hold_balance(&slot.field)),
         };
         Some(((is_scope, !is_of_same_kind(read, write), position), key))
     }));
     keys.sort_by_key(|(rank, _)| *rank);
     keys.into_iter().map(|(_, key)| key).collect()
+}
+
+/// Returns whether `field` may be a balance or a stock. A text may hold a decimal number, but a text
+/// called `unit` holds a word such as "kg".
+fn may_hold_balance(field: &FieldDescriptor) -> bool {
+    let words = name(field);
+    match field.kind() {
+        Kind::Bool | Kind::Enum(_) => false,
+        Kind::String => words.without(&["unit"]).may_be_balance(),
+        _ => words.may_be_balance(),
+    }
 }
 
 /// Returns whether `read` returns one record by its key, as `GetAccount` does with an `Account`. That
