@@ -103,6 +103,14 @@ async fn a_withdrawal_is_keyed_by_the_record_that_it_may_draw_on() {
             "account_id",
         ),
         ("AddDebit", &["merchant_id", "pot_id"], "debit_id", "pot_id"),
+        (
+            "CreateOrder",
+            &["customer_id", "pot_id"],
+            "order_id",
+            "pot_id",
+        ),
+        ("CreateSale", &["pot_id"], "sale_id", "pot_id"),
+        ("CreatePayment", &["user_id"], "card_payment_id", "user_id"),
         ("Redeem", &["user_id"], "coupon_id", "user_id"),
         ("CreateEntry", &["user_id"], "transaction_id", "user_id"),
         ("CreateEntry", &["wallet_id"], "entry_id", "wallet_id"),
@@ -119,7 +127,7 @@ async fn a_withdrawal_is_keyed_by_the_record_that_it_may_draw_on() {
 async fn a_create_that_only_stores_its_quantity_is_keyed_by_its_own_id() {
     for (method, reference, own) in [
         ("CreateProduct", "seller_id", "product_id"),
-        ("CreateEvent", "pot_id", "event_id"),
+        ("CreateEvent", "store_id", "event_id"),
         ("CreateAccount", "customer_id", "account_id"),
     ] {
         assert_eq!(

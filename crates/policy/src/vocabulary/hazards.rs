@@ -156,9 +156,9 @@ pub fn names_quantity(path: &str) -> bool {
 }
 
 /// Returns whether a key called `name` is that of a record which usually has a balance, as
-/// `account_id` is.
+/// `account_id` is, but not `card_payment_id`.
 pub fn names_holder(name: &str) -> bool {
-    Name::of(name).has(HOLDERS)
+    Name::of(name).keyed_record().ends_in_one_of(HOLDERS)
 }
 
 /// Returns whether a method called `name` usually takes from a balance or a stock, as `CreateCharge`

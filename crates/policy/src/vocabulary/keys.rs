@@ -75,6 +75,13 @@ pub fn names_attempt(name: &str) -> bool {
         || words.is_like(&Name::of("client_token"))
 }
 
+/// Returns whether `field` is named like the key of the record that `method` is about, as
+/// `product_id` is for `CreateProduct`.
+pub fn names_key_of(field: &str, method: &str) -> bool {
+    let kind = Name::of(field).keyed_record();
+    !kind.is_empty() && Name::of(method).ends_in(&kind)
+}
+
 /// Ranks how reliably a field called `name` identifies a record. 0 is best, and all unknown names
 /// share the last rank.
 pub fn key_rank(name: &str) -> usize {

@@ -31,7 +31,7 @@ pub(crate) use self::{
 };
 pub use self::{
     hazards::{names_holder, names_quantity, names_withdrawal},
-    keys::{is_idempotency_key, is_request_id, key_rank, names_attempt},
+    keys::{is_idempotency_key, is_request_id, key_rank, names_attempt, names_key_of},
     replies::{
         Counts, counts, is_clock, is_log_position, is_outcome, may_be_same_value,
         may_need_all_entries, suggests_refusal,

@@ -1,13 +1,18 @@
 //! Finds the fields that can serve as keys, from one batch of distinct valid calls and its reply.
 //! The checks use them for `reply.match` and `entry_key`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use ferry_policy::{
     Effect,
     compare::in_json,
     is_key_name,
-    vocabulary::{key_rank, names_attempt, names_holder, names_scope, names_withdrawal},
+    vocabulary::{
+        key_rank, names_attempt, names_holder, names_key_of, names_scope, names_withdrawal,
+    },
 };
 use prost_reflect::{Kind, MessageDescriptor, MethodDescriptor};
 use serde_json::Value;
@@ -22,7 +27,7 @@ use crate::{
         template::Needs,
     },
     trials::{
-        baseline::Baseline,
+        baseline::{Baseline, Template},
         trial::{Reply, Trial},
     },
 };
@@ -44,15 +49,14 @@ struct RecordKey {
     field: String,
 }
 
-/// Why a field may name the record that a write draws on. The strongest reason comes first.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum DrawnOn {
-    /// It is named like `account_id`.
-    Holder,
-    /// Its value comes from the reply to an earlier sample, which creates the record.
-    Created,
-    /// Its value is fixed, or the samples share it.
-    Reference,
+/// The signs that a field names the record which a write draws on. The greater value is the more
+/// likely one.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct DrawnOn {
+    /// Whether an earlier sample creates the record.
+    is_created: bool,
+    /// Whether the field is named like `account_id`.
+    is_holder: bool,
 }
 
 /// The evidence about which fields of a method are keys.
@@ -161,36 +165,35 @@ impl Keys {
         };
         keys.record = keys.record_key(baseline, &all_fields);
         if first.has_quantity() && keys.read_by.is_empty() {
-            keys.drawn_on = keys.find_drawn_on(first);
+            keys.drawn_on = keys.find_drawn_on(&baseline.templates[0]);
         }
         keys
     }
 
-    /// Guesses which fields of `write` name the record that its quantity goes to.
+    /// Guesses which fields of the `template` name the record that its quantity goes to.
     ///
-    /// A create such as `CreateProduct` only stores its quantity, and calls of one seller should
-    /// share batches. So any reference counts only if the write looks like a withdrawal.
-    fn find_drawn_on(&self, write: &Sample) -> BTreeMap<String, DrawnOn> {
-        let fields = leaves(&write.request);
+    /// A field without either sign of [`DrawnOn`] counts only if it refers to another record, and
+    /// the write looks like a withdrawal. `CreateProduct` only stores its price, so the products of
+    /// one seller should share batches.
+    fn find_drawn_on(&self, template: &Template<'_>) -> BTreeMap<String, DrawnOn> {
+        let fields = leaves(&template.sample.request);
         let is_withdrawal = !self.creates
-            || names_withdrawal(write.method.name())
+            || names_withdrawal(template.sample.method.name())
             || fields.iter().any(|(at, _)| names_attempt(last_step(at)));
         let mut found = BTreeMap::new();
         for (pointer, value) in &fields {
             let (name, written) = (plain_name(pointer), last_step(pointer));
-            let is_reference = self.scopes.contains(&name) || !self.renewed.contains(&name);
-            let reason = if names_scope(written) {
-                continue;
-            } else if names_holder(written) {
-                DrawnOn::Holder
-            } else if is_withdrawal && !Needs::of(value).replies.is_empty() {
-                DrawnOn::Created
-            } else if is_withdrawal && is_reference {
-                DrawnOn::Reference
-            } else {
-                continue;
+            let creates_it = |setup: &&Sample| names_key_of(written, setup.method.name());
+            let signs = DrawnOn {
+                is_created: !Needs::of(value).replies.is_empty()
+                    || template.setups.iter().any(creates_it),
+                is_holder: names_holder(written),
             };
-            found.insert(name, reason);
+            let is_reference = self.scopes.contains(&name) || !self.renewed.contains(&name);
+            let counts = signs.is_created || signs.is_holder || is_withdrawal && is_reference;
+            if counts && !names_scope(written) {
+                found.insert(name, signs);
+            }
         }
         found
     }
@@ -382,7 +385,7 @@ impl Keys {
 
     /// Returns the paths of the entries' distinct fields, the most likely key first. Scopes come last:
     /// a match by the tenant would keep all calls of one tenant apart. But if the write may draw on a
-    /// record that no read shows, a reference such as `account_id` comes before the write's own id.
+    /// record that no read shows, that record's key comes before other fields of the same `rank`.
     fn ranked(&self) -> Vec<&String> {
         let mut paths = Vec::from_iter(self.entries.keys());
         paths.sort_by_key(|path| {
@@ -393,8 +396,7 @@ impl Keys {
             (
                 is_shared && drawn_on.is_none(),
                 self.rank(path),
-                drawn_on.is_none(),
-                drawn_on,
+                Reverse(drawn_on),
                 is_shared,
                 is_fixed,
                 &self.entry_numbers[*path],
