@@ -396,7 +396,7 @@ fn a_read_finds_scopes_that_it_calls_by_other_words() {
     let types = "message Item {
           string tenant_id = 1; string organization_id = 2; string collection = 3; string id = 4;
         }
-        message Key { string org_id = 1; string tenant_id = 2; string parent = 3; string id = 4; }";
+        message Key { string parent = 1; string tenant_id = 2; string org_id = 3; string id = 4; }";
     let drafts = Drafts::new(&[methods], types);
     let (create, read) = (drafts.of("CreateItem")[0], drafts.of("GetItem")[0]);
     for (written, taken) in [

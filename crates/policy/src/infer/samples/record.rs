@@ -34,15 +34,6 @@ pub(super) struct Written {
     pub(super) is_own: bool,
 }
 
-impl Written {
-    /// Returns whether this is a scope of the kind that `field` names, as `project` is for
-    /// `project_id`.
-    pub(super) fn is_scope_like(&self, field: &FieldDescriptor) -> bool {
-        let kind = name(field).referent();
-        !self.is_own && name(&self.field).referent().is_like(&kind)
-    }
-}
-
 impl Record {
     /// Returns the value that `field` needs in order to name this record or its scope.
     ///

@@ -12,10 +12,11 @@ use serde_json::{Map, Value, json};
 use super::{
     address::Address,
     record::{Record, Written, is_same_field},
+    relatives,
 };
 use crate::{
     infer::{
-        effect::noun,
+        effect::{Effect, noun},
         fields::{
             holds_uuid, is_call_id, is_optional, is_required, name, path_pattern, two_levels,
         },
@@ -414,11 +415,7 @@ impl Request<'_> {
             {
                 return None;
             }
-            None => {
-                let variant = self.earlier_variant(field);
-                let variant = variant.or_else(|| self.unclaimed_variant(filled));
-                self.scope(field, variant.unwrap_or(0))?
-            }
+            None => self.scope(field, self.earlier_variant(field).unwrap_or(0))?,
         };
         // The create's reply may also name the record's owner. That key does not count for a write,
         // which must not touch the owner's other records.
@@ -506,7 +503,9 @@ impl Request<'_> {
                 self.scope(field, variant)
                     .map_or(Value::Null, |scope| scope.value)
             };
+            // A read gives the first variant to a scope whose name it does not find in the create.
             let reused = self.earlier_variant(field);
+            let reused = reused.or(self.may_be_renamed_by_read(field).then_some(0));
             scope.value = filled.invent(&noun(self.method), field, |variant| {
                 variants(reused.unwrap_or(variant))
             });
@@ -514,28 +513,34 @@ impl Request<'_> {
         Some(scope)
     }
 
+    /// Returns whether a read of this create's records may call its `scope` by another word, such as
+    /// `org_id` for `organization_id`. That read has no field of this name, but has a key or a scope
+    /// that the create lacks.
+    fn may_be_renamed_by_read(&self, scope: &FieldDescriptor) -> bool {
+        let kind = noun(self.method);
+        let fields = |method: &MethodDescriptor| two_levels(&Kind::Message(method.input()));
+        let has = |method: &MethodDescriptor, field: &FieldDescriptor| {
+            fields(method).iter().any(|own| {
+                is_same_field(&kind, own, field)
+                    || name(own).referent().is_like(&name(field).referent())
+            })
+        };
+        let is_unmatched = |field: &FieldDescriptor| {
+            (is_key(field) || is_scope(field)) && !has(self.method, field)
+        };
+        relatives(self.method, &kind).iter().any(|read| {
+            Effect::of(read) == Effect::Read
+                && !has(read, scope)
+                && fields(read).iter().any(is_unmatched)
+        })
+    }
+
     /// Returns the variant that an earlier create gave to the scope `field`, also under another
     /// spelling, such as `project_id` for `project`.
     fn earlier_variant(&self, field: &FieldDescriptor) -> Option<usize> {
+        let kind = name(field).referent();
         let mut earlier = self.records.iter().flat_map(|record| &record.values);
-        self.variant_of(earlier.find(|it| it.is_scope_like(field))?)
-    }
-
-    /// Returns the variant of the record's first scope that no field of this request is named after,
-    /// and that is not `filled` in yet. A read's `org_id` thus gets the create's `organization_id`.
-    fn unclaimed_variant(&self, filled: &Filled) -> Option<usize> {
-        let fields = two_levels(&Kind::Message(self.method.input()));
-        let is_claimed = |scope: &Written| {
-            fields.iter().any(|field| scope.is_scope_like(field))
-                || filled.values.iter().any(|it| it.value == scope.value)
-        };
-        let scopes = self.record?.values.iter().filter(|it| !it.is_own);
-        let mut unclaimed = scopes.filter(|scope| !is_claimed(scope));
-        unclaimed.find_map(|scope| self.variant_of(scope))
-    }
-
-    /// Returns the variant for which [`Self::scope`] gives the value of `known`.
-    fn variant_of(&self, known: &Written) -> Option<usize> {
+        let known = earlier.find(|it| !it.is_own && name(&it.field).referent().is_like(&kind))?;
         (0..MAX_SCOPES).find(|variant| {
             self.scope(&known.field, *variant)
                 .is_some_and(|scope| scope.value == known.value)
