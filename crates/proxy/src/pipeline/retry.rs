@@ -322,9 +322,8 @@ impl<S: Below> Recovering<S> {
         request.end(code_of(&answer));
         self.report_size(&answer);
         if let Ok(reply) = &answer {
-            let now = now();
             self.entry_time()
-                .on_answer(batch.entries, now - self.sent, now);
+                .on_answer(batch.entries, now() - self.sent);
             audit::sample(batch, reply, || Batches::new(self.below.clone()));
         }
         let reply = match answer {
