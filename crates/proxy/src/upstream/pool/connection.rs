@@ -105,10 +105,8 @@ pub(crate) struct ConnectionState {
     pub(super) is_crowded: AtomicBool,
     /// The reason, if ferry closed the connection because the upstream was dead.
     pub(super) closed_for: OnceLock<&'static str>,
-    /// How long the upstream took to acknowledge ferry's first SETTINGS.
-    pub(super) handshake: OnceLock<Duration>,
-    /// The least time in which a call has got its response headers, in milliseconds.
-    quickest_answer_ms: AtomicU64,
+    /// The least time in which the upstream has acknowledged ferry's SETTINGS.
+    pub(super) round_trip: Mutex<Option<Duration>>,
     is_closed: AtomicBool,
     closing: Notify,
 }
@@ -125,13 +123,10 @@ impl ConnectionState {
         self.is_closed.load(Ordering::Acquire)
     }
 
-    /// Estimates the network's round-trip time. A busy server answers the handshake late, so the
-    /// quickest call bounds the estimate. Returns `None` before the handshake has ended.
+    /// Returns an upper bound on the network's round-trip time, or `None` before the handshake has
+    /// ended.
     pub(super) fn round_trip(&self) -> Option<Duration> {
-        let quickest = self.quickest_answer_ms.load(Ordering::Relaxed);
-        // The added millisecond makes up for the rounding.
-        let bound = Duration::from_millis(quickest.saturating_add(1));
-        self.handshake.get().map(|handshake| bound.min(*handshake))
+        *lock(&self.round_trip)
     }
 
     /// Waits until the connection is closed to new calls.
@@ -184,9 +179,7 @@ impl CallGuard {
     /// stay open and silent for weeks, and must not steer other calls away from the pool.
     pub(super) fn on_answer(&mut self) {
         if let Some(began) = self.unanswered.take() {
-            let took = self.pool.unanswered.answer(began);
-            let quickest = &self.connection.quickest_answer_ms;
-            quickest.fetch_min(took, Ordering::Relaxed);
+            self.pool.unanswered.answer(began);
         }
     }
 
@@ -262,8 +255,7 @@ impl Connection {
             clients: Pinned::default(),
             is_crowded: AtomicBool::new(false),
             closed_for: OnceLock::new(),
-            handshake: OnceLock::new(),
-            quickest_answer_ms: AtomicU64::new(u64::MAX),
+            round_trip: Mutex::default(),
             is_closed: AtomicBool::new(false),
             closing: Notify::new(),
         });

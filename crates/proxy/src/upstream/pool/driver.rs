@@ -1,6 +1,6 @@
 //! The task that drives one connection to an upstream, spawned by `Connection::open`. It does the
-//! socket IO, sizes the flow-control windows, releases delayed resets, and detects when the
-//! upstream sends GOAWAY or dies.
+//! socket IO, sizes the flow-control windows, releases delayed resets, measures the round
+//! trip, and detects when the upstream sends GOAWAY or dies.
 
 use std::{
     future::Future,
@@ -29,6 +29,11 @@ use crate::http2::{GoAway, Windows};
 
 const LOG_EVERY: Duration = Duration::from_secs(10);
 const SILENT: &str = "it no longer answers PINGs";
+/// A round trip longer than this is measured again, since a busy server acknowledges SETTINGS late.
+/// Health checks would otherwise take that server's work for the network's delay.
+const SHORT_ROUND_TRIP: Duration = Duration::from_millis(10);
+/// The most repeats of that measurement, at one for each liveness tick.
+const MAX_REPEATS: u32 = 30;
 
 /// The connection's state, the upstream's name, and the callback for when the connection closes to
 /// new calls.
@@ -46,8 +51,10 @@ pub(super) struct Driver<IO> {
     state: Arc<ConnectionState>,
     upstream: Arc<str>,
     ended: Box<dyn Fn() + Send>,
-    /// When ferry sent its first SETTINGS.
-    began: Instant,
+    /// The SETTINGS whose acknowledgement is being timed: their position among those sent, from 1,
+    /// and when they were sent.
+    timed: Option<(u64, Instant)>,
+    repeats: u32,
     /// Whether the handshake has completed.
     is_open: bool,
     /// The last GOAWAY that was handled.
@@ -75,7 +82,8 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> Driver<IO> {
             state,
             upstream,
             ended,
-            began: Instant::now(),
+            timed: Some((1, Instant::now())),
+            repeats: 0,
             is_open: false,
             go_away: None,
         }
@@ -102,6 +110,18 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> Driver<IO> {
         }
         self.go_away = Some(go_away);
         self.close();
+    }
+
+    /// Sends SETTINGS to time their acknowledgement, if the round trip still seems long.
+    fn measure_again(&mut self, cx: &Context<'_>) {
+        let is_due = self.timed.is_none()
+            && self.repeats < MAX_REPEATS
+            && self.state.round_trip() > Some(SHORT_ROUND_TRIP);
+        if is_due && self.windows.send_settings(&mut self.machine) {
+            self.timed = Some((self.windows.settings_sent(), Instant::now()));
+            self.repeats += 1;
+            cx.waker().wake_by_ref();
+        }
     }
 
     /// Runs one liveness tick, and sends any probe that is due. Returns `false` if the upstream is
@@ -158,8 +178,9 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> Future for Driver<IO> {
             .filter(|new| this.go_away.as_ref() != Some(new))
             .cloned();
         drop(received);
-        if acks > 0 {
-            this.state.handshake.get_or_init(|| this.began.elapsed());
+        if let Some((_, sent)) = this.timed.take_if(|(position, _)| acks >= *position) {
+            let (took, mut least) = (sent.elapsed(), lock(&this.state.round_trip));
+            *least = Some(least.map_or(took, |before| before.min(took)));
         }
         if let Some(go_away) = go_away {
             this.on_go_away(go_away);
@@ -203,6 +224,7 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> Future for Driver<IO> {
                 tracing::warn!(upstream = %this.upstream, "{what}");
                 return Poll::Ready(Ok(()));
             }
+            this.measure_again(cx);
         }
         Poll::Pending
     }

@@ -89,15 +89,14 @@ impl RecentCalls {
     }
 
     /// Ends a call that has received its response headers or an error, and records its latency.
-    /// Returns that latency, in milliseconds.
-    pub(super) fn answer(&self, began: Began) -> u64 {
+    pub(super) fn answer(&self, began: Began) {
         let (now, before) = (self.now_ms(), self.latency_ms.load(Relaxed));
-        let took = now.saturating_sub(began.0);
-        let latency = took.max(before - before / LATENCY_DECAY);
+        let latency = now
+            .saturating_sub(began.0)
+            .max(before - before / LATENCY_DECAY);
         self.latency_ms.store(latency.max(1), Relaxed);
         self.silent_since_ms.store(now, Relaxed);
         self.end(began);
-        took
     }
 
     /// Removes a call from the count, without recording a response.
@@ -158,9 +157,9 @@ mod tests {
             let burst = [(); 64].map(|()| calls.begin());
             advance(3 * second).await;
             assert!(!calls.is_stalled(), "it is slow");
-            burst.into_iter().for_each(|began| _ = calls.answer(began));
+            burst.into_iter().for_each(|began| calls.answer(began));
         }
-        (0..64).for_each(|_| _ = calls.answer(calls.begin()));
+        (0..64).for_each(|_| calls.answer(calls.begin()));
         advance(60 * second).await;
         let (first, _) = (calls.begin(), calls.begin());
         assert!(!calls.is_stalled(), "it was idle");

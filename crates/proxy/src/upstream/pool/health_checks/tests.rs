@@ -217,8 +217,8 @@ async fn watchers_that_come_and_go_do_not_hasten_a_costly_check() {
 
 #[tokio::test(start_paused = true)]
 async fn a_late_handshake_does_not_hide_the_cost_of_a_check() {
-    // A handshake that is about as late as the Check looks like distance, until a call is quick.
-    for (delay, has_call, most) in [(2 * SECOND, false, 12), (300 * MS, true, 15)] {
+    // A handshake that is about as late as the Check looks like distance, until it is timed again.
+    for (delay, most) in [(2 * SECOND, 12), (300 * MS, 15)] {
         let replica = Replica::start(Does::Answer(250 * MS), ABSENT).await;
         for connection in replica.pool.open_connections() {
             replica.pool.lose(&connection);
@@ -229,12 +229,7 @@ async fn a_late_handshake_does_not_hide_the_cost_of_a_check() {
             tokio::io::copy_bidirectional(&mut held, &mut passed).await
         });
         replica.connect(near, far).await;
-        replica.traffic(2 * SECOND).await;
-        if has_call {
-            let connection = replica.pool.first_connection().await;
-            connection.take_or_queue(&Arc::default()).1.on_answer();
-        }
-        replica.traffic(58 * SECOND).await;
+        replica.traffic(60 * SECOND).await;
         let checks = lock(&replica.service).checks;
         assert!(checks < most, "{delay:?}: {checks}");
     }
