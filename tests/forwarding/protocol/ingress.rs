@@ -458,3 +458,13 @@ async fn a_read_is_not_resent_after_a_status_under_never_resend() {
         assert_eq!(status.code(), Code::Ok, "{listed}: {status}");
     }
 }
+
+#[tokio::test]
+async fn never_resend_gives_no_write_the_conflict_of_another() {
+    let keys = Keys {
+        method: "on_error: {never_resend: [ALREADY_EXISTS]}",
+        ..PATIENT
+    };
+    let (status, sizes) = shared((200, Some(Code::AlreadyExists)), 1, keys, 1).await;
+    assert_eq!((status.code(), sizes), (Code::Unknown, vec![SHARERS]));
+}

@@ -254,7 +254,7 @@ fn on_error(rules: &OnError, plan: &Plan) -> String {
     let final_codes = Vec::from_iter(plan.rules().never_resend.iter().copied().map(Code::from));
     let mut errors = plan.rules().errors.iter();
     let bisected = match standard.chain(own).collect::<Vec<_>>() {
-        _ if plan.rules().read && !final_codes.is_empty() => {
+        _ if !final_codes.is_empty() => {
             format!("bisected, but never resent after {}", names(&final_codes))
         }
         _ if plan.rules().read => "bisected".to_owned(),

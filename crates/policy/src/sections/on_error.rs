@@ -38,8 +38,8 @@ pub(super) static ON_ERROR: Keys = Keys::new(&[
     key("never_resend", SomeOf(STATUSES))
         .example("[INTERNAL]")
         .help(
-            "Statuses that all callers of a batch get at once, without a bisection or \
-             any other resend. UNAVAILABLE also covers a gateway's timeout.",
+            "For a read: statuses that all callers of a batch get at once, without a bisection or \
+             any other resend. UNAVAILABLE also covers a gateway's timeout. A write ignores them.",
         ),
     key("retry", Map(&RETRY))
         .unset("no retries")
@@ -187,15 +187,26 @@ pub(super) fn read(
         is_atomic: atomic,
         bisect_codes: own,
         unbatch_on: unbatch_on(&on_error, atomic, found),
-        never_resend: never_resend(&on_error, &resent, found),
+        never_resend: never_resend(method, &on_error, &resent, found),
         is_retried: retry.is_some(),
     };
     (OnError { bisect, retry }, rejections)
 }
 
 /// Reads `never_resend`. `resent` are the statuses that the rule lists under `bisect` or `retry`.
-fn never_resend(on_error: &Section<'_>, resent: &[Code], found: &mut Found) -> Vec<Code> {
+///
+/// The list has no effect on a write. One entry's ALREADY_EXISTS would otherwise become the answer
+/// to all callers of its batch.
+fn never_resend(
+    method: &Section<'_>,
+    on_error: &Section<'_>,
+    resent: &[Code],
+    found: &mut Found,
+) -> Vec<Code> {
     let listed = on_error.choices("never_resend", &codes(), found);
+    if !method.flag("read", found) {
+        return Vec::new();
+    }
     for code in listed.iter().filter(|code| resent.contains(&code.value)) {
         let what = "is listed under bisect or retry too; keep one of them";
         let (path, name) = (on_error.path_of("never_resend"), name(code.value));

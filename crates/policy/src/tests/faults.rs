@@ -11,7 +11,7 @@ const CASES: &[(&str, &str, &str)] = &[
     ),
     (
         "reply: replicate",
-        "on_error: {never_resend: [INTERNAL], atomic: true, bisect: [INTERNAL]}",
+        "on_error: {never_resend: [INTERNAL], atomic: true, bisect: [INTERNAL]}\n    read: true",
         "line 24, column 31: methods[0].on_error.never_resend: INTERNAL: is listed under bisect or retry too; keep one of them",
     ),
     (
