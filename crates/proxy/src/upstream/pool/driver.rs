@@ -32,7 +32,7 @@ const SILENT: &str = "it no longer answers PINGs";
 /// A round trip longer than this is measured again, since a busy server acknowledges SETTINGS late.
 /// Health checks would otherwise take that server's work for the network's delay.
 const SHORT_ROUND_TRIP: Duration = Duration::from_millis(10);
-/// The most repeats of that measurement, at one for each liveness tick.
+/// The most repeats of that measurement. There is one for each liveness tick that follows a reply.
 const MAX_REPEATS: u32 = 30;
 
 /// The connection's state, the upstream's name, and the callback for when the connection closes to
@@ -55,6 +55,8 @@ pub(super) struct Driver<IO> {
     /// and when they were sent.
     timed: Option<(u64, Instant)>,
     repeats: u32,
+    /// The number of HEADERS and DATA frames that had arrived by the last liveness tick.
+    messages: u64,
     /// Whether the handshake has completed.
     is_open: bool,
     /// The last GOAWAY that was handled.
@@ -84,6 +86,7 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> Driver<IO> {
             ended,
             timed: Some((1, Instant::now())),
             repeats: 0,
+            messages: 0,
             is_open: false,
             go_away: None,
         }
@@ -135,7 +138,10 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> Driver<IO> {
             is_pinging: self.windows.is_pinging(),
             written: self.keep_alive.as_deref().map(KeepAlive::time),
         };
+        let has_new_message = std::mem::replace(&mut self.messages, messages) != messages;
         match self.liveness.look(look) {
+            // Tomcat closes a connection after about ten SETTINGS that no messages make up for.
+            None if has_new_message => self.measure_again(cx),
             None => {}
             Some(Probe::Settings) => {
                 self.windows.send_settings(&mut self.machine);
@@ -224,7 +230,6 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> Future for Driver<IO> {
                 tracing::warn!(upstream = %this.upstream, "{what}");
                 return Poll::Ready(Ok(()));
             }
-            this.measure_again(cx);
         }
         Poll::Pending
     }
@@ -314,6 +319,20 @@ mod tests {
         drop(readers);
         download(&connection).await;
         assert!(download(&connection).await < 2 * ROUND_TRIP);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_long_path_is_timed_again_only_after_a_reply() {
+        let connection = connection(long_path()).await;
+        let acks = || lock(&connection.state.received).settings_acks;
+        sleep(Duration::from_secs(60)).await;
+        assert_eq!(acks(), 1);
+        let _unread = call(&connection).await;
+        sleep(Duration::from_secs(3)).await;
+        let after_reply = acks();
+        assert!(after_reply > 1);
+        sleep(Duration::from_secs(4)).await;
+        assert_eq!(acks(), after_reply);
     }
 
     #[tokio::test(start_paused = true)]
