@@ -3,10 +3,10 @@
 //! call is a *tick*.
 //!
 //! gRPC servers close a connection after three PINGs between which they sent nothing (gRFC A8).
-//! They must also acknowledge SETTINGS, but do not count those. So by default, a connection in use
-//! is probed with SETTINGS after 8 s of silence, and with a PING after 10 s. It is dead if the PING
-//! is still unanswered 20 s later. Unanswered SETTINGS never close it, since a server may delay the
-//! acknowledgement until its next write.
+//! They must also acknowledge SETTINGS, and most do not count those (Tomcat does, but tolerates
+//! about ten). So by default, a connection in use is probed with SETTINGS after 8 s of silence, and
+//! with a PING after 10 s. It is dead if the PING is still unanswered 20 s later. Unanswered
+//! SETTINGS never close it, since a server may delay the acknowledgement until its next write.
 //!
 //! If the policy sets `keep_alive`, a connection with open calls is instead pinged at that
 //! interval, even if it is not silent. The interval is also the timeout for the answer.
