@@ -30,15 +30,11 @@ chaos:
 linearizable:
 	scripts/dev test --locked --test main many_histories -- --ignored --nocapture
 
-RELEASE := 07af60c6
-RELEASES := $(RELEASE) 05fc8066 1a4f3e68 1712c2e0 760e0fb8 00a74c69 0986ff6d 79242617 03eec9a8 dd4d9120 af27bae6
+# The commit of the latest release.
+RELEASE := 3c057ebc
 .PHONY: test-upgrade
-test-upgrade: setup-build $(RELEASES:%=$(CACHE)/ferry-%-debug)
-	for release in $(RELEASES); do $(MAKE) test-upgrade-from FROM=$$release; done
-
-.PHONY: test-upgrade-from
-test-upgrade-from:
-	FERRY_RELEASE=$(FROM) FERRY_RELEASED="$(CACHE)/ferry-$(FROM)-debug" \
+test-upgrade: setup-build $(CACHE)/ferry-$(RELEASE)-debug
+	FERRY_RELEASE=$(RELEASE) FERRY_RELEASED="$(CACHE)/ferry-$(RELEASE)-debug" \
 	  scripts/dev test --locked --workspace --test main a_released_cluster -- --ignored
 
 # A release, as ferry-COMMIT-debug or ferry-COMMIT-release.

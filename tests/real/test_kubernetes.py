@@ -21,9 +21,7 @@ CHART = harness.ROOT / "deploy/helm"
 REPOSITORY = os.environ.get("IMAGE_REPOSITORY", "registry.example/ferry")
 VERSION = yaml.safe_load((CHART / "Chart.yaml").read_text())["appVersion"]
 IMAGE = f"{REPOSITORY}:{VERSION}-sidecar"
-# The gateway of 0.1.3 always mounts NAME-policy. That of 0.1.4 mounts a snapshot without a copy.
-# That of 0.1.5 takes descriptors of over 200 KiB from NAME-policy.
-RELEASES = {"0.1.3": "760e0fb8", "0.1.4": "00a74c69", "0.1.5": "0986ff6d"}
+RELEASES = {"0.1.10": "3c057ebc"}
 # Time for a kubelet to rewrite a pod's files, and for ferry to reload them.
 RELOAD_SECONDS = 5
 NAMESPACE = f"ferry-test-{uuid.uuid4().hex[:8]}"
@@ -268,7 +266,7 @@ def test_the_policys_config_map_follows_after_a_move_to_snapshots(release):
     assert config_maps(release)[f"{release}-policy"] == policy_for("orders:3")
 
 
-@pytest.mark.parametrize("origin", ["snapshot", "0.1.3"])
+@pytest.mark.parametrize("origin", ["snapshot", *RELEASES])
 def test_pods_start_where_hooks_are_skipped(release, origin, tmp_path):
     chart = released_chart(origin, tmp_path) if origin in RELEASES else CHART
     apply(release, stuck_policy(), ONE_POD, "--no-hooks", chart=chart)

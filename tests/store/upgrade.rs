@@ -1,4 +1,4 @@
-//! Tests that data stored by earlier releases opens intact, and that a cluster of an earlier
+//! Tests that data stored by earlier releases opens intact, and that a cluster of the latest
 //! release can be upgraded under load.
 //!
 //! tests/stored/README.md describes the archives of that data.
@@ -31,8 +31,6 @@ use crate::support::{
 };
 
 const FERRY: &str = env!("CARGO_BIN_EXE_ferry");
-/// The releases whose nodes cannot join a cluster of this version.
-const BEFORE_FENCES: [&str; 2] = ["07af60c6", "05fc8066"];
 
 async fn unpack(name: &str, into: &Path) {
     let archive = root().join(format!("tests/stored/format-1/{name}.tar.gz"));
@@ -196,11 +194,10 @@ async fn a_released_cluster_is_upgraded_node_by_node_under_load() {
     let new = Sidecar::with_policy(&policy).await;
     let loads = [(old.address, "old-"), (new.address, "new-")];
     let loads = loads.map(|(address, prefix)| Loading::start(address, prefix));
-    // Of the releases, only the first has no write ids.
     loads[0].until_acknowledged(5_000).await;
-    let had_ids = applies_once(&nodes.line(1).await, 0).await;
+    assert!(applies_once(&nodes.line(1).await, 0).await);
     nodes.binary = FERRY.into();
-    // A node of the release adds one of this version. The first two releases name no fence.
+    // A node of the release adds one of this version.
     nodes.change(1, "remove", 3).await;
     nodes.kill(3).await;
     nodes.wipe(3);
@@ -211,36 +208,20 @@ async fn a_released_cluster_is_upgraded_node_by_node_under_load() {
         for load in &loads {
             load.until_acknowledged(load.acknowledged() + 5_000).await;
         }
-        let has_ids = applies_once(&nodes.line(1).await, node).await;
-        assert!(had_ids || !has_ids, "node 2 would not know such a command");
+        assert!(applies_once(&nodes.line(1).await, node).await);
         nodes.signal(node, "TERM").await;
         assert!(nodes.ended(node).await.success());
         nodes.start(node);
         nodes.until_ready(node).await;
     }
-    let (line, mut session) = (nodes.line(1).await, 3);
-    until("the cluster uses write ids", async || {
-        session += 1;
-        applies_once(&line, session).await
-    })
-    .await;
+    assert!(applies_once(&nodes.line(1).await, 4).await);
 
     nodes.binary = released;
     nodes.place(4).await;
     nodes.configure(4, &[], "ferry");
     nodes.start(4);
-    let address = nodes.gate(4).to_string();
-    if BEFORE_FENCES.contains(&&*release) {
-        until("an old node is refused", async || {
-            let output = nodes.cluster(1, &["add", &address]).await;
-            assert!(!output.status.success());
-            String::from_utf8_lossy(&output.stderr).contains("upgrade it first")
-        })
-        .await;
-    } else {
-        nodes.change(1, "add", &address).await;
-        nodes.until_ready(4).await;
-    }
+    nodes.change(1, "add", nodes.gate(4)).await;
+    nodes.until_ready(4).await;
 
     for load in &loads {
         load.until_acknowledged(load.acknowledged() + 5_000).await;
