@@ -9,11 +9,8 @@ use std::{
 use anyhow::{Result, bail};
 use bytes::{BufMut, Bytes, BytesMut};
 use comfy_table::{Table, presets::UTF8_FULL_CONDENSED};
-use ferry::{
-    cli::Output,
-    policy::Policy,
-    wire::{Piece, Plan, Scan},
-};
+use ferry::{cli::Output, policy::Policy};
+use ferry_wire::{Piece, Plan, Scan};
 use serde::Serialize;
 
 use crate::harness::flags::{Flags, median};

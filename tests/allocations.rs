@@ -6,7 +6,8 @@
 use std::path::Path;
 
 use bytes::Bytes;
-use ferry::{policy::Policy, stack::Stack, telemetry::Metrics, wire::frame::framed};
+use ferry::{policy::Policy, stack::Stack, telemetry::Metrics};
+use ferry_wire::frame::framed;
 use futures_util::future::join_all;
 use h2::client::SendRequest;
 use http::{HeaderMap, Request, Response};

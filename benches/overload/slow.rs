@@ -9,7 +9,8 @@ use std::{
 };
 
 use bytes::Bytes;
-use ferry::{proto::mqtt::CreateSessionRequest, wire::frame::framed};
+use ferry::proto::mqtt::CreateSessionRequest;
+use ferry_wire::frame::framed;
 use http::{HeaderMap, HeaderValue, Request, Response};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};

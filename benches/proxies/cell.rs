@@ -4,7 +4,7 @@
 
 use std::fmt;
 
-use ferry::wire::frame::framed;
+use ferry_wire::frame::framed;
 use serde::Serialize;
 
 use super::{

@@ -1,7 +1,7 @@
 //! Further plans for the `wire` fuzzer. They match replies by position, key, index or id, report
 //! errors inside replies, or batch the rows of a table.
 
-use ferry::wire::{
+use ferry_wire::{
     Field, Kind, Lift, LiftedField, Made, Plan, ReplyShape, Shape, SplitShape, WireType, Wrap,
     rules::{
         CallId, Clue, Element, ErrorRule, Fails, KeyPair, Layout, Matching, Missing, Path, Role,

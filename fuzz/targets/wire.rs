@@ -11,7 +11,7 @@ mod rules;
 use std::sync::LazyLock;
 
 use bytes::{Bytes, BytesMut};
-use ferry::wire::{
+use ferry_wire::{
     Condition, Expected, Field, FieldState, Fill, Form, KeyUse, Kind, Lift, LiftedField, Made,
     Message, NonPortable, Parts, Piece, Plan, ReplyCheck, ReplyShape, Require, Scan, Shape,
     SharedField, SplitShape, StatusShape, Wrap,
@@ -68,7 +68,7 @@ fuzz_target!(|input: &[u8]| {
 /// Checks that the merged message holds every entry of its pieces.
 fn found_again(plan: &Plan, pieces: &[&Piece], merged: Bytes, entries: u32) {
     if plan.wrap().is_some() || plan.rules().read {
-        let records = ferry::wire::records(&merged).map(|record| record.expect("it was written"));
+        let records = ferry_wire::records(&merged).map(|record| record.expect("it was written"));
         let written = records.filter(|record| record.number == plan.batched_field());
         // Equal reads are sent once.
         let least = if plan.rules().read { 1 } else { entries };

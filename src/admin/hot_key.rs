@@ -6,8 +6,8 @@
 
 use std::collections::BTreeSet;
 
-use ferry_layers::wire::{KeyUse, Plan, rules::Matching};
 use ferry_policy::Method;
+use ferry_wire::{KeyUse, Plan, rules::Matching};
 
 /// Describes a hot key of `method`. Returns `None` if the method's rule allows every key to repeat
 /// in a batch.

@@ -16,7 +16,6 @@ use ferry_layers::{
     clock::now,
     limit::{LimitLayer, LimitSettings, LimitView},
     lock::lock,
-    wire::KeyUse,
 };
 use ferry_policy::{
     CollectorSettings, Health, Method, MethodState, Mode, Policy, Resolved, Upstream,
@@ -39,6 +38,7 @@ use ferry_proxy::{
         SeparatingKey, SeparatingKeys, Traces, UnsentCalls, UnsentReport,
     },
 };
+use ferry_wire::KeyUse;
 use prometheus::IntCounterVec;
 use tower::ServiceBuilder;
 

@@ -1,5 +1,5 @@
 //! The task that polls the upstream's descriptors for a policy with `descriptors: reflection`.
-//! `sidecar` runs it. Each read is a *survey*, which `ferry_proxy` defines in `upstream/survey.rs`.
+//! `sidecar` runs it. Each read is a *survey*, which `ferry_proxy` defines in `upstream/releases.rs`.
 
 use std::{sync::Weak, time::Duration};
 

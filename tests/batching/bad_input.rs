@@ -3,7 +3,8 @@
 //! and stored.
 
 use bytes::Bytes;
-use ferry::{proto::mqtt::OldCreateSession, raft::command::NAME_MAX, wire::frame::framed};
+use ferry::{proto::mqtt::OldCreateSession, raft::command::NAME_MAX};
+use ferry_wire::frame::framed;
 use h2::Reason;
 use prost::Message;
 use tokio::{

@@ -6,7 +6,7 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use ferry::wire::frame::framed;
+use ferry_wire::frame::framed;
 use futures_util::future::join_all;
 use prost::Message;
 use prost_reflect::DynamicMessage;

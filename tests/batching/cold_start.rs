@@ -1,7 +1,7 @@
 //! Tests that the first calls of a write merge in front of a slow server. The simulator cannot test
 //! this, because it does not run the proxy's own checks.
 
-use ferry::wire::frame::framed;
+use ferry_wire::frame::framed;
 
 use crate::support::{
     admin,

@@ -6,10 +6,8 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use ferry::{
-    accept::inflate::Encoding,
-    wire::frame::{HEADER, framed},
-};
+use ferry::accept::inflate::Encoding;
+use ferry_wire::frame::{HEADER, framed};
 use flate2::{
     Compression,
     read::{GzEncoder, ZlibEncoder},

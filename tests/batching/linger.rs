@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use ferry::wire::frame::framed;
+use ferry_wire::frame::framed;
 
 use crate::support::{
     admin,

@@ -4,7 +4,7 @@
 use std::{io::Write as _, net::SocketAddr};
 
 use bytes::Bytes;
-use ferry::wire::frame::{HEADER, framed};
+use ferry_wire::frame::{HEADER, framed};
 use flate2::{Compression, write::GzEncoder};
 use http::{HeaderMap, Request};
 use tonic::Code;

@@ -9,10 +9,8 @@ use std::{
 };
 
 use bytes::Bytes;
-use ferry::{
-    policy::Policy,
-    wire::{Scan, frame::framed},
-};
+use ferry::policy::Policy;
+use ferry_wire::{Scan, frame::framed};
 use futures_util::future::join_all;
 use prost::Message;
 use prost_reflect::{DescriptorPool, DynamicMessage, ReflectMessage, Value};

@@ -11,7 +11,7 @@ use std::{
     },
 };
 
-use ferry::wire::frame::framed;
+use ferry_wire::frame::framed;
 use futures_util::future::join_all;
 use prost::Message;
 use prost_reflect::{DescriptorPool, DynamicMessage, Value};

@@ -6,10 +6,8 @@ use std::{
     time::Duration,
 };
 
-use ferry::{
-    accept::{status::PUSHBACK, timeout},
-    wire::frame::framed,
-};
+use ferry::accept::{status::PUSHBACK, timeout};
+use ferry_wire::frame::framed;
 use futures_util::future::join_all;
 use prost_reflect::DynamicMessage;
 use serde_json::json;

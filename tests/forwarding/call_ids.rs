@@ -1,6 +1,6 @@
 //! Tests the call ids and the baggage that a shared batch carries.
 
-use ferry::wire::frame::framed;
+use ferry_wire::frame::framed;
 use futures_util::future::join_all;
 use http::HeaderMap;
 use regex::Regex;

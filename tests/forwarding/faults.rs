@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use ferry::wire::frame::framed;
+use ferry_wire::frame::framed;
 use h2::Reason;
 use http::Uri;
 use tokio::{

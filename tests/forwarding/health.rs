@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use ferry::{policy::ReloadCause, wire::frame::framed};
+use ferry::policy::ReloadCause;
+use ferry_wire::frame::framed;
 use prost::Message;
 use tonic::Code;
 use tonic_health::pb::{

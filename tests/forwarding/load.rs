@@ -4,7 +4,7 @@
 use std::task::Poll;
 
 use bytes::Bytes;
-use ferry::wire::frame::framed;
+use ferry_wire::frame::framed;
 use futures_util::future::poll_fn;
 use tokio::net::TcpStream;
 

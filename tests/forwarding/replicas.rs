@@ -4,7 +4,7 @@
 use std::{collections::BTreeSet, convert::Infallible};
 
 use bytes::Bytes;
-use ferry::wire::frame::framed;
+use ferry_wire::frame::framed;
 use futures_util::future::join_all;
 use http::{HeaderValue, Request};
 use http_body_util::BodyExt as _;

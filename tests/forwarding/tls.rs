@@ -3,7 +3,8 @@
 
 use std::{fs, path::Path, sync::Arc, time::Duration};
 
-use ferry::{policy::ReloadCause, telemetry::names, wire::frame::framed};
+use ferry::{policy::ReloadCause, telemetry::names};
+use ferry_wire::frame::framed;
 use rustls::{
     ClientConfig,
     pki_types::ServerName,

@@ -2,7 +2,7 @@
 //! directions: bytes, metadata, trailers and status. If one side leaves, the other must notice.
 
 use bytes::Bytes;
-use ferry::wire::frame::framed;
+use ferry_wire::frame::framed;
 use h2::Reason;
 use http::HeaderMap;
 use tonic::Code;

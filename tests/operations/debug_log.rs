@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ferry::wire::frame::framed;
+use ferry_wire::frame::framed;
 use tonic::{Code, Status};
 
 use crate::support::{

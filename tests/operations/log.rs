@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use ferry::wire::frame::framed;
+use ferry_wire::frame::framed;
 use futures_util::{StreamExt as _, stream};
 use rustls::ClientConnection;
 use tokio::{

@@ -10,7 +10,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use ferry::wire::frame::framed;
+use ferry_wire::frame::framed;
 use h2::{Reason, client::SendRequest};
 use tokio::{net::TcpStream, task::JoinHandle};
 use tonic::{Code, Status};

@@ -4,7 +4,8 @@
 use std::{fs, os::unix::fs::MetadataExt as _, process::Stdio, time::Duration};
 
 use bytes::Bytes;
-use ferry::{stack::DrainReport, wire::frame::framed};
+use ferry::stack::DrainReport;
+use ferry_wire::frame::framed;
 use tempfile::TempDir;
 use tokio::{
     io::{AsyncBufReadExt as _, BufReader},

@@ -5,7 +5,7 @@ mod forms;
 
 use std::{fs, net::SocketAddr, os::unix::fs::PermissionsExt as _, process::Stdio};
 
-use ferry::wire::frame::framed;
+use ferry_wire::frame::framed;
 use futures_util::future::join_all;
 use prost::Message as _;
 use prost_reflect::{DescriptorPool, DynamicMessage, ReflectMessage as _};

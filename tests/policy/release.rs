@@ -10,7 +10,7 @@ use std::{
     },
 };
 
-use ferry::wire::frame::framed;
+use ferry_wire::frame::framed;
 use futures_util::future::join_all;
 use http::{Request, Response};
 use http_body_util::BodyExt as _;

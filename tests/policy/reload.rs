@@ -13,7 +13,8 @@ use std::{
     },
 };
 
-use ferry::{policy::ReloadCause, wire::frame::framed};
+use ferry::policy::ReloadCause;
+use ferry_wire::frame::framed;
 use tempfile::TempDir;
 use tokio::runtime::Handle;
 use tonic::Code;

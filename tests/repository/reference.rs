@@ -121,7 +121,7 @@ fn the_statuses_page_is_current() {
     let variants: BTreeSet<_> = variants.iter().map(|v| v.to_uppercase()).collect();
     let is_made =
         |name: &String| constructors.contains(name) || variants.contains(&name.replace('_', ""));
-    let errors = ferry::wire::frame::STATUS_NAMES.iter().skip(1);
+    let errors = ferry_wire::frame::STATUS_NAMES.iter().skip(1);
     let made: Vec<_> = errors.map(ToString::to_string).filter(is_made).collect();
     assert!(made.len() > 5, "the source was not searched: {made:?}");
     assert_noted("statuses", &made);

@@ -4,7 +4,7 @@
 use std::{net::SocketAddr, process::Stdio};
 
 use bytes::Bytes;
-use ferry::wire::frame::framed;
+use ferry_wire::frame::framed;
 use futures_util::future::join_all;
 use http::{HeaderMap, HeaderValue};
 use prost::Message;

@@ -4,13 +4,11 @@
 use std::net::{Shutdown, SocketAddr};
 
 use bytes::Bytes;
-use ferry::{
-    proto::mqtt::{
-        CreateSessionRaw, CreateSessionRequest, DeleteSessionRequest, ListSessionReply,
-        ListSessionRequest, OldCreateSession,
-    },
-    wire::frame::{HEADER, framed},
+use ferry::proto::mqtt::{
+    CreateSessionRaw, CreateSessionRequest, DeleteSessionRequest, ListSessionReply,
+    ListSessionRequest, OldCreateSession,
 };
+use ferry_wire::frame::{HEADER, framed};
 use h2::{
     Reason, RecvStream, SendStream,
     client::{ResponseFuture, SendRequest},

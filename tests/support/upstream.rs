@@ -13,7 +13,8 @@ use std::{
 };
 
 use bytes::Bytes;
-use ferry::{proto::mqtt::CreateSessionRequest, wire::frame::framed};
+use ferry::proto::mqtt::CreateSessionRequest;
+use ferry_wire::frame::framed;
 use futures_util::stream;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, request};
 use http_body::Frame;

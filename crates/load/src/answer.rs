@@ -4,7 +4,7 @@
 
 use std::borrow::Cow;
 
-use ferry_layers::wire::frame::STATUS_NAMES;
+use ferry_wire::frame::STATUS_NAMES;
 use percent_encoding::percent_decode;
 
 use super::message::FRAME_HEADER;

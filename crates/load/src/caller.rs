@@ -13,7 +13,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use ferry_layers::wire::frame::framed;
+use ferry_wire::frame::framed;
 
 use super::{
     answer::Verdict,

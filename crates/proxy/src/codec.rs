@@ -4,7 +4,7 @@
 use std::io::Read as _;
 
 use bytes::Bytes;
-use ferry_layers::wire::frame::HEADER;
+use ferry_wire::frame::HEADER;
 use flate2::{
     Compression,
     bufread::{GzEncoder, ZlibEncoder},
@@ -59,7 +59,7 @@ impl Codec {
 
 #[cfg(test)]
 mod tests {
-    use ferry_layers::wire::frame::framed;
+    use ferry_wire::frame::framed;
 
     use super::*;
 

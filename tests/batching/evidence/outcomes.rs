@@ -1,7 +1,7 @@
 //! Tests what callers and the upstream observe after each error status, for shared batches and lone
 //! calls, under each version of the policy.
 
-use ferry::wire::frame::STATUS_NAMES;
+use ferry_wire::frame::STATUS_NAMES;
 
 use super::*;
 

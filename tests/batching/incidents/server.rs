@@ -126,8 +126,8 @@ impl Server {
             _ = stream.flow_control().release_capacity(bytes.len());
             body.extend_from_slice(&bytes);
         }
-        let Ok(ferry::wire::frame::Unary::Message(message)) =
-            ferry::wire::frame::unary(&body.clone().into())
+        let Ok(ferry_wire::frame::Unary::Message(message)) =
+            ferry_wire::frame::unary(&body.clone().into())
         else {
             return Err(failure(Code::Internal));
         };

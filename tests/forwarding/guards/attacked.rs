@@ -130,7 +130,7 @@ async fn calls_that_are_reset_as_they_are_made_do_not_cost_others_their_upstream
     let hostile = Hostile::begin(named("rapid reset"), served.address());
     for call in 0..CALLS {
         line.create(&format!("x-{call}"), b"s").await;
-        dialogue.write(ferry::wire::frame::framed(b"still?"), false);
+        dialogue.write(ferry_wire::frame::framed(b"still?"), false);
         let said = crate::support::client::more(&mut heard).await;
         assert!(said.expect("no reset").is_some(), "the dialogue goes on");
     }

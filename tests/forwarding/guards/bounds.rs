@@ -299,7 +299,7 @@ async fn a_connection_without_calls_is_closed_in_time_and_one_with_a_call_is_not
     idle.create("x", b"s").await;
     idle.closed().await;
     until_refused(&served, "idle").await;
-    dialogue.write(ferry::wire::frame::framed(b"still?"), false);
+    dialogue.write(ferry_wire::frame::framed(b"still?"), false);
     let said = crate::support::client::more(&mut heard).await;
     assert!(said.expect("no reset").is_some());
     drop::<Line>(busy);

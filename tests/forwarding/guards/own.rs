@@ -2,10 +2,8 @@
 //! ferry itself holds their requests and replies.
 
 use bytes::Bytes;
-use ferry::{
-    proto::meta::{GetReply, GetRequest, SetRequest},
-    wire::frame::framed,
-};
+use ferry::proto::meta::{GetReply, GetRequest, SetRequest};
+use ferry_wire::frame::framed;
 use futures_util::future::join_all;
 use prost::Message;
 use tonic::Code;

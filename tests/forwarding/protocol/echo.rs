@@ -11,7 +11,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use ferry::wire::frame::{HEADER, framed};
+use ferry_wire::frame::{HEADER, framed};
 use flate2::{Compression, read};
 use h2::{Reason, RecvStream, server::SendResponse};
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response};

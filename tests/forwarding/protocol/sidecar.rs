@@ -4,10 +4,8 @@
 use std::{fs, net::SocketAddr, ops::Deref, time::Duration};
 
 use bytes::Bytes;
-use ferry::{
-    policy::{Policy, ReloadCause},
-    wire::frame::framed,
-};
+use ferry::policy::{Policy, ReloadCause};
+use ferry_wire::frame::framed;
 use prost::encoding::{WireType, encode_key, encode_varint};
 use tempfile::TempDir;
 use tokio::time;

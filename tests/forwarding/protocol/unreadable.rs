@@ -2,7 +2,7 @@
 //! check that the call would escape.
 
 use bytes::Bytes;
-use ferry::wire::frame::framed;
+use ferry_wire::frame::framed;
 use http::{Request, StatusCode};
 use tonic::Code;
 

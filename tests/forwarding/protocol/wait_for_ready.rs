@@ -34,7 +34,7 @@ const LONG: Option<&str> = Some("300S");
 /// which never waits for the upstream.
 async fn until_read(line: &Line) {
     let check = grpc("/grpc.health.v1.Health/Check");
-    line.ask(check, ferry::wire::frame::framed(b"")).await;
+    line.ask(check, ferry_wire::frame::framed(b"")).await;
 }
 
 #[tokio::test]

@@ -1,6 +1,6 @@
 //! Tests the advice that `record` and `verify` print, and what happens when a user follows it.
 
-use ferry::wire::frame::framed;
+use ferry_wire::frame::framed;
 use prost_reflect::{DescriptorPool, DynamicMessage, ReflectMessage as _};
 use serde_json::{Value, json};
 use tonic::Code;

@@ -3,10 +3,8 @@
 
 use std::{collections::BTreeMap, path::Path};
 
-use ferry::{
-    policy::{self, KeyRow, NodeFile, Policy},
-    wire::frame::STATUS_NAMES,
-};
+use ferry::policy::{self, KeyRow, NodeFile, Policy};
+use ferry_wire::frame::STATUS_NAMES;
 use serde_json::{Value, json};
 
 use super::{keep_current, table};

@@ -218,13 +218,13 @@ mod tests {
         let faults = |text: &str| {
             paths(&tree(&[
                 ("ARCHITECTURE.md", text),
-                ("crates/core/src/batch/window.rs", ""),
+                ("crates/layers/src/batch/window.rs", ""),
             ]))
         };
         assert_eq!(faults("see `src/gone.rs`").len(), 1);
         assert!(
             faults(
-                "`crates/core/src/batch/` and `crates/core/src/batch/window.rs` and `cargo test`"
+                "`crates/layers/src/batch/` and `crates/layers/src/batch/window.rs` and `cargo test`"
             )
             .is_empty()
         );

@@ -7,9 +7,9 @@ use super::source::File;
 const PURE: &[&str] = &[
     "crates/base/src/command/",
     "crates/base/src/telemetry/names.rs",
-    "crates/core/src/batch/",
-    "crates/core/src/limit/",
-    "crates/core/src/wire/",
+    "crates/layers/src/batch/",
+    "crates/layers/src/limit/",
+    "crates/wire/src/",
     "crates/policy/src/resolve/routes.rs",
     "crates/policy/src/sections/guards.rs",
     "crates/policy/src/yaml/fault.rs",
@@ -49,22 +49,22 @@ const PURE: &[&str] = &[
 
 /// The files in the `PURE` folders that are exempt, because they drive the pure logic.
 const DRIVERS: &[&str] = &[
-    "crates/core/src/batch/builder.rs",
-    "crates/core/src/batch/callers.rs",
-    "crates/core/src/batch/entry.rs",
-    "crates/core/src/batch/in_flight.rs",
-    "crates/core/src/batch/admit/bypass.rs",
-    "crates/core/src/batch/admit/queue.rs",
-    "crates/core/src/batch/reply.rs",
-    "crates/core/src/batch/admit/reservation.rs",
-    "crates/core/src/batch/service.rs",
-    "crates/core/src/batch/admit/shed.rs",
-    "crates/core/src/batch/admit/waiter.rs",
-    "crates/core/src/batch/wakeup.rs",
-    "crates/core/src/batch/worker.rs",
-    "crates/core/src/limit/ask.rs",
-    "crates/core/src/limit/permit.rs",
-    "crates/core/src/limit/service.rs",
+    "crates/layers/src/batch/builder.rs",
+    "crates/layers/src/batch/callers.rs",
+    "crates/layers/src/batch/entry.rs",
+    "crates/layers/src/batch/in_flight.rs",
+    "crates/layers/src/batch/admit/skip.rs",
+    "crates/layers/src/batch/admit/queue.rs",
+    "crates/layers/src/batch/reply.rs",
+    "crates/layers/src/batch/admit/reservation.rs",
+    "crates/layers/src/batch/service.rs",
+    "crates/layers/src/batch/admit/shed.rs",
+    "crates/layers/src/batch/admit/waiter.rs",
+    "crates/layers/src/batch/wakeup.rs",
+    "crates/layers/src/batch/worker.rs",
+    "crates/layers/src/limit/ask.rs",
+    "crates/layers/src/limit/permit.rs",
+    "crates/layers/src/limit/service.rs",
     "crates/proxy/src/breaker/mod.rs",
     "crates/proxy/src/breaker/notices.rs",
 ];
@@ -122,14 +122,14 @@ fn every_listed_path_exists() {
 #[test]
 fn a_clock_or_a_lock_in_a_pure_core_is_refused() {
     let faults = |path, text| purity(&[File::new(path, text)]).len();
-    let pure = "crates/core/src/wire/scan.rs";
+    let pure = "crates/wire/src/scan.rs";
     for planted in [
         "let t = Instant::now();",
         "use std::sync::Mutex;",
         "async fn f() {}",
     ] {
         assert_eq!(faults(pure, planted), 1, "{planted}");
-        assert_eq!(faults("crates/core/src/batch/worker.rs", planted), 0);
+        assert_eq!(faults("crates/layers/src/batch/worker.rs", planted), 0);
     }
     assert_eq!(faults(pure, "// Instant::now"), 0);
     assert_eq!(faults(pure, "cost.awaits_scout();\nreply.await;"), 1);

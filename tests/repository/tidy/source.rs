@@ -219,7 +219,7 @@ mod tests {
     fn uncommented_constants(files: &[File]) -> Vec<String> {
         let mut faults = Vec::new();
         for file in files {
-            if !file.is_source() || !file.path.starts_with("crates/core/src/limit/") {
+            if !file.is_source() || !file.path.starts_with("crates/layers/src/limit/") {
                 continue;
             }
             let code = file.code();
@@ -252,11 +252,11 @@ mod tests {
     fn a_constant_that_shares_a_comment_is_refused() {
         let faults = |path: &str, text: &str| uncommented_constants(&[File::new(path, text)]).len();
         let shared = "/// Both.\nconst A: u8 = 1;\npub(super) const B: u8 = 2;\n";
-        assert_eq!(faults("crates/core/src/limit/a.rs", shared), 1);
-        assert_eq!(faults("crates/core/src/limit/a/tests.rs", shared), 0);
-        assert_eq!(faults("crates/core/src/batch/a.rs", shared), 0);
+        assert_eq!(faults("crates/layers/src/limit/a.rs", shared), 1);
+        assert_eq!(faults("crates/layers/src/limit/a/tests.rs", shared), 0);
+        assert_eq!(faults("crates/layers/src/batch/a.rs", shared), 0);
         let own = "/// One.\nconst A: u8 = 1;\nconst fn b() {}\n";
-        assert_eq!(faults("crates/core/src/limit/a.rs", own), 0);
+        assert_eq!(faults("crates/layers/src/limit/a.rs", own), 0);
     }
 
     #[test]

@@ -3,7 +3,8 @@
 use std::io::Write as _;
 
 use bytes::Bytes;
-use ferry::{proto::mqtt::SetSubscribeRequest, wire::frame::framed};
+use ferry::proto::mqtt::SetSubscribeRequest;
+use ferry_wire::frame::framed;
 use flate2::{Compression, write::GzEncoder};
 use tonic::Code;
 

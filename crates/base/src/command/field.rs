@@ -1,7 +1,7 @@
 //! Reads protobuf fields as slices of their message, without decoding the message into a struct.
 //! The `change` and `expansion` modules parse commands with these functions.
 
-use ferry_layers::wire::{Record, WireType, records};
+use ferry_wire::{Record, WireType, records};
 
 use super::CommandError;
 

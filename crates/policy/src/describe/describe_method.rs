@@ -4,10 +4,10 @@
 use ferry_layers::{
     batch::{Close, Wait},
     limit::Algorithm,
-    wire::{
-        Expected, FieldState, KeyUse, Lift, Made, Plan, Require, SharedField,
-        rules::{Bound, LegacyReply, Matching},
-    },
+};
+use ferry_wire::{
+    Expected, FieldState, KeyUse, Lift, Made, Plan, Require, SharedField,
+    rules::{Bound, LegacyReply, Matching},
 };
 use tonic::Code;
 

@@ -1,7 +1,7 @@
 //! Describes how a batch's reply is divided among its callers, and how ferry detects failures in
 //! it. `describe_method` includes these lines in a method's plan.
 
-use ferry_layers::wire::{
+use ferry_wire::{
     Plan,
     rules::{Fails, KeyPair, Matching, Missing, Path, Role, StatusRule},
 };

@@ -1,7 +1,7 @@
 //! Drafts the rule for a method whose request and reply are the same *envelope* message, with the
 //! list of records nested inside it, as in Jina.
 
-use ferry_layers::wire::rules::Rules;
+use ferry_wire::rules::Rules;
 use prost_reflect::{FieldDescriptor, Kind, MethodDescriptor};
 
 use super::{

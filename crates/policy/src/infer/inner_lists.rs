@@ -5,7 +5,7 @@
 //! still has two parts for two entries, and the first caller gets a part that belongs to the
 //! second.
 
-use ferry_layers::wire::{Plan, rules::Matching};
+use ferry_wire::{Plan, rules::Matching};
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 
 use super::{

@@ -2,7 +2,7 @@
 //! the list that replaced them. Drafts the `lift` and `reply.legacy` settings for the clients that
 //! still send that form.
 
-use ferry_layers::wire::Plan;
+use ferry_wire::Plan;
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 
 use super::{

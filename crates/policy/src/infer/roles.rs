@@ -6,7 +6,7 @@
 //! shared, or keeps the call unbatched. It also leaves a batch request's options unset. This module
 //! checks the other messages.
 
-use ferry_layers::wire::{FieldState, Made, Plan, SplitShape};
+use ferry_wire::{FieldState, Made, Plan, SplitShape};
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 
 use super::fields::{

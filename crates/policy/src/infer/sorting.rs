@@ -2,7 +2,7 @@
 //! batches from deadlocking on row locks, and `on_duplicate_key` puts two deletes of one record
 //! into different batches.
 
-use ferry_layers::wire::rules::{Matching, Rules};
+use ferry_wire::rules::{Matching, Rules};
 use prost_reflect::{FieldDescriptor, Kind, MethodDescriptor};
 
 use super::{

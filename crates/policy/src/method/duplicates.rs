@@ -1,7 +1,7 @@
 //! Checks a rule's `on_duplicate_key`, which says how entries with the same key may share a batch,
 //! and resolves it for the plan.
 
-use ferry_layers::wire::{
+use ferry_wire::{
     KeyUse,
     rules::{Matching, Missing, Rules},
 };

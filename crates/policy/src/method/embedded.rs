@@ -2,7 +2,7 @@
 //! applied when the rule's plan is compiled.
 
 use ferry_base::command::Kind as Write;
-use ferry_layers::wire::{Condition, FieldState, Require};
+use ferry_wire::{Condition, FieldState, Require};
 use prost_reflect::FieldDescriptor;
 
 use super::{descriptors::Types, request::form::Form};

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use ferry_layers::wire::{Message, Plan, Shape, rules::Rules};
+use ferry_wire::{Message, Plan, Shape, rules::Rules};
 use prost_reflect::MethodDescriptor;
 
 use super::{

@@ -5,7 +5,7 @@
 //! batch method's own callers could set an option such as `allow_partial`, which breaks that
 //! promise. So their rule inherits only if it leaves every such call unbatched.
 
-use ferry_layers::wire::FieldState;
+use ferry_wire::FieldState;
 use prost_reflect::Kind;
 
 use super::{descriptors::Descriptors, request::form::Form};

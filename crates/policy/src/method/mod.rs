@@ -17,7 +17,7 @@ mod standing;
 use std::sync::Arc;
 
 use ferry_base::command::Kind as Write;
-use ferry_layers::wire::{Lift, Plan, Require, Shape, rules::Rules};
+use ferry_wire::{Lift, Plan, Require, Shape, rules::Rules};
 use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 
 use self::{
@@ -268,7 +268,7 @@ fn plan(
     if let Some(number) = around_entry {
         let within = types.own(entry);
         let holder = types.field_mut(entry_type, number)?;
-        holder.kind = ferry_layers::wire::Kind::Message(within);
+        holder.kind = ferry_wire::Kind::Message(within);
         if !required.is_empty() {
             holder.require = Require::Present;
         }

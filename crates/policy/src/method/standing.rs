@@ -9,7 +9,7 @@ mod rivals;
 
 use std::collections::{BTreeMap, HashMap};
 
-use ferry_layers::wire::Plan;
+use ferry_wire::Plan;
 use prost_reflect::{DescriptorPool, Kind, MessageDescriptor, MethodDescriptor};
 
 use super::{Checked, Descriptors, check, descriptors::Renames, request::retired};

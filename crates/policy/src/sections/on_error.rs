@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use ferry_layers::wire::{
+use ferry_wire::{
     frame::STATUS_NAMES,
     rules::{Bound, Unbatch},
 };

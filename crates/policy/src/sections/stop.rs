@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeSet, fmt, sync::Arc};
 
-use ferry_layers::wire::Plan;
+use ferry_wire::Plan;
 use prost_reflect::DescriptorPool;
 
 use super::{Mode, Policy};

@@ -2,7 +2,7 @@
 //! and model configurations. The proxy uses this to decide which inference calls may merge, and
 //! `compare` uses it to decode raw tensors.
 
-use ferry_layers::wire::{WireType, records};
+use ferry_wire::{WireType, records};
 use prost::Message;
 use prost_reflect::{DynamicMessage, Value};
 

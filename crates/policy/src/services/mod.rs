@@ -8,7 +8,7 @@ mod robustmq;
 mod store;
 
 use ferry_base::command::{Expansion, Kind};
-use ferry_layers::wire::Plan;
+use ferry_wire::Plan;
 
 use self::{
     robustmq::{METHODS, Values},

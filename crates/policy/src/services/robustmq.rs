@@ -5,7 +5,7 @@
 //! Both kinds of value are encoded with bincode 1: numbers are little-endian and of fixed width,
 //! and bytes after the last field are ignored.
 
-use ferry_layers::wire::{WireType, records};
+use ferry_wire::{WireType, records};
 
 use crate::sections::Layout;
 

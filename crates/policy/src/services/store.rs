@@ -3,7 +3,7 @@
 //! about the first kind and sends the second unbatched.
 
 use ferry_base::command::{Kind, NAME_MAX};
-use ferry_layers::wire::{Plan, Require, WireType, records};
+use ferry_wire::{Plan, Require, WireType, records};
 
 use crate::sections::Method;
 

@@ -4,7 +4,7 @@
 use std::{path::Path, sync::LazyLock};
 
 use bytes::{Bytes, BytesMut};
-use ferry_layers::wire::{
+use ferry_wire::{
     Piece, Scan,
     rules::{Divided, Failure, Findings, Trust},
 };

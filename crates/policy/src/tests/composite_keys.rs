@@ -2,7 +2,7 @@
 //! parts to entries.
 
 use bytes::Bytes;
-use ferry_layers::wire::{Parts, Scan};
+use ferry_wire::{Parts, Scan};
 
 use super::{inferred::first, value_keys::policy_of};
 

@@ -3,7 +3,7 @@
 
 use std::fs;
 
-use ferry_layers::wire::{Reason, Scan};
+use ferry_wire::{Reason, Scan};
 
 use super::*;
 

@@ -4,7 +4,7 @@
 use std::fs;
 
 use bytes::Bytes;
-use ferry_layers::wire::{Reason, Scan};
+use ferry_wire::{Reason, Scan};
 use prost::encoding::{WireType, encode_key, encode_varint};
 
 use super::*;

@@ -2,7 +2,7 @@
 //! is a request or reply that nests its list inside other messages.
 
 use bytes::BytesMut;
-use ferry_layers::wire::{
+use ferry_wire::{
     records,
     rules::{Doubt, Findings, Trust},
 };

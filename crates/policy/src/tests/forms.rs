@@ -4,7 +4,7 @@
 use std::fs;
 
 use bytes::{Bytes, BytesMut};
-use ferry_layers::wire::{Parts, Reason, Scan};
+use ferry_wire::{Parts, Reason, Scan};
 use tempfile::TempDir;
 
 use super::*;

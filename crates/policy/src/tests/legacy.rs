@@ -2,7 +2,7 @@
 //! drafts for them, and how the two forms merge.
 
 use bytes::{Bytes, BytesMut};
-use ferry_layers::wire::{Form, Parts, Piece, Plan, Reason, Scan};
+use ferry_wire::{Form, Parts, Piece, Plan, Reason, Scan};
 
 use super::{inferred::inferred, value_keys::policy_of};
 

@@ -11,8 +11,8 @@ use ferry_base::{
 use ferry_layers::{
     batch::{Close, QueueSettings, WindowSettings},
     limit::{Algorithm, LimitSettings},
-    wire::{Form, Scan},
 };
+use ferry_wire::{Form, Scan};
 use tonic::Code;
 
 use super::*;

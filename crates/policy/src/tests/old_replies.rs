@@ -1,6 +1,6 @@
 //! Tests `reply.legacy`, which returns a legacy client's part in a singular field of the reply.
 
-use ferry_layers::wire::rules::OldReply;
+use ferry_wire::rules::OldReply;
 
 use super::batches::{Answer, Batched};
 

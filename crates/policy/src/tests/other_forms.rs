@@ -5,7 +5,7 @@
 use std::fs;
 
 use bytes::Bytes;
-use ferry_layers::wire::{Parts, Scan};
+use ferry_wire::{Parts, Scan};
 
 use super::*;
 

@@ -4,7 +4,7 @@
 use std::fs;
 
 use bytes::{Bytes, BytesMut};
-use ferry_layers::wire::{Piece, Reason, Scan};
+use ferry_wire::{Piece, Reason, Scan};
 use prost_reflect::{DescriptorPool, DynamicMessage};
 
 use super::*;

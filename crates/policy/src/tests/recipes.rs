@@ -4,7 +4,7 @@
 use std::{fs, path::PathBuf};
 
 use bytes::BytesMut;
-use ferry_layers::wire::{Piece, Reason, Scan, records};
+use ferry_wire::{Piece, Reason, Scan, records};
 
 use super::*;
 

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use ferry_layers::wire::{Reason, Scan};
+use ferry_wire::{Reason, Scan};
 use proptest::prelude::*;
 use prost_reflect::{DynamicMessage, Value};
 

@@ -4,7 +4,7 @@
 use std::fs;
 
 use bytes::Bytes;
-use ferry_layers::wire::Scan;
+use ferry_wire::Scan;
 use prost_reflect::prost_types;
 
 use super::*;

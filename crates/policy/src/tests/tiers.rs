@@ -2,7 +2,7 @@
 
 use std::{fs, path::PathBuf};
 
-use ferry_layers::wire::Scan;
+use ferry_wire::Scan;
 
 use super::*;
 use crate::yaml::spelling::TEST_VARIABLE;

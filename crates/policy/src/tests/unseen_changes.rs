@@ -4,7 +4,7 @@
 use std::{fs, path::Path, sync::Arc};
 
 use bytes::Bytes;
-use ferry_layers::wire::{
+use ferry_wire::{
     Scan,
     rules::{Divided, Doubt, Findings, Trust},
 };

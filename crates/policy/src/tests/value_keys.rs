@@ -1,7 +1,7 @@
 //! Tests `entry_key: [.]`, with which an entry that is a string or a number is its own key.
 
 use bytes::Bytes;
-use ferry_layers::wire::{Reason, Scan};
+use ferry_wire::{Reason, Scan};
 
 use crate::sections::Policy;
 

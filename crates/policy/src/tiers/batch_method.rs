@@ -5,7 +5,7 @@
 //! describe, such as a conditional transaction. The derived rule therefore merges only requests
 //! that a sidecar could have built.
 
-use ferry_layers::wire::{Made, Wrap, rules::Missing};
+use ferry_wire::{Made, Wrap, rules::Missing};
 use prost_reflect::{Cardinality, MessageDescriptor, MethodDescriptor};
 
 use crate::{

@@ -6,10 +6,10 @@ mod reference_forms;
 mod reference_maps;
 mod reference_other;
 #[allow(dead_code, reason = "the core's own tests use more of it")]
-#[path = "../../../core/src/wire/tests/support.rs"]
+#[path = "../../../wire/src/tests/support.rs"]
 mod support;
 
 use bytes::{Bytes, BytesMut};
-use ferry_layers::wire::*;
+use ferry_wire::*;
 
 use self::support::*;

@@ -1,7 +1,7 @@
 //! The [`Evidence`] against merging that the breaker keeps and logs, and the [`Scope`] and
 //! [`Level`] that say which calls it concerns. PURE (no clock, IO or async).
 
-use ferry_layers::wire::frame::STATUS_NAMES;
+use ferry_wire::frame::STATUS_NAMES;
 use tonic::{Code, Status};
 
 use super::{codes::Codes, terms::Trigger};

@@ -31,8 +31,8 @@ use bytes::Bytes;
 use ferry_layers::{
     batch::Batch,
     limit::{Classify, Outcome},
-    wire::{Piece, Plan},
 };
+use ferry_wire::{Piece, Plan};
 use http::{HeaderMap, uri::Authority};
 use tonic::{Code, Status};
 use tower::util::BoxCloneSyncService;

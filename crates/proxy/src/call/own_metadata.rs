@@ -6,11 +6,9 @@
 
 use std::ops::RangeInclusive;
 
-use ferry_layers::{
-    batch::{Batch, TraceContext},
-    wire::rules::IdShape,
-};
+use ferry_layers::batch::{Batch, TraceContext};
 use ferry_policy::Role;
+use ferry_wire::rules::IdShape;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use tonic::metadata::{BinaryMetadataValue, MetadataMap};
 

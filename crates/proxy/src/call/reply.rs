@@ -2,10 +2,8 @@
 //! converts the errors found while splitting a reply to statuses.
 
 use bytes::Bytes;
-use ferry_layers::{
-    batch::{BatchError, Split},
-    wire::{EntryStatus, Parts, SplitError},
-};
+use ferry_layers::batch::{BatchError, Split};
+use ferry_wire::{EntryStatus, Parts, SplitError};
 use tonic::{Code, Status};
 
 use super::failure::{Cause, is_from_upstream};

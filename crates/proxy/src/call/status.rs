@@ -2,10 +2,8 @@
 
 use std::time::Duration;
 
-use ferry_layers::{
-    batch::BatchError,
-    wire::{ScanError, frame::FrameError},
-};
+use ferry_layers::batch::BatchError;
+use ferry_wire::{ScanError, frame::FrameError};
 use tonic::{Code, Status, metadata::MetadataValue};
 
 pub use ferry_policy::ShedAnswer;

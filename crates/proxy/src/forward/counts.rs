@@ -6,10 +6,8 @@
 use std::{sync::Arc, time::Instant};
 
 use bytes::Bytes;
-use ferry_layers::{
-    clock::now,
-    wire::frame::{STATUS_NAMES, status_of_http},
-};
+use ferry_layers::clock::now;
+use ferry_wire::frame::{STATUS_NAMES, status_of_http};
 use http::{HeaderMap, StatusCode};
 use http_body::Frame;
 use prometheus::{Histogram, IntCounter};

@@ -1,6 +1,6 @@
 //! Forwards HTTP/1 requests to a remote upstream, and streams the bodies in both directions.
 
-use ferry_layers::wire::frame::status_of_http;
+use ferry_wire::frame::status_of_http;
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::BodyExt as _;
 use tonic::body::Body;

@@ -25,7 +25,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use ferry_layers::wire::frame::HEADER;
+use ferry_wire::frame::HEADER;
 use futures_util::{FutureExt, future::BoxFuture};
 use http_body::{Body, Frame};
 use http_body_util::{BodyExt, combinators::InspectFrame};
@@ -200,7 +200,7 @@ impl fmt::Debug for IdleStream {
 mod tests {
     use std::future::poll_fn;
 
-    use ferry_layers::wire::frame::framed;
+    use ferry_wire::frame::framed;
     use tokio::time::timeout;
 
     use super::*;

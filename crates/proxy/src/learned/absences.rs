@@ -6,7 +6,8 @@
 
 use std::sync::{Arc, Mutex};
 
-use ferry_layers::{lock::lock, wire::rules::Matching};
+use ferry_layers::lock::lock;
+use ferry_wire::rules::Matching;
 use tonic::Code;
 
 use super::{proof::Proof, subject::Subject};

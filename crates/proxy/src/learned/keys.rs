@@ -3,7 +3,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use ferry_layers::wire::{
+use ferry_wire::{
     Piece,
     rules::{Echo, Fields, Guess, Trust},
 };

@@ -6,10 +6,8 @@ use std::{
     time::Duration,
 };
 
-use ferry_layers::{
-    clock::now,
-    wire::rules::{Doubt, Trust},
-};
+use ferry_layers::clock::now;
+use ferry_wire::rules::{Doubt, Trust};
 
 use super::{
     absences::Absences, audits::AuditSchedule, conflicts::Conflicts, guesses::GuessState,

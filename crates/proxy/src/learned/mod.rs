@@ -31,11 +31,9 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use ferry_layers::{
-    lock::lock,
-    wire::{Piece, rules::Learned},
-};
+use ferry_layers::lock::lock;
 use ferry_policy::{MethodState, Policy, kserve};
+use ferry_wire::{Piece, rules::Learned};
 
 use self::subject::Subject;
 pub(crate) use self::{

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use ferry_layers::wire::rules::Guess;
+use ferry_wire::rules::Guess;
 
 use super::{guesses::GuessState, knowledge::Knowledge};
 use crate::breaker::{Admission, Event, Scope, Trigger};

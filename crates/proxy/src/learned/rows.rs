@@ -4,12 +4,9 @@
 
 use std::sync::{Arc, Mutex};
 
-use ferry_layers::{
-    clock::now,
-    lock::lock,
-    wire::{Piece, key_hash, rules::Guess},
-};
+use ferry_layers::{clock::now, lock::lock};
 use ferry_policy::kserve;
+use ferry_wire::{Piece, key_hash, rules::Guess};
 
 use super::{
     guesses::GuessState,

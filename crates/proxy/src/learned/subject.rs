@@ -3,12 +3,9 @@
 
 use std::sync::Arc;
 
-use ferry_layers::{
-    batch::Close,
-    limit::Algorithm,
-    wire::{Plan, rules::Guess},
-};
+use ferry_layers::{batch::Close, limit::Algorithm};
 use ferry_policy::{MethodState, Mode, OnError, Policy, Rivals, Stop};
+use ferry_wire::{Plan, rules::Guess};
 use http::HeaderMap;
 use prometheus::IntCounter;
 use prost_reflect::MessageDescriptor;

@@ -3,7 +3,7 @@
 //! `pipeline/deliver.rs` asks this for each converted batch of one.
 
 use bytes::Bytes;
-use ferry_layers::wire::{
+use ferry_wire::{
     Piece, Plan, SplitError,
     rules::{Divided, Failure},
 };

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use ferry_layers::wire::{WireType, records, rules::Count};
+use ferry_wire::{WireType, records, rules::Count};
 use prost::encoding::{fixed32, fixed64, uint32};
 use tokio::time::{Instant, timeout};
 

@@ -17,9 +17,9 @@ use ferry_layers::{
     batch::{Batch, BatchError, HandedOver},
     clock::now,
     lock::lock,
-    wire::KeyUse,
 };
 use ferry_policy::compare::differing_fields;
+use ferry_wire::KeyUse;
 use tonic::{Code, Status};
 use tower::Service as _;
 

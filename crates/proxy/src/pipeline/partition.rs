@@ -1,4 +1,4 @@
-//! Connects gRPC calls to the generic batching layer in `crates/core/src/batch/`, which knows
+//! Connects gRPC calls to the generic batching layer in `crates/layers/src/batch/`, which knows
 //! nothing about them.
 //!
 //! [`CallRules`] answers that layer's questions from the policy: which calls may share a batch, how
@@ -12,13 +12,11 @@ use std::{
 };
 
 use bytes::Bytes;
-use ferry_layers::{
-    batch::{
-        Answering, Coalesce, PartitionLimit, QueueSettings, Reasons, Sealing, ShedReason, Weight,
-        WindowSettings,
-    },
-    wire::frame::HEADER,
+use ferry_layers::batch::{
+    Answering, Coalesce, PartitionLimit, QueueSettings, Reasons, Sealing, ShedReason, Weight,
+    WindowSettings,
 };
+use ferry_wire::frame::HEADER;
 use http::uri::Authority;
 
 use crate::{
@@ -268,10 +266,8 @@ impl Coalesce<Call> for CallRules {
 #[cfg(test)]
 pub(super) mod tests {
     use bytes::BytesMut;
-    use ferry_layers::{
-        batch::{Batch, BatchLayer, Caller, Held, Window},
-        wire::{Field, KeyUse, Kind, Message, NonPortable, Plan, Require, Scan, Shape},
-    };
+    use ferry_layers::batch::{Batch, BatchLayer, Caller, Held, Window};
+    use ferry_wire::{Field, KeyUse, Kind, Message, NonPortable, Plan, Require, Scan, Shape};
     use tonic::Status;
     use tower::{Layer, service_fn};
 

@@ -10,7 +10,8 @@
 use std::{sync::Mutex, time::Duration};
 
 use bytes::Bytes;
-use ferry_layers::{lock::lock, wire::rules::Rules};
+use ferry_layers::lock::lock;
+use ferry_wire::rules::Rules;
 use http::Request;
 use tokio::time::{Instant, timeout};
 use tonic::Status;

@@ -9,7 +9,7 @@
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
-use ferry_layers::wire::{
+use ferry_wire::{
     frame::{self, HEADER, Unary},
     rules::{Rules, Stream},
 };

@@ -5,8 +5,8 @@
 
 use std::{sync::Arc, time::Duration};
 
-use ferry_layers::wire::{Plan, rules::Rules};
 use ferry_policy::{Method, OnError, Retry};
+use ferry_wire::{Plan, rules::Rules};
 use tonic::{Code, Status};
 
 use crate::call::{

@@ -10,11 +10,9 @@ use std::{
 };
 
 use bytes::Bytes;
-use ferry_layers::{
-    batch::{BatchError, Reservation, Wait},
-    wire::{Scan, rules::Learned},
-};
+use ferry_layers::batch::{BatchError, Reservation, Wait};
 use ferry_policy::{MethodState, Mode, Resolved};
+use ferry_wire::{Scan, rules::Learned};
 use futures_util::future::{BoxFuture, Either, FutureExt as _, TryFutureExt as _};
 use http::uri::Authority;
 use tokio::time::{Instant, timeout_at};

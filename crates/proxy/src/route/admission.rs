@@ -25,9 +25,9 @@ use ferry_layers::{
     clock::now,
     limit::{Forwarded, LimitLayer, Load, PartitionId, Patience},
     lock::lock,
-    wire::Piece,
 };
 use ferry_policy::{Limited, Routes};
+use ferry_wire::Piece;
 use futures_util::FutureExt as _;
 use prometheus::{IntCounter, IntCounterVec};
 use tokio::{sync::oneshot, time::timeout_at};

@@ -4,15 +4,13 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ferry_layers::{
-    clock::now,
-    wire::{
-        Form, Piece, Plan, Scan,
-        frame::{self, HEADER, Unary},
-        rules::Learned,
-    },
-};
+use ferry_layers::clock::now;
 use ferry_policy::{Check, MetadataRules, OnFailure, RouteSpec};
+use ferry_wire::{
+    Form, Piece, Plan, Scan,
+    frame::{self, HEADER, Unary},
+    rules::Learned,
+};
 use http::{HeaderMap, HeaderName, request::Parts};
 use tonic::Status;
 

@@ -15,8 +15,8 @@ use ferry_layers::{
     batch::{BatchError, Skip},
     clock::now,
     limit::Forwarded,
-    wire::Piece,
 };
+use ferry_wire::Piece;
 use futures_util::future::BoxFuture;
 use http::{Request, Response};
 use http_body::Body;

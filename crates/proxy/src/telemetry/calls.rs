@@ -7,7 +7,7 @@
 use std::sync::{Arc, OnceLock};
 
 use ferry_base::telemetry::{names, opts};
-use ferry_layers::wire::frame::STATUS_NAMES;
+use ferry_wire::frame::STATUS_NAMES;
 use prometheus::{IntCounter, IntCounterVec};
 use tonic::Code;
 

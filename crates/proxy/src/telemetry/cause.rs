@@ -4,7 +4,8 @@
 
 use std::{fmt, time::Duration};
 
-use ferry_layers::{limit::Bottleneck, wire::frame::STATUS_NAMES};
+use ferry_layers::limit::Bottleneck;
+use ferry_wire::frame::STATUS_NAMES;
 use tonic::Code;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -10,7 +10,7 @@ use std::sync::{
     atomic::{AtomicU32, Ordering::Relaxed},
 };
 
-use ferry_layers::wire::{Plan, rules::OldReply};
+use ferry_wire::{Plan, rules::OldReply};
 
 /// The score at which to warn. It is high enough that an operator's few test calls cause no
 /// warning.

@@ -17,7 +17,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use ferry_layers::wire::frame::HEADER;
+use ferry_wire::frame::HEADER;
 use h2::{Reason, RecvStream, SendStream};
 use http::StatusCode;
 use http_body::{Body, Frame, SizeHint};

@@ -10,11 +10,11 @@ mod omitted;
 mod origin;
 pub(crate) mod pool;
 mod reflection;
+mod releases;
 mod repeat;
 mod replay;
 #[cfg(test)]
 pub(crate) mod stub;
-mod survey;
 
 pub use body::ReplyBody;
 pub(crate) use body::RequestBody;

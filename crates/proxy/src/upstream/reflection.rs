@@ -18,7 +18,7 @@ use tonic_reflection::pb::v1::{
     server_reflection_response::MessageResponse as Answer,
 };
 
-use super::{RemoteClient, origin::Origin, survey::Candidate};
+use super::{RemoteClient, origin::Origin, releases::Candidate};
 
 /// The few fields of a `FileDescriptorProto` that are needed to identify a file and follow its
 /// imports. The others are skipped, since they can take a hundred times their size when decoded.

@@ -10,7 +10,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use ferry_layers::wire::frame::framed;
+use ferry_wire::frame::framed;
 use h2::{
     RecvStream,
     server::{Builder, SendResponse},

@@ -3,7 +3,7 @@
 //!
 //! The groups share the data directory, the log database and its writer thread, so that one sync
 //! serves all of them. Each has its own Raft core, state database and apply thread. A key's group
-//! is a stable hash of the key ([`ferry_layers::wire::group_of`]) over the number of groups, which
+//! is a stable hash of the key ([`ferry_wire::group_of`]) over the number of groups, which
 //! never changes.
 
 mod pipelines;
@@ -18,7 +18,8 @@ use std::{
 };
 
 use ferry_base::{store_settings::GROUPS_MAX, telemetry::CertificateExpiry};
-use ferry_layers::{lock::lock, wire};
+use ferry_layers::lock::lock;
+use ferry_wire as wire;
 use futures_util::future::{join_all, select_all};
 use openraft::async_runtime::watch::WatchReceiver as _;
 use prometheus::Registry;

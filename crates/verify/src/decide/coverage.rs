@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use ferry_layers::wire::FieldState;
 use ferry_policy::Effect;
+use ferry_wire::FieldState;
 use prost_reflect::{DynamicMessage, MessageDescriptor, Value};
 
 use super::conclusion::{Case, Inquiry, Need, setting};

@@ -1,8 +1,8 @@
 //! Chooses `reply.match`, which says how each caller's part of a reply is found, and
 //! `reply.missing`, which says what a missing part means. `Case::conclude` runs this check.
 
-use ferry_layers::wire::rules::{Matching, ValueType};
 use ferry_policy::Effect;
+use ferry_wire::rules::{Matching, ValueType};
 
 use super::{
     conclusion::{Inquiry, Need, lines, setting},

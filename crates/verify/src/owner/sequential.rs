@@ -1,8 +1,8 @@
 //! The report's texts about writes to one key: which calls the rule keeps in separate batches, and
 //! the offer of `--sequential`, which lets them merge.
 
-use ferry_layers::wire::{KeyUse, rules::Matching};
 use ferry_policy::Method;
+use ferry_wire::{KeyUse, rules::Matching};
 
 /// Returns the fields in which two writes must differ to share a batch, worded to follow "calls
 /// with the same". Returns `None` if `rule` has no such fields.

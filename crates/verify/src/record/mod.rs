@@ -14,12 +14,12 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
-use ferry_layers::wire::Plan;
 use ferry_policy::{
     Descriptors, Effect, Mode, Policy,
     vocabulary::{is_idempotency_key, may_be_secret, may_hold_secret, only_routes},
 };
 use ferry_proxy::accept::request::tap::Exchange;
+use ferry_wire::Plan;
 use serde_json::Value;
 
 use self::{

@@ -6,8 +6,8 @@
 
 use std::{collections::BTreeSet, fmt, path::Path};
 
-use ferry_layers::wire::{records, rules::OldReply};
 use ferry_policy::{Method, Policy};
+use ferry_wire::{records, rules::OldReply};
 use prost_reflect::{FieldDescriptor, Kind, MethodDescriptor};
 use serde_json::json;
 

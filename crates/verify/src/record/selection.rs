@@ -10,8 +10,8 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use ferry_layers::wire::Piece;
 use ferry_policy::Method;
+use ferry_wire::Piece;
 
 use crate::samples::sharing::{Candidate, repeats_key};
 

@@ -3,8 +3,8 @@
 
 use std::fmt;
 
-use ferry_layers::wire::rules::Matching;
 use ferry_policy::{Method, Mode};
+use ferry_wire::rules::Matching;
 
 use crate::{
     decide::{

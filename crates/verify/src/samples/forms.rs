@@ -3,8 +3,8 @@
 //! when a legacy call is needed. Pure.
 
 use bytes::Bytes;
-use ferry_layers::wire::rules::{Matching, OldReply};
 use ferry_policy::{Descriptors, Method, json::UNKNOWN_FIELDS};
+use ferry_wire::rules::{Matching, OldReply};
 use prost_reflect::{FieldDescriptor, MessageDescriptor};
 use serde_json::{Map, Value, json};
 

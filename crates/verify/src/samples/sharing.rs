@@ -7,13 +7,13 @@ use std::{
 };
 
 use bytes::Bytes;
-use ferry_layers::wire::{
-    FieldState, KeyUse, Piece, Reason, Scan,
-    rules::{Matching, OldReply},
-};
 use ferry_policy::{
     Classify, Descriptors, Drafts, MetadataRules, Method,
     vocabulary::{is_idempotency_key, is_request_id, may_be_secret, only_routes},
+};
+use ferry_wire::{
+    FieldState, KeyUse, Piece, Reason, Scan,
+    rules::{Matching, OldReply},
 };
 use prost_reflect::{Kind, MessageDescriptor};
 use serde_json::Value;

@@ -2,8 +2,8 @@
 //! runs this before the trials.
 
 use anyhow::Result;
-use ferry_layers::wire::Scan;
 use ferry_policy::Method;
+use ferry_wire::Scan;
 
 use crate::{
     edit::draft::rule_of,

@@ -3,7 +3,7 @@
 //! not refute it.
 
 use anyhow::Result;
-use ferry_layers::wire::rules::Matching;
+use ferry_wire::rules::Matching;
 
 use crate::{
     decide::{

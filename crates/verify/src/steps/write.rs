@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use anyhow::Result;
-use ferry_layers::wire::FieldState;
 use ferry_policy::Mode;
+use ferry_wire::FieldState;
 
 use crate::{
     decide::{

@@ -10,8 +10,8 @@
 
 use std::{cell::RefCell, collections::BTreeSet, rc::Rc};
 
-use ferry_layers::wire::{Piece, rules::StatusRule};
 use ferry_policy::{Effect, Method, compare::Difference, gets_record};
+use ferry_wire::{Piece, rules::StatusRule};
 
 use super::compare::{Allowed, Answer, Comparison};
 use crate::samples::{

@@ -10,12 +10,12 @@ use std::{
 };
 
 use bytes::Bytes;
-use ferry_layers::wire::{frame::STATUS_NAMES, rules::Audit};
 use ferry_policy::compare::{Difference, differences, in_json};
 use ferry_proxy::{
     call::EXPLAIN,
     upstream::{Replies, is_http_not_found},
 };
+use ferry_wire::{frame::STATUS_NAMES, rules::Audit};
 use http::HeaderMap;
 use prost_reflect::{DynamicMessage, MessageDescriptor, SerializeOptions};
 use serde_json::{Value, json};

@@ -6,8 +6,8 @@
 use std::cell::Cell;
 
 use anyhow::Result;
-use ferry_layers::wire::rules::OldReply;
 use ferry_policy::{Effect, Method, compare::Difference};
+use ferry_wire::rules::OldReply;
 use prost_reflect::{FieldDescriptor, Kind};
 use serde_json::{Value, json};
 

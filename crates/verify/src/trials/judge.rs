@@ -4,13 +4,13 @@
 use std::collections::HashSet;
 
 use bytes::Bytes;
-use ferry_layers::wire::{
+use ferry_policy::Method;
+use ferry_proxy::pipeline::resends_apart;
+use ferry_wire::{
     Form, KeyUse, Piece, Scan,
     frame::STATUS_NAMES,
     rules::{Divided, Doubt, Failure, Findings, Trust},
 };
-use ferry_policy::Method;
-use ferry_proxy::pipeline::resends_apart;
 use tonic::{Code, Status};
 
 use super::{

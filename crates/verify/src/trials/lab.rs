@@ -8,9 +8,9 @@ use std::{cell::RefCell, ops::Deref, rc::Rc};
 
 use anyhow::Result;
 use bytes::Bytes;
-use ferry_layers::wire::Piece;
 use ferry_policy::{Effect, Method};
 use ferry_proxy::upstream::Replies;
+use ferry_wire::Piece;
 use futures_util::future::try_join_all;
 use serde_json::Value;
 use tonic::Status;

@@ -7,11 +7,11 @@
 use std::collections::{HashMap, HashSet};
 
 use anyhow::Result;
-use ferry_layers::wire::{
+use ferry_policy::Method;
+use ferry_wire::{
     records,
     rules::{Matching, Step},
 };
-use ferry_policy::Method;
 use prost::encoding;
 
 use super::{

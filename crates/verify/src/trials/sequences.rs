@@ -4,8 +4,8 @@
 use std::rc::Rc;
 
 use anyhow::Result;
-use ferry_layers::wire::Scan;
 use ferry_policy::{Method, vocabulary::is_clock};
+use ferry_wire::Scan;
 
 use super::{
     baseline::{Call, Outcome},

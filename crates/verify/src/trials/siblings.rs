@@ -4,8 +4,8 @@
 use std::rc::Rc;
 
 use anyhow::Result;
-use ferry_layers::wire::rules::Matching;
 use ferry_policy::Effect;
+use ferry_wire::rules::Matching;
 
 use super::{
     baseline::{Call, Outcome},

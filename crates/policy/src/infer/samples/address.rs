@@ -4,7 +4,7 @@
 //! The address follows from the rule's keys, and from the fields that the service's read takes. Its
 //! fields therefore need not be named like keys.
 
-use ferry_layers::wire::rules::Matching;
+use ferry_wire::rules::Matching;
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 
 use super::{

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use ferry_layers::wire::{FieldState, Require};
+use ferry_wire::{FieldState, Require};
 use prost_reflect::{
     Cardinality, FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor, Syntax,
 };

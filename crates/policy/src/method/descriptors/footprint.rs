@@ -2,7 +2,7 @@
 //! before decoding it. The file's size is no useful bound, since two bytes on the wire can become a
 //! kilobyte.
 
-use ferry_layers::wire::{WireType, records};
+use ferry_wire::{WireType, records};
 use prost_reflect::{Kind, MessageDescriptor, ReflectMessage as _, prost_types::FileDescriptorSet};
 
 pub(super) const NOT_A_SET: &str = "neither a .proto file nor a compiled descriptor set";

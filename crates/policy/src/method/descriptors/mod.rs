@@ -24,7 +24,7 @@ use prost_reflect::{
     MethodDescriptor, ServiceDescriptor, Syntax,
 };
 
-use ferry_layers::wire::{Field, Kind, Message, NonPortable, Require};
+use ferry_wire::{Field, Kind, Message, NonPortable, Require};
 
 use self::files::{pool, reflected};
 use crate::yaml::{At, Found, Position, fault, nearest};

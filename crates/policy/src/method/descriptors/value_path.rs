@@ -1,7 +1,7 @@
 //! Defines [`Place`], a path of fields through the descriptors, and converts it to the `Path` by
 //! which `wire` finds the value in an encoded message.
 
-use ferry_layers::wire::rules::{Path, Step, ValueType};
+use ferry_wire::rules::{Path, Step, ValueType};
 use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor};
 
 use super::{fields, scalar_kind};
@@ -132,7 +132,7 @@ impl Place {
     }
 
     /// Returns the wire type of this value, if it is a number.
-    pub(crate) fn number_wire(&self) -> Option<ferry_layers::wire::WireType> {
+    pub(crate) fn number_wire(&self) -> Option<ferry_wire::WireType> {
         let value = self.path().value;
         matches!(value, ValueType::Number(_)).then(|| value.wire())
     }

@@ -1,7 +1,7 @@
 //! Converts the [`Table`] of a reply into the [`Rules`] and the [`ReplyShape`] by which `wire`
 //! splits that reply and finds its errors.
 
-use ferry_layers::wire::{
+use ferry_wire::{
     ReplyShape, SplitShape, StatusShape,
     rules::{KnownFields, Missing, OldReply, Path, Rules, StatusRule},
 };

@@ -36,7 +36,7 @@ mod table;
 mod tallies;
 mod warnings;
 
-use ferry_layers::wire::{ReplyShape, rules::Rules};
+use ferry_wire::{ReplyShape, rules::Rules};
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 
 use super::{

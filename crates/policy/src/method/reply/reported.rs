@@ -1,7 +1,7 @@
 //! Detects an error that a single call's reply reports in its fields, although the gRPC status is
 //! OK. `ferry verify` and `ferry record` use this.
 
-use ferry_layers::wire::rules::{ErrorRule, Fails};
+use ferry_wire::rules::{ErrorRule, Fails};
 use prost_reflect::{Kind, MethodDescriptor};
 
 use super::statuses::{guess_error, in_field};

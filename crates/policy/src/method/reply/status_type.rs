@@ -2,7 +2,7 @@
 //! come first, and the rest is guessed from the names of the status's fields and enum values.
 //! `statuses` decides which fields to treat as statuses.
 
-use ferry_layers::wire::{
+use ferry_wire::{
     frame::STATUS_NAMES,
     rules::{Fails, Path, StatusRule, SuccessCode, ValueType},
 };

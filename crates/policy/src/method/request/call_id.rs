@@ -1,7 +1,7 @@
 //! Resolves `call_id`: a request field that only names its call, so that calls that differ in it
 //! can still merge.
 
-use ferry_layers::wire::{
+use ferry_wire::{
     ReplyShape,
     rules::{CallId, NestedCallId, Role, Rules},
 };

@@ -1,7 +1,7 @@
 //! Resolves `columns` and `tensors`, which describe methods whose requests and replies store their
 //! rows column by column. The result is the [`Table`] by which `wire` merges and splits the rows.
 
-use ferry_layers::wire::{
+use ferry_wire::{
     Condition, FieldState,
     rules::{Element, Layout, Role, Rules, Table},
 };

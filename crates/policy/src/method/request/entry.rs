@@ -4,7 +4,7 @@
 //! - a message that is built from some of the request's fields;
 //! - one element of a list in the request: a message, a string, bytes or a number.
 
-use ferry_layers::wire::{Kind, Made, Wrap};
+use ferry_wire::{Kind, Made, Wrap};
 use prost_reflect::MessageDescriptor;
 
 use super::form::Form;

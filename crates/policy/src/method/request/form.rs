@@ -2,7 +2,7 @@
 //! method under `call`. It also resolves `discriminator_fields` and `unbatchable_if`, which keep
 //! calls from merging. The parent module `method` builds the plan from the results.
 
-use ferry_layers::wire::{Condition, FieldState, Lift, Wrap, rules::Path};
+use ferry_wire::{Condition, FieldState, Lift, Wrap, rules::Path};
 use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 
 use super::share;
@@ -388,9 +388,9 @@ pub(crate) fn zero_if_absent(
 /// Returns the setting, and the name under it, at which to report the plan's error `why`.
 pub(crate) fn blame<'a>(
     file: &'a MethodFile,
-    why: &ferry_layers::wire::PlanError,
+    why: &ferry_wire::PlanError,
 ) -> (&'static str, &'a At<String>) {
-    use ferry_layers::wire::PlanError::{EmptyElsewhere, ManyRemembered, NotOneValue};
+    use ferry_wire::PlanError::{EmptyElsewhere, ManyRemembered, NotOneValue};
     let form = &file.form;
     let named = |name: &&At<String>, field: &str| name.value.rsplit('.').next() == Some(field);
     let (key, name) = match why {

@@ -7,7 +7,7 @@
 //! in only one must distinguish them. Also, each field of the single form must end up where the
 //! upstream reads it. Otherwise a caller would get OK for a value that was not written.
 
-use ferry_layers::wire::{Lift, LiftedField};
+use ferry_wire::{Lift, LiftedField};
 use prost_reflect::{Cardinality, FieldDescriptor, MessageDescriptor};
 
 use super::share::may_lack;

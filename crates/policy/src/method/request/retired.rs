@@ -6,7 +6,7 @@
 //! the field out of the rule, so calls that set it go unbatched. With descriptors from files,
 //! `standing` rejects that removal if a reload causes it, or if the rule has `lift.from`.
 
-use ferry_layers::wire::FieldState;
+use ferry_wire::FieldState;
 use prost::Message as _;
 use prost_reflect::{
     DescriptorPool, FieldDescriptor, MessageDescriptor,

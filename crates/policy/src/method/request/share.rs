@@ -2,7 +2,7 @@
 //! batch method's request, beside the list of entries. A batch holds each such field only once, so
 //! all its calls must have the same value.
 
-use ferry_layers::wire::SharedField;
+use ferry_wire::SharedField;
 use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor};
 
 use super::form::one_of_none;

@@ -1,6 +1,6 @@
 //! Resolves `sort`: the fields by which the calls of a batch are ordered.
 
-use ferry_layers::wire::rules::{Matching, Path, Rules};
+use ferry_wire::rules::{Matching, Path, Rules};
 
 use super::form::Form;
 use crate::{sections::MethodFile, yaml::Found};

@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use ferry_layers::wire::{
+use ferry_wire::{
     Plan,
     rules::{KnownFields, Matching, Path, StatusList, StatusRule, Stream, Summary},
 };

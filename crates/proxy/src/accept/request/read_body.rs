@@ -12,7 +12,7 @@ use std::{
 };
 
 use bytes::{Bytes, BytesMut};
-use ferry_layers::wire::frame::{self, HEADER};
+use ferry_wire::frame::{self, HEADER};
 use http::HeaderMap;
 use http_body::Body;
 use tonic::{Code, Status};

@@ -7,7 +7,8 @@
 use std::{convert::Infallible, sync::Arc};
 
 use bytes::Bytes;
-use ferry_layers::{batch::BatchError, wire::frame};
+use ferry_layers::batch::BatchError;
+use ferry_wire::frame;
 use futures_util::stream;
 use http::{HeaderMap, HeaderName, Response, header};
 use http_body::Frame;

@@ -9,7 +9,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use ferry_layers::wire::frame;
+use ferry_wire::frame;
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, header, request::Parts};
 use http_body::{Body as HttpBody, Frame, SizeHint};
 use tonic::{Code, Status, body::Body};

@@ -11,12 +11,10 @@ use std::{
 };
 
 use bytes::Bytes;
-use ferry_layers::{
-    lock::lock,
-    wire::{
-        Form, Plan, Scan,
-        frame::{self, HEADER, Unary},
-    },
+use ferry_layers::lock::lock;
+use ferry_wire::{
+    Form, Plan, Scan,
+    frame::{self, HEADER, Unary},
 };
 use http::{HeaderMap, Request, Response, Version, header::CONTENT_LENGTH};
 use http_body::{Body as HttpBody, Frame, SizeHint};

@@ -9,9 +9,9 @@ use ferry_base::transport::{ClientFiles, Endpoint};
 use ferry_layers::{
     batch::Callers,
     limit::{Classify, Outcome},
-    wire::frame,
 };
 use ferry_policy::{Connections, Policy};
+use ferry_wire::frame;
 use http::{HeaderMap, Response};
 use http_body::Body;
 use http_body_util::{BodyExt, StreamBody};

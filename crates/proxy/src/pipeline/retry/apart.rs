@@ -4,7 +4,8 @@
 use std::{collections::HashSet, sync::atomic::Ordering::Relaxed};
 
 use bytes::Bytes;
-use ferry_layers::{batch::BatchError, clock::now, lock::lock, wire::KeyUse};
+use ferry_layers::{batch::BatchError, clock::now, lock::lock};
+use ferry_wire::KeyUse;
 use futures_util::future::{join, join_all};
 use tonic::Status;
 

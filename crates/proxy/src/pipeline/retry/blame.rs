@@ -2,7 +2,7 @@
 //!
 //! `verdict.rs` passes these codes to the breaker, as the cause of the bisection's cost.
 
-use ferry_layers::wire::rules::Rules;
+use ferry_wire::rules::Rules;
 use tonic::Code;
 
 use crate::breaker::Codes;
@@ -45,7 +45,7 @@ impl Blame {
 
 #[cfg(test)]
 mod tests {
-    use ferry_layers::wire::rules::Missing;
+    use ferry_wire::rules::Missing;
 
     use super::*;
 

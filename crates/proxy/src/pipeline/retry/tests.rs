@@ -12,9 +12,9 @@ use ferry_base::{
 use ferry_layers::{
     batch::{BatchLayer, Callers, ClosedBy, Coalesce, HandedOver},
     limit::{Algorithm, LimitLayer, LimitSettings},
-    wire::Scan,
 };
 use ferry_policy::{Connections, Policy, Retry};
+use ferry_wire::Scan;
 use futures_util::FutureExt;
 use prometheus::Opts;
 use prost::Message;

@@ -3,7 +3,8 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use ferry_layers::{batch::BatchError, lock::lock, wire::rules::Findings};
+use ferry_layers::{batch::BatchError, lock::lock};
+use ferry_wire::rules::Findings;
 use tonic::Status;
 
 use super::{Below, Part, Recovering, attempt::Share};

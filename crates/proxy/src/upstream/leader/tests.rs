@@ -13,8 +13,9 @@ use std::{
 };
 
 use ferry_base::transport::ClientFiles;
-use ferry_layers::{clock::now, wire::frame::framed};
+use ferry_layers::clock::now;
 use ferry_policy::{Connections, Guards, Policy};
+use ferry_wire::frame::framed;
 use futures_util::FutureExt;
 use http::{HeaderMap, Request, Response};
 use http_body_util::{BodyExt, Empty};

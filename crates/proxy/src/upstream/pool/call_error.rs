@@ -8,7 +8,7 @@
 //! code that answers the caller changes that to UNAVAILABLE if the method is idempotent, or if the
 //! policy reports lost calls as a direct connection would (`as_direct`).
 
-use ferry_layers::wire::frame::status_of_http;
+use ferry_wire::frame::status_of_http;
 use h2::Reason;
 use http::{HeaderMap, StatusCode};
 use percent_encoding::percent_decode;

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeSet, fmt};
 
-use ferry_layers::wire::frame::STATUS_NAMES;
+use ferry_wire::frame::STATUS_NAMES;
 use tonic::Code;
 
 use super::{Question, Reason, Unknown};

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::BytesMut;
-use ferry_layers::wire::frame::{HEADER, framed};
+use ferry_wire::frame::{HEADER, framed};
 use http::{Request, Uri, header};
 use prost::Message as _;
 use tonic::Code;

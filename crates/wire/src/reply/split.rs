@@ -1,0 +1,580 @@
+//! Splits a batch's reply into an answer for each caller. Programs call [`Plan::split`], and the
+//! proxy calls `Plan::examine`, which also reports what the reply shows about the upstream.
+//!
+//! A caller gets a part only if that part is known to be its own (see `pairing.rs`). If one entry's
+//! part is uncertain, only its caller gets an error. If the reply as a whole does not fit the
+//! batch, every caller does.
+//!
+//! The callers' replies are written into one buffer, which saves an allocation for each.
+
+use std::{borrow::Cow, ops::Range};
+
+use bytes::{Bytes, BytesMut};
+
+use super::{
+    doubt::Doubt,
+    fit::Trust,
+    opened::{Opened, Replies},
+    pairing::Owned,
+    summary::Failed,
+};
+use crate::{
+    encoding::{Kind, Malformed, Step, ValueType, WireType, put_record, records},
+    plan::{ErrorRule, Expected, Missing, Plan, ReplyCheck, SplitError, SplitShape, StatusRule},
+    request::{Form, Piece},
+};
+
+/// The gRPC code for a caller whose part cannot be found.
+const INTERNAL: i32 = 13;
+/// The most bytes spent on copies of one reply to equal reads, which differ only in their call ids.
+/// Above this, the reads are resent unbatched.
+const MAX_COPIED_BYTES: usize = 64 << 20;
+/// The field number of the value in a protobuf map entry.
+const MAP_VALUE: u32 = 2;
+
+/// The answers for a batch's callers.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Parts {
+    /// Every caller gets the whole reply.
+    Same(Bytes),
+    /// Each caller gets its own part, or its own error, in the order of the pieces.
+    Each(Vec<Result<Bytes, EntryStatus>>),
+}
+
+/// The status of a failed entry.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct EntryStatus {
+    /// The gRPC code; never 0.
+    pub code: i32,
+    /// The status message.
+    pub message: String,
+    /// The whole encoded status if it has details, and otherwise empty.
+    pub details: Bytes,
+}
+
+/// The outcome of splitting a reply.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Divided {
+    /// Every caller gets the whole reply.
+    Same(Bytes),
+    /// Each caller's part or failure, in the order of the pieces.
+    Each(Vec<Result<Bytes, Failure>>),
+    /// The reply reports an error that only some entries may have caused, so the batch should be
+    /// bisected.
+    Rejected(EntryStatus),
+}
+
+/// Why a caller gets no part.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Failure {
+    /// Its entry failed.
+    Status(EntryStatus),
+    /// The reply does not fit the rule, for the given reason.
+    Unmatched(String),
+    /// The caller's own call should be resent unbatched.
+    Alone,
+}
+
+/// Observations about a reply, apart from its parts.
+#[derive(Debug, Default)]
+pub struct Findings {
+    /// How the reply contradicts the policy, if it does.
+    pub doubt: Option<Doubt>,
+    /// The reads for which the reply reports an error: each one's index among the pieces, and the
+    /// error's code.
+    pub errors: Vec<(usize, i32)>,
+    /// The number of calls that fail or must be resent because they have no part, or only a
+    /// placeholder. Such calls are counted only if the rules' `missing` is `None` or `Alone`.
+    pub unanswered: usize,
+}
+
+/// A caller's reply as a range of the shared buffer, which is still being written, or its failure.
+pub(super) type Draft = Result<Range<usize>, Failure>;
+
+impl Plan {
+    /// Splits the `reply` to a batch that was merged from `pieces`.
+    ///
+    /// # Errors
+    /// If the reply does not divide into one part for each entry, or says that the batch did not
+    /// take effect. The error concerns every caller.
+    pub fn split<'a>(
+        &self,
+        reply: &Bytes,
+        pieces: impl IntoIterator<Item = &'a Piece>,
+    ) -> Result<Parts, SplitError> {
+        let pieces: Vec<_> = pieces.into_iter().collect();
+        let status = |failure| match failure {
+            Failure::Status(status) => status,
+            Failure::Unmatched(why) => plain(INTERNAL, why),
+            Failure::Alone => plain(INTERNAL, NO_PART.into()),
+        };
+        Ok(match self.divide(reply, &pieces, true)? {
+            Divided::Same(reply) => Parts::Same(reply),
+            Divided::Each(parts) => {
+                Parts::Each(parts.into_iter().map(|p| p.map_err(status)).collect())
+            }
+            Divided::Rejected(status) => Parts::Each(vec![Err(status); pieces.len()]),
+        })
+    }
+
+    /// Splits `reply` like [`Plan::split`], but also returns the outcomes that
+    /// [`Rules`](crate::rules::Rules) can ask for, such as bisecting or resending.
+    ///
+    /// `is_whole` is false if the reply's stream broke off. A missing part then says nothing about
+    /// its entry.
+    ///
+    /// # Errors
+    /// As for `split`.
+    #[doc(hidden)]
+    pub fn divide(
+        &self,
+        reply: &Bytes,
+        pieces: &[&Piece],
+        is_whole: bool,
+    ) -> Result<Divided, SplitError> {
+        let trust = Trust::by_names(&self.rules);
+        self.examine(reply, pieces, is_whole, trust, &mut Findings::default())
+    }
+
+    /// Splits `reply` like `divide`, with the given `trust` in guessed keys. Records its
+    /// observations about the reply in `findings`.
+    ///
+    /// # Errors
+    /// As for `split`.
+    #[doc(hidden)]
+    pub fn examine(
+        &self,
+        reply: &Bytes,
+        pieces: &[&Piece],
+        is_whole: bool,
+        trust: Trust,
+        findings: &mut Findings,
+    ) -> Result<Divided, SplitError> {
+        let divided = match self.without_unsafe_fields(reply, pieces) {
+            None => self.parts(reply, pieces, is_whole, trust, findings)?,
+            Some((rest, doubt)) => {
+                // Reads fail here, so that they are resent. A write cannot be resent, so its caller
+                // gets the reply without the unsafe fields.
+                let divided = if self.rules.read {
+                    Divided::Each(vec![Err(unclear()); pieces.len()])
+                } else {
+                    self.parts(&rest, pieces, is_whole, trust, findings)?
+                };
+                findings.doubt = Some(doubt);
+                divided
+            }
+        };
+        if !self.returns_call_id() {
+            return Ok(divided);
+        }
+        let parts = match divided {
+            Divided::Same(reply)
+                if self.rules.merges_equal && reply.len() * pieces.len() > MAX_COPIED_BYTES =>
+            {
+                vec![Err(Failure::Alone); pieces.len()]
+            }
+            Divided::Same(reply) => vec![Ok(reply); pieces.len()],
+            Divided::Each(parts) => parts,
+            Divided::Rejected(_) => return Ok(divided),
+        };
+        let named = parts.into_iter().zip(pieces);
+        Ok(Divided::Each(
+            named
+                .map(|(part, piece)| Ok(self.with_call_id(part?, piece)))
+                .collect(),
+        ))
+    }
+
+    /// Does the work of `examine`, apart from removing unsafe fields and restoring call ids.
+    fn parts(
+        &self,
+        reply: &Bytes,
+        pieces: &[&Piece],
+        is_whole: bool,
+        trust: Trust,
+        Findings {
+            doubt,
+            errors,
+            unanswered,
+        }: &mut Findings,
+    ) -> Result<Divided, SplitError> {
+        let failed = self.error_in(reply, pieces)?;
+        if let Some(Failed {
+            rule,
+            code,
+            status,
+            is_copied,
+        }) = &failed
+        {
+            let listed = |codes: &Vec<i64>| codes.is_empty() || codes.contains(code);
+            if pieces.len() > 1 && (self.rules.read || rule.bisect.as_ref().is_some_and(listed)) {
+                return Ok(Divided::Rejected(status.clone()));
+            }
+            if self
+                .rules
+                .unbatch_on
+                .iter()
+                .any(|it| status.message.contains(&it.message))
+            {
+                return Ok(Divided::Each(vec![Err(Failure::Alone); pieces.len()]));
+            }
+            if !is_copied {
+                let failure = match self.rules.read {
+                    true => Failure::Alone,
+                    false => Failure::Status(status.clone()),
+                };
+                return Ok(Divided::Each(vec![Err(failure); pieces.len()]));
+            }
+        }
+        for held in &self.reply.require {
+            self.check(held, reply)?;
+        }
+        if let Some(table) = &self.rules.table {
+            return Ok(table.split(reply, pieces, failed.map(|failed| failed.rule), doubt));
+        }
+        let Some(shape) = &self.reply.split else {
+            // Check the counts only if the reply has no error, which would explain any count.
+            if failed.is_none()
+                && let Some(count) = self.wrong_count(reply, pieces)?
+            {
+                let failure =
+                    Failure::Unmatched(format!("the call may have taken effect: {count}"));
+                *doubt = Some(count);
+                return Ok(Divided::Each(vec![Err(failure); pieces.len()]));
+            }
+            return Ok(Divided::Same(self.without_dropped_fields(reply)?));
+        };
+        let mut out = BytesMut::with_capacity(2 * reply.len());
+        let holder = self.rules.parts_holder.as_ref();
+        let within = holder.map(|path| path.find(reply)).transpose();
+        let within = within.map_err(|why| self.no_reply(why))?;
+        let has_holder = matches!(within, Some(Some(_)));
+        let explains_absence = |error: &ErrorRule| {
+            let rival = holder.and_then(|path| path.rival(reply));
+            rival.is_none_or(|numbers| numbers == error.numbers)
+        };
+        let within = match within {
+            None => Cow::Borrowed(&reply[..]),
+            Some(Some(within)) => within,
+            Some(None)
+                if failed
+                    .as_ref()
+                    .is_some_and(|failed| explains_absence(failed.rule)) =>
+            {
+                Cow::default()
+            }
+            // The holder of the parts is absent. Another member of its oneof may hold the answers
+            // of all callers, so no caller can be given the reply.
+            Some(None) => return Ok(Divided::Each(vec![Err(unclear()); pieces.len()])),
+        };
+        let replies = Replies {
+            whole: reply,
+            within: &within,
+        };
+        let opened = Opened::of(self, shape, replies, pieces, failed.is_some(), trust, doubt)?;
+        let mut unknown = opened.others.iter().find_map(|it| {
+            Doubt::of_fields(&within[it.start..it.end], self.rules.known.reply.as_ref())
+        });
+        unknown = unknown.or_else(|| Doubt::of_envelope(self, reply));
+        let is_complete = is_whole && failed.is_none();
+        let missing = match (failed, is_whole) {
+            (_, false) => Err(()),
+            (Some(_), true) => Ok(Some(Missing::Empty)),
+            (None, true) => Ok(self.rules.missing),
+        };
+        let mut drafts: Vec<Draft> = Vec::with_capacity(pieces.len());
+        let mut next = 0;
+        for (place, piece) in pieces.iter().enumerate() {
+            let own = next..next + piece.entries() as usize;
+            let first = own.start;
+            next = own.end;
+            if self.rules.read
+                && let Some(code) = opened.error_code(self, own.clone())
+                && !self.is_plain_miss(shape, &opened, first, code)
+            {
+                errors.push((place, code));
+            }
+            let start = out.len();
+            let written = match piece.form() {
+                Form::Whole | Form::Fields | Form::Value if self.wrap.is_some() => {
+                    self.unwrapped(shape, &opened, first, missing, &mut unknown, &mut out)?
+                }
+                Form::Fields if let Some(field) = &self.rules.legacy_reply => {
+                    self.in_legacy_field(field, &opened, first, missing, &mut out)?
+                }
+                form => self.write_same_type_reply(&opened, form, own, missing, &mut out)?,
+            };
+            if matches!(written, Err(Failure::Alone | Failure::Unmatched(_)))
+                && matches!(missing, Ok(None | Some(Missing::Alone)))
+                && *opened.owned(first) == Owned::Nothing
+            {
+                *unanswered += 1;
+            }
+            drafts.push(written.map(|()| start..out.len()));
+        }
+        if unknown.is_some() && self.rules.read {
+            drafts.fill(Err(unclear()));
+        }
+        *doubt = doubt.take().or(unknown);
+        if is_complete && let Some(tally) = self.wrong_tally(reply, &opened, pieces, &drafts)? {
+            let failure = Failure::Unmatched(format!("the call may have taken effect: {tally}"));
+            for draft in drafts.iter_mut().filter(|draft| draft.is_ok()) {
+                *draft = Err(failure.clone());
+            }
+            doubt.get_or_insert(tally);
+        }
+        let out = out.freeze();
+        let parts = drafts.into_iter().map(|draft| Ok(out.slice(draft?)));
+        let mut parts: Vec<Result<Bytes, Failure>> = parts.collect();
+        // Callers of the batch method itself get their parts in the reply's own envelope, and only
+        // their own statuses.
+        if self.wrap().is_none() && (holder.is_some() || !self.rules.status_lists.is_empty()) {
+            let mut next = 0;
+            for (part, piece) in parts.iter_mut().zip(pieces) {
+                let own = next..next + piece.entries() as usize;
+                next = own.end;
+                let Ok(part) = part else { continue };
+                if let Some(path) = holder {
+                    *part = path.replace(reply, has_holder.then_some(&part[..])).into();
+                }
+                let is_legacy = self.rules.legacy_reply.is_some() && piece.form() == Form::Fields;
+                opened.keep_own_statuses(if is_legacy { 0..0 } else { own }, part);
+            }
+        }
+        self.keep_own_summaries(reply, &opened, pieces, &mut parts);
+        Ok(Divided::Each(parts))
+    }
+
+    /// Returns the error of the whole batch that `reply` reports, if any. A summary of failures
+    /// that the parts do not account for is such an error too.
+    fn error_in(&self, reply: &[u8], pieces: &[&Piece]) -> Result<Option<Failed<'_>>, SplitError> {
+        for rule in &self.rules.errors {
+            let failure = rule.status.failure(reply);
+            if let Some((code, status)) = failure.map_err(|why| self.no_reply(why))? {
+                return Ok(Some(Failed {
+                    rule,
+                    code,
+                    status,
+                    is_copied: rule.is_copied,
+                }));
+            }
+        }
+        self.unexplained_summary(reply, pieces)
+    }
+
+    /// Returns whether the error `code` of `entry` only means that the record is absent: its part
+    /// holds no record, reports errors only by flags, and `reply.missing` names the same code. Such
+    /// an error need not be confirmed by an unbatched call.
+    fn is_plain_miss(
+        &self,
+        shape: &SplitShape,
+        opened: &Opened<'_>,
+        entry: usize,
+        code: i32,
+    ) -> bool {
+        let (Some((number, _)), Owned::Part(part)) = (&shape.unwrap, &*opened.owned(entry)) else {
+            return false;
+        };
+        let is_flag = |rule: &StatusRule| rule.otherwise.is_some() && rule.message.is_none();
+        let lacks_record = |part: Cow<'_, [u8]>| matches!(self.field_of(&part, *number), Ok(None));
+        self.rules.missing == Some(Missing::Status(code))
+            && self.rules.status_lists.is_empty()
+            && self.rules.statuses.iter().all(is_flag)
+            && self.part_in(opened.parts[*part]).is_ok_and(lacks_record)
+    }
+
+    /// Checks that a top-level field of `reply` has the state that `held` requires.
+    fn check(&self, held: &ReplyCheck, reply: &Bytes) -> Result<(), SplitError> {
+        let mut last = None;
+        for record in records(reply) {
+            let record = record.map_err(|why| self.no_reply(why))?;
+            if record.number == held.number {
+                last = Some(record);
+            }
+        }
+        let set = last.is_some_and(|record| !record.is_default(reply));
+        let (holds, is, must) = match held.is {
+            Expected::Flag(true) => (set, "false", "true"),
+            Expected::Flag(false) => (!set, "true", "false"),
+            Expected::Present => (last.is_some(), "absent", "there"),
+        };
+        match holds {
+            true => Ok(()),
+            false => Err(SplitError::NotHeld {
+                field: format!("{}.{}", self.reply.name, held.name),
+                is,
+                must,
+                code: held.code,
+            }),
+        }
+    }
+
+    /// Returns the type of a part, and the encoding of that type's default value.
+    pub(super) fn part_type(&self) -> (ValueType, &'static [u8]) {
+        match self.rules.part_numbers {
+            None => (ValueType::Message(Vec::new()), &[]),
+            Some(WireType::Fixed32) => (ValueType::Number(Kind::Fixed32), &[0; 4]),
+            Some(WireType::Fixed64) => (ValueType::Number(Kind::Fixed64), &[0; 8]),
+            Some(_) => (ValueType::Number(Kind::Varint), &[0]),
+        }
+    }
+
+    /// Returns the part in an `element` of the list: the whole element, or its value if the list is
+    /// a map.
+    pub(super) fn part_in<'a>(&self, element: &'a [u8]) -> Result<Cow<'a, [u8]>, SplitError> {
+        if !self.rules.is_map {
+            return Ok(Cow::Borrowed(element));
+        }
+        let (_, default) = self.part_type();
+        Ok(self
+            .field_of(element, MAP_VALUE)?
+            .unwrap_or(Cow::Borrowed(default)))
+    }
+
+    /// Returns the field `number` of `element`, read as a value of the parts' type.
+    fn field_of<'a>(
+        &self,
+        element: &'a [u8],
+        number: u32,
+    ) -> Result<Option<Cow<'a, [u8]>>, SplitError> {
+        let (kind, _) = self.part_type();
+        let rivals = Vec::new();
+        let found = Step { number, rivals }.find(element, &kind);
+        found.map_err(|why| self.no_reply(why))
+    }
+
+    /// Writes the reply for a caller whose batch went to another method. That reply is built from
+    /// the part of its one `entry`. Sets `unknown` if the part has a field that the descriptors
+    /// lack.
+    fn unwrapped(
+        &self,
+        shape: &SplitShape,
+        opened: &Opened<'_>,
+        entry: usize,
+        missing: IfMissing,
+        unknown: &mut Option<Doubt>,
+        out: &mut BytesMut,
+    ) -> Result<Result<(), Failure>, SplitError> {
+        if let Some(failure) = opened.failure(self, entry)? {
+            return Ok(Err(failure));
+        }
+        let element = match opened.owned(entry).as_ref() {
+            Owned::Part(part) => Some(opened.parts[*part]),
+            Owned::Nothing => None,
+            Owned::Parts(_) | Owned::Unclear => return Ok(Err(unclear())),
+        };
+        let (kind, _) = self.part_type();
+        let value = element.map(|element| self.part_in(element)).transpose()?;
+        let mut part = value.as_deref();
+        let mut check = |message: Option<&[u8]>, known: &Option<Vec<u32>>| {
+            if let Some(doubt) = message.and_then(|it| Doubt::of_fields(it, known.as_ref())) {
+                *unknown = Some(doubt);
+            }
+        };
+        check(part, &self.rules.known.element);
+        let unwrapped;
+        if let (Some(element), Some((number, name))) = (part, &shape.unwrap) {
+            unwrapped = self.field_of(element, *number)?;
+            part = unwrapped.as_deref();
+            if part.is_none() && missing == Ok(None) {
+                return Ok(Err(Failure::Unmatched(format!(
+                    "the upstream's reply has no {name} for this call: it holds a different response type"
+                ))));
+            }
+        }
+        check(part, &self.rules.known.part);
+        let mut wrapped = Vec::new();
+        let part = match (part, missing) {
+            (Some(part), _) if let Some((number, _)) = &self.rules.part_field => {
+                put_record(&mut wrapped, *number, kind.wire(), part);
+                &wrapped
+            }
+            (Some(part), _) => part,
+            (None, Ok(Some(Missing::Empty))) => &[],
+            (None, missing) => return Ok(Err(absent(missing))),
+        };
+        self.fill(shape, opened.reply, part, &opened.others, out)
+            .map(Ok)
+    }
+
+    /// Writes the reply for a caller whose method has the same reply type as the batch. It gets the
+    /// batch's reply with only the parts and statuses of its `own` entries.
+    fn write_same_type_reply(
+        &self,
+        opened: &Opened<'_>,
+        form: Form,
+        own: Range<usize>,
+        missing: IfMissing,
+        out: &mut BytesMut,
+    ) -> Result<Result<(), Failure>, SplitError> {
+        for entry in own.clone() {
+            // A legacy client would not look for a status inside the reply, so its call fails with
+            // that status. A caller that knows the batch form reads the status from its reply.
+            let has_failed = match opened.failure(self, entry)? {
+                Some(Failure::Status(_)) if form != Form::Single => true,
+                Some(failure) => return Ok(Err(failure)),
+                None => false,
+            };
+            match (opened.owned(entry).as_ref(), missing) {
+                (Owned::Unclear, _) => return Ok(Err(unclear())),
+                (Owned::Nothing, Ok(rule)) if !self.rules.omits_from_list(rule) && !has_failed => {
+                    return Ok(Err(absent(missing)));
+                }
+                _ => {}
+            }
+        }
+        opened.write_own(own, out);
+        Ok(Ok(()))
+    }
+
+    /// Returns whether a batch of `pieces` equals one caller's own call, so that its reply is that
+    /// of a direct call.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_direct(&self, pieces: &[&Piece]) -> bool {
+        matches!(pieces, [piece] if matches!(piece.form(), Form::Batch | Form::Nested))
+    }
+
+    /// Returns the error for a reply that is not valid protobuf.
+    #[cold]
+    pub(super) fn no_reply(&self, why: Malformed) -> SplitError {
+        SplitError::Malformed {
+            message: self.reply.name.clone(),
+            why,
+        }
+    }
+}
+
+/// The `reply.missing` setting that applies to an entry without a part. `Err` means that the reply
+/// broke off, so the setting does not apply.
+pub(super) type IfMissing = Result<Option<Missing>, ()>;
+
+const NO_PART: &str = "the upstream's reply has nothing for this call";
+
+/// Returns the failure for a caller whose entry has no part.
+pub(super) fn absent(missing: IfMissing) -> Failure {
+    match missing {
+        Ok(Some(Missing::Status(code))) => Failure::Status(plain(code, NO_PART.into())),
+        Ok(Some(Missing::Alone)) => Failure::Alone,
+        _ => Failure::Unmatched(format!(
+            "{NO_PART}; reply.missing in the policy says what that means"
+        )),
+    }
+}
+
+/// Returns the failure for a caller whose part cannot be identified.
+pub(super) fn unclear() -> Failure {
+    Failure::Unmatched(
+        "ferry cannot tell which part of the upstream's reply answers this call, which may have \
+         taken effect; see reply.match in the policy"
+            .into(),
+    )
+}
+
+const fn plain(code: i32, message: String) -> EntryStatus {
+    EntryStatus {
+        code,
+        message,
+        details: Bytes::new(),
+    }
+}
