@@ -7,11 +7,16 @@
 #![allow(clippy::disallowed_methods)]
 
 mod batching;
+mod breaker;
 mod forwarding;
+mod health;
 mod operations;
 mod policy;
+mod recovery;
+mod replies;
 mod repository;
 mod services;
 #[cfg(feature = "store")]
 mod store;
 mod support;
+mod verify;

@@ -6,7 +6,6 @@ mod client_pings;
 mod connection;
 mod faults;
 mod guards;
-mod health;
 mod interop;
 mod limited;
 mod load;

@@ -10,10 +10,9 @@ use serde_json::Value;
 use tonic::Code;
 
 use self::users::{Reflection, Users};
-use super::desk::Desk;
 use crate::support::{
-    admin, authority::Authority, described, policies, ports::Kept, process::Sidecar, root,
-    served::Served, until,
+    admin, authority::Authority, described, desk::Desk, policies, ports::Kept, process::Sidecar,
+    root, served::Served, until,
 };
 
 const GETS: &str = r#"{"method": "GetUser", "request": {"userId": "c"}}

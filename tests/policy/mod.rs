@@ -1,6 +1,5 @@
 //! Tests of writing, checking and reloading a policy.
 
-mod desk;
 mod first_policy;
 mod messages;
 mod own_store;
@@ -9,5 +8,4 @@ mod record;
 mod release;
 mod reload;
 mod schema;
-mod verify;
 mod versions;

@@ -3,11 +3,15 @@
 
 use tokio::{io::AsyncWriteExt as _, net::TcpStream};
 
-use super::{
+use crate::support::{
+    admin,
+    client::Line,
     desk::Desk,
-    verify::notes::{self, Notes, Quirk},
+    notes::{self, Notes, Quirk},
+    policies,
+    process::Sidecar,
+    root,
 };
-use crate::support::{admin, client::Line, policies, process::Sidecar, root};
 
 fn init(more: &str) -> String {
     format!("init --descriptors {} {more}", notes::proto().display())

@@ -16,13 +16,11 @@ use tokio::{
 };
 use tonic::Code;
 
-use super::{
-    desk::Desk,
-    verify::notes::{self, Notes, Quirk},
-};
 use crate::support::{
     client::{Line, messages, with},
     described,
+    desk::Desk,
+    notes::{self, Notes, Quirk},
     process::Sidecar,
     root, signal, soon,
 };

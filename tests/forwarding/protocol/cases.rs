@@ -10,9 +10,9 @@ use prost::Message;
 use prost_reflect::prost_types::Any;
 use tonic::metadata::BinaryMetadataValue;
 
-use super::{
+use crate::support::{
     echo::{Behaviour, End, Fields, Refusal},
-    sidecar::{item_head, unreadable},
+    echo_sidecar::{item_head, unreadable},
 };
 
 pub(super) const PUSHBACK: &str = "grpc-retry-pushback-ms";

@@ -4,11 +4,12 @@ use std::{fs, path::Path, process::Command};
 
 use tonic::Code;
 
-use super::{
+use crate::support::{
+    client::Answer,
     echo::Echo,
-    sidecar::{FORWARDED, Keys, PATIENT, Sidecar, assert_echo, assert_error, item, send},
+    echo_sidecar::{FORWARDED, Keys, PATIENT, Sidecar, assert_echo, assert_error, item, send},
+    served::ANY,
 };
-use crate::support::{client::Answer, served::ANY};
 
 const NAMED: &str = "-addext subjectAltName=DNS:localhost";
 

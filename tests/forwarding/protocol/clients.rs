@@ -19,13 +19,11 @@ use tonic::{
     transport::Endpoint,
 };
 
-use super::{
-    cases::{Call, DETAILS, base64},
-    echo::{Echo, header_map, in_frame, unframed},
-    sidecar::{FORWARDED, Keys, LONE, PATIENT, SHARED, SHARERS, Sidecar},
-};
+use super::cases::{Call, DETAILS, base64};
 use crate::support::{
     client::{Line, grpc},
+    echo::{Echo, header_map, in_frame, unframed},
+    echo_sidecar::{FORWARDED, Keys, LONE, PATIENT, SHARED, SHARERS, Sidecar},
     root, soon,
 };
 

@@ -5,14 +5,12 @@ use std::time::Duration;
 use ferry::accept::timeout;
 use tonic::Code;
 
-use super::{
-    echo::{Behaviour, CASE, Echo, End},
-    sidecar::{
-        Keys, LONE, PATIENT, SHARED, Sidecar, assert_echo, assert_error, item, send, skip_seconds,
-    },
-};
 use crate::support::{
     client::{Answer, with},
+    echo::{Behaviour, CASE, Echo, End},
+    echo_sidecar::{
+        Keys, LONE, PATIENT, SHARED, Sidecar, assert_echo, assert_error, item, send, skip_seconds,
+    },
     policies,
 };
 

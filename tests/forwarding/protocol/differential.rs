@@ -12,13 +12,15 @@ use tonic::metadata::MetadataMap;
 use super::{
     cases::{Case, DETAILS, LOST_BY_ENVOY, PUSHBACK, RpcStatus, draw},
     clients::{Client, Seen},
-    echo::{Behaviour, CASE, Echo, End, header_map},
     hop::Hop,
-    sidecar::{
+};
+use crate::support::{
+    echo::{Behaviour, CASE, Echo, End, header_map},
+    echo_sidecar::{
         FORWARDED, Keys, LONE, MANY, PATIENT, SHARED, SHARERS, Sidecar, assert_echo, item, send,
     },
+    policies, root,
 };
-use crate::support::{policies, root};
 
 /// The seeds of the cases. Set `FERRY_PROTOCOL_SEEDS=FROM..TO` to repeat one case, or to search
 /// further.

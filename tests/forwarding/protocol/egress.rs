@@ -12,12 +12,17 @@ use tonic::{
     transport::{Server, server::TcpIncoming},
 };
 
-use super::{
-    echo::Echo,
-    sidecar::{FORWARDED, Keys, LONE, PATIENT, Sidecar, assert_echo, assert_error, item, send},
-};
 use crate::support::{
-    authority::Authority, described::compiled, policies, ports::Kept, root, served::ANY,
+    authority::Authority,
+    described::compiled,
+    echo::Echo,
+    echo_sidecar::{
+        FORWARDED, Keys, LONE, PATIENT, Sidecar, assert_echo, assert_error, item, send,
+    },
+    policies,
+    ports::Kept,
+    root,
+    served::ANY,
 };
 
 /// The credentials `me:p@ss`, percent-encoded.

@@ -12,13 +12,11 @@ use tokio::{
 };
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-use super::{
-    echo::{Echo, Socket},
-    sidecar::{Keys, LONE, PATIENT, Sidecar, assert_echo, item, send, skip_seconds},
-};
 use crate::support::{
     WITHIN, admin,
     authority::Authority,
+    echo::{Echo, Socket},
+    echo_sidecar::{Keys, LONE, PATIENT, Sidecar, assert_echo, item, send, skip_seconds},
     etcd::Etcd,
     ports::Kept,
     process,

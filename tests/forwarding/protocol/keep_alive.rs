@@ -8,8 +8,8 @@ use tokio::{
     time::Instant,
 };
 
-use super::sidecar::{FORWARDED, Keys, PATIENT, Sidecar, send, skip_seconds};
 use crate::support::{
+    echo_sidecar::{FORWARDED, Keys, PATIENT, Sidecar, send, skip_seconds},
     frames::{ACK, GOAWAY, PING, SETTINGS, frame},
     served::ANY,
     soon,

@@ -8,12 +8,12 @@ use tokio::{
 };
 use tonic::Code;
 
-use super::{
-    echo::{CASE, Echo},
-    sidecar::{FORWARDED, Keys, LONE, PATIENT, SHARED, SHARERS, Sidecar, assert_error, item, send},
-};
 use crate::support::{
     admin,
+    echo::{CASE, Echo},
+    echo_sidecar::{
+        FORWARDED, Keys, LONE, PATIENT, SHARED, SHARERS, Sidecar, assert_error, item, send,
+    },
     frames::{
         ACK, Act, DATA, END_HEADERS, END_STREAM, GOAWAY, HEADERS, Odd, RST_STREAM, SETTINGS, frame,
         literal, ok, reply_head,

@@ -13,16 +13,14 @@ use tokio::{
 };
 use tonic::Code;
 
-use super::{
-    echo::{CASE, Echo},
-    hop::Hop,
-    sidecar::{
-        FORWARDED, LONE, PATIENT, Sidecar, assert_echo, assert_error, item, send, skip_seconds,
-    },
-};
+use super::hop::Hop;
 use crate::support::{
     admin,
     client::{Line, with},
+    echo::{CASE, Echo},
+    echo_sidecar::{
+        FORWARDED, LONE, PATIENT, Sidecar, assert_echo, assert_error, item, send, skip_seconds,
+    },
     frames::{Act, GOAWAY, HEADERS, Odd, SETTINGS, frame, reply_head},
     served::ANY,
     until,

@@ -3,12 +3,10 @@
 
 use tonic::Code;
 
-use super::{
-    echo::{Behaviour, CASE, Echo, Refusal},
-    sidecar::{FORWARDED, Keys, PATIENT, Sidecar, assert_echo, assert_error, item},
-};
 use crate::support::{
     client::{Call, with},
+    echo::{Behaviour, CASE, Echo, Refusal},
+    echo_sidecar::{FORWARDED, Keys, PATIENT, Sidecar, assert_echo, assert_error, item},
     until,
 };
 

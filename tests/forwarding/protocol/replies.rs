@@ -6,12 +6,14 @@ use prost::Message;
 use tokio::time::Instant;
 use tonic::Code;
 
-use super::{
-    cases::{PUSHBACK, RpcStatus},
+use super::cases::{PUSHBACK, RpcStatus};
+use crate::support::{
+    client::{Answer, Line, with},
     echo::{Behaviour, CASE, Echo, End, Fields},
-    sidecar::{Keys, LONE, PATIENT, SHARED, SHARERS, Sidecar, assert_echo, assert_error, item},
+    echo_sidecar::{
+        Keys, LONE, PATIENT, SHARED, SHARERS, Sidecar, assert_echo, assert_error, item,
+    },
 };
-use crate::support::client::{Answer, Line, with};
 
 /// Makes one concurrent call of the case "a" for each of the `callers`, and returns the answers.
 async fn answers(line: &Line, path: &str, callers: usize) -> Vec<Answer> {

@@ -9,14 +9,14 @@ use tonic::Code;
 use super::{
     cases::{self, PUSHBACK},
     clients::Client,
-    echo::{Behaviour, CASE, Echo, End},
-    sidecar::{
-        FORWARDED, Keys, PATIENT, Sidecar, USUAL, assert_echo, assert_error, item, send,
-        skip_seconds,
-    },
 };
 use crate::support::{
     client::{Call, Line, with},
+    echo::{Behaviour, CASE, Echo, End},
+    echo_sidecar::{
+        FORWARDED, Keys, PATIENT, Sidecar, USUAL, assert_echo, assert_error, item, send,
+        skip_seconds,
+    },
     ports::Kept,
     until,
 };

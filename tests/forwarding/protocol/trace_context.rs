@@ -3,11 +3,11 @@
 use futures_util::future::join_all;
 use http::HeaderMap;
 
-use super::{
+use crate::support::{
+    client::with,
     echo::{CASE, Echo},
-    sidecar::{LONE, PATIENT, SHARED, SHARERS, Sidecar, assert_echo, item},
+    echo_sidecar::{LONE, PATIENT, SHARED, SHARERS, Sidecar, assert_echo, item},
 };
-use crate::support::client::with;
 
 type Metadata<'a> = &'a [(&'a str, &'a str)];
 

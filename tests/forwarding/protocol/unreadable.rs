@@ -6,11 +6,11 @@ use ferry_wire::frame::framed;
 use http::{Request, StatusCode};
 use tonic::Code;
 
-use super::{
+use crate::support::{
+    client::with,
     echo::{Behaviour, CASE, Echo, in_frame},
-    sidecar::{Keys, LONE, PATIENT, Sidecar, assert_error, item, unreadable},
+    echo_sidecar::{Keys, LONE, PATIENT, Sidecar, assert_error, item, unreadable},
 };
-use crate::support::client::with;
 
 /// More than the default `max_message_bytes`.
 const LARGE: usize = (4 << 20) + 1;

@@ -6,15 +6,13 @@ use std::{cell::Cell, time::Instant};
 use futures_util::future::join_all;
 use tonic::Code;
 
-use super::{
+use crate::support::{
+    client::{Line, grpc, with},
     echo::{CASE, Echo},
-    sidecar::{
+    echo_sidecar::{
         FORWARDED, Keys, PATIENT, Sidecar, USUAL, assert_echo, assert_error, item, send,
         skip_seconds,
     },
-};
-use crate::support::{
-    client::{Line, grpc, with},
     policies,
     ports::Kept,
     until,

@@ -1,0 +1,7 @@
+//! Tests of how ferry divides a batch's reply among its callers, and when it doubts a part.
+
+mod drawn;
+mod empty_parts;
+mod new_fields;
+mod old_replies;
+mod order;
