@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use ferry::telemetry::names;
+use ferry_base::telemetry::names;
 
 use super::sidecar;
 use crate::support::{

@@ -9,7 +9,8 @@ use std::{
 use anyhow::{Result, bail};
 use bytes::{BufMut, Bytes, BytesMut};
 use comfy_table::{Table, presets::UTF8_FULL_CONDENSED};
-use ferry::{cli::Output, policy::Policy};
+use ferry::cli::Output;
+use ferry_policy::Policy;
 use ferry_wire::{Piece, Plan, Scan};
 use serde::Serialize;
 

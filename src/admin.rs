@@ -20,7 +20,7 @@ use std::{net::SocketAddr, sync::Arc};
 
 use axum::{Json, Router, extract::State, http::StatusCode, routing::get};
 use ferry_base::telemetry::Refusals;
-use ferry_layers::clock::now;
+use ferry_layers::internal::now;
 use ferry_proxy::telemetry::{ListedBatch, Recent};
 use prometheus::Registry;
 use serde::Serialize;

@@ -6,7 +6,9 @@
 use std::path::Path;
 
 use bytes::Bytes;
-use ferry::{policy::Policy, stack::Stack, telemetry::Metrics};
+use ferry::stack::Stack;
+use ferry_policy::Policy;
+use ferry_proxy::telemetry::Metrics;
 use ferry_wire::frame::framed;
 use futures_util::future::join_all;
 use h2::client::SendRequest;

@@ -14,10 +14,10 @@ use ferry::{
         AfterTimeout, Arrivals, Deadline, Form, Load, LoadPlan, Progress, Rate, Report,
         parse_duration,
     },
-    policy::Policy,
     stack::Stack,
-    telemetry::Metrics,
 };
+use ferry_policy::Policy;
+use ferry_proxy::telemetry::Metrics;
 
 use crate::harness::flags::{Flags, median};
 

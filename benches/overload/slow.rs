@@ -9,7 +9,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use ferry::proto::mqtt::CreateSessionRequest;
+use ferry_base::proto::mqtt::CreateSessionRequest;
 use ferry_wire::frame::framed;
 use http::{HeaderMap, HeaderValue, Request, Response};
 use http_body::Frame;

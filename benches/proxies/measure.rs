@@ -10,7 +10,7 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 use ferry::cli::bench::{Form, Progress};
-use ferry::proto::mqtt::{
+use ferry_base::proto::mqtt::{
     CreateSessionRaw, CreateSessionRequest, mqtt_service_client::MqttServiceClient,
 };
 use serde::Serialize;

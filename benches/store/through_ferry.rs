@@ -4,10 +4,8 @@
 use std::{collections::HashSet, net::SocketAddr, path::Path, time::Instant};
 
 use anyhow::{Result, ensure};
-use ferry::{
-    cli::bench::Progress,
-    proto::mqtt::{ListSessionRequest, mqtt_service_client::MqttServiceClient},
-};
+use ferry::cli::bench::Progress;
+use ferry_base::proto::mqtt::{ListSessionRequest, mqtt_service_client::MqttServiceClient};
 
 use super::{
     PREFIX, Shape,

@@ -1,10 +1,7 @@
 //! Describes a method's last batch for `/plan`: why it was sent when it was, and what limited its
 //! size.
 
-use ferry_layers::{
-    batch::{ClosedBy, Reasons},
-    limit::BoundBy,
-};
+use ferry_layers::internal::{BoundBy, ClosedBy, Reasons};
 
 pub(super) fn describe(reasons: Reasons) -> String {
     let due = match reasons.closed_by {

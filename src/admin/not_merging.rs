@@ -1,7 +1,7 @@
 //! Explains why a method's calls do not merge, and what would help. `/plan` returns the text, and
 //! the live page shows it in its headline.
 
-use ferry_layers::batch::{Close, NotMerging};
+use ferry_layers::{batch::Close, internal::NotMerging};
 use ferry_policy::{Method, Mode};
 
 use super::plan::MethodCounts;

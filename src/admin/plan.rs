@@ -10,7 +10,7 @@ use axum::{
     http::{HeaderMap, StatusCode},
     response::{IntoResponse, Response},
 };
-use ferry_layers::batch::{NotMerging, Obstacles, Reasons};
+use ferry_layers::internal::{NotMerging, Obstacles, Reasons};
 use ferry_policy::{self as policy, Mode};
 use ferry_proxy::{
     learned::MethodKnowledge,

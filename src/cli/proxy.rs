@@ -13,7 +13,7 @@ use std::{
 
 use anyhow::{Context, Result};
 use ferry_base::transport::ListenAddress;
-use ferry_layers::clock::answered_by;
+use ferry_layers::internal::answered_by;
 use ferry_policy as policy;
 use ferry_policy::{AddressOverrides, Policy, ReloadCause, Source, Upstream};
 use ferry_proxy::telemetry::Metrics;

@@ -12,10 +12,9 @@ use std::{
 };
 
 use ferry_layers::{
-    batch::{BatchLayer, NotMerging, Obstacles, Queue, Timeout},
-    clock::now,
+    batch::BatchLayer,
+    internal::{NotMerging, Obstacles, Queue, Timeout, lock, now},
     limit::{LimitLayer, LimitSettings, LimitView},
-    lock::lock,
 };
 use ferry_policy::{
     CollectorSettings, Health, Method, MethodState, Mode, Policy, Resolved, Upstream,

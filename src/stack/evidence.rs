@@ -8,7 +8,7 @@ use std::{
 };
 
 use ferry_base::transport::Endpoint;
-use ferry_layers::lock::lock;
+use ferry_layers::internal::lock;
 use ferry_policy::{MethodState, Mode, Policy, Resolved, Upstream};
 use ferry_proxy::{forward::Forward, learned::MethodKnowledge, telemetry::BreakerMetrics};
 

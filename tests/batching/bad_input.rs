@@ -3,7 +3,7 @@
 //! and stored.
 
 use bytes::Bytes;
-use ferry::{proto::mqtt::OldCreateSession, raft::command::NAME_MAX};
+use ferry_base::{command::NAME_MAX, proto::mqtt::OldCreateSession};
 use ferry_wire::frame::framed;
 use h2::Reason;
 use prost::Message;

@@ -262,7 +262,7 @@ async fn a_batch_ends_with_the_last_of_its_callers_and_not_with_the_first() {
     stage.upstream.until_batches(2).await;
     let batch = &stage.upstream.batches()[1];
     assert_eq!(batch.clients, ["hasty", "patient"]);
-    let remains = ferry::accept::timeout(&batch.headers).expect("the batch has a deadline");
+    let remains = ferry_proxy::call::timeout(&batch.headers).expect("the batch has a deadline");
     assert!(remains.as_secs() >= 8, "{remains:?} is the hasty one's");
     assert!(remains.as_secs() < 60, "{remains:?} is nobody's");
     let answer = hasty.answer().await.expect("an answer, not a reset");

@@ -6,7 +6,7 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use ferry::accept::inflate::Encoding;
+use ferry_proxy::call::inflate::Encoding;
 use ferry_wire::frame::{HEADER, framed};
 use flate2::{
     Compression,

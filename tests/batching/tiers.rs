@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use ferry::accept::{status::PUSHBACK, timeout};
+use ferry_proxy::call::{status::PUSHBACK, timeout};
 use ferry_wire::frame::framed;
 use futures_util::future::join_all;
 use prost_reflect::DynamicMessage;

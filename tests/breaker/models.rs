@@ -5,7 +5,6 @@ use serde_json::{Value, json};
 use tonic::Code;
 
 use crate::support::{
-    client::messages,
     root,
     scripted::{Answer, Server, why_not_merging},
     until,

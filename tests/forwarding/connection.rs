@@ -12,9 +12,13 @@ use std::{
 };
 
 use bytes::Bytes;
-use ferry::{
-    accept::{IncomingBody, ResponseBody, Server, response},
-    transport::{ListenAddress, Listener},
+use ferry_base::transport::{ListenAddress, Listener};
+use ferry_proxy::accept::{
+    connection::Server,
+    request::{
+        IncomingBody,
+        response::{self, ResponseBody},
+    },
 };
 use http::{Request, Response};
 use tokio::sync::Notify;

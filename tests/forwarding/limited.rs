@@ -123,10 +123,10 @@ async fn streams_and_health_checks_do_not_wait_for_a_permit() {
 fn a_policy_needs_no_methods_and_refuses_what_cannot_wait() {
     let load = |upstream: &str, limited: &str| {
         let yaml = policies::newest(&format!("upstream: {{{upstream}}}\nlimited: [{limited}]"));
-        ferry::policy::Policy::load(&yaml, std::path::Path::new("test.yaml"))
+        ferry_policy::Policy::load(&yaml, std::path::Path::new("test.yaml"))
     };
     let (remote, one) = ("endpoints: [http://127.0.0.1:1]", "{selector: a.B/C}");
-    let described = ferry::policy::describe(&load(remote, one).unwrap());
+    let described = ferry_policy::describe(&load(remote, one).unwrap());
     let route = described.split("a.B/C\n").nth(1).unwrap().lines().next();
     assert!(route.unwrap().contains("wait for the limit"), "{described}");
     for (upstream, limited, why) in [
@@ -203,11 +203,11 @@ fn check_names_an_entry_that_outlasts_a_pending_rule_or_never_applies() {
          methods: [{selector: a.B/C, mode: off, batched_field: all}]\n\
          limited: [{selector: a.B/C}, {selector: a.B/Typo, while_enforced: true}]",
     );
-    let policy = ferry::policy::Policy::load(&yaml, std::path::Path::new("test.yaml")).unwrap();
-    let described = ferry::policy::describe(&policy);
+    let policy = ferry_policy::Policy::load(&yaml, std::path::Path::new("test.yaml")).unwrap();
+    let described = ferry_policy::describe(&policy);
     assert!(
         described.contains("add while_enforced: true"),
         "{described}"
     );
-    assert!(ferry::policy::warnings(&policy)[0].contains("a.B/Typo: has while_enforced"));
+    assert!(ferry_policy::warnings(&policy)[0].contains("a.B/Typo: has while_enforced"));
 }

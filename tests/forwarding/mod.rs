@@ -1,4 +1,4 @@
-//! Tests of forwarded calls, and of gRPC's protocol on every path: connections, TLS, health and
+//! Tests of forwarded calls, and of gRPC's protocol on every path: connections, TLS and
 //! guards.
 
 mod call_ids;

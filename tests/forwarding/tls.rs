@@ -3,7 +3,8 @@
 
 use std::{fs, path::Path, sync::Arc, time::Duration};
 
-use ferry::{policy::ReloadCause, telemetry::names};
+use ferry_base::telemetry::names;
+use ferry_policy::ReloadCause;
 use ferry_wire::frame::framed;
 use rustls::{
     ClientConfig,

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use ferry::policy::ReloadCause;
+use ferry_policy::ReloadCause;
 use ferry_wire::frame::framed;
 use prost::Message;
 use tonic::Code;

@@ -1,6 +1,6 @@
 //! Tests that the metrics and `/debug/recent` report how calls ended for their callers.
 
-use ferry::telemetry::names;
+use ferry_base::telemetry::names;
 use serde_json::Value;
 
 use crate::support::{

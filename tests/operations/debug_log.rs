@@ -66,7 +66,7 @@ impl Logged {
     }
 
     async fn until_queued(&self, entries: f64) {
-        let name = ferry::telemetry::names::QUEUED_ENTRIES;
+        let name = ferry_base::telemetry::names::QUEUED_ENTRIES;
         until("calls wait", async || {
             admin::metric(self.sidecar.admin, name, "").await == entries
         })

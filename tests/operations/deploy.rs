@@ -8,10 +8,7 @@ use std::{
     time::Duration,
 };
 
-use ferry::{
-    accept::Guards,
-    policy::{NodeFile, Policy, Upstream},
-};
+use ferry_policy::{Guards, NodeFile, Policy, Upstream};
 use serde_json::Value;
 use tonic::Code;
 
@@ -109,7 +106,7 @@ fn the_kubernetes_sidecar_finds_the_leader_as_the_policy_for_robustmq_does() {
     let [sidecar, robustmq] =
         [sidecar, robustmq].map(|policy| policy.unwrap_or_else(|faults| panic!("{faults}")));
     let protections = |policy: &Policy| {
-        let described = ferry::policy::describe(policy);
+        let described = ferry_policy::describe(policy);
         let is_one = |line: &&str| line.starts_with("broadcast") || line.starts_with("validate");
         described
             .lines()

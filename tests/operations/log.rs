@@ -194,9 +194,9 @@ async fn what_observed_calls_would_have_saved_is_in_the_log() {
 }
 
 #[tokio::test]
-async fn a_filter_that_names_a_released_module_selects_its_lines() {
+async fn a_filter_that_names_a_crate_selects_its_lines() {
     let upstream = Upstream::answering().await;
-    let filter = [("FERRY_LOG", "off,ferry::policy=info")];
+    let filter = [("FERRY_LOG", "off,ferry_policy=info")];
     let sidecar = Sidecar::with_variables(&logged(&upstream), &filter).await;
     sidecar.hang_up().await;
     sidecar.until_said("ferry_policy::reload").await;

@@ -1,6 +1,6 @@
 //! Tests the memory budget of a real process whose upstream or clients stall.
 
-use ferry::telemetry::names;
+use ferry_base::telemetry::names;
 use ferry_wire::frame::framed;
 use futures_util::future::join_all;
 use tonic::Code;

@@ -1,6 +1,6 @@
 //! Tests the metrics for each method's pace and queueing delay.
 
-use ferry::telemetry::names::{LIMIT_AT_FLOOR, LIMIT_PACE, LIMIT_QUEUEING_DELAY};
+use ferry_base::telemetry::names::{LIMIT_AT_FLOOR, LIMIT_PACE, LIMIT_QUEUEING_DELAY};
 use tokio::time::{Instant, sleep};
 
 use crate::support::{

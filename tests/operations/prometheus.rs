@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeSet, fs, net::SocketAddr, path::PathBuf, process::Stdio};
 
-use ferry::telemetry::names;
+use ferry_base::telemetry::names;
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::{

@@ -7,7 +7,8 @@ use std::{
     time::Duration,
 };
 
-use ferry::{batch::TraceContext, telemetry::names};
+use ferry_base::telemetry::names;
+use ferry_layers::internal::TraceContext;
 use opentelemetry_proto::tonic::{
     collector::trace::v1::{
         ExportTraceServiceRequest, ExportTraceServiceResponse,

@@ -13,7 +13,7 @@ use std::{
     },
 };
 
-use ferry::policy::ReloadCause;
+use ferry_policy::ReloadCause;
 use ferry_wire::frame::framed;
 use tempfile::TempDir;
 use tokio::runtime::Handle;

@@ -40,7 +40,7 @@ async fn put(line: &Line, metadata: &[(&str, &str)]) -> Answer {
 
 #[test]
 fn the_fixture_knows_every_version() {
-    let schema = ferry::policy::schema();
+    let schema = ferry_policy::schema();
     let known = &schema["properties"]["version"]["enum"];
     assert_eq!(*known, serde_json::json!(policies::VERSIONS));
 }

@@ -124,7 +124,11 @@ async fn tier(to: SocketAddr) -> Served {
 /// Starts a ferry that merges calls of the batch method. `keys` are further settings of its rule.
 async fn merging(to: SocketAddr, keys: &str) -> Served {
     let home = tempfile::tempdir().unwrap();
-    fs::write(home.path().join("echo.proto"), include_str!("echo.proto")).unwrap();
+    fs::write(
+        home.path().join("echo.proto"),
+        include_str!("../proto/echo.proto"),
+    )
+    .unwrap();
     let policy = policies::newest(&format!(
         "listen: [{{address: '127.0.0.1:0'}}]
 admin: {{address: '127.0.0.1:0'}}

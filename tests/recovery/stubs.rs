@@ -13,8 +13,7 @@ use crate::support::{
     process::Sidecar,
     root,
     scripted::{
-        Answer, BY_KEY, BY_POSITION, CREATE, GET, Server, has_merged, ids, keys, plan,
-        why_not_merging,
+        Answer, BY_KEY, BY_POSITION, CREATE, GET, Server, has_merged, ids, keys, why_not_merging,
     },
     until,
 };

@@ -68,7 +68,7 @@ async fn run(single: &str, batch: &str, keys: &str, bursts: &[&[u64]]) -> (Vec<i
     tokio::spawn(server.serve_with_incoming(TcpIncoming::from(listener)));
     let folder = tempfile::tempdir().unwrap();
     let proto = folder.path().join("squares.proto");
-    let text = include_str!("../../../examples/sidecar/squares.proto")
+    let text = include_str!("../../examples/sidecar/squares.proto")
         .replace("rpc Square(", &format!("rpc {single}("))
         .replace("rpc SquareAll(", &format!("rpc {batch}("));
     std::fs::write(&proto, text).unwrap();

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use tonic::Code;
 
-use crate::support::scripted::{Answer, BY_KEY, CREATE, GET, Server, echo, has_merged, keys};
+use crate::support::scripted::{self, Answer, BY_KEY, CREATE, GET, Server, echo, has_merged, keys};
 
 #[tokio::test]
 #[ignore = "slow"]
@@ -310,11 +310,11 @@ async fn counted(
 ) -> (Vec<Result<u64, Code>>, usize) {
     let mut stored = Vec::new();
     let server = Server::of_records(move |method, asked| {
-        if super::ids(asked).contains(&"bad".into()) {
+        if scripted::ids(asked).contains(&"bad".into()) {
             return Err(Code::InvalidArgument);
         }
         let mut parts = Vec::new();
-        for id in super::ids(asked) {
+        for id in scripted::ids(asked) {
             stored.push(id.clone());
             let count = stored.iter().filter(|other| **other == id).count();
             parts.push(json!({"id": id, "body": count.to_string()}));

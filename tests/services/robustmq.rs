@@ -6,7 +6,7 @@ mod layouts;
 
 use std::net::SocketAddr;
 
-use ferry::policy::ReloadCause;
+use ferry_policy::ReloadCause;
 use tonic::Code;
 
 use crate::support::{

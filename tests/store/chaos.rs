@@ -19,7 +19,7 @@ use crate::support::{
     nodes::Nodes,
     process::Sidecar,
 };
-use ferry::raft::crash_point;
+use ferry_store::crash_point;
 
 /// The number of rounds for `make chaos`. `FERRY_CHAOS_ROUNDS` overrides it.
 const ROUNDS: u32 = 30;

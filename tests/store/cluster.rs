@@ -15,7 +15,7 @@ use crate::support::{
     process::Sidecar,
     until,
 };
-use ferry::{
+use ferry_base::{
     proto::{
         mqtt::ListSessionRequest,
         raft::{LeaderId, VoteRequest, VoteState, raft_client::RaftClient},

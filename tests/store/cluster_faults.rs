@@ -18,7 +18,8 @@ use crate::support::{
     slow_disk::SlowDisk,
     soon, standstill, until, until_counted,
 };
-use ferry::{proto::mqtt::ListSessionRequest, raft::keys, telemetry::names};
+use ferry_base::{proto::mqtt::ListSessionRequest, telemetry::names};
+use ferry_store::keys;
 
 const NODES: [u64; 3] = [1, 2, 3];
 

@@ -2,7 +2,7 @@
 //! through the sidecar must be readable at every node, and each conditional write must be decided
 //! exactly once.
 
-use ferry::proto::meta::{
+use ferry_base::proto::meta::{
     ExistsRequest, GetPrefixRequest, GetRequest,
     meta_service_service_client::MetaServiceServiceClient,
 };

@@ -2,7 +2,7 @@
 //!
 //! `make crash CYCLES=200` runs many cycles, and `make test-all` a few. Half of the cycles use
 //! `kill -9`. In the others the process is *armed*: it aborts when it reaches a random place from
-//! `ferry::raft::crash_point` for the nth time.
+//! `ferry_store::crash_point` for the nth time.
 //!
 //! Each cycle first checks every session that was acknowledged since the directory was created. The
 //! check uses an unarmed process, because an armed one may die at any moment, even before it is
@@ -13,10 +13,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-use ferry::{
-    raft::{GroupSettings, Groups, crash_point},
-    telemetry::Metrics,
-};
+use ferry_proxy::telemetry::Metrics;
+use ferry_store::{GroupSettings, Groups, crash_point};
 use tempfile::TempDir;
 
 use crate::support::{

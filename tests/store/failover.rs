@@ -3,7 +3,7 @@
 
 use std::process::Command;
 
-use ferry::proto::meta::GetRequest;
+use ferry_base::proto::meta::GetRequest;
 use futures_util::future::join_all;
 
 use crate::support::{

@@ -1,7 +1,7 @@
 //! Tests RobustMQ's frequent writes other than `CreateSession`, with the built-in policy. Clients
 //! send them one at a time, and ferry must merge them into few proposals.
 
-use ferry::proto::{
+use ferry_base::proto::{
     meta::{
         ExistsRequest, GetPrefixRequest, GetRequest, HeartbeatRequest, SaveOffsetData,
         SaveOffsetDataRequest, SetRequest,

@@ -1,6 +1,6 @@
 //! Tests what callers and operators see when the cluster's membership changes.
 
-use ferry::{proto::meta::GetRequest, telemetry::names};
+use ferry_base::{proto::meta::GetRequest, telemetry::names};
 use tonic::{Code, Status};
 
 use crate::support::{

@@ -10,7 +10,7 @@ use std::{
     process::Stdio,
 };
 
-use ferry::proto::{
+use ferry_base::proto::{
     meta::{
         GetOffsetDataRequest, GetPrefixRequest, GetRequest, SetRequest,
         meta_service_service_client::MetaServiceServiceClient,

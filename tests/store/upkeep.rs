@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path};
 
-use ferry::proto::meta::{
+use ferry_base::proto::meta::{
     DeleteRaw, DeleteRequest, GetPrefixRequest, SetRaw, SetRequest,
     meta_service_service_client::MetaServiceServiceClient,
 };

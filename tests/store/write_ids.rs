@@ -1,6 +1,6 @@
 //! Tests how a node handles write ids that are malformed, or come from a wrong clock.
 
-use ferry::proto::meta::{
+use ferry_base::proto::meta::{
     GetRequest, SetRequest, meta_service_service_client::MetaServiceServiceClient,
 };
 use tonic::{Request, transport::Channel};

@@ -3,7 +3,7 @@
 
 use std::{io, net::SocketAddr};
 
-use ferry::telemetry::names;
+use ferry_base::telemetry::names;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,

@@ -4,7 +4,7 @@
 use std::net::{Shutdown, SocketAddr};
 
 use bytes::Bytes;
-use ferry::proto::mqtt::{
+use ferry_base::proto::mqtt::{
     CreateSessionRaw, CreateSessionRequest, DeleteSessionRequest, ListSessionReply,
     ListSessionRequest, OldCreateSession,
 };

@@ -4,7 +4,7 @@
 use std::{fs, net::SocketAddr, ops::Deref, time::Duration};
 
 use bytes::Bytes;
-use ferry::policy::{Policy, ReloadCause};
+use ferry_policy::{Policy, ReloadCause};
 use ferry_wire::frame::framed;
 use prost::encoding::{WireType, encode_key, encode_varint};
 use tempfile::TempDir;
@@ -138,7 +138,11 @@ impl Sidecar {
         keys: Keys<'_>,
     ) -> Self {
         let home = tempfile::tempdir().unwrap();
-        fs::write(home.path().join("echo.proto"), include_str!("echo.proto")).unwrap();
+        fs::write(
+            home.path().join("echo.proto"),
+            include_str!("../proto/echo.proto"),
+        )
+        .unwrap();
         fs::write(home.path().join(POLICY), keys.policy(to)).unwrap();
         let served = Served::of_file_by(&home.path().join(POLICY), change).await;
         Self { served, home }

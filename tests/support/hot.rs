@@ -3,7 +3,7 @@
 
 use std::net::SocketAddr;
 
-use ferry::proto::{
+use ferry_base::proto::{
     meta::{
         DeleteRequest, GetOffsetDataRequest, SaveOffsetData, SaveOffsetDataRequest,
         SaveOffsetDataRequestOffset, SetRequest,

@@ -9,7 +9,7 @@ use std::{
 };
 
 #[cfg(feature = "store")]
-use ferry::raft::crash_point;
+use ferry_store::crash_point;
 use tempfile::TempDir;
 use tokio::{
     io::{AsyncBufReadExt, BufReader, Lines},

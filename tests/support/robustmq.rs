@@ -8,7 +8,7 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use ferry::proto::mqtt::{CreateSessionRequest, SetSubscribeRequest};
+use ferry_base::proto::mqtt::{CreateSessionRequest, SetSubscribeRequest};
 use http::{Request, Response};
 use http_body_util::BodyExt;
 use hyper::{body::Incoming, server::conn::http2, service::service_fn};
@@ -187,7 +187,7 @@ fn create(state: &mut State, message: &[u8]) -> Status {
     if request.sessions.is_empty() {
         return Status::invalid_argument(format!("\"{field}\": must have at least 1 items"));
     }
-    let empty = |raw: &&ferry::proto::mqtt::CreateSessionRaw| {
+    let empty = |raw: &&ferry_base::proto::mqtt::CreateSessionRaw| {
         raw.client_id.is_empty() || raw.session.is_empty()
     };
     if let Some(at) = request.sessions.iter().position(|raw| empty(&raw)) {

@@ -3,11 +3,9 @@
 
 use std::{net::SocketAddr, path::Path};
 
-use ferry::{
-    policy::{AddressOverrides, Listen, Policy, Source, Upstream},
-    stack::{self, Stack},
-    telemetry::Metrics,
-};
+use ferry::stack::{self, Stack};
+use ferry_policy::{AddressOverrides, Listen, Policy, Source, Upstream};
+use ferry_proxy::telemetry::Metrics;
 use tempfile::TempDir;
 
 use super::{WITHIN, admin, client::Line, policies, until};
@@ -32,7 +30,7 @@ pub(crate) struct Served {
     pub(crate) stack: Stack,
     /// The Raft groups of the embedded store, if there is one.
     #[cfg(feature = "store")]
-    pub(crate) groups: Option<ferry::raft::Groups>,
+    pub(crate) groups: Option<ferry_store::Groups>,
     _home: Option<TempDir>,
 }
 

@@ -13,7 +13,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use ferry::proto::mqtt::CreateSessionRequest;
+use ferry_base::proto::mqtt::CreateSessionRequest;
 use ferry_wire::frame::framed;
 use futures_util::stream;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, request};

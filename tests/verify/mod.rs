@@ -20,7 +20,7 @@ use tonic::Code;
 
 use crate::support::{
     desk::{Desk, Ran},
-    notes::{BYSTANDER, CAP, Notes, Quirk},
+    notes::{self, BYSTANDER, CAP, Notes, Quirk},
 };
 
 const VERIFY: &str =

@@ -7,7 +7,10 @@
 
 use std::time::{Duration, Instant};
 
-use ferry_layers::limit::{LimitSettings, Outcome, Rule, Sample};
+use ferry_layers::{
+    internal::{Rule, Sample},
+    limit::{LimitSettings, Outcome},
+};
 
 const UPDATE: Duration = Duration::from_millis(100);
 const PROBE: Duration = Duration::from_secs(60);
@@ -93,7 +96,7 @@ fn clamp(limit: f64) -> f64 {
 
 #[cfg(test)]
 mod tests {
-    use ferry_layers::limit::HeldBack;
+    use ferry_layers::internal::HeldBack;
 
     use super::*;
 

@@ -4,7 +4,10 @@
 
 mod envoy;
 
-use ferry_layers::limit::{Algorithm, LimitSettings, Limiter};
+use ferry_layers::{
+    internal::Limiter,
+    limit::{Algorithm, LimitSettings},
+};
 
 /// The names of the rules that can be graded, with ferry's default first.
 pub(crate) const NAMES: [&str; 5] = ["little", "envoy", "gradient2", "vegas", "aimd"];
@@ -36,7 +39,7 @@ pub(crate) fn fixed(max: u32) -> Limiter {
 mod tests {
     use std::time::{Duration, Instant};
 
-    use ferry_layers::limit::{HeldBack, Outcome};
+    use ferry_layers::{internal::HeldBack, limit::Outcome};
 
     use super::*;
 

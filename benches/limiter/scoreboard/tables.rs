@@ -3,7 +3,10 @@
 
 use std::{fmt::Write as _, ops::Range};
 
-use ferry_layers::limit::{LimitSettings, Limiter, Little, Mechanism};
+use ferry_layers::{
+    internal::{Limiter, Little, Mechanism},
+    limit::LimitSettings,
+};
 
 use super::{Contender, Drawn, Row, draw, score};
 use crate::anchors;

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use fastrand::Rng;
-use ferry_layers::limit::{Measured, Profile, Step, Survey};
+use ferry_layers::internal::{Measured, Profile, Survey, SurveyStep};
 
 use super::{
     fleet::{self, Path},
@@ -75,7 +75,7 @@ fn measure(scenario: &Scenario, method: usize, rng: &mut Rng) -> Option<Measured
 fn run(
     upstream: Upstream,
     call: &Load,
-    step: Step,
+    step: SurveyStep,
     rng: &mut Rng,
 ) -> Option<(Vec<Duration>, Duration)> {
     let calls = step.calls as f64;

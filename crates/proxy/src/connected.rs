@@ -9,7 +9,7 @@ use std::sync::{
     atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
 };
 
-use ferry_layers::lock::lock;
+use ferry_layers::internal::lock;
 
 static CONNECTED: AtomicUsize = AtomicUsize::new(0);
 

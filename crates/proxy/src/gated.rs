@@ -10,7 +10,7 @@ use std::{
     time::Instant,
 };
 
-use ferry_layers::{clock::now, lock::lock};
+use ferry_layers::internal::{lock, now};
 
 #[derive(Debug)]
 pub(crate) struct Gated<T> {

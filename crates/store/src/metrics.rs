@@ -10,7 +10,7 @@ use std::{
 };
 
 use ferry_base::telemetry::names;
-use ferry_layers::lock::lock;
+use ferry_layers::internal::lock;
 use openraft::ServerState;
 use prometheus::{
     Gauge, Histogram, HistogramOpts, IntCounter, IntGauge, IntGaugeVec, Opts, PullingGauge,

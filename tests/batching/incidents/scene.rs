@@ -4,7 +4,7 @@
 use std::{fs, ops::Range, path::Path, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use ferry::accept::status::PUSHBACK;
+use ferry_proxy::call::status::PUSHBACK;
 use ferry_wire::frame::framed;
 use futures_util::future::join_all;
 use tokio::{

@@ -1,7 +1,7 @@
 //! Tests floods: ferry must stop a client that sends the same frames over and over, and keep
 //! serving the others. Also has helpers for the other tests of guards.
 
-use ferry::telemetry::names;
+use ferry_base::telemetry::names;
 
 use crate::support::{
     admin,

@@ -364,7 +364,7 @@ async fn a_guard_that_a_reload_tightens_holds_for_the_next_connection() {
     std::fs::write(&path, tight).expect("writable");
     let reload = served
         .stack
-        .reload(ferry::policy::ReloadCause::Request)
+        .reload(ferry_policy::ReloadCause::Request)
         .await;
     let reload = reload.expect("a sidecar");
     assert!(reload.accepted, "{:?}", reload.faults);

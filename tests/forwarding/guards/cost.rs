@@ -4,7 +4,7 @@
 #[path = "../../../benches/guards.rs"]
 mod benchmark;
 
-use ferry::telemetry::names;
+use ferry_base::telemetry::names;
 
 use crate::support::{
     admin,

@@ -2,7 +2,7 @@
 //! ferry itself holds their requests and replies.
 
 use bytes::Bytes;
-use ferry::proto::meta::{GetReply, GetRequest, SetRequest};
+use ferry_base::proto::meta::{GetReply, GetRequest, SetRequest};
 use ferry_wire::frame::framed;
 use futures_util::future::join_all;
 use prost::Message;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ferry::accept::timeout;
+use ferry_proxy::call::timeout;
 use tonic::Code;
 
 use crate::support::{

@@ -239,7 +239,7 @@ async fn compare(version: u8, client: Client, is_far: bool) {
     };
     // Most cases fail by design, which would open the breaker and leave no batch to compare.
     let ferry = Sidecar::start_by(
-        ferry::policy::Policy::always_merging,
+        ferry_policy::Policy::always_merging,
         server,
         Keys {
             version,

@@ -116,7 +116,7 @@ async fn the_environments_proxy_is_used_only_when_asked_for_and_the_error_says_s
         tempfile::tempdir().unwrap(),
     );
     let server = listener.local_addr().unwrap();
-    let described = compiled(&root().join("tests/forwarding/protocol/echo.proto")).encode_to_vec();
+    let described = compiled(&root().join("tests/proto/echo.proto")).encode_to_vec();
     let reflection = tonic_reflection::server::Builder::configure()
         .register_encoded_file_descriptor_set(&described)
         .build_v1();

@@ -392,6 +392,6 @@ async fn slow_readers_stay_within_the_memory_budget() {
         }
         peers.push((client, server));
     }
-    let used = admin::metric(ferry.admin, ferry::telemetry::names::MEMORY_USED, "").await;
+    let used = admin::metric(ferry.admin, ferry_base::telemetry::names::MEMORY_USED, "").await;
     assert!(used < f64::from(40 << 20), "{used}");
 }

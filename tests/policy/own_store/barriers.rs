@@ -1,7 +1,7 @@
 //! Tests that barriers keep the writes to one key in order. The store's policies ship with their
 //! `barrier` settings commented out, and these tests enable them.
 
-use ferry::proto::mqtt::DeleteSessionRequest;
+use ferry_base::proto::mqtt::DeleteSessionRequest;
 use futures_util::future::join_all;
 use tonic::Code;
 

@@ -3,7 +3,8 @@
 
 use std::{collections::BTreeMap, path::Path};
 
-use ferry::policy::{self, KeyRow, NodeFile, Policy};
+use ferry_policy as policy;
+use ferry_policy::{KeyRow, NodeFile, Policy};
 use ferry_wire::frame::STATUS_NAMES;
 use serde_json::{Value, json};
 

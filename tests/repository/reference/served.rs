@@ -3,10 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ferry::{
-    batch::ShedReason,
-    telemetry::{Refusal, names},
-};
+use ferry::batch::ShedReason;
+use ferry_base::telemetry::{Refusal, names};
 
 use super::{assert_noted, in_source, keep_current, noted_table, notes, table};
 use crate::support::{

@@ -3,7 +3,8 @@
 
 use std::path::Path;
 
-use ferry::{policy::Policy, proto::meta::HeartbeatRequest};
+use ferry_base::proto::meta::HeartbeatRequest;
+use ferry_policy::Policy;
 use tonic::Code;
 
 use super::{before, policy, shipped};

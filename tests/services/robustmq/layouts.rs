@@ -3,7 +3,7 @@
 use std::io::Write as _;
 
 use bytes::Bytes;
-use ferry::proto::mqtt::SetSubscribeRequest;
+use ferry_base::proto::mqtt::SetSubscribeRequest;
 use ferry_wire::frame::framed;
 use flate2::{Compression, write::GzEncoder};
 use tonic::Code;

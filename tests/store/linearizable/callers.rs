@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use ferry::proto::meta::{
+use ferry_base::proto::meta::{
     DeleteRequest, GetOffsetDataRequest, GetRequest, SaveOffsetData, SaveOffsetDataRequest,
     SaveOffsetDataRequestOffset, SetRequest, meta_service_service_client::MetaServiceServiceClient,
 };

@@ -1,6 +1,6 @@
 //! Runs the operator's procedures from docs/store/cluster.md, and the mistakes that it warns of.
 
-use ferry::proto::meta::SetRequest;
+use ferry_base::proto::meta::SetRequest;
 use tokio::{process::Command, time};
 use tonic::Code;
 

@@ -1,6 +1,6 @@
 //! Tests the default rule with a fixed linger or an explicit `max_wait` in the policy.
 
-use ferry_layers::limit::Profile;
+use ferry_layers::internal::Profile;
 
 use super::{fleet::Record, scenario::Verified, *};
 

@@ -17,7 +17,7 @@ pub fn install(change: impl Fn(&str) -> Result<(), String> + Send + Sync + 'stat
     let _ = CHANGE.set(Box::new(change));
 }
 
-/// Sets the log filter, such as `info` or `warn,ferry::batch=debug`.
+/// Sets the log filter, such as `info` or `warn,ferry_layers::batch=debug`.
 ///
 /// # Errors
 /// If `filter` is invalid, or if [`install`] has not been called.

@@ -4,7 +4,7 @@
 
 use std::{fmt::Display, sync::Mutex, time::Duration};
 
-use ferry_layers::lock::lock;
+use ferry_layers::internal::lock;
 use prometheus::{IntCounter, IntCounterVec, Registry};
 use tokio::time::Instant;
 

@@ -16,13 +16,12 @@ use std::{
 };
 
 use arc_swap::ArcSwap;
-use ferry_layers::lock::lock;
+use ferry_layers::internal::lock;
 use rustls::{
     ClientConfig, ConfigBuilder, ConfigSide, RootCertStore, ServerConfig, WantsVerifier,
     WantsVersions,
     client::WebPkiServerVerifier,
-    crypto::CryptoProvider,
-    crypto::ring::sign::any_supported_type,
+    crypto::{CryptoProvider, ring::sign::any_supported_type},
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
     server::WebPkiClientVerifier,
     sign::{CertifiedKey, SingleCertAndKey},

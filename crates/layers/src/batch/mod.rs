@@ -43,8 +43,7 @@ mod entry;
 mod error;
 mod in_flight;
 mod model;
-#[doc(hidden)]
-pub mod reply;
+mod reply;
 mod schedule;
 mod service;
 mod settings;
@@ -55,50 +54,50 @@ mod weight;
 mod window;
 mod worker;
 
-pub use admit::queue::Queue;
-pub use admit::reservation::Reservation;
-#[doc(hidden)]
-pub use admit::shed::Refusals;
-#[doc(hidden)]
-pub use admit::{
-    skip::Skip,
-    unsent::{Unsent, UnsentOfKind},
-    waiter::Waiter,
-};
 pub use builder::{Batched, Builder};
-pub use callers::Callers;
-#[doc(hidden)]
-pub use entry::Entry;
-pub use entry::{Answering, Batch, Coalesce, HandedOver, PartOf, Sealing, Stages};
+pub use entry::{Batch, Coalesce, PartOf};
 pub use error::{BatchError, ShedReason, WithCause};
-#[doc(hidden)]
-pub use model::shadow::{PartitionLimitOf, Shadow, ShadowBatch, ShadowCall, ShadowRules};
-#[doc(hidden)]
-pub use model::standalone::{Cut, Flight, Standalone, Step};
-#[doc(hidden)]
-pub use schedule::latest::Obstacles;
-#[doc(hidden)]
-pub use schedule::merging::{NotMerging, Reasons};
-#[doc(hidden)]
-pub use schedule::scheduler::Windowing;
-#[doc(hidden)]
-pub use schedule::throughput::{Pace, UpstreamState};
 pub use service::{Answer, BatchLayer, Batcher};
 pub use settings::{Close, QueueSettings, WindowSettings};
-#[doc(hidden)]
-pub use settings::{KindSettings, Timeout, Wait};
-pub use split::{Replicate, Split};
-#[doc(hidden)]
-pub use trace::TraceContext;
-#[doc(hidden)]
-pub use weight::Amount;
+pub use split::Split;
 pub use weight::Weight;
-pub use window::ClosedBy;
-#[doc(hidden)]
-pub use window::latency::{InFlightBatches, LatencyEstimate};
-pub use window::partitions::PartitionLimit;
-#[doc(hidden)]
-pub use window::{Caller, Due, Held, Sealed, Window};
+
+pub(crate) use internal::*;
+
+/// The items of this module that [`crate::internal`] exports.
+pub(crate) mod internal {
+    pub use super::{
+        admit::{
+            queue::Queue,
+            reservation::Reservation,
+            shed::Refusals,
+            skip::Skip,
+            unsent::{Unsent, UnsentOfKind},
+            waiter::Waiter,
+        },
+        callers::Callers,
+        entry::{Answering, Entry, HandedOver, Sealing, Stages},
+        model::{
+            shadow::{PartitionLimitOf, Shadow, ShadowBatch, ShadowCall, ShadowRules},
+            standalone::{Cut, Flight, Standalone, Step},
+        },
+        schedule::{
+            latest::Obstacles,
+            merging::{NotMerging, Reasons},
+            scheduler::Windowing,
+            throughput::{Spacing, UpstreamState},
+        },
+        settings::{KindSettings, Timeout, Wait},
+        split::Replicate,
+        trace::TraceContext,
+        weight::Amount,
+        window::{
+            Caller, ClosedBy, Due, Held, Sealed, Window,
+            latency::{InFlightBatches, LatencyEstimate},
+            partitions::PartitionLimit,
+        },
+    };
+}
 
 #[cfg(test)]
 mod tests;

@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 use crate::batch::BatchError;
 
 /// A caller's result: its part of the batch's answer, or an error.
-pub type Outcome<P, E> = Result<P, BatchError<E>>;
+pub(super) type Outcome<P, E> = Result<P, BatchError<E>>;
 
 /// An [`Outcome`] as the channel stores it. Every queued entry allocates space for one, so the
 /// error, which is rare and usually the larger variant, is boxed.
@@ -22,15 +22,15 @@ type Carried<P, E> = Result<P, Box<BatchError<E>>>;
 
 /// The sending end of one caller's answer.
 #[derive(Debug)]
-pub struct Reply<P, E>(oneshot::Sender<Carried<P, E>>);
+pub(super) struct Reply<P, E>(oneshot::Sender<Carried<P, E>>);
 
 /// The receiving end: a future of the [`Outcome`]. Dropping it cancels the call.
 #[derive(Debug)]
-pub struct Receiver<P, E>(oneshot::Receiver<Carried<P, E>>);
+pub(super) struct Receiver<P, E>(oneshot::Receiver<Carried<P, E>>);
 
 /// Creates a reply and the receiver on which its caller waits.
 #[must_use]
-pub fn channel<P, E>() -> (Reply<P, E>, Receiver<P, E>) {
+pub(super) fn channel<P, E>() -> (Reply<P, E>, Receiver<P, E>) {
     let (sender, receiver) = oneshot::channel();
     (Reply(sender), Receiver(receiver))
 }

@@ -31,36 +31,32 @@ mod stragglers;
 mod survey;
 mod vegas;
 
-#[doc(hidden)]
-pub use bound_by::BoundBy;
-pub(crate) use class::BatchSize;
-#[doc(hidden)]
-pub use classes::PartitionId;
-#[doc(hidden)]
-pub use diagnosis::{Bottleneck, Diagnosis, Latencies};
-#[doc(hidden)]
-pub use forwarded::Forwarded;
-pub(crate) use limiter::ClassIndex;
 pub use limiter::{Algorithm, LimitSettings};
-#[doc(hidden)]
-pub use limiter::{Limiter, Sent};
-pub use little::Little;
-#[doc(hidden)]
-pub use little::Mechanism;
-#[doc(hidden)]
-pub use pace::Pace;
-#[doc(hidden)]
-pub use permit::Permit;
-pub(crate) use permit::SharedLimiter;
-#[doc(hidden)]
-pub use profile::Profile;
-pub use rule::{HeldBack, Outcome, Patience, Rule, Sample};
-#[doc(hidden)]
-pub use service::Hung;
+pub use rule::Outcome;
 pub use service::{Classify, Limit, LimitLayer, LimitView, Limited, Load, OkOrFailed, Single};
+
+pub(crate) use class::BatchSize;
+pub(crate) use internal::*;
+pub(crate) use limiter::ClassIndex;
+pub(crate) use permit::SharedLimiter;
 pub(crate) use state::{ClassState, LimitState, Want};
-#[doc(hidden)]
-pub use state::{Pacing, PacingRule};
 pub(crate) use stragglers::LOST_AFTER;
-#[doc(hidden)]
-pub use survey::{BatchTime, Measured, Step, Survey};
+
+/// The items of this module that [`crate::internal`] exports.
+pub(crate) mod internal {
+    pub use super::{
+        bound_by::BoundBy,
+        classes::PartitionId,
+        diagnosis::{Bottleneck, Diagnosis, Latencies},
+        forwarded::Forwarded,
+        limiter::{Limiter, Sent},
+        little::{Little, Mechanism},
+        pace::Pace,
+        permit::Permit,
+        profile::Profile,
+        rule::{HeldBack, Patience, Rule, Sample},
+        service::Hung,
+        state::{Pacing, PacingRule},
+        survey::{BatchTime, Measured, Survey, SurveyStep},
+    };
+}

@@ -67,7 +67,7 @@ const BIAS_OF_MAXIMUM: f64 = 0.1;
 /// One step of a survey: a closed loop, in which each caller sends its next request as soon as it
 /// has a reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Step {
+pub struct SurveyStep {
     /// The number of callers, and so of requests in flight.
     pub callers: usize,
     /// The maximum number of requests, for all callers together.
@@ -118,7 +118,7 @@ struct Level {
 pub struct Survey {
     batch_calls: usize,
     call_entries: usize,
-    next: Option<Step>,
+    next: Option<SurveyStep>,
     rounds: usize,
     singles: Vec<f64>,
     batches: Vec<f64>,
@@ -136,7 +136,7 @@ impl Survey {
         + 2 * MAX_CALLERS * CALLS_A_CALLER;
 
     /// The step that times the single calls of a round.
-    const SINGLES: Step = Step {
+    const SINGLES: SurveyStep = SurveyStep {
         callers: 1,
         requests: SINGLE_CALLS,
         calls: 1,
@@ -161,7 +161,7 @@ impl Survey {
     /// Returns the next step, or `None` if the survey is complete. The driver must also stop when a
     /// request fails.
     #[must_use]
-    pub const fn step(&self) -> Option<Step> {
+    pub const fn step(&self) -> Option<SurveyStep> {
         self.next
     }
 
@@ -190,19 +190,19 @@ impl Survey {
     }
 
     /// Returns the step that times a batch, or `None` if the method's batches hold only one call.
-    fn batch(&mut self) -> Option<Step> {
+    fn batch(&mut self) -> Option<SurveyStep> {
         if self.batches.is_empty() {
             let in_time = (BATCH_WITHIN / self.latency()) as usize;
             self.batch_calls = self.batch_calls.min(in_time.max(2));
         }
-        (self.batch_calls > 1).then_some(Step {
+        (self.batch_calls > 1).then_some(SurveyStep {
             requests: 1,
             calls: self.batch_calls,
             ..Self::SINGLES
         })
     }
 
-    fn end_round(&mut self, elapsed: Duration) -> Option<Step> {
+    fn end_round(&mut self, elapsed: Duration) -> Option<SurveyStep> {
         self.rounds += 1;
         let after_next = elapsed.as_secs_f64() * (1.0 + 1.0 / self.rounds as f64);
         if self.rounds < ROUNDS && after_next < ROUNDS_WITHIN {
@@ -216,14 +216,14 @@ impl Survey {
     }
 
     /// Returns the closed loop that follows `last`, or `None` if the survey should end.
-    fn loop_after(&self, last: Level, elapsed: Duration) -> Option<Step> {
+    fn loop_after(&self, last: Level, elapsed: Duration) -> Option<SurveyStep> {
         let callers = last.callers * if self.latency() > SLOW { 4 } else { 2 };
         let expected = LOOP_FOR + Duration::from_secs_f64(last.stretch * self.latency());
         let is_due = callers <= MAX_CALLERS && last.stretch < LAST_STRETCH;
         // Plan no more requests than fit in `LOOP_FOR`. The driver creates the records for every
         // planned request in advance, and unsent requests would waste that work.
         let in_time = callers * (LOOP_FOR.as_secs_f64() / self.latency()).ceil() as usize;
-        (is_due && elapsed + expected < Self::TIME).then_some(Step {
+        (is_due && elapsed + expected < Self::TIME).then_some(SurveyStep {
             callers,
             requests: LOOP_CALLS.max(CALLS_A_CALLER * callers).min(in_time),
             calls: 1,

@@ -1,10 +1,7 @@
 //! Describes in words what ferry does with the calls of one method, so that a person can check its
 //! rule. `ferry check --verbose` and the admin server's `/plan` show this.
 
-use ferry_layers::{
-    batch::{Close, Wait},
-    limit::Algorithm,
-};
+use ferry_layers::{batch::Close, internal::Wait, limit::Algorithm};
 use ferry_wire::{
     Expected, FieldState, KeyUse, Lift, Made, Plan, Require, SharedField,
     rules::{Bound, LegacyReply, Matching},
@@ -664,7 +661,7 @@ pub(super) fn wait_of(max_wait: std::time::Duration, wait: Wait) -> String {
     format!("{} at most before being shed", show_duration(max_wait))
 }
 
-pub(super) fn profile_of(profile: ferry_layers::limit::Profile) -> String {
+pub(super) fn profile_of(profile: ferry_layers::internal::Profile) -> String {
     format!(
         "the limit expects a concurrency of {} and a latency of {}, with an entry cost of {} and a jitter of {}",
         profile.concurrency(),

@@ -19,7 +19,7 @@ use std::{
 };
 
 use arc_swap::ArcSwap;
-use ferry_layers::lock::lock;
+use ferry_layers::internal::lock;
 use prometheus::{IntCounterVec, IntGauge};
 
 use self::releases::Releases;

@@ -1,7 +1,7 @@
 //! Declares and reads the `profile` setting, for `method.rs` and `limited.rs`. It holds the latency
 //! and the concurrency that `ferry verify` has measured for a method.
 
-use ferry_layers::limit::Profile;
+use ferry_layers::internal::Profile;
 
 use crate::yaml::{Found, Key, Keys, Section, Takes::*, key};
 

@@ -546,7 +546,8 @@ fn every_algorithm_is_accepted_by_its_name_and_described() {
 
 #[test]
 fn an_entry_cost_of_zero_differs_from_none() {
-    let free = ferry_layers::limit::Profile::new(8, std::time::Duration::from_millis(20), 0.0, 0.0);
+    let free =
+        ferry_layers::internal::Profile::new(8, std::time::Duration::from_millis(20), 0.0, 0.0);
     for (key, expected) in [(", entry_cost: 0", free), ("", free.without_entry_cost())] {
         let keys = format!("reply: replicate\n    profile: {{concurrency: 8, latency: 20ms{key}}}");
         let policy = load(&with("reply: replicate", &keys)).unwrap();

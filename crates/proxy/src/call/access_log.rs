@@ -7,7 +7,7 @@
 
 use std::{num::NonZeroU32, sync::Arc, time::Instant};
 
-use ferry_layers::clock::now;
+use ferry_layers::internal::now;
 
 use super::record::{CallRecord, milliseconds};
 

@@ -8,7 +8,7 @@ use std::{
     sync::{Arc, LazyLock, Mutex, Weak},
 };
 
-use ferry_layers::lock::lock;
+use ferry_layers::internal::lock;
 
 use super::{HASHER, Identity};
 

@@ -6,7 +6,7 @@
 
 use std::ops::RangeInclusive;
 
-use ferry_layers::batch::{Batch, TraceContext};
+use ferry_layers::{batch::Batch, internal::TraceContext};
 use ferry_policy::Role;
 use ferry_wire::rules::IdShape;
 use http::{HeaderMap, HeaderName, HeaderValue};

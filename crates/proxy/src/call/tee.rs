@@ -17,7 +17,7 @@ use std::{
 };
 
 use bytes::{Buf as _, Bytes};
-use ferry_layers::lock::lock;
+use ferry_layers::internal::lock;
 use ferry_wire::frame::HEADER;
 use flate2::Crc;
 use futures_util::{StreamExt as _, stream};

@@ -7,7 +7,7 @@
 
 use std::{sync::Mutex, time::Duration};
 
-use ferry_layers::lock::lock;
+use ferry_layers::internal::lock;
 
 /// The latency that is assumed before any call has been answered.
 const FIRST_GUESS: Duration = Duration::from_secs(1);

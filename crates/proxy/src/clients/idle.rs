@@ -8,7 +8,7 @@ use std::{
     task::{Context, Waker},
 };
 
-use ferry_layers::lock::lock;
+use ferry_layers::internal::lock;
 use tokio::sync::futures::Notified;
 
 use super::Clients;

@@ -11,7 +11,7 @@ use std::{
 };
 
 use ferry_base::telemetry::Refusal;
-use ferry_layers::clock::now;
+use ferry_layers::internal::now;
 use http::HeaderMap;
 use tokio::time::{Sleep, sleep_until};
 use tonic::Status;

@@ -22,7 +22,7 @@ use ferry_base::{
     telemetry::{Refusal, Refusals},
     transport::ListenAddress,
 };
-use ferry_layers::{clock::now, lock::lock};
+use ferry_layers::internal::{lock, now};
 use ferry_policy::Guards;
 use tokio::{
     sync::{Notify, watch},

@@ -7,7 +7,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use ferry_layers::lock::lock;
+use ferry_layers::internal::lock;
 
 use super::ClientConnection;
 

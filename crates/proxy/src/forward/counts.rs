@@ -6,7 +6,7 @@
 use std::{sync::Arc, time::Instant};
 
 use bytes::Bytes;
-use ferry_layers::clock::now;
+use ferry_layers::internal::now;
 use ferry_wire::frame::{STATUS_NAMES, status_of_http};
 use http::{HeaderMap, StatusCode};
 use http_body::Frame;

@@ -14,7 +14,7 @@ use std::{
 };
 
 use bytes::{Buf as _, Bytes};
-use ferry_layers::lock::lock;
+use ferry_layers::internal::lock;
 use futures_util::{FutureExt as _, future::BoxFuture};
 use http::{Request, Response, StatusCode};
 use http_body::{Body as _, Frame};

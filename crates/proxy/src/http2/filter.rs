@@ -15,7 +15,7 @@ use std::{
 };
 
 use ferry_base::hpack::{Decoder, Undecodable};
-use ferry_layers::lock::lock;
+use ferry_layers::internal::lock;
 use h2::Reason;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 

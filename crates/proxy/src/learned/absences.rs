@@ -6,7 +6,7 @@
 
 use std::sync::{Arc, Mutex};
 
-use ferry_layers::lock::lock;
+use ferry_layers::internal::lock;
 use ferry_wire::rules::Matching;
 use tonic::Code;
 

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use ferry_layers::clock::now;
+use ferry_layers::internal::now;
 use ferry_wire::rules::{Doubt, Trust};
 
 use super::{

@@ -10,7 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use ferry_layers::{clock::now, lock::lock};
+use ferry_layers::internal::{lock, now};
 use tonic::{Code, Status};
 
 use super::{permitted::Permitted, presence::Presence, subject::Subject};

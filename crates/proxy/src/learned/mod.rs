@@ -31,7 +31,7 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use ferry_layers::lock::lock;
+use ferry_layers::internal::lock;
 use ferry_policy::{MethodState, Policy, kserve};
 use ferry_wire::{Piece, rules::Learned};
 

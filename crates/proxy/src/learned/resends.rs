@@ -4,7 +4,7 @@
 
 use std::sync::{Arc, Mutex, Once};
 
-use ferry_layers::lock::lock;
+use ferry_layers::internal::lock;
 
 use super::subject::Subject;
 

@@ -4,7 +4,7 @@
 
 use std::sync::{Arc, Mutex};
 
-use ferry_layers::{clock::now, lock::lock};
+use ferry_layers::internal::{lock, now};
 use ferry_policy::kserve;
 use ferry_wire::{Piece, key_hash, rules::Guess};
 

@@ -22,7 +22,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use ferry_layers::{clock::now, lock::lock};
+use ferry_layers::internal::{lock, now};
 use tonic::Status;
 
 use self::rule::{Shortage, allowance, floor, is_near, reserve};

@@ -14,9 +14,8 @@ use std::{
 
 use bytes::Bytes;
 use ferry_layers::{
-    batch::{Batch, BatchError, HandedOver},
-    clock::now,
-    lock::lock,
+    batch::{Batch, BatchError},
+    internal::{HandedOver, lock, now},
 };
 use ferry_policy::compare::differing_fields;
 use ferry_wire::KeyUse;

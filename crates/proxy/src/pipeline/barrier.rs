@@ -8,7 +8,10 @@
 use std::{future::ready, sync::Arc};
 
 use bytes::Bytes;
-use ferry_layers::batch::{Answer, BatchError, Batcher, Reservation};
+use ferry_layers::{
+    batch::{Answer, BatchError, Batcher},
+    internal::Reservation,
+};
 use futures_util::future::{BoxFuture, Either, FutureExt as _};
 use tonic::Status;
 

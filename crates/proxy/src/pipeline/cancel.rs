@@ -6,7 +6,7 @@
 
 use std::time::{Duration, Instant};
 
-use ferry_layers::{batch::Batch, clock::now};
+use ferry_layers::{batch::Batch, internal::now};
 use tonic::Status;
 
 use super::{prune::still_waiting, timeout::unanswered};
@@ -82,7 +82,7 @@ impl UsualTime {
 
 #[cfg(test)]
 mod tests {
-    use ferry_layers::batch::Callers;
+    use ferry_layers::internal::Callers;
 
     use super::*;
     use crate::pipeline::retry::tests::batch;

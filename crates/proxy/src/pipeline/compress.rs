@@ -8,7 +8,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use ferry_layers::lock::lock;
+use ferry_layers::internal::lock;
 use ferry_policy::Compression;
 use futures_util::future::join;
 use http::{HeaderMap, HeaderValue};

@@ -7,8 +7,8 @@ use std::{future::ready, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use ferry_layers::{
-    batch::{Answering, Batch, BatchError, Callers, ClosedBy, HandedOver, Split as _},
-    clock::now,
+    batch::{Batch, BatchError, Split as _},
+    internal::{Answering, Callers, ClosedBy, HandedOver, now},
 };
 use futures_util::future::BoxFuture;
 use tokio::time::error::Elapsed;

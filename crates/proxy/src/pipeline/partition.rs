@@ -12,9 +12,9 @@ use std::{
 };
 
 use bytes::Bytes;
-use ferry_layers::batch::{
-    Answering, Coalesce, PartitionLimit, QueueSettings, Reasons, Sealing, ShedReason, Weight,
-    WindowSettings,
+use ferry_layers::{
+    batch::{Coalesce, QueueSettings, ShedReason, Weight, WindowSettings},
+    internal::{Answering, PartitionLimit, Reasons, Sealing},
 };
 use ferry_wire::frame::HEADER;
 use http::uri::Authority;
@@ -266,7 +266,10 @@ impl Coalesce<Call> for CallRules {
 #[cfg(test)]
 pub(super) mod tests {
     use bytes::BytesMut;
-    use ferry_layers::batch::{Batch, BatchLayer, Caller, Held, Window};
+    use ferry_layers::{
+        batch::{Batch, BatchLayer},
+        internal::{Caller, Held, Window},
+    };
     use ferry_wire::{Field, KeyUse, Kind, Message, NonPortable, Plan, Require, Scan, Shape};
     use tonic::Status;
     use tower::{Layer, service_fn};

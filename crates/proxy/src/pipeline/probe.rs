@@ -10,7 +10,7 @@
 use std::{sync::Mutex, time::Duration};
 
 use bytes::Bytes;
-use ferry_layers::lock::lock;
+use ferry_layers::internal::lock;
 use ferry_wire::rules::Rules;
 use http::Request;
 use tokio::time::{Instant, timeout};

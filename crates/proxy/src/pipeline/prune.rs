@@ -5,7 +5,10 @@
 use std::{ops::Range, sync::Arc};
 
 use bytes::Bytes;
-use ferry_layers::batch::{Batch, BatchError, Callers, Split};
+use ferry_layers::{
+    batch::{Batch, BatchError, Split},
+    internal::Callers,
+};
 use tonic::Status;
 
 use crate::{

@@ -14,8 +14,8 @@ use std::{
 
 use bytes::Bytes;
 use ferry_layers::{
-    batch::{Batch, BatchError, HandedOver},
-    clock::now,
+    batch::{Batch, BatchError},
+    internal::{HandedOver, now},
     limit::LimitView,
 };
 use http::HeaderValue;

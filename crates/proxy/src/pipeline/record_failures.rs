@@ -9,7 +9,10 @@ use std::{
     task::{Context, Poll, ready},
 };
 
-use ferry_layers::batch::{Batch, BatchError, HandedOver};
+use ferry_layers::{
+    batch::{Batch, BatchError},
+    internal::HandedOver,
+};
 use pin_project_lite::pin_project;
 use tonic::{Code, Status};
 use tower::Service;

@@ -11,7 +11,10 @@
 use std::{num::NonZeroU32, sync::Arc};
 
 use bytes::Bytes;
-use ferry_layers::batch::{BatchError, Batcher, Reservation};
+use ferry_layers::{
+    batch::{BatchError, Batcher},
+    internal::Reservation,
+};
 use ferry_wire::{Placement, Plan};
 use futures_util::future::{BoxFuture, Either, FutureExt as _, join_all};
 use tonic::Status;

@@ -10,7 +10,10 @@ use std::{
 };
 
 use bytes::Bytes;
-use ferry_layers::batch::{BatchError, Reservation, Wait};
+use ferry_layers::{
+    batch::BatchError,
+    internal::{Reservation, Wait},
+};
 use ferry_policy::{MethodState, Mode, Resolved};
 use ferry_wire::{Scan, rules::Learned};
 use futures_util::future::{BoxFuture, Either, FutureExt as _, TryFutureExt as _};

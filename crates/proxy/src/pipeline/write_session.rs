@@ -15,7 +15,7 @@ use ferry_base::{
     command::{WRITE_ID, WriteId},
     time_of_day::micros_of_day,
 };
-use ferry_layers::{batch::Batch, lock::lock};
+use ferry_layers::{batch::Batch, internal::lock};
 use http::{HeaderMap, HeaderValue};
 use ring::rand::{SystemRandom, generate};
 

@@ -19,12 +19,10 @@ use std::{
 
 use ferry_layers::{
     batch::{
-        Batch, BatchError, BatchLayer, Batcher, Coalesce, Queue, QueueSettings, Skip, Waiter,
-        Weight, WindowSettings,
+        Batch, BatchError, BatchLayer, Batcher, Coalesce, QueueSettings, Weight, WindowSettings,
     },
-    clock::now,
-    limit::{Forwarded, LimitLayer, Load, PartitionId, Patience},
-    lock::lock,
+    internal::{Forwarded, PartitionId, Patience, Queue, Skip, Waiter, lock, now},
+    limit::{LimitLayer, Load},
 };
 use ferry_policy::{Limited, Routes};
 use ferry_wire::Piece;

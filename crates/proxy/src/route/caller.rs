@@ -5,7 +5,7 @@
 use std::{sync::Arc, time::Instant};
 
 use ferry_base::transport::ClientCertificate;
-use ferry_layers::{batch::TraceContext, clock::now};
+use ferry_layers::internal::{TraceContext, now};
 use ferry_policy::{Classify, MetadataRules, Role, application_baggage};
 use http::{
     HeaderMap, HeaderName, HeaderValue, Request, Uri, header,

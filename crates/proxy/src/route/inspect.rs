@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ferry_layers::clock::now;
+use ferry_layers::internal::now;
 use ferry_policy::{Check, MetadataRules, OnFailure, RouteSpec};
 use ferry_wire::{
     Form, Piece, Plan, Scan,

@@ -12,9 +12,8 @@ use std::{
 
 use bytes::Bytes;
 use ferry_layers::{
-    batch::{BatchError, Skip},
-    clock::now,
-    limit::Forwarded,
+    batch::BatchError,
+    internal::{Forwarded, Skip, now},
 };
 use ferry_wire::Piece;
 use futures_util::future::BoxFuture;

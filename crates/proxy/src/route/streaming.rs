@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use ferry_layers::{clock::now, lock::lock};
+use ferry_layers::internal::{lock, now};
 
 /// How long the method counts as streaming. The finding expires, because a stalled unary reply
 /// looks like a stream.

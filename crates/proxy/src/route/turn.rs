@@ -11,9 +11,9 @@ use std::{
 };
 
 use ferry_layers::{
-    batch::{Answer, Skip, Waiter},
-    clock::now,
-    limit::{Classify as _, Permit},
+    batch::Answer,
+    internal::{Permit, Skip, Waiter, now},
+    limit::Classify as _,
 };
 use http::Response;
 use tokio::{

@@ -4,7 +4,7 @@
 
 use std::{fmt, time::Duration};
 
-use ferry_layers::limit::Bottleneck;
+use ferry_layers::internal::Bottleneck;
 use ferry_wire::frame::STATUS_NAMES;
 use tonic::Code;
 

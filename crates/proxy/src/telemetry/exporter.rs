@@ -7,7 +7,7 @@
 use std::{sync::Mutex, time::Duration};
 
 use ferry_base::telemetry::LogLimit;
-use ferry_layers::lock::lock;
+use ferry_layers::internal::lock;
 use opentelemetry_sdk::{
     Resource,
     error::OTelSdkResult,

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use ferry_layers::lock::lock;
+use ferry_layers::internal::lock;
 use tokio::runtime::Handle;
 
 /// How often the failures of one method are logged.

@@ -3,7 +3,7 @@
 
 use std::sync::Mutex;
 
-use ferry_layers::lock::lock;
+use ferry_layers::internal::lock;
 
 /// The maximum length of the stored text, in bytes.
 const KEPT: usize = 200;

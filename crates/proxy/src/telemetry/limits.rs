@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use ferry_base::telemetry::{names, opts};
-use ferry_layers::{batch::Queue, limit::LimitView};
+use ferry_layers::{internal::Queue, limit::LimitView};
 use prometheus::{Gauge, IntGauge};
 
 use super::{metrics::Metrics, pace::PaceGauges};

@@ -10,7 +10,7 @@ use std::{
 };
 
 use ferry_base::telemetry::{names, opts};
-use ferry_layers::batch::ShadowBatch;
+use ferry_layers::internal::ShadowBatch;
 use prometheus::{
     Histogram, HistogramOpts, IntCounter, IntCounterVec,
     core::{Collector as _, Metric as _},
@@ -434,7 +434,7 @@ impl ObservedCounts {
 
 #[cfg(test)]
 mod tests {
-    use ferry_layers::batch::ClosedBy;
+    use ferry_layers::internal::ClosedBy;
 
     use super::*;
 

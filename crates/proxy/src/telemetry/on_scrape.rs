@@ -3,7 +3,7 @@
 use std::sync::Mutex;
 
 use ferry_base::telemetry::{names, opts};
-use ferry_layers::lock::lock;
+use ferry_layers::internal::lock;
 use prometheus::{
     IntCounter, IntGauge, IntGaugeVec, Registry,
     core::{Collector, Desc},

@@ -9,8 +9,8 @@ use std::{
 
 use ferry_base::telemetry::names;
 use ferry_layers::{
-    batch::Queue,
-    limit::{LimitView, Pace},
+    internal::{Pace, Queue},
+    limit::LimitView,
 };
 use prometheus::{
     GaugeVec, Opts,

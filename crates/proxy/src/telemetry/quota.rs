@@ -7,7 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use ferry_layers::lock::lock;
+use ferry_layers::internal::lock;
 
 /// The fewest recent errors that suggest a quota.
 const REPEATED: u32 = 5;

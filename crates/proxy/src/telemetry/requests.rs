@@ -14,7 +14,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use ferry_layers::{clock::now, lock::lock};
+use ferry_layers::internal::{lock, now};
 use tonic::Code;
 
 use super::cause::IncidentCause;

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use ferry_layers::batch::ClosedBy;
+use ferry_layers::internal::ClosedBy;
 
 /// The batch in which a call was sent, as of the moment when it was sealed.
 #[derive(Clone, Copy, Debug)]

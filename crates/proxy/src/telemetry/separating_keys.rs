@@ -14,7 +14,7 @@ use std::{
 };
 
 use ferry_base::command::WRITE_ID;
-use ferry_layers::lock::lock;
+use ferry_layers::internal::lock;
 use ferry_policy::{
     Classify, MetadataRules, Role, application_baggage, vocabulary::is_idempotency_key,
 };

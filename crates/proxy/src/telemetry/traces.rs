@@ -14,7 +14,7 @@
 use std::{num::NonZeroU32, thread, time::Duration};
 
 use ferry_base::telemetry::CertificateExpiry;
-use ferry_layers::batch::TraceContext;
+use ferry_layers::internal::TraceContext;
 use ferry_policy::CollectorSettings;
 use opentelemetry::{
     Context, InstrumentationScope, Key, KeyValue,

@@ -15,8 +15,8 @@ use std::{
 };
 
 use ferry_layers::{
-    batch::{Queue, Unsent},
-    limit::{Diagnosis, LimitView},
+    internal::{Diagnosis, Queue, Unsent},
+    limit::LimitView,
 };
 use serde::Serialize;
 
@@ -351,7 +351,7 @@ impl fmt::Display for UnsentReport {
 
 #[cfg(test)]
 mod tests {
-    use ferry_layers::limit::{Bottleneck, Latencies};
+    use ferry_layers::internal::{Bottleneck, Latencies};
 
     use super::*;
 
@@ -374,7 +374,7 @@ mod tests {
     /// at every `nth` poll.
     fn warnings(calls: Unsent, nth: u32) -> Vec<UnsentReport> {
         let mut unsent = UnsentCalls::default();
-        let began = ferry_layers::clock::now();
+        let began = ferry_layers::internal::now();
         let mut warnings = Vec::new();
         for poll in 0..240 {
             let now = began + poll * UnsentCalls::POLL_EVERY;
@@ -416,7 +416,7 @@ mod tests {
 
     #[test]
     fn late_calls_warn_apart_from_unsent_ones() {
-        let (mut unsent, now) = (UnsentCalls::default(), ferry_layers::clock::now());
+        let (mut unsent, now) = (UnsentCalls::default(), ferry_layers::internal::now());
         let calls = Lost {
             late: 7,
             ..Lost::default()
@@ -431,7 +431,7 @@ mod tests {
 
     #[test]
     fn an_incident_has_the_cause_of_its_warning_and_ends() {
-        let (mut unsent, now) = (UnsentCalls::default(), ferry_layers::clock::now());
+        let (mut unsent, now) = (UnsentCalls::default(), ferry_layers::internal::now());
         let calls = Lost {
             late: 7,
             ..Lost::default()
@@ -452,7 +452,7 @@ mod tests {
 
     #[test]
     fn calls_that_fail_just_after_a_silence_keep_that_cause() {
-        let (mut unsent, now) = (UnsentCalls::default(), ferry_layers::clock::now());
+        let (mut unsent, now) = (UnsentCalls::default(), ferry_layers::internal::now());
         let calls = Lost {
             late: 1,
             ..Lost::default()

@@ -15,10 +15,7 @@ use std::{
 
 use bytes::Bytes;
 use ferry_base::transport::{Endpoint, TlsError};
-use ferry_layers::{
-    clock::{STANDSTILL, answered_by},
-    lock::lock,
-};
+use ferry_layers::internal::{STANDSTILL, answered_by, lock};
 use http::{Request, Response};
 use http_body::Body;
 use regex::Regex;

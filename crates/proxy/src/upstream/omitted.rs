@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use ferry_layers::lock::lock;
+use ferry_layers::internal::lock;
 use ferry_policy::ReloadablePolicy;
 use http::HeaderMap;
 use tokio::{

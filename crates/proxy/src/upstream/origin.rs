@@ -4,7 +4,7 @@
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
-use ferry_layers::lock::lock;
+use ferry_layers::internal::lock;
 use http::{Request, Response};
 
 use super::{

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use ferry_layers::lock::lock;
+use ferry_layers::internal::lock;
 use http::HeaderMap;
 use prost::Message as _;
 use tonic::Code;

@@ -10,7 +10,7 @@ use std::{
     sync::Arc,
 };
 
-use ferry_layers::lock::lock;
+use ferry_layers::internal::lock;
 use ferry_policy::Vantage;
 use futures_util::future::join_all;
 use http::HeaderMap;

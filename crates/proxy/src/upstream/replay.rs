@@ -10,7 +10,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use ferry_layers::lock::lock;
+use ferry_layers::internal::lock;
 use http_body::{Body, Frame};
 
 use crate::memory::{Account, Charge};

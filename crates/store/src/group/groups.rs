@@ -18,7 +18,7 @@ use std::{
 };
 
 use ferry_base::{store_settings::GROUPS_MAX, telemetry::CertificateExpiry};
-use ferry_layers::lock::lock;
+use ferry_layers::internal::lock;
 use ferry_wire as wire;
 use futures_util::future::{join_all, select_all};
 use openraft::async_runtime::watch::WatchReceiver as _;

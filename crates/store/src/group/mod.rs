@@ -27,7 +27,7 @@ use std::{
 };
 
 use ferry_base::command::{Command, CommandError};
-use ferry_layers::lock::lock;
+use ferry_layers::internal::lock;
 use futures_util::future::{Either, ready};
 use openraft::{
     BasicNode, Raft, ServerState,

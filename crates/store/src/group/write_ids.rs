@@ -13,7 +13,7 @@ use ferry_base::{
     telemetry::LogLimit,
     time_of_day::micros_of_day,
 };
-use ferry_layers::lock::lock;
+use ferry_layers::internal::lock;
 use http::HeaderMap;
 use tokio::time::Instant;
 

@@ -18,7 +18,7 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use ferry_layers::lock::lock;
+use ferry_layers::internal::lock;
 use openraft::{Raft, async_runtime::watch::WatchReceiver as _};
 use tonic::Status;
 

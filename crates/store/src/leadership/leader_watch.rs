@@ -22,7 +22,7 @@ use std::{
 };
 
 use ferry_base::store_settings::Timing;
-use ferry_layers::lock::lock;
+use ferry_layers::internal::lock;
 use openraft::{
     Instant as _, Raft, ServerState, alias::InstantOf, async_runtime::watch::WatchReceiver as _,
 };

@@ -14,7 +14,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard},
 };
 
-use ferry_layers::lock::lock;
+use ferry_layers::internal::lock;
 use futures_util::{Stream, TryStreamExt as _, stream};
 use openraft::{
     LogState, OptionalSend,

@@ -15,7 +15,7 @@ use std::{
     thread::{self, JoinHandle},
 };
 
-use ferry_layers::lock::lock;
+use ferry_layers::internal::lock;
 use openraft::storage::IOFlushed;
 use rocksdb::{DB, WriteBatch, WriteOptions};
 use tokio::{sync::oneshot, time::Instant};

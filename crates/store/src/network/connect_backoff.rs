@@ -15,7 +15,7 @@ use std::{
 };
 
 use ferry_base::store_settings::Timing;
-use ferry_layers::lock::lock;
+use ferry_layers::internal::lock;
 use http::Uri;
 use tokio::time::{Instant, timeout};
 use tower::BoxError;

@@ -16,7 +16,7 @@ use std::{
     sync::Mutex,
 };
 
-use ferry_layers::lock::lock;
+use ferry_layers::internal::lock;
 use http::HeaderMap;
 use tonic::{
     Request, Status,

@@ -14,7 +14,7 @@ use ferry_base::{
     store_settings::Timing,
     transport::{ClientFiles, PeerTls, ReloadingTls, TlsError},
 };
-use ferry_layers::lock::lock;
+use ferry_layers::internal::lock;
 use rustls::ClientConfig;
 use tokio::time::Instant;
 use tonic::{

@@ -11,7 +11,7 @@ use std::{
     task::{Context, Poll, Waker},
 };
 
-use ferry_layers::lock::lock;
+use ferry_layers::internal::lock;
 use futures_util::{Stream, StreamExt};
 
 /// Returns a wrapper of `stream` for the reader, and a guard. Dropping the guard drops `stream`,

@@ -13,7 +13,7 @@ use ferry_base::{
     proto::raft::{SnapshotPiece, snapshot_piece::Piece},
     telemetry::LogLimit,
 };
-use ferry_layers::lock::lock;
+use ferry_layers::internal::lock;
 use futures_util::{Stream, stream};
 use tokio::time::Instant;
 use tonic::{Code, Status};

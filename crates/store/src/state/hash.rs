@@ -14,7 +14,7 @@ use std::{
 
 use bytes::Bytes;
 use ferry_base::command::{Command, Kind};
-use ferry_layers::lock::lock;
+use ferry_layers::internal::lock;
 use rocksdb::{ReadOptions, Snapshot};
 use tokio::sync::mpsc;
 

@@ -38,7 +38,7 @@ use std::{
     },
 };
 
-use ferry_layers::lock::lock;
+use ferry_layers::internal::lock;
 use rocksdb::{DB, Snapshot, WriteBatch, WriteOptions};
 use tokio::sync::watch;
 

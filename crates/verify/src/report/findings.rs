@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeSet, fmt};
 
-use ferry_layers::batch::KindSettings;
+use ferry_layers::internal::KindSettings;
 
 use ferry_policy::{Method, compare::Difference};
 use serde::{Serialize, Serializer};

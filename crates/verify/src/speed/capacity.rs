@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-use ferry_layers::limit::{Measured, Profile};
+use ferry_layers::internal::{Measured, Profile};
 use serde::Serialize;
 
 use crate::{decide::advice::Advice, edit::policy_file::Setting};

@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-use ferry_layers::limit::Measured;
+use ferry_layers::internal::Measured;
 use serde::Serialize;
 
 use crate::{decide::advice::Advice, edit::policy_file::Setting};
@@ -90,7 +90,7 @@ impl fmt::Display for Cost {
 mod tests {
     use std::time::Duration;
 
-    use ferry_layers::limit::Survey;
+    use ferry_layers::internal::Survey;
 
     use super::*;
 

@@ -5,7 +5,7 @@ use std::{cell::RefCell, time::Duration};
 
 use anyhow::Result;
 use bytes::Bytes;
-use ferry_layers::limit::{Measured, Step, Survey};
+use ferry_layers::internal::{Measured, Survey, SurveyStep};
 use ferry_policy::Effect;
 use futures_util::future::try_join_all;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -48,7 +48,7 @@ pub(crate) async fn of_batches(lab: &Lab<'_>, evidence: &Evidence) -> Result<Opt
         .min(window.max_bytes / one.merged_len().max(1))
         .min(lab.distinct());
     let mut calls = Vec::new();
-    let prepare = async |step: Step| {
+    let prepare = async |step: SurveyStep| {
         // End the survey, since concurrent writes of a fixed key would only wait for its lock.
         if step.callers > 1 && !lab.is_read() && !lab.is_fresh() {
             return Ok(Vec::new());
@@ -97,7 +97,7 @@ pub(crate) async fn of_calls(
             records: sample.records(),
         }))
     };
-    let prepare = async |step: Step| {
+    let prepare = async |step: SurveyStep| {
         let mut requests = Vec::new();
         for first in (0..step.requests).step_by(PREPARED_AT_ONCE) {
             let preparing = (first..step.requests)
@@ -117,7 +117,7 @@ async fn run<'a>(
     server: &Server,
     path: &str,
     mut survey: Survey,
-    mut prepare: impl AsyncFnMut(Step) -> Result<Vec<Request<'a>>>,
+    mut prepare: impl AsyncFnMut(SurveyStep) -> Result<Vec<Request<'a>>>,
 ) -> Result<Option<Measured>> {
     let began = Instant::now();
     let steps = async {
@@ -142,7 +142,7 @@ async fn run<'a>(
 async fn send(
     server: &Server,
     path: &str,
-    step: Step,
+    step: SurveyStep,
     requests: Vec<Request<'_>>,
 ) -> Result<Option<Vec<Duration>>> {
     if requests

@@ -1,7 +1,7 @@
 //! Computes an upper bound on the records that `ferry verify` writes. The bound is announced before
 //! the first call, and `Server::charge` enforces it.
 
-use ferry_layers::limit::Survey;
+use ferry_layers::internal::Survey;
 use ferry_policy::{Limited, Policy};
 
 use crate::{

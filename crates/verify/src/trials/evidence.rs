@@ -8,7 +8,7 @@
 use std::{cmp::Reverse, collections::BTreeSet, mem, rc::Rc};
 
 use anyhow::Result;
-use ferry_layers::limit::Survey;
+use ferry_layers::internal::Survey;
 use ferry_policy::{Effect, Method};
 use tonic::Status;
 

@@ -26,7 +26,7 @@ use crate::batch::{
     schedule::lateness::Lateness,
     schedule::latest::BatchNote,
     schedule::merging::{Merging, NotMerging, Reasons},
-    schedule::throughput::{Pace, UpstreamState},
+    schedule::throughput::{Spacing, UpstreamState},
     weight::Scale,
     window::bounds::{Constraints, Scouting},
     window::largest::Verdicts,
@@ -102,7 +102,7 @@ struct ClassSchedule {
     /// Whether its limit [is rising](crate::limit::Rule::is_rising).
     is_rising: bool,
     upstream: UpstreamState,
-    throughput: Pace,
+    throughput: Spacing,
     /// The number of entries in the class's windows.
     waiting: u64,
     /// Whether the class has been denied a permit. Reset once none of its windows is due.

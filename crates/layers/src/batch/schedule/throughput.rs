@@ -14,7 +14,7 @@ use crate::batch::{settings::after, window::latency::WARM_UP};
 /// Estimates the spacing of one upstream. Despite the name, this is not the pace at which the
 /// limit's algorithm lets partial batches follow each other.
 #[derive(Debug, Default)]
-pub struct Pace {
+pub struct Spacing {
     /// The number of finished batches, capped at `WARM_UP + 1`.
     known: u32,
     /// When a batch last finished.
@@ -38,7 +38,7 @@ const APP_LIMITED: f64 = 2.0;
 /// lost batch does not distort the estimate.
 const OUTLIER: (f64, f64) = (20.0, 0.002);
 
-impl Pace {
+impl Spacing {
     /// Records that a batch that was sent at `sent` has finished.
     pub fn finished(&mut self, now: Instant, sent: Instant) {
         let since = self.last.map_or(sent, |last| last.max(sent));
@@ -137,7 +137,7 @@ mod tests {
     fn an_idle_gap_is_not_counted_as_slow_work() {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
-        let mut pace = Pace::default();
+        let mut pace = Spacing::default();
         pace.finished(at(10), at(0));
         pace.finished(at(20), at(5));
         pace.finished(at(5_010), at(5_000));
@@ -148,7 +148,7 @@ mod tests {
     fn a_batch_that_was_lost_says_nothing_of_the_next() {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
-        let mut pace = Pace::default();
+        let mut pace = Spacing::default();
         (0..20).for_each(|n| pace.finished(at(5 * n + 5), at(5 * n)));
         pace.finished(at(20_100), at(100));
         let spacing = pace.spacing_of(1).expect("some have finished");
@@ -158,7 +158,7 @@ mod tests {
     #[test]
     fn where_some_batches_are_heavy_all_of_them_count() {
         let start = Instant::now();
-        let (mut pace, mut now, mut sum) = (Pace::default(), start, Duration::ZERO);
+        let (mut pace, mut now, mut sum) = (Spacing::default(), start, Duration::ZERO);
         for n in 0..1_000 {
             let sent = now;
             now += Duration::from_millis(if n % 10 == 0 { 100 } else { 2 });
@@ -173,7 +173,7 @@ mod tests {
     fn callers_who_came_one_by_one_say_nothing_of_how_fast_many_are_served() {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
-        let mut pace = Pace::default();
+        let mut pace = Spacing::default();
         (0..20).for_each(|n| pace.finished(at(50 * n + 50), at(50 * n)));
         for (in_flight, micros) in [(1, 50_000), (20, 2_500)] {
             let spacing = pace.spacing_of(in_flight).expect("some have finished");

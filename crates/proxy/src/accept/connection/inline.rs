@@ -20,7 +20,7 @@ use std::{
     task::{Context, Poll, Wake, Waker},
 };
 
-use ferry_layers::lock::lock;
+use ferry_layers::internal::lock;
 use futures_util::{
     FutureExt, StreamExt, future::CatchUnwind, stream::FuturesUnordered, task::AtomicWaker,
 };

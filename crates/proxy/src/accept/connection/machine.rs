@@ -10,7 +10,7 @@ use std::{
 
 use bytes::Bytes;
 use ferry_base::{telemetry::Refusal, transport::ClientCertificate};
-use ferry_layers::lock::lock;
+use ferry_layers::internal::lock;
 use h2::{
     Reason,
     server::{Builder, Connection, Handshake},

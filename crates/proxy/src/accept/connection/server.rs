@@ -347,7 +347,7 @@ async fn handshake(
 mod tests {
     use std::{net::TcpListener, task::Poll};
 
-    use ferry_layers::clock::now;
+    use ferry_layers::internal::now;
     use futures_util::{future::join_all, poll};
     use tokio::{
         io::{AsyncWriteExt, duplex},

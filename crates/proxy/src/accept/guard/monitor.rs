@@ -15,7 +15,7 @@ use std::{
 };
 
 use ferry_base::telemetry::Refusal;
-use ferry_layers::{clock::now, lock::lock};
+use ferry_layers::internal::{lock, now};
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     time::{Sleep, sleep},

@@ -6,7 +6,7 @@
 
 use std::{cell::Cell, time::Instant};
 
-use ferry_layers::clock::now;
+use ferry_layers::internal::now;
 use http::HeaderMap;
 use tonic::{Code, Status};
 use tracing::Span;

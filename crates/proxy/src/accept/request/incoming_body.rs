@@ -11,7 +11,7 @@ use std::{
 
 use bytes::Bytes;
 use ferry_base::telemetry::Refusal;
-use ferry_layers::lock::lock;
+use ferry_layers::internal::lock;
 use h2::RecvStream;
 use http::HeaderMap;
 use http_body::{Body as HttpBody, Frame, SizeHint};

@@ -10,10 +10,8 @@ use std::{
 };
 
 use ferry_layers::{
-    batch::{
-        Close, Coalesce, KindSettings, Shadow, ShadowBatch, ShadowCall, ShadowRules, WindowSettings,
-    },
-    clock::now,
+    batch::{Close, Coalesce, WindowSettings},
+    internal::{KindSettings, Shadow, ShadowBatch, ShadowCall, ShadowRules, now},
     limit::{Algorithm, LimitSettings},
 };
 use tokio::sync::mpsc;

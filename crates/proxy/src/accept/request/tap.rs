@@ -11,7 +11,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use ferry_layers::lock::lock;
+use ferry_layers::internal::lock;
 use ferry_wire::{
     Form, Plan, Scan,
     frame::{self, HEADER, Unary},

@@ -7,7 +7,7 @@ use std::sync::{
 
 use ferry_base::transport::{ClientFiles, Endpoint};
 use ferry_layers::{
-    batch::Callers,
+    internal::Callers,
     limit::{Classify, Outcome},
 };
 use ferry_policy::{Connections, Policy};

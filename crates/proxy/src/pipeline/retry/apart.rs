@@ -4,7 +4,10 @@
 use std::{collections::HashSet, sync::atomic::Ordering::Relaxed};
 
 use bytes::Bytes;
-use ferry_layers::{batch::BatchError, clock::now, lock::lock};
+use ferry_layers::{
+    batch::BatchError,
+    internal::{lock, now},
+};
 use ferry_wire::KeyUse;
 use futures_util::future::{join, join_all};
 use tonic::Status;
@@ -119,7 +122,7 @@ impl<S: Below> Recovering<S> {
             self.send(&share).await
         };
         let Some(made) = made else {
-            self.requests().on_lost(ferry_layers::clock::now());
+            self.requests().on_lost(ferry_layers::internal::now());
             // These calls got no answer, so do not count them as requests that merging saved.
             self.upstream_calls.fetch_add(count as u64, Relaxed);
             // Do not return the batch's rejection, which may concern only other callers.

@@ -7,8 +7,8 @@
 use std::{ops::Range, pin::pin, sync::Arc, time::Duration};
 
 use ferry_layers::{
-    batch::{Batch, HandedOver},
-    clock::answered_by,
+    batch::Batch,
+    internal::{HandedOver, answered_by},
 };
 use ferry_policy::Retry;
 use tokio::time::{Instant, timeout_at};

@@ -82,7 +82,7 @@ impl EntryTime {
 
 #[cfg(test)]
 mod tests {
-    use ferry_layers::clock::now;
+    use ferry_layers::internal::now;
 
     use super::*;
 

@@ -16,7 +16,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use ferry_layers::{batch::BatchError, clock::now};
+use ferry_layers::{batch::BatchError, internal::now};
 use futures_util::future::join_all;
 use tokio::time::timeout;
 use tonic::Status;

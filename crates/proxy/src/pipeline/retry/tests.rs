@@ -10,7 +10,8 @@ use ferry_base::{
     transport::{ClientFiles, Endpoint},
 };
 use ferry_layers::{
-    batch::{BatchLayer, Callers, ClosedBy, Coalesce, HandedOver},
+    batch::{BatchLayer, Coalesce},
+    internal::{Callers, ClosedBy, HandedOver},
     limit::{Algorithm, LimitLayer, LimitSettings},
 };
 use ferry_policy::{Connections, Policy, Retry};

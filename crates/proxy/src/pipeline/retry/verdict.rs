@@ -3,7 +3,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use ferry_layers::{batch::BatchError, lock::lock};
+use ferry_layers::{batch::BatchError, internal::lock};
 use ferry_wire::rules::Findings;
 use tonic::Status;
 

@@ -13,7 +13,7 @@ use std::{
 };
 
 use ferry_base::transport::ClientFiles;
-use ferry_layers::clock::now;
+use ferry_layers::internal::now;
 use ferry_policy::{Connections, Guards, Policy};
 use ferry_wire::frame::framed;
 use futures_util::FutureExt;

@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use ferry_layers::lock::lock;
+use ferry_layers::internal::lock;
 use tokio::time::Instant;
 
 /// How long uploads must wait without progress to count as stalled. It exceeds a round trip, so

@@ -18,7 +18,7 @@ use std::{
 
 use bytes::Bytes;
 use ferry_base::transport::{ReadAhead, Stream, WriteBuffered};
-use ferry_layers::lock::lock;
+use ferry_layers::internal::lock;
 use h2::client::{Builder, SendRequest};
 use tokio::{sync::Notify, time::Instant};
 

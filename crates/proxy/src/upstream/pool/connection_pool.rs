@@ -25,7 +25,7 @@ use std::{
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use ferry_base::telemetry::LogLimit;
-use ferry_layers::clock::now;
+use ferry_layers::internal::now;
 use ferry_policy::{Connections, Pooling};
 use tokio::{
     sync::{Notify, watch},

@@ -12,7 +12,7 @@ use std::{
 
 use bytes::Bytes;
 use ferry_base::telemetry::LogLimit;
-use ferry_layers::lock::lock;
+use ferry_layers::internal::lock;
 use h2::Reason;
 use tokio::{
     io::{AsyncRead, AsyncWrite},

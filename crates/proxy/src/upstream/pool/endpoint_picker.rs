@@ -23,7 +23,7 @@ use std::{
     time::Duration,
 };
 
-use ferry_layers::lock::lock;
+use ferry_layers::internal::lock;
 use tokio::time::{Instant, timeout};
 
 use super::{

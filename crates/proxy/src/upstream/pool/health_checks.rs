@@ -42,7 +42,7 @@ use self::{
     staleness::{MAX_WAIT, STALE_AFTER, refresh},
 };
 use super::{connection::Connection, connection_pool::ConnectionPool};
-use ferry_layers::lock::lock;
+use ferry_layers::internal::lock;
 
 /// How long an address has to answer a client's Check. It is below a kubelet's timeout of one
 /// second.

@@ -4,7 +4,7 @@
 
 use std::{sync::Mutex, time::Duration};
 
-use ferry_layers::lock::lock;
+use ferry_layers::internal::lock;
 use h2::Reason;
 
 use crate::http2::GoAway;

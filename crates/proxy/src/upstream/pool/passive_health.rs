@@ -13,7 +13,7 @@ use std::{
     },
 };
 
-use ferry_layers::lock::lock;
+use ferry_layers::internal::lock;
 use http::{HeaderMap, StatusCode};
 use tokio::time::Instant;
 use tonic::{Code, Status};

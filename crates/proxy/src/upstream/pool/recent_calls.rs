@@ -10,7 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use ferry_layers::clock::now;
+use ferry_layers::internal::now;
 
 /// The length of a span. An unanswered call counts for between one and two spans. Few calls take
 /// longer than that, and a stalled upstream still has the highest count within that time.

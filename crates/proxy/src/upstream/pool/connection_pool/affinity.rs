@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use ferry_layers::lock::lock;
+use ferry_layers::internal::lock;
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use tokio::time::{Instant, timeout_at};
 

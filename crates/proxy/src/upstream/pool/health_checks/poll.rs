@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-use ferry_layers::clock::now;
+use ferry_layers::internal::now;
 use futures_util::FutureExt as _;
 use tokio::{task::JoinHandle, time::timeout};
 use tonic_health::pb::health_check_response::ServingStatus;

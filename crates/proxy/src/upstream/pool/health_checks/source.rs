@@ -272,7 +272,7 @@ impl Source {
 
 #[cfg(test)]
 mod tests {
-    use ferry_layers::clock::now;
+    use ferry_layers::internal::now;
 
     use super::{Answer::*, *};
     use crate::upstream::pool::health_checks::ask::Method;

@@ -14,7 +14,7 @@ use std::{
     time::Duration,
 };
 
-use ferry_layers::lock::lock;
+use ferry_layers::internal::lock;
 use tokio::{
     sync::Notify,
     time::{Instant, timeout, timeout_at},

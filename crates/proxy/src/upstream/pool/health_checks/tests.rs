@@ -4,7 +4,7 @@
 use std::sync::Mutex;
 
 use bytes::Bytes;
-use ferry_layers::lock::lock;
+use ferry_layers::internal::lock;
 use ferry_wire::frame::framed;
 use h2::server::SendResponse;
 use http::{
