@@ -1,13 +1,7 @@
 //! Further plans for the `wire` fuzzer. They match replies by position, key, index or id, report
 //! errors inside replies, or batch the rows of a table.
 
-use ferry_wire::{
-    Field, Kind, Lift, LiftedField, Made, Plan, ReplyShape, Shape, SplitShape, WireType, Wrap,
-    rules::{
-        CallId, Clue, Element, ErrorRule, Fails, KeyPair, Layout, Matching, Missing, Path, Role,
-        Rules, StatusList, StatusRule, Step, Table, ValueType,
-    },
-};
+use ferry_wire::{Field, Kind, Lift, LiftedField, Made, Plan, ReplyShape, Shape, SplitShape, WireType, Wrap, CallId, Clue, Element, ErrorRule, Fails, KeyPair, Layout, Matching, Missing, Path, Role, StatusList, StatusRule, Step, Table, ValueType};
 
 use super::{field, list, message, status};
 
@@ -55,31 +49,31 @@ pub(super) fn plans() -> Vec<Plan> {
     };
     let within = |number| Some(Path::field(number, ValueType::Message(Vec::new())));
     let listed = [
-        Rules {
+        Shape {
             parts_holder: within(1),
             status_lists: vec![StatusList {
                 holder: within(3),
                 ..statuses(Matching::Index(number(1)), WireType::Len, status().into())
             }],
             errors: vec![error.clone()],
-            ..Rules::default()
+            ..Shape::default()
         },
-        Rules {
+        Shape {
             matching: Matching::Position(vec![
                 clue(pair(text(1), text(1)), true),
                 clue(pair(number(2), number(2)), false),
             ]),
             status_lists: vec![statuses(Matching::default(), WireType::Varint, flag)],
             errors: vec![error.clone()],
-            ..Rules::default()
+            ..Shape::default()
         },
-        Rules {
+        Shape {
             read: true,
             matching: Matching::Key(vec![pair(whole.clone(), whole), pair(text(1), text(1))]),
             missing: Some(Missing::Alone),
-            ..Rules::default()
+            ..Shape::default()
         },
-        Rules {
+        Shape {
             matching: Matching::Index(number(2)),
             status_lists: vec![statuses(
                 Matching::Index(number(1)),
@@ -87,24 +81,24 @@ pub(super) fn plans() -> Vec<Plan> {
                 status().into(),
             )],
             missing: Some(Missing::Status(5)),
-            ..Rules::default()
+            ..Shape::default()
         },
     ];
-    let by_id = Rules {
+    let by_id = Shape {
         read: true,
         matching: Matching::Key(vec![pair(text(4), text(1))]),
         generated_id: Some((4, WireType::Len)),
         is_map: true,
         missing: Some(Missing::Empty),
-        ..Rules::default()
+        ..Shape::default()
     };
-    let tables = [columns(), tensors(), mapped()].map(|layout| Rules {
+    let tables = [columns(), tensors(), mapped()].map(|layout| Shape {
         table: Some(Table {
             request: layout.clone(),
             reply: [layout, vec![(5, Role::Indexes)]].concat(),
         }),
         errors: vec![error.clone()],
-        ..Rules::default()
+        ..Shape::default()
     });
     let listed = listed
         .into_iter()
@@ -160,7 +154,7 @@ fn lifted() -> Shape {
 }
 
 /// A list of numbers beside the id of its call, answered by some of them.
-fn numbers(kind: Kind) -> (Shape, Rules) {
+fn numbers(kind: Kind) -> (Shape, Shape) {
     let own = Path {
         value: ValueType::Number(kind),
         ..Path::default()
@@ -171,7 +165,7 @@ fn numbers(kind: Kind) -> (Shape, Rules) {
         subresponse: 1,
         ..SplitShape::default()
     });
-    let rules = Rules {
+    let rules = Shape {
         read: true,
         entry_numbers: Some(own.value.wire()),
         part_numbers: Some(own.value.wire()),
@@ -184,7 +178,7 @@ fn numbers(kind: Kind) -> (Shape, Rules) {
             entry: own.clone(),
             part: own,
         }]),
-        ..Rules::default()
+        ..Shape::default()
     };
     (shape, rules)
 }

@@ -49,7 +49,7 @@ fuzz_target!(|input: &[u8]| {
     let entries: u32 = alike.iter().map(|piece| piece.entries()).sum();
     found_again(plan, &alike, merged.clone().freeze(), entries);
     // A reply that repeats a request of rows gives each caller its own rows back.
-    if plan.rules().table.is_some()
+    if plan.shape().table.is_some()
         && let Ok(Parts::Each(parts)) = plan.split(&merged.freeze(), alike.iter().copied())
     {
         for (piece, part) in alike.iter().zip(parts) {
@@ -67,11 +67,11 @@ fuzz_target!(|input: &[u8]| {
 
 /// Checks that the merged message holds every entry of its pieces.
 fn found_again(plan: &Plan, pieces: &[&Piece], merged: Bytes, entries: u32) {
-    if plan.wrap().is_some() || plan.rules().read {
+    if plan.wrap().is_some() || plan.shape().read {
         let records = ferry_wire::records(&merged).map(|record| record.expect("it was written"));
         let written = records.filter(|record| record.number == plan.batched_field());
         // Equal reads are sent once.
-        let least = if plan.rules().read { 1 } else { entries };
+        let least = if plan.shape().read { 1 } else { entries };
         assert!((least as usize..=entries as usize).contains(&written.count()));
         return;
     }

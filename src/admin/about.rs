@@ -3,7 +3,7 @@
 
 use std::{fmt, path::Path};
 
-use ferry_policy::{Policy, Upstream};
+use ferry_policy::{Destination, Policy};
 use serde::Serialize;
 
 /// The proxy's version, policy file, listeners and upstream.
@@ -20,9 +20,11 @@ impl About {
     /// Summarizes a proxy that runs `policy` and listens at `listeners`. `file` is `None` for the
     /// built-in policy.
     pub(crate) fn of(policy: &Policy, file: Option<&Path>, listeners: Vec<String>) -> Self {
-        let upstream = match &policy.upstream {
-            Upstream::Embedded { data_dir, .. } => format!("the store in {}", data_dir.display()),
-            Upstream::Remote { endpoints, .. } => {
+        let upstream = match &policy.upstream.destination {
+            Destination::Embedded { data_dir, .. } => {
+                format!("the store in {}", data_dir.display())
+            }
+            Destination::Remote { endpoints, .. } => {
                 let all: Vec<_> = endpoints.iter().map(ToString::to_string).collect();
                 all.join(", ")
             }

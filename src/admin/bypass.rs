@@ -6,7 +6,7 @@ use axum::{
     http::StatusCode,
     response::{IntoResponse, Response},
 };
-use ferry_policy::{Policy, StaysEnforced, Upstream};
+use ferry_policy::{Policy, StaysEnforced};
 
 use super::controls::Shared;
 
@@ -20,7 +20,7 @@ pub(crate) struct Bypassed {
 
 impl Bypassed {
     pub(crate) const fn new(policy: &Policy, staying: Vec<(String, StaysEnforced)>) -> Self {
-        let is_embedded = matches!(policy.upstream, Upstream::Embedded { .. });
+        let is_embedded = policy.upstream.is_embedded();
         Self {
             staying,
             is_embedded,

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use ferry_policy::Method;
-use ferry_wire::{KeyUse, Plan, rules::Matching};
+use ferry_wire::{KeyUse, Matching, Plan};
 
 /// Describes a hot key of `method`. Returns `None` if the method's rule allows every key to repeat
 /// in a batch.
@@ -17,7 +17,7 @@ pub(crate) fn describe(method: &Method) -> Option<String> {
         return None;
     }
     let keys = Vec::from_iter(keys).join(", or the same ");
-    let remedy = if !method.plan.rules().read {
+    let remedy = if !method.plan.shape().read {
         format!(
             "Only if the batch method applies its entries one after another, let them merge with \
              `ferry verify --upstream STAGING_URL --allow-writes --write --sequential {}`. That \
@@ -39,7 +39,7 @@ pub(crate) fn describe(method: &Method) -> Option<String> {
 /// Returns the keys whose values must be unique in a batch. Each is given as its field names,
 /// joined by "and".
 fn unique_keys(plan: &Plan) -> BTreeSet<String> {
-    let rules = plan.rules();
+    let rules = plan.shape();
     let matched: Vec<&String> = match &rules.matching {
         _ if rules.deduplicates() || rules.generated_id.is_some() => Vec::new(),
         Matching::Key(_) if rules.is_sequential => Vec::new(),

@@ -274,7 +274,7 @@ fn plans(controls: &Controls, token: Option<&[u8]>) -> Plans {
         routes: routes
             .map(|(methods, route)| Route { methods, route })
             .collect(),
-        pending: policy.reflection().pending.clone(),
+        pending: policy.reflection.pending.clone(),
         separating_keys,
         unsent: (controls.unsent)(),
     }

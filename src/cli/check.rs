@@ -11,7 +11,7 @@ use std::{
 
 use anyhow::Result;
 use ferry_policy as policy;
-use ferry_policy::{AddressOverrides, Fault, Faults, Mode, NodeFile, Policy, Source, Upstream};
+use ferry_policy::{AddressOverrides, Fault, Faults, Mode, NodeFile, Policy, Source};
 
 use super::{
     files::{Files, POLICY, ensure_default_policy},
@@ -142,7 +142,7 @@ fn read(path: &Path) -> Result<Read, Faults> {
             .map_or_else(|| source.read(), |yaml| source.load(yaml))
     };
     let mut policy: Policy = load(None)?;
-    if !cfg!(feature = "store") && matches!(policy.upstream, Upstream::Embedded { .. }) {
+    if !cfg!(feature = "store") && policy.upstream.is_embedded() {
         return Err(one(StackError::NoGroup.to_string()));
     }
     let (faults, mut warnings) = (policy.tls_faults(), Vec::new());
@@ -150,7 +150,7 @@ fn read(path: &Path) -> Result<Read, Faults> {
         return Err(refused(faults));
     }
     let mut is_checked = true;
-    if policy.reflection().is_used {
+    if policy.reflection.is_used {
         match service::block_on(service::reflect(&policy, &[])) {
             Ok(set) => policy = load(Some(set))?,
             Err(error) => {
@@ -161,9 +161,7 @@ fn read(path: &Path) -> Result<Read, Faults> {
     }
     warnings.extend(policy::warnings(&policy));
     let has = |mode| policy.methods.iter().any(|rule| rule.mode == mode);
-    let is_draft = has(Mode::Observe)
-        && !has(Mode::Enforce)
-        && matches!(policy.upstream, Upstream::Remote { .. });
+    let is_draft = has(Mode::Observe) && !has(Mode::Enforce) && !policy.upstream.is_embedded();
     let files = Files::of(path);
     let address = ferry_verify::address_line(&policy);
     let next = if !is_draft {

@@ -22,7 +22,8 @@ use std::{
 
 use anyhow::{Context as _, Result, bail};
 use clap::builder::PossibleValuesParser;
-use ferry_policy::{AddressOverrides, Descriptors, Drafts, Policy, Source, Style};
+use ferry_draft::{Drafts, Style};
+use ferry_policy::{AddressOverrides, Descriptors, Policy, Source};
 
 use self::{
     commits::Commits,

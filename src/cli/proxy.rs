@@ -15,7 +15,7 @@ use anyhow::{Context, Result};
 use ferry_base::transport::ListenAddress;
 use ferry_layers::internal::answered_by;
 use ferry_policy as policy;
-use ferry_policy::{AddressOverrides, Policy, ReloadCause, Source, Upstream};
+use ferry_policy::{AddressOverrides, Destination, Policy, ReloadCause, Source};
 use ferry_proxy::telemetry::Metrics;
 use futures_util::{
     FutureExt,
@@ -172,7 +172,7 @@ async fn print_method_states(stack: &Stack) {
     let mut said = Vec::new();
     loop {
         let (policy, refusal) = (live.policy(), live.refusal());
-        let is_settled = policy.reflection().pending.is_empty();
+        let is_settled = policy.reflection.pending.is_empty();
         let is_due = is_settled || !refusal.is_empty() || began.elapsed() > REFLECTION_TIME;
         let mut lines = policy::states(&policy, !refusal.is_empty());
         lines.extend(refusal.iter().map(|error| format!("refused: {error}")));
@@ -191,7 +191,7 @@ async fn print_method_states(stack: &Stack) {
 fn built_in(overrides: AddressOverrides, directory: Option<PathBuf>) -> Result<Policy> {
     let mut policy = Policy::embedded_with(overrides)?;
     if let Some(directory) = directory
-        && let Upstream::Embedded { data_dir, .. } = &mut policy.upstream
+        && let Destination::Embedded { data_dir, .. } = &mut policy.upstream.destination
     {
         *data_dir = directory;
     }

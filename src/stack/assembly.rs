@@ -16,9 +16,7 @@ use ferry_layers::{
     internal::{NotMerging, Obstacles, Queue, Timeout, lock, now},
     limit::{LimitLayer, LimitSettings, LimitView},
 };
-use ferry_policy::{
-    CollectorSettings, Health, Method, MethodState, Mode, Policy, Resolved, Upstream,
-};
+use ferry_policy::{CollectorSettings, Health, Method, MethodState, Mode, Policy, Resolved};
 use ferry_proxy::{
     accept::request::{DispatchMethod, Dispatcher, Observer},
     call::{AccessLog, BarrierRule, Barriers, Batches, ByStatus, Call, CallRecords},
@@ -108,7 +106,7 @@ impl Assembly {
     ) -> Result<Self, StackError> {
         let lane = |group| Lane {
             group,
-            limit: LimitLayer::classified(policy.limit, ByStatus),
+            limit: LimitLayer::classified(policy.upstream.limit, ByStatus),
             queue: Mutex::default(),
             windows: Mutex::default(),
         };
@@ -163,7 +161,7 @@ impl Assembly {
         let Lanes { services, keys, .. } = lanes;
         let plain: Vec<_> = methods.iter().map(|state| &state.method).collect();
         let requests = Arc::clone(lock(&self.unsent).requests());
-        let is_remote = matches!(policy.upstream, Upstream::Remote { .. });
+        let is_remote = !policy.upstream.is_embedded();
         for method in &resolved.methods {
             let may_have_profile = is_remote && method.mode == Mode::Enforce;
             requests.set_lacks_profile(
@@ -230,23 +228,30 @@ impl Assembly {
                 queue.iter().for_each(|queue| queue.forget_largest());
             }
             let batched = layers(&lane.limit, queue.as_ref(), upstream);
-            lane.limit.retune(policy.limit);
-            lane.limit
-                .expect_group_commit(resolved.upstream.group_commit || lanes.has_group_commit);
-            lane.limit.set_proxies(resolved.upstream.proxies);
+            lane.limit.retune(policy.upstream.limit);
+            lane.limit.expect_group_commit(
+                resolved.policy.upstream.group_commit || lanes.has_group_commit,
+            );
+            lane.limit.set_proxies(resolved.policy.upstream.proxies);
             queue.get_or_insert_with(|| Arc::clone(batched.queue()));
             *lock(&lane.windows) = Arc::downgrade(batched.queue());
             // Only a remote upstream has `limited` calls. It has one lane, so this runs once.
             if is_remote {
-                let (lane, timeout) = ((&lane.limit, batched.queue()), policy.batch_timeout);
+                let (lane, timeout) = (
+                    (&lane.limit, batched.queue()),
+                    policy.upstream.longest_wait(),
+                );
                 // A fixed limit states the server's capacity, so a slow call may keep its permit
                 // until its deadline. Under an adaptive limit, long polls would then use up the
                 // permits.
-                let is_fixed = policy.limit.algorithm == ferry_layers::limit::Algorithm::Fixed;
+                let is_fixed =
+                    policy.upstream.limit.algorithm == ferry_layers::limit::Algorithm::Fixed;
                 let own = Admission::new(&resolved.routes, lane, timeout, &self.limited_calls);
                 admission = Some(
-                    own.holding_until_deadline(is_fixed && resolved.timeout == Timeout::Never)
-                        .counting_forwarded(resolved.upstream.proxies == Some(NonZeroU32::MIN)),
+                    own.holding_until_deadline(
+                        is_fixed && resolved.policy.upstream.timeout() == Timeout::Never,
+                    )
+                    .counting_forwarded(resolved.policy.upstream.proxies == Some(NonZeroU32::MIN)),
                 );
             }
             batched
@@ -270,7 +275,7 @@ impl Assembly {
         let forward = Forwarder::new(forward, self.forwarded.clone()).broadcasting(broadcast);
         let upstream = forward
             .client()
-            .filter(|_| resolved.upstream.wait_for_ready);
+            .filter(|_| resolved.policy.upstream.wait_for_ready);
         let batched = WaitForReady {
             below: batched.clone(),
             waiting: upstream.map(|to| Arc::new(Waiting::new(to, batched, resolved))),
@@ -285,7 +290,7 @@ impl Assembly {
                 .watching(self.separating(policy)),
             methods: dispatch_methods(&methods, &counters),
             metadata: policy.metadata.clone(),
-            shed: policy.shed,
+            shed: policy.shed.clone(),
             explain: policy.telemetry.explain,
             traced,
             records: self.records.clone(),
@@ -343,7 +348,7 @@ impl Assembly {
         if policy.health == Health::Own {
             return Some(own_health(&self.readiness, &self.services, &policy.methods));
         }
-        resolved.sums_up_health.then(|| {
+        resolved.policy.sums_up_health.then(|| {
             let (own, others) = (Arc::clone(&self.readiness), Arc::clone(&self.readiness));
             let state = Arc::new(move || own.serving_state());
             Forward::Local(Box::new(health::routes_of_upstream(state, move || {
@@ -368,7 +373,7 @@ impl Assembly {
             dispatch_methods(methods, &self.counters.observed(methods)?),
             rules,
             policy.metadata.clone(),
-            policy.limit,
+            policy.upstream.limit,
             &kinds,
             Arc::clone(&self.kept),
         )))
@@ -622,7 +627,7 @@ fn barrier_rules(methods: &[&MethodState]) -> Vec<Option<BarrierRule>> {
         let awaited = others.any(|other| other.barrier.contains(&method.path));
         let awaits = method.barrier.iter().map(String::as_str);
         let mut rule = BarrierRule::new(&method.path, awaited, awaits);
-        if method.plan.rules().read {
+        if method.plan.shape().read {
             rule = rule.for_reads();
         }
         (awaited || !method.barrier.is_empty()).then_some(rule)
@@ -643,7 +648,7 @@ pub(super) fn call_rules(
             window: method.window,
             queue: method.queue,
             distinct: method.plan.keys() == KeyUse::Distinct,
-            timeout: policy.batch_timeout,
+            timeout: policy.upstream.longest_wait(),
             max_partitions: method.max_partitions,
             metrics: Arc::clone(metrics),
         });

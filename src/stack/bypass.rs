@@ -13,7 +13,7 @@ use std::{
 };
 
 use ferry_layers::limit::{Algorithm, LimitSettings};
-use ferry_policy::{Mode, Policy, ReloadablePolicy, Resolved, StaysEnforced, Upstream};
+use ferry_policy::{Mode, Policy, ReloadablePolicy, Resolved, StaysEnforced};
 use ferry_proxy::route::router::BypassRules;
 use tokio::{sync::Mutex, time::sleep};
 
@@ -50,7 +50,7 @@ impl Bypass {
     /// bypassed.
     pub(super) fn rules_for(&self, resolved: &Resolved<'_>) -> BypassRules {
         let mut rules = BypassRules::default();
-        if matches!(resolved.policy.upstream, Upstream::Remote { .. }) {
+        if !resolved.policy.upstream.is_embedded() {
             rules.is_on = Some(Arc::clone(&self.is_on));
         }
         for method in resolved.in_mode(Mode::Enforce) {
@@ -91,7 +91,7 @@ impl Assembly {
             // first release.
             self.release().await;
             self.set_flushing(false);
-            self.retune(live.policy().limit);
+            self.retune(live.policy().upstream.limit);
         }
         if is_on {
             tracing::warn!("the bypass is on: calls are forwarded without batching or the limit");

@@ -9,7 +9,7 @@ use std::{
 
 use ferry_base::transport::Endpoint;
 use ferry_layers::internal::lock;
-use ferry_policy::{MethodState, Mode, Policy, Resolved, Upstream};
+use ferry_policy::{Destination, MethodState, Mode, Policy, Resolved};
 use ferry_proxy::{forward::Forward, learned::MethodKnowledge, telemetry::BreakerMetrics};
 
 pub(super) struct Evidence {
@@ -26,9 +26,9 @@ struct Known {
 }
 
 fn endpoints(policy: &Policy) -> &[Endpoint] {
-    match &policy.upstream {
-        Upstream::Remote { endpoints, .. } => endpoints,
-        Upstream::Embedded { .. } => &[],
+    match &policy.upstream.destination {
+        Destination::Remote { endpoints, .. } => endpoints,
+        Destination::Embedded { .. } => &[],
     }
 }
 
@@ -72,13 +72,12 @@ impl Evidence {
         is_bypassed: bool,
     ) -> Vec<(&'a MethodState, Arc<MethodKnowledge>)> {
         let policy = resolved.policy;
-        let sees_replies =
-            matches!(forward, Forward::Remote(..)) && !resolved.upstream.always_merges;
+        let sees_replies = matches!(forward, Forward::Remote(..)) && !resolved.policy.always_merges;
         let mut known = lock(&self.known);
         let (mut kept, mut used) = (HashMap::new(), Vec::new());
         for method in &resolved.methods {
             self.metrics.start_at_zero(&method.path);
-            let is_audited = method.mode == Mode::Observe && method.plan.rules().audit.is_some();
+            let is_audited = method.mode == Mode::Observe && method.plan.shape().audit.is_some();
             let is_used = sees_replies && (is_audited || method.mode == Mode::Enforce);
             let knowledge = match known.valid_knowledge(policy, method) {
                 Some(knowledge) => Arc::clone(knowledge),

@@ -3,7 +3,7 @@
 
 use std::{io, num::NonZeroU32};
 
-use ferry_policy::{MethodState, Policy, Resolved, Upstream};
+use ferry_policy::{Destination, MethodState, Policy, Resolved};
 use ferry_proxy::{forward::Forward, telemetry::Metrics};
 
 use super::{StackError, upstreams::Lanes};
@@ -39,9 +39,9 @@ impl MetaService {
 /// # Errors
 /// If the policy's upstream is embedded.
 pub async fn open_groups(policy: &Policy, _: &Metrics) -> Result<Option<Groups>, StackError> {
-    match policy.upstream {
-        Upstream::Embedded { .. } => Err(StackError::NoGroup),
-        Upstream::Remote { .. } => Ok(None),
+    match policy.upstream.destination {
+        Destination::Embedded { .. } => Err(StackError::NoGroup),
+        Destination::Remote { .. } => Ok(None),
     }
 }
 

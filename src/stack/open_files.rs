@@ -15,7 +15,7 @@ const RESERVED: usize = 1_024;
 /// applies to each listener separately. HTTP/1 doubles the number, because each such request has
 /// its own socket to the upstream.
 pub(crate) fn per_connection(policy: &Policy) -> usize {
-    policy.listen.len() * (1 + usize::from(policy.resolve().upstream.http1))
+    policy.listen.len() * (1 + usize::from(policy.upstream.http1))
 }
 
 /// Raises the soft limit as far as `guards` need, given `files` descriptors per connection. Logs a

@@ -78,14 +78,14 @@ pub(super) async fn keep_reflected(
     // New addresses have their own backoff, so that new connections to known addresses do not delay
     // the read from a restarted replica.
     let mut for_addresses = Schedule::AT_ONCE;
-    let mut upstream = live.policy().upstream.clone();
+    let mut upstream = live.policy().upstream.destination.clone();
     let mut last_error = None;
     let mut lost_field_at = None;
     loop {
         let policy = live.policy();
-        let reflection = policy.reflection();
-        if policy.upstream != upstream {
-            upstream = policy.upstream.clone();
+        let reflection = &policy.reflection;
+        if policy.upstream.destination != upstream {
+            upstream = policy.upstream.destination.clone();
             schedule = Schedule::AT_ONCE;
         }
         if reflection.is_used
@@ -149,7 +149,7 @@ async fn read(
 
 /// Logs `error`, unless it equals the `last` one.
 fn warn(policy: &Policy, error: String, last: &mut Option<String>) {
-    let meanwhile = match policy.reflection().pending.is_empty() {
+    let meanwhile = match policy.reflection.pending.is_empty() {
         true => "the descriptors read before stay in use",
         false => "all calls are forwarded until it succeeds",
     };

@@ -109,7 +109,7 @@ impl Sidecar {
         metrics.reflection(move || {
             asked
                 .upgrade()
-                .is_some_and(|live| !live.policy().reflection().pending.is_empty())
+                .is_some_and(|live| !live.policy().reflection.pending.is_empty())
         })?;
         let asked = Arc::downgrade(&live);
         metrics.stopped_rules(move || {

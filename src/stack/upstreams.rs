@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use ferry_layers::limit::LimitLayer;
-use ferry_policy::{Method, MethodState, Mode, Resolved, Upstream};
+use ferry_policy::{Destination, Method, MethodState, Mode, Resolved};
 use ferry_proxy::{
     call::{BatchMethod, ByStatus},
     forward::Forward,
@@ -55,11 +55,11 @@ pub(super) fn of(
 ) -> Result<(Lanes, Forward), StackError> {
     let (policy, methods) = (resolved.policy, resolved.in_mode(Mode::Enforce));
     let before = kept.and_then(|kept| kept.1.as_ref());
-    match (service, &policy.upstream) {
+    match (service, &policy.upstream.destination) {
         (Some(service), _) => embedded::lanes(service, &methods, resolved),
         (
             None,
-            Upstream::Remote {
+            Destination::Remote {
                 endpoints,
                 tls,
                 connections,
@@ -68,13 +68,13 @@ pub(super) fn of(
             let old = kept.map(|(client, _)| client);
             let is_new_upstream = old.is_some_and(|old| !old.has_any(endpoints));
             let kept = kept.filter(|(client, _)| {
-                client.serves(endpoints, tls, *connections) && client.follows(resolved.upstream)
+                client.serves(endpoints, tls, *connections) && client.follows(&policy.upstream)
             });
             let (client, tracker) = match kept {
                 Some((client, tracker)) => (client.clone(), tracker.clone()),
                 None => {
                     let client = RemoteClient::of_upstream(
-                        resolved.upstream,
+                        &policy.upstream,
                         endpoints.clone(),
                         tls.clone(),
                         *connections,
@@ -82,7 +82,7 @@ pub(super) fn of(
                     (client.after(old), None)
                 }
             };
-            let tracker = match &policy.leader_hint {
+            let tracker = match &policy.upstream.leader_hint {
                 Some(hint) => match tracker.filter(|tracker| tracker.uses_hint(hint)) {
                     None => Some(LeaderTracker::new(&client, hint.clone())?.after(before)),
                     tracker => tracker,
@@ -93,7 +93,7 @@ pub(super) fn of(
             lanes.is_new_upstream = is_new_upstream;
             Ok((lanes, Forward::Remote(client, tracker)))
         }
-        (None, Upstream::Embedded { .. }) => Err(StackError::NoGroup),
+        (None, Destination::Embedded { .. }) => Err(StackError::NoGroup),
     }
 }
 
@@ -112,7 +112,7 @@ fn batches(
         RemoteMethod::new(
             batch_method(method),
             is_idempotent,
-            resolved.upstream.compression,
+            resolved.policy.upstream.compression,
         )
     };
     RemoteBatches {
@@ -120,7 +120,7 @@ fn batches(
         tracker: tracker.cloned(),
         methods: methods.iter().map(remote).collect(),
         timeout: resolved.into(),
-        dropped: DroppedKeys(resolved.upstream.dropped.clone()),
+        dropped: DroppedKeys(resolved.policy.metadata.dropped_from_replies.clone()),
     }
     .into_service()
 }
@@ -136,7 +136,7 @@ pub(super) fn sampler(
     let Forward::Remote(client, tracker) = forward else {
         return None;
     };
-    method.plan.rules().audit.as_ref()?;
+    method.plan.shape().audit.as_ref()?;
     let upstream = batches(client, tracker.as_ref(), &[method], resolved);
     Some(Arc::new(Sampler::new(Batches::new(limit.layer(upstream)))))
 }

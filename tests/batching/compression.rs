@@ -84,7 +84,7 @@ async fn answer(server: Server, request: Request<Incoming>, handled: &Mutex<Hand
 /// Makes one concurrent call for each of `encodings`, and asserts that all get `code`. The item
 /// "then" makes the later calls wait for the earlier ones' answers. Returns the number of calls and
 /// the encoding of each handled request, sorted, as in "1 deflate, 2 gzip".
-async fn run(server: Server, version: u8, setting: &str, encodings: &[&str], code: Code) -> String {
+async fn run(server: Server, setting: &str, encodings: &[&str], code: Code) -> String {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (address, handled) = (
         listener.local_addr().unwrap(),
@@ -118,7 +118,7 @@ async fn run(server: Server, version: u8, setting: &str, encodings: &[&str], cod
          window: {{close: fixed, linger: 1s}}, queue: {{max_wait: 1m}}}}]",
         &CREATE[1..]
     );
-    let ferry = Sidecar::with_policy(&policies::of_version(version, &policy)).await;
+    let ferry = Sidecar::with_policy(&policies::newest(&policy)).await;
     let (line, plain) = (
         Line::open(ferry.address).await,
         batch_form(&[("a", &SESSION)]),
@@ -154,14 +154,13 @@ async fn run(server: Server, version: u8, setting: &str, encodings: &[&str], cod
 #[ignore = "slow"]
 async fn batches_are_compressed_as_the_policy_says() {
     let mixed = ["gzip", PLAIN, "deflate", "gzip", PLAIN];
-    for (version, setting, handled) in [
-        (2, "", "1 deflate, 2 gzip, 2 identity"),
-        (1, "", "5 identity"),
-        (2, "compression: none", "5 identity"),
-        (1, "compression: gzip", "5 gzip"),
+    for (setting, handled) in [
+        ("", "1 deflate, 2 gzip, 2 identity"),
+        ("compression: none", "5 identity"),
+        ("compression: gzip", "5 gzip"),
     ] {
         assert_eq!(
-            run(Server::Decodes, version, setting, &mixed, Code::Ok).await,
+            run(Server::Decodes, setting, &mixed, Code::Ok).await,
             handled
         );
     }
@@ -170,7 +169,7 @@ async fn batches_are_compressed_as_the_policy_says() {
 #[tokio::test]
 async fn a_resend_keeps_its_encoding() {
     assert_eq!(
-        run(Server::RejectsBatches, 2, "", &["gzip"; 2], Code::Ok).await,
+        run(Server::RejectsBatches, "", &["gzip"; 2], Code::Ok).await,
         "1 gzip, 1 gzip, 2 gzip"
     );
 }
@@ -179,10 +178,7 @@ async fn a_resend_keeps_its_encoding() {
 #[ignore = "slow"]
 async fn a_server_without_the_encoding_gets_plain_batches() {
     for server in [Server::Lists, Server::Words] {
-        assert_eq!(
-            run(server, 2, "", &["gzip"; 3], Code::Ok).await,
-            "3 identity"
-        );
+        assert_eq!(run(server, "", &["gzip"; 3], Code::Ok).await, "3 identity");
     }
 }
 
@@ -191,7 +187,7 @@ async fn a_server_without_the_encoding_gets_plain_batches() {
 async fn a_handler_that_speaks_of_an_encoding_is_not_called_twice() {
     for server in [Server::FailsAfterWork, Server::ListsAfterWork] {
         assert_eq!(
-            run(server, 2, "", &["gzip"; 3], Code::Unimplemented).await,
+            run(server, "", &["gzip"; 3], Code::Unimplemented).await,
             "3 gzip"
         );
     }
@@ -204,7 +200,7 @@ async fn plain_calls_join_gzip_once_that_has_succeeded() {
         "gzip", "then", PLAIN, "gzip", PLAIN, "deflate", "then", PLAIN,
     ];
     assert_eq!(
-        run(Server::Decodes, 2, "", &calls, Code::Ok).await,
+        run(Server::Decodes, "", &calls, Code::Ok).await,
         "1 deflate, 1 gzip, 1 identity, 3 gzip"
     );
 }

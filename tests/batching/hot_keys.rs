@@ -27,7 +27,7 @@ async fn adaptive(server: &Server, rule: &[&str]) -> Sidecar {
         server.descriptors,
         rule.join(", ")
     );
-    Sidecar::with_policy(&policies::of_version(policies::NEWEST, &policy)).await
+    Sidecar::with_policy(&policies::newest(&policy)).await
 }
 
 async fn assert_named(ferry: &Sidecar) {

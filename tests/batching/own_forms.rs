@@ -269,7 +269,9 @@ methods:
 ";
     let file = dir.path().join("policy.yaml");
     fs::write(&file, policies::newest(text)).expect("the directory takes a file");
-    let policy = Policy::read(&file).unwrap_or_else(|faults| panic!("{faults}"));
+    let policy = ferry_policy::Source::new(file.into(), Default::default())
+        .read()
+        .unwrap_or_else(|faults| panic!("{faults}"));
     let partition = |key: u8| {
         let message = Bytes::copy_from_slice(&[0x12, 3, 0x2a, 1, key]);
         match policy.methods[0].plan.scan(&message) {

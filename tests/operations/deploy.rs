@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use ferry_policy::{Guards, NodeFile, Policy, Upstream};
+use ferry_policy::{Destination, Guards, NodeFile, Policy};
 use serde_json::Value;
 use tonic::Code;
 
@@ -92,7 +92,7 @@ fn the_policy_of_the_kubernetes_sidecar_is_one_that_ferry_accepts() {
     )
     .unwrap_or_else(|faults| panic!("deploy/kubernetes-sidecar.yaml: {faults}"));
     assert!(
-        matches!(policy.upstream, Upstream::Remote { .. }),
+        !policy.upstream.is_embedded(),
         "a sidecar without a volume keeps no sessions itself"
     );
     assert_eq!(policy.methods.len(), 1);
@@ -102,7 +102,11 @@ fn the_policy_of_the_kubernetes_sidecar_is_one_that_ferry_accepts() {
 fn the_kubernetes_sidecar_finds_the_leader_as_the_policy_for_robustmq_does() {
     let sidecar = block("kubernetes-sidecar.yaml", "policy.yaml");
     let sidecar = Policy::load(&sidecar, Path::new("policy.yaml"));
-    let robustmq = Policy::read(&crate::support::root().join("policies/robustmq.yaml"));
+    let robustmq = ferry_policy::Source::new(
+        crate::support::root().join("policies/robustmq.yaml"),
+        Default::default(),
+    )
+    .read();
     let [sidecar, robustmq] =
         [sidecar, robustmq].map(|policy| policy.unwrap_or_else(|faults| panic!("{faults}")));
     let protections = |policy: &Policy| {
@@ -118,11 +122,19 @@ fn the_kubernetes_sidecar_finds_the_leader_as_the_policy_for_robustmq_does() {
     assert_eq!(protections(&sidecar), protections(&robustmq));
     assert_eq!(sidecar.idempotent, robustmq.idempotent);
     assert!(sidecar.methods[0].plan.lift().is_some());
-    let hint = |policy: &Policy| policy.leader_hint.as_ref().map(ToString::to_string);
+    let hint = |policy: &Policy| {
+        policy
+            .upstream
+            .leader_hint
+            .as_ref()
+            .map(ToString::to_string)
+    };
     assert!(hint(&robustmq).is_some());
     assert_eq!(hint(&sidecar), hint(&robustmq));
     // It follows only to members that are listed.
-    assert!(matches!(sidecar.upstream, Upstream::Remote { endpoints, .. } if endpoints.len() == 3));
+    assert!(
+        matches!(sidecar.upstream, Destination::Remote { endpoints, .. } if endpoints.len() == 3)
+    );
 }
 
 #[test]
@@ -213,9 +225,10 @@ fn clients_of_the_kubernetes_cluster_see_each_node_and_not_one_address_for_all()
 #[test]
 fn the_cluster_that_ships_is_three_nodes_that_name_each_other_and_a_policy_in_front() {
     let root = crate::support::root();
-    let policy = Policy::read(&root.join("policies/cluster.yaml"))
+    let policy = ferry_policy::Source::new(root.join("policies/cluster.yaml"), Default::default())
+        .read()
         .unwrap_or_else(|faults| panic!("{faults}"));
-    let Upstream::Remote { endpoints, .. } = policy.upstream else {
+    let Destination::Remote { endpoints, .. } = policy.upstream.destination else {
         panic!("the sidecar keeps no sessions itself");
     };
     for number in 1..=3_u64 {
@@ -249,9 +262,12 @@ fn the_nodes_of_the_compose_file_are_where_it_puts_them_and_know_each_other() {
         let probe = format!("--node, \"{peer}\"");
         assert!(compose.contains(&probe), "{probe}");
     }
-    let policy = Policy::read(&folder.join("compose/policy.yaml"));
+    let policy =
+        ferry_policy::Source::new(folder.join("compose/policy.yaml"), Default::default()).read();
     let policy = policy.unwrap_or_else(|faults| panic!("{faults}"));
-    assert!(matches!(policy.upstream, Upstream::Remote { endpoints, .. } if endpoints.len() == 3));
+    assert!(
+        matches!(policy.upstream, Destination::Remote { endpoints, .. } if endpoints.len() == 3)
+    );
 }
 
 #[test]
@@ -503,7 +519,11 @@ fn the_guards_that_ship_let_clients_hold_no_more_than_their_container_has_room_f
     let sidecar = block("kubernetes-sidecar.yaml", "policy.yaml");
     let sidecar = Policy::load(&sidecar, Path::new("policy.yaml"));
     let sidecar = sidecar.unwrap_or_else(|faults| panic!("{faults}"));
-    let proxy = Policy::read(&crate::support::root().join("deploy/compose/policy.yaml"));
+    let proxy = ferry_policy::Source::new(
+        crate::support::root().join("deploy/compose/policy.yaml"),
+        Default::default(),
+    )
+    .read();
     let proxy = proxy.unwrap_or_else(|faults| panic!("{faults}"));
     // What may wait in the queues, and as much again in flight.
     let held = |policy: &Policy| {

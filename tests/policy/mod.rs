@@ -1,5 +1,6 @@
 //! Tests of writing, checking and reloading a policy.
 
+mod defaults;
 mod first_policy;
 mod messages;
 mod own_store;
@@ -8,4 +9,3 @@ mod record;
 mod release;
 mod reload;
 mod schema;
-mod versions;

@@ -123,13 +123,7 @@ impl Store {
     }
 }
 
-fn policy(version: u8, rng: &mut fastrand::Rng, upstream: SocketAddr, limit: usize) -> String {
-    // Version 1 would shed calls when the machine stalls.
-    let queue = if version == 1 { "max_wait: 1m" } else { "" };
-    let other_lone_call = match version {
-        1 => ", lone_call: unchanged",
-        _ => ", lone_call: batched",
-    };
+fn policy(rng: &mut fastrand::Rng, upstream: SocketAddr, limit: usize) -> String {
     let mut method = |name: &str, own: &str| {
         let matching = [
             "",
@@ -138,9 +132,9 @@ fn policy(version: u8, rng: &mut fastrand::Rng, upstream: SocketAddr, limit: usi
         ];
         format!(
             "- {{selector: records.Log/{name}, call: records.Log/{name}All, batched_field: records, \
-             entry_key: [id], queue: {{{queue}}}, reply: {{subresponse_field: records{}}}, {own}{}}}\n",
+             entry_key: [id], reply: {{subresponse_field: records{}}}, {own}{}}}\n",
             rng.choice(matching).unwrap(),
-            rng.choice(["", other_lone_call]).unwrap(),
+            rng.choice(["", ", lone_call: batched"]).unwrap(),
         )
     };
     let bisects =
@@ -151,15 +145,12 @@ fn policy(version: u8, rng: &mut fastrand::Rng, upstream: SocketAddr, limit: usi
         method("Read", "read: true, audit: true"),
     ];
     let algorithm = rng.choice(["fixed", "little"]).unwrap();
-    policies::of_version(
-        version,
-        &format!(
-            "upstream: {{endpoints: [http://{upstream}], limit: {{algorithm: {algorithm}, max: {limit}}}}}\n\
+    policies::newest(&format!(
+        "upstream: {{endpoints: [http://{upstream}], limit: {{algorithm: {algorithm}, max: {limit}}}}}\n\
          descriptors: [{}]\nmethods:\n{}",
-            root().join("tests/proto/records.proto").display(),
-            methods.concat()
-        ),
-    )
+        root().join("tests/proto/records.proto").display(),
+        methods.concat()
+    ))
 }
 
 /// A call and its status; `None` if its caller gave up.
@@ -212,12 +203,12 @@ async fn caller(line: &Line, tenant: &str, name: String, mut rng: fastrand::Rng)
     made
 }
 
-async fn history(version: u8, seed: u64) {
-    let case = format!("version {version}, seed {seed}");
+async fn history(seed: u64) {
+    let case = format!("seed {seed}");
     let mut rng = fastrand::Rng::with_seed(seed);
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (store, limit) = (Arc::<Mutex<Store>>::default(), rng.usize(1..=3));
-    let policy = policy(version, &mut rng, listener.local_addr().unwrap(), limit);
+    let policy = policy(&mut rng, listener.local_addr().unwrap(), limit);
     tokio::spawn(Store::serve(Arc::clone(&store), listener));
     let ferry = Sidecar::with_policy(&policy).await;
     let line = Line::open(ferry.address).await;
@@ -266,9 +257,7 @@ async fn history(version: u8, seed: u64) {
 #[tokio::test]
 #[ignore = "slow"]
 async fn writes_apply_once_in_order_within_the_limit() {
-    for version in policies::VERSIONS {
-        for first in (0..12).step_by(4) {
-            join_all((first..first + 4).map(|seed| history(version, seed))).await;
-        }
+    for first in (0..12).step_by(4) {
+        join_all((first..first + 4).map(|seed| history(seed))).await;
     }
 }

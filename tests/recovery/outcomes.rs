@@ -1,5 +1,5 @@
 //! Tests what callers and the upstream observe after each error status, for shared batches and lone
-//! calls, under each version of the policy.
+//! calls.
 
 use ferry_wire::frame::STATUS_NAMES;
 use futures_util::future::join_all;
@@ -14,8 +14,7 @@ const BISECTS: &str = "on_error: {atomic: true, bisect: [INVALID_ARGUMENT, ALREA
 const RETRIES: &str = "on_error: {retry: {on: [UNAVAILABLE, ABORTED], idempotent: true}}";
 
 /// The names of some statuses, and their expected outcomes for a shared batch and for a lone call.
-type Row = (&'static str, ByVersion, ByVersion);
-type ByVersion = [&'static str; policies::VERSIONS.len()];
+type Row = (&'static str, &'static str, &'static str);
 
 /// Makes `calls` concurrent calls, of which the server fails the first with `code`, and returns the
 /// outcome as two words.
@@ -23,19 +22,13 @@ type ByVersion = [&'static str; policies::VERSIONS.len()];
 /// The first word says what the callers get: their `own` direct answers, one `shared` status, or
 /// `unknown`. The second says how the upstream is called: `once`, `again` in the same form, or
 /// `singly`, by the callers' own method instead of a batch.
-async fn outcome(
-    version: u8,
-    name: &str,
-    keys_of_method: &[&str],
-    code: Code,
-    calls: usize,
-) -> String {
+async fn outcome(name: &str, keys_of_method: &[&str], code: Code, calls: usize) -> String {
     let record = move |id: &str, is_batch| match id {
         "k0" => Err(code),
         _ => echo(id, is_batch),
     };
     let server = Server::of_each(record, |_| {}).await;
-    let ferry = server.behind_version(version, keys_of_method).await;
+    let ferry = server.behind(keys_of_method).await;
     let asked = keys("k", calls);
     let direct = server.ask(server.address, name, &asked).await;
     server.take_seen();
@@ -43,7 +36,7 @@ async fn outcome(
     let seen = server.take_seen();
     assert_eq!(ids(&seen[0]).len(), calls, "they share a batch");
     let is_unchanged = seen[0].get("ids").is_none();
-    assert_eq!(is_unchanged, calls == 1 && version > 1);
+    assert_eq!(is_unchanged, calls == 1);
     let got = if answers == direct {
         "own"
     } else if answers == vec![Err(code); calls] {
@@ -62,24 +55,22 @@ async fn outcome(
     format!("{got} {sent}")
 }
 
-/// Checks every error status under every version against `table`. The last row applies to the
+/// Checks every error status against `table`. The last row applies to the
 /// statuses that no other row names.
 async fn check(name: &str, keys_of_method: &[&str], table: &[Row]) {
     let mut wrong = Vec::new();
-    for (column, version) in policies::VERSIONS.into_iter().enumerate() {
-        for numbers in [1..9, 9..17] {
-            let rows = numbers.map(async |number: usize| {
-                let code = Code::from(number as i32);
-                let shared = outcome(version, name, keys_of_method, code, 4).await;
-                let lone = outcome(version, name, keys_of_method, code, 1).await;
-                (STATUS_NAMES[number], shared, lone)
-            });
-            for (status, shared, lone) in join_all(rows).await {
-                let row = table.iter().find(|row| row.0.contains(status));
-                let row = row.or(table.last()).unwrap();
-                if (&*shared, &*lone) != (row.1[column], row.2[column]) {
-                    wrong.push(format!("version {version}, {status}: {shared}, {lone}"));
-                }
+    for numbers in [1..9, 9..17] {
+        let rows = numbers.map(async |number: usize| {
+            let code = Code::from(number as i32);
+            let shared = outcome(name, keys_of_method, code, 4).await;
+            let lone = outcome(name, keys_of_method, code, 1).await;
+            (STATUS_NAMES[number], shared, lone)
+        });
+        for (status, shared, lone) in join_all(rows).await {
+            let row = table.iter().find(|row| row.0.contains(status));
+            let row = row.or(table.last()).unwrap();
+            if (&*shared, &*lone) != (row.1, row.2) {
+                wrong.push(format!("{status}: {shared}, {lone}"));
             }
         }
     }
@@ -90,12 +81,8 @@ async fn check(name: &str, keys_of_method: &[&str], table: &[Row]) {
 #[ignore = "slow"]
 async fn a_write_is_sent_once() {
     let table = [
-        (
-            "ALREADY_EXISTS NOT_FOUND",
-            ["unknown once"; 2],
-            ["own once"; 2],
-        ),
-        ("", ["shared once"; 2], ["own once"; 2]),
+        ("ALREADY_EXISTS NOT_FOUND", "unknown once", "own once"),
+        ("", "shared once", "own once"),
     ];
     check("Create", &[CREATE, BY_POSITION], &table).await;
 }
@@ -104,13 +91,9 @@ async fn a_write_is_sent_once() {
 #[ignore = "slow"]
 async fn a_write_is_bisected_where_declared() {
     let table = [
-        (
-            "INVALID_ARGUMENT ALREADY_EXISTS",
-            ["own again", "own singly"],
-            ["own once"; 2],
-        ),
-        ("NOT_FOUND", ["unknown once"; 2], ["own once"; 2]),
-        ("", ["shared once"; 2], ["own once"; 2]),
+        ("INVALID_ARGUMENT ALREADY_EXISTS", "own singly", "own once"),
+        ("NOT_FOUND", "unknown once", "own once"),
+        ("", "shared once", "own once"),
     ];
     check("Create", &[CREATE, BY_POSITION, BISECTS], &table).await;
 }
@@ -119,13 +102,9 @@ async fn a_write_is_bisected_where_declared() {
 #[ignore = "slow"]
 async fn a_write_is_retried_where_declared() {
     let table = [
-        ("UNAVAILABLE ABORTED", ["shared again"; 2], ["own again"; 2]),
-        (
-            "ALREADY_EXISTS NOT_FOUND",
-            ["unknown once"; 2],
-            ["own once"; 2],
-        ),
-        ("", ["shared once"; 2], ["own once"; 2]),
+        ("UNAVAILABLE ABORTED", "shared again", "own again"),
+        ("ALREADY_EXISTS NOT_FOUND", "unknown once", "own once"),
+        ("", "shared once", "own once"),
     ];
     check("Create", &[CREATE, BY_POSITION, RETRIES], &table).await;
 }
@@ -134,22 +113,10 @@ async fn a_write_is_retried_where_declared() {
 #[ignore = "slow"]
 async fn a_read_finds_its_own_answer() {
     let table = [
-        (
-            "CANCELLED DEADLINE_EXCEEDED",
-            ["shared once"; 2],
-            ["own once"; 2],
-        ),
-        (
-            "UNAVAILABLE RESOURCE_EXHAUSTED",
-            ["own again", "own singly"],
-            ["own once"; 2],
-        ),
-        (
-            "UNIMPLEMENTED",
-            ["own singly"; 2],
-            ["own singly", "own again"],
-        ),
-        ("", ["own singly"; 2], ["own singly", "own once"]),
+        ("CANCELLED DEADLINE_EXCEEDED", "shared once", "own once"),
+        ("UNAVAILABLE RESOURCE_EXHAUSTED", "own singly", "own once"),
+        ("UNIMPLEMENTED", "own singly", "own again"),
+        ("", "own singly", "own once"),
     ];
     check("Get", &[GET, BY_POSITION], &table).await;
 }

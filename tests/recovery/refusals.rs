@@ -120,9 +120,11 @@ async fn forbidden_entries_do_not_stop_an_identity_that_was_served() {
 async fn writes_are_not_resent_where_their_batch_method_has_worked() {
     let mut first = Some(json!({"records": keys("k", 4)}));
     let server = Server::of_records(move |_, _| first.take().ok_or(Code::Unimplemented)).await;
-    // Under policy version 1, ferry opens one connection, so all batches use the one on which the
+    // ferry opens one connection, so all batches use the one on which the
     // batch method has worked.
-    let ferry = server.behind_version(1, &[CREATE, BY_POSITION]).await;
+    let ferry = server
+        .behind_upstream("connections: {min: 1}", &[CREATE, BY_POSITION])
+        .await;
     server.ask(ferry.address, "Create", &keys("k", 4)).await;
     let seen = server.same(&ferry, "Create", &keys("k", 4)).await;
     assert!(has_merged(&seen));

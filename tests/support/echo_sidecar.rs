@@ -20,7 +20,7 @@ use crate::support::{
 };
 
 pub(crate) const FORWARDED: &str = "/echo.Echo/Forwarded";
-/// A method whose calls are batches of one. They go to [`MANY`] only under version 1 or with
+/// A method whose calls are batches of one. They go to [`MANY`] only with
 /// `lone_call: batched`.
 pub(crate) const LONE: &str = "/echo.Echo/Lone";
 /// A method whose batches leave when they have [`SHARERS`] calls. It has the longest linger that a
@@ -36,7 +36,6 @@ const POLICY: &str = "policy.yaml";
 /// The settings that a test adds to the policy, as entries of YAML flow mappings.
 #[derive(Clone, Copy)]
 pub(crate) struct Keys<'a> {
-    pub(crate) version: u8,
     pub(crate) listen: &'a str,
     /// If not empty, replaces the upstream's endpoint.
     pub(crate) endpoints: &'a str,
@@ -53,7 +52,6 @@ pub(crate) struct Keys<'a> {
 /// The default settings, with timeouts so long that a stalled machine causes no shedding or
 /// timeout.
 pub(crate) const PATIENT: Keys = Keys {
-    version: policies::NEWEST,
     listen: "{address: '127.0.0.1:0'}",
     endpoints: "",
     upstream: "batch_timeout: 100s",
@@ -93,10 +91,8 @@ impl Keys<'_> {
                 &path[1..]
             )
         });
-        policies::of_version(
-            self.version,
-            &format!(
-                "listen: [{listen}]
+        policies::newest(&format!(
+            "listen: [{listen}]
 admin: {{address: '127.0.0.1:0'}}
 guards: {{{guards}}}
 upstream: {{endpoints: [{endpoints}], {upstream}}}
@@ -107,9 +103,8 @@ metadata:
 descriptors: [echo.proto]
 {more}
 methods:\n{}",
-                methods.concat()
-            ),
-        )
+            methods.concat()
+        ))
     }
 }
 

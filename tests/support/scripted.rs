@@ -139,12 +139,13 @@ impl Server {
     /// Starts ferry in front of this server, with a rule that consists of the settings in `method`.
     /// A fixed linger makes concurrent calls share a batch.
     pub(crate) async fn behind(&self, method: &[&str]) -> Sidecar {
-        self.behind_version(policies::NEWEST, method).await
+        self.behind_upstream("", method).await
     }
 
-    pub(crate) async fn behind_version(&self, version: u8, method: &[&str]) -> Sidecar {
-        Sidecar::with_policy(&policies::of_version(version, &format!(
-            "upstream: {{endpoints: [http://{}], limit: {{algorithm: fixed, max: 4}}}}\ndescriptors: [{}]\n\
+    /// Starts ferry as `behind` does, with `more` settings of the upstream.
+    pub(crate) async fn behind_upstream(&self, more: &str, method: &[&str]) -> Sidecar {
+        Sidecar::with_policy(&policies::newest(&format!(
+            "upstream: {{endpoints: [http://{}], limit: {{algorithm: fixed, max: 4}}, {more}}}\ndescriptors: [{}]\n\
              methods: [{{{}, window: {{close: fixed, linger: 200ms}}, queue: {{max_wait: 1m}}}}]",
             self.address, self.descriptors, method.join(", ")
         ))).await

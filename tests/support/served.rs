@@ -4,7 +4,7 @@
 use std::{net::SocketAddr, path::Path};
 
 use ferry::stack::{self, Stack};
-use ferry_policy::{AddressOverrides, Listen, Policy, Source, Upstream};
+use ferry_policy::{AddressOverrides, Destination, Listen, Policy, Source};
 use ferry_proxy::telemetry::Metrics;
 use tempfile::TempDir;
 
@@ -77,14 +77,14 @@ impl Served {
         let any = SocketAddr::from(([127, 0, 0, 1], 0));
         policy.listen = vec![Listen::from(any)];
         policy.admin = Some(any);
-        policy.batch_timeout = WITHIN;
+        policy.upstream.batch_timeout = Some(WITHIN);
         // A limit of 1 makes calls merge from the first burst on.
-        policy.limit.max = 1;
-        if let Upstream::Embedded {
+        policy.upstream.limit.max = 1;
+        if let Destination::Embedded {
             data_dir,
             groups: count,
             ..
-        } = &mut policy.upstream
+        } = &mut policy.upstream.destination
         {
             *data_dir = home.path().join("ferry-data");
             *count = groups.try_into().expect("at least one");

@@ -34,28 +34,3 @@ pub(crate) fn fixed(max: u32) -> Limiter {
         max,
     })
 }
-
-#[cfg(test)]
-mod tests {
-    use std::time::{Duration, Instant};
-
-    use ferry_layers::{internal::HeldBack, limit::Outcome};
-
-    use super::*;
-
-    #[test]
-    fn every_rule_that_is_compared_stays_within_the_bounds() {
-        for name in NAMES {
-            let mut limiter = limiter(name);
-            let mut now = Instant::now();
-            for outcome in [Outcome::Success, Outcome::TimedOut, Outcome::Unavailable].repeat(200) {
-                assert!((1..=256).contains(&limiter.limit()), "{name}");
-                assert!(limiter.try_admit(), "{name}: nothing is in flight");
-                let sent = limiter.sent(now, 100, HeldBack::Batch, 1_000);
-                now += Duration::from_millis(10);
-                limiter.answered(now, sent, outcome);
-            }
-        }
-        assert_eq!(fixed(7).limit(), 7);
-    }
-}

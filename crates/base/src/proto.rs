@@ -25,9 +25,7 @@ pub const ETCD: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/etcd.bin"));
 /// The compiled descriptors for the shipped policies of Bazel, KServe, Milvus and OTLP.
 pub const SHIPPED: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/shipped.bin"));
 /// The compiled descriptors of Google's common protos, which many services import.
-#[doc(hidden)]
 pub const GOOGLE: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/google.bin"));
 /// The complete descriptors of requests whose fields `ETCD` and `SHIPPED` declare only in part.
 /// `ferry verify` needs them for samples in JSON.
-#[doc(hidden)]
 pub const FULL_REQUESTS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/full.bin"));

@@ -88,7 +88,6 @@ impl Load {
 
     /// Runs `plan` like [`Load::run_of`], but assigns the connections to `targets` round-robin. If
     /// `targets` is empty, uses the plan's target.
-    #[doc(hidden)]
     pub fn run_across(
         plan: &LoadPlan,
         targets: &[SocketAddr],

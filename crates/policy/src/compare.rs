@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use ferry_wire::rules::Audit;
+use ferry_wire::Audit;
 use prost_reflect::{DynamicMessage, MessageDescriptor, SerializeOptions};
 use serde::Serialize;
 use serde_json::{Value, json};

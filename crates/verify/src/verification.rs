@@ -8,7 +8,8 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
-use ferry_policy::{Descriptors, Effect, Policy, Source};
+use ferry_draft::Effect;
+use ferry_policy::{Descriptors, Policy, Source};
 use ferry_proxy::upstream::RemoteClient;
 use serde_json::{Value, json};
 

@@ -1,7 +1,7 @@
 //! Builds the text of a policy around the inferred rules. `ferry init` uses this for a service that
 //! has no preset.
 
-use ferry_policy::{DraftedRule, Drafts, Style};
+use ferry_draft::{DraftedRule, Drafts, Style};
 
 use super::{
     Init,

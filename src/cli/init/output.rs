@@ -4,7 +4,8 @@
 use std::{fs::File, io::Write as _, path::Path, process::ExitCode, sync::Arc};
 
 use anyhow::{Context as _, Result, ensure};
-use ferry_policy::{AddressOverrides, Descriptors, Drafts, Method, Policy, Source};
+use ferry_draft::Drafts;
+use ferry_policy::{AddressOverrides, Descriptors, Method, Policy, Source};
 use ferry_verify::address_line;
 
 use super::{Init, presets::Preset};
@@ -35,7 +36,7 @@ impl Drafted {
     /// Loads the policy, and returns it with the text of its drafted samples.
     fn with_samples(&self) -> Result<(Policy, String)> {
         let policy = self.policy()?;
-        let descriptors = Descriptors::of(policy.descriptor_files(), self.reflected.as_deref())
+        let descriptors = Descriptors::of(&policy.descriptor_files, self.reflected.as_deref())
             .map_err(anyhow::Error::msg)?;
         let samples = self.inferred.samples(&policy, &descriptors);
         Ok((policy, samples))
@@ -163,7 +164,7 @@ struct NextCommand {
 }
 
 fn found(rule: &Method) -> String {
-    let how = if rule.plan.rules().merges_equal {
+    let how = if rule.plan.shape().merges_equal {
         ": equal calls can merge".to_owned()
     } else if rule.path == rule.target {
         format!(": its {} can merge", rule.plan.batched_name())

@@ -4,7 +4,7 @@ use std::{net::SocketAddr, sync::Arc};
 
 use arc_swap::ArcSwap;
 use ferry_base::command::WRITE_ID;
-use ferry_policy::{Guards, Listen, MetadataRules, NodeAdmin, OtherMetadata, Policy};
+use ferry_policy::{Guards, Listen, MetadataRules, NodeAdmin, OtherMetadata, Policy, Routes};
 use ferry_proxy::{
     accept::request::Dispatcher,
     call::{CallRecords, receipt},
@@ -48,16 +48,15 @@ impl Stack {
         let (lanes, forward) = lanes(&service, &methods, &resolved)?;
         let direct = lanes.services.into_iter().map(|upstream| Direct {
             upstream,
-            timeout: policy.batch_timeout,
+            timeout: policy.upstream.longest_wait(),
             metrics: Arc::clone(&counters),
         });
         let dispatcher = Dispatcher {
-            router: Router::new(methods.iter().map(|method| &*method.path).zip(0..))
-                .counting(metrics.calls()?),
+            router: Router::new(Routes::of_node(&policy.methods)).counting(metrics.calls()?),
             methods: assembly::dispatch_methods(&methods, &counters),
             // Calls never share a proposal here, so other metadata need not separate them.
             metadata: MetadataRules::new(&[WRITE_ID, receipt::KEY], &["*"], OtherMetadata::Alone),
-            shed: policy.shed,
+            shed: policy.shed.clone(),
             explain: policy.telemetry.explain,
             traced: false,
             records: CallRecords::default(),

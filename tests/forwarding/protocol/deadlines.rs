@@ -14,13 +14,12 @@ use crate::support::{
     policies,
 };
 
-/// A policy with version 1's default `batch_timeout`, which is 10 s.
+/// A policy without `batch_timeout`.
 const DEFAULT: Keys = Keys {
-    version: 1,
     upstream: "",
     ..PATIENT
 };
-/// How long the upstream takes: more than twice that timeout.
+/// How long the upstream takes: more than twice the timeouts that the tests set.
 const SLOW_SECONDS: u32 = 25;
 
 /// Sends one slow batch, with a caller for each of `timeouts`. Returns the callers' answers, and
@@ -54,21 +53,18 @@ async fn slow_batch(keys: Keys<'_>, timeouts: &[Option<&str>]) -> (Vec<Answer>, 
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn the_default_batch_timeout_gives_way_to_a_deadline() {
+async fn a_batch_lasts_until_its_deadline() {
     let retry = "on_error: {retry: {attempts: 2, on: [UNAVAILABLE], idempotent: true}}";
     let leader = "leader_hint: 'leader is (\\S+)'";
-    for version in policies::VERSIONS {
-        for (upstream, method) in [("", ""), ("", retry), (leader, "")] {
-            let keys = Keys {
-                version,
-                upstream,
-                method,
-                ..PATIENT
-            };
-            let (answers, told) = slow_batch(keys, &[Some("300S")]).await;
-            assert_echo(&answers[0], &item("a", 8));
-            assert!((240..300).contains(&told.unwrap().as_secs()), "{told:?}");
-        }
+    for (upstream, method) in [("", ""), ("", retry), (leader, "")] {
+        let keys = Keys {
+            upstream,
+            method,
+            ..PATIENT
+        };
+        let (answers, told) = slow_batch(keys, &[Some("300S")]).await;
+        assert_echo(&answers[0], &item("a", 8));
+        assert!((240..300).contains(&told.unwrap().as_secs()), "{told:?}");
     }
 }
 
@@ -89,19 +85,8 @@ async fn a_batch_has_no_deadline_if_a_caller_has_none() {
 }
 
 #[tokio::test]
-async fn the_default_batch_timeout_ends_a_call_without_a_deadline() {
-    let (answers, told) = slow_batch(DEFAULT, &[None]).await;
-    assert_error(
-        &answers[0],
-        Code::DeadlineExceeded,
-        "upstream.batch_timeout",
-    );
-    assert!(told.unwrap() <= Duration::from_secs(10), "{told:?}");
-}
-
-#[tokio::test]
-async fn a_mixed_batch_lasts_until_its_latest_deadline() {
-    let (answers, told) = slow_batch(DEFAULT, &[None, Some("300S"), Some("200S")]).await;
+async fn a_shared_batch_lasts_until_its_latest_deadline() {
+    let (answers, told) = slow_batch(DEFAULT, &[Some("100S"), Some("300S"), Some("200S")]).await;
     for answer in &answers {
         assert_echo(answer, &item("a", 8));
     }
@@ -111,7 +96,11 @@ async fn a_mixed_batch_lasts_until_its_latest_deadline() {
 #[tokio::test]
 async fn a_written_batch_timeout_cuts_a_deadline_and_is_named() {
     let upstream = "batch_timeout: 10s";
-    for timeouts in [&[Some("300S")][..], &[None, Some("300S"), Some("200S")]] {
+    for timeouts in [
+        &[Some("300S")][..],
+        &[None],
+        &[None, Some("300S"), Some("200S")],
+    ] {
         let (answers, told) = slow_batch(
             Keys {
                 upstream,

@@ -41,7 +41,6 @@ fn listed() -> BTreeSet<String> {
 }
 
 struct Bench {
-    version: u8,
     echo: Echo,
     /// The address at which the upstream is called, which may be that of a `Hop` in front of it.
     server: SocketAddr,
@@ -84,7 +83,7 @@ impl Bench {
         // grpc-js itself resends only once.
         assert!(self.echo.refusals_left(&name) == 0 || is_direct);
         for taken in self.echo.taken(&name) {
-            let is_converted = is_batched && (path == SHARED || self.version == 1);
+            let is_converted = is_batched && path == SHARED;
             assert_eq!(taken.path, if is_converted { MANY } else { path });
             assert_eq!(taken.items.len(), callers, "the callers share one batch");
             for (caller, seen) in all.iter_mut().enumerate() {
@@ -106,7 +105,8 @@ impl Bench {
 
 /// One field in which a call through ferry differs from the direct call.
 struct Difference<'a> {
-    version: u8,
+    /// Whether the policy sets `upstream.idempotent` and `upstream.batch_timeout`.
+    is_strict: bool,
     case: &'a Case,
     path: &'a str,
     field: &'a str,
@@ -137,23 +137,23 @@ impl Difference<'_> {
                 .any(|field| field.ends_with(OUTCOME_UNKNOWN));
         let (id, holds) = match (key, self.case.upstream.end) {
             ("grpc-timeout", _) if direct.is_none() => {
-                ("batch-deadline", is_batched && self.version == 1)
+                ("batch-deadline", is_batched && self.is_strict)
             }
             ("x-request-id", _) if got.is_none() => ("ignored-metadata", is_shared && is_answer),
             ("x-request-id", _) if [UUID_BYTES, BATCH_ID_DIGITS].contains(&got?.len()) => {
                 ("ignored-metadata", is_shared && !is_answer)
             }
-            (_, End::LoseConnection | End::BreakOff(None)) if self.version == 1 => {
+            (_, End::LoseConnection | End::BreakOff(None)) if self.is_strict => {
                 ("lost", is_unknown())
             }
             (_, End::LoseConnection | End::BreakOff(None)) => ("lost", is_answer && is_marked),
             (_, End::BreakOff(Some(_))) if is_batched => ("lost", is_unknown()),
-            (OUTCOME_UNKNOWN, End::TrailersOnly(14)) if self.version > 1 => (
+            (OUTCOME_UNKNOWN, End::TrailersOnly(14)) if !self.is_strict => (
                 "proxy",
                 is_batched && is_marked && said.contains(LOST_BY_ENVOY),
             ),
             (_, End::TrailersOnly(14))
-                if self.version == 1 && is_batched && said.contains(LOST_BY_ENVOY) =>
+                if self.is_strict && is_batched && said.contains(LOST_BY_ENVOY) =>
             {
                 ("proxy", is_unknown())
             }
@@ -224,7 +224,7 @@ async fn long_path_with_pauses(server: SocketAddr) -> SocketAddr {
 }
 
 /// Compares all cases for `client`. Each listed difference must occur, and no other.
-async fn compare(version: u8, client: Client, is_far: bool) {
+async fn compare(is_strict: bool, client: Client, is_far: bool) {
     let echo = Echo::start().await;
     let server = match is_far {
         true => long_path_with_pauses(echo.address).await,
@@ -232,19 +232,18 @@ async fn compare(version: u8, client: Client, is_far: bool) {
     };
     // The batches that are never answered must not take all permits.
     let limit = "limit: {algorithm: fixed, max: 1000}";
-    // Only version 1 has default timeouts, which a stalled machine could reach.
-    let (upstream, queue) = match version {
-        1 => (format!("{limit}, {}", PATIENT.upstream), PATIENT.queue),
-        _ => (limit.to_owned(), ""),
+    let upstream = if is_strict {
+        format!("{limit}, idempotent: [], {}", PATIENT.upstream)
+    } else {
+        limit.to_owned()
     };
     // Most cases fail by design, which would open the breaker and leave no batch to compare.
     let ferry = Sidecar::start_by(
         ferry_policy::Policy::always_merging,
         server,
         Keys {
-            version,
             upstream: &upstream,
-            queue,
+            queue: "",
             ..PATIENT
         },
     )
@@ -254,7 +253,6 @@ async fn compare(version: u8, client: Client, is_far: bool) {
     let first = send(&line, LONE, "first", None).await.answer().await;
     assert_echo(&first.unwrap(), &item("first", 8));
     let mut bench = Bench {
-        version,
         echo,
         server,
         ferry,
@@ -292,7 +290,7 @@ async fn compare(version: u8, client: Client, is_far: bool) {
                         continue;
                     }
                     let difference = Difference {
-                        version,
+                        is_strict,
                         case: &case,
                         path,
                         field,
@@ -315,7 +313,7 @@ async fn compare(version: u8, client: Client, is_far: bool) {
     errors.dedup();
     assert!(
         errors.is_empty(),
-        "version {version}:\n{}",
+        "strict {is_strict}:\n{}",
         errors.join("\n")
     );
     if chosen.is_some() {
@@ -331,46 +329,46 @@ async fn compare(version: u8, client: Client, is_far: bool) {
             assert!(retried.contains(&(format!("{end:?}"), attempts)), "{end:?}");
         }
     }
-    if version > 1 {
-        // After version 1, this difference needs an explicit `batch_timeout`.
+    if !is_strict {
+        // This difference needs an explicit `batch_timeout`.
         met.insert("batch-deadline".to_owned());
     }
     assert_eq!(
         met, listed,
-        "version {version}: the differences that occurred, and the table"
+        "strict {is_strict}: the differences that occurred, and the table"
     );
 }
 
-async fn compare_versions(client: fn() -> Client, is_far: bool) {
-    join_all(policies::VERSIONS.map(|version| compare(version, client(), is_far))).await;
+async fn compare_policies(client: fn() -> Client, is_far: bool) {
+    join_all([false, true].map(|is_strict| compare(is_strict, client(), is_far))).await;
 }
 
 #[tokio::test]
 #[ignore = "needs Python"]
 async fn grpcio_observes_only_the_listed_differences() {
-    compare_versions(Client::grpcio, false).await;
+    compare_policies(Client::grpcio, false).await;
 }
 
 #[tokio::test]
 #[ignore = "slow"]
 async fn tonic_observes_only_the_listed_differences() {
-    compare_versions(|| Client::Tonic, false).await;
+    compare_policies(|| Client::Tonic, false).await;
 }
 
 #[tokio::test]
 #[ignore = "slow"]
 async fn a_bare_http2_client_observes_only_the_listed_differences() {
-    compare_versions(|| Client::Bare, false).await;
+    compare_policies(|| Client::Bare, false).await;
 }
 
 #[tokio::test]
 #[ignore = "needs Node.js"]
 async fn grpc_js_observes_only_the_listed_differences() {
-    compare_versions(Client::node, false).await;
+    compare_policies(Client::node, false).await;
 }
 
 #[tokio::test]
 #[ignore = "slow"]
 async fn a_long_path_and_a_server_that_pauses_add_no_difference() {
-    compare_versions(|| Client::Bare, true).await;
+    compare_policies(|| Client::Bare, true).await;
 }

@@ -18,8 +18,7 @@ use crate::support::{
     until,
 };
 
-/// Sets `wait_for_ready`, and leaves `queue.max_wait` and `batch_timeout` at their defaults. In
-/// version 1, those are 1 s and 10 s.
+/// Sets `wait_for_ready`, and leaves `queue.max_wait` and `batch_timeout` at their defaults.
 const WAITING: Keys = Keys {
     upstream: "wait_for_ready: true",
     queue: "",
@@ -51,31 +50,28 @@ async fn without_the_key_a_call_fails_at_once() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn calls_wait_for_an_upstream_that_starts_late() {
-    for version in policies::VERSIONS {
-        for upstream in [WAITING.upstream, WITH_LEADER] {
-            let ports = [Kept::port(), Kept::port()];
-            let [absent, late] = ports.each_ref().map(|port| port.address);
-            let keys = Keys {
-                version,
-                endpoints: &format!("'http://{absent}', 'http://{late}'"),
-                upstream,
-                ..WAITING
-            };
-            let ferry = Sidecar::start(late, keys).await;
-            let line = ferry.line().await;
-            let calls = [
-                send(&line, USUAL, "a", LONG).await,
-                send(&line, FORWARDED, "a", LONG).await,
-                send(&line, FORWARDED, "a", None).await,
-            ];
-            until_read(&line).await;
-            skip_seconds(25).await;
-            let echo = Echo::at(late, None).await;
-            for call in calls {
-                assert_echo(&call.answer().await.unwrap(), &item("a", 8));
-            }
-            assert_eq!(echo.taken("a").len(), 3);
+    for upstream in [WAITING.upstream, WITH_LEADER] {
+        let ports = [Kept::port(), Kept::port()];
+        let [absent, late] = ports.each_ref().map(|port| port.address);
+        let keys = Keys {
+            endpoints: &format!("'http://{absent}', 'http://{late}'"),
+            upstream,
+            ..WAITING
+        };
+        let ferry = Sidecar::start(late, keys).await;
+        let line = ferry.line().await;
+        let calls = [
+            send(&line, USUAL, "a", LONG).await,
+            send(&line, FORWARDED, "a", LONG).await,
+            send(&line, FORWARDED, "a", None).await,
+        ];
+        until_read(&line).await;
+        skip_seconds(25).await;
+        let echo = Echo::at(late, None).await;
+        for call in calls {
+            assert_echo(&call.answer().await.unwrap(), &item("a", 8));
         }
+        assert_eq!(echo.taken("a").len(), 3);
     }
 }
 
@@ -133,30 +129,23 @@ async fn a_restart_under_load_fails_no_call_and_repeats_none() {
 
 #[tokio::test]
 async fn the_wait_ends_at_the_deadline_and_the_call_is_never_sent() {
-    for version in policies::VERSIONS {
-        let port = Kept::port();
-        let ferry = Sidecar::start(port.address, Keys { version, ..WAITING }).await;
-        let line = ferry.line().await;
-        let batched = send(&line, USUAL, "a", Some("5S")).await;
-        let forwarded = send(&line, FORWARDED, "a", Some("5S")).await;
-        let without = send(&line, USUAL, "c", None).await;
-        until_read(&line).await;
-        skip_seconds(11).await;
-        for call in [batched, forwarded] {
-            assert_error(&call.answer().await.unwrap(), Code::DeadlineExceeded, "");
-        }
-        let echo = Echo::at(port.address, None).await;
-        let later = send(&line, USUAL, "b", LONG).await.answer().await;
-        assert_echo(&later.unwrap(), &item("b", 8));
-        assert!(echo.taken("a").is_empty());
-        let without = without.answer().await.unwrap();
-        if version == 1 {
-            assert_error(&without, Code::Unavailable, "upstream.batch_timeout");
-            assert!(echo.taken("c").is_empty());
-        } else {
-            assert_echo(&without, &item("c", 8));
-        }
+    let port = Kept::port();
+    let ferry = Sidecar::start(port.address, WAITING).await;
+    let line = ferry.line().await;
+    let batched = send(&line, USUAL, "a", Some("5S")).await;
+    let forwarded = send(&line, FORWARDED, "a", Some("5S")).await;
+    let without = send(&line, USUAL, "c", None).await;
+    until_read(&line).await;
+    skip_seconds(11).await;
+    for call in [batched, forwarded] {
+        assert_error(&call.answer().await.unwrap(), Code::DeadlineExceeded, "");
     }
+    let echo = Echo::at(port.address, None).await;
+    let later = send(&line, USUAL, "b", LONG).await.answer().await;
+    assert_echo(&later.unwrap(), &item("b", 8));
+    assert!(echo.taken("a").is_empty());
+    let without = without.answer().await.unwrap();
+    assert_echo(&without, &item("c", 8));
 }
 
 #[tokio::test]

@@ -310,7 +310,7 @@ fn an_overloaded_fleet_meets_very_short_deadlines() {
 #[test]
 #[ignore = "slow"]
 fn an_overloaded_fleet_keeps_the_goodput_of_a_serial_core() {
-    let keys = "ferries: 5, join_s: 5, clocks_ms: 2, max_entries: 500, upstream: {workers: 1, jitter: 0.35}, \
+    let keys = "ferries: 5, join_s: 5, max_entries: 500, upstream: {workers: 1, jitter: 0.35}, \
          loads: [{rate: 2760, entries: 40, fixed_ms: 2.8, entry_ms: 0.008, deadline_s: 0.25}]";
     let ratio = against_fixed(keys, 2, 20.0..30.0);
     assert!(ratio.goodput > 0.75, "{ratio:?}");

@@ -14,7 +14,6 @@ pub struct LogLimit {
 
 impl LogLimit {
     /// The initial state, as from `default`, for use in constants.
-    #[doc(hidden)]
     pub const NEW: Self = Self {
         at: None,
         unlogged: 0,

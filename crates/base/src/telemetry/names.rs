@@ -23,7 +23,6 @@ macro_rules! names {
 }
 
 names! {
-    #[doc(hidden)]
     CALLS = "ferry_calls_total",
         "Calls that ended, batched or not, by the gRPC status that the caller got (cancelled: \
          it left first). Health checks are not counted.";
@@ -87,15 +86,12 @@ names! {
     LIMIT_BDP = "ferry_limit_bdp", "The estimated bandwidth-delay product, in batches.";
     LIMIT_SLOWDOWN = "ferry_limit_slowdown",
         "The ratio of the present latency to the unloaded latency.";
-    #[doc(hidden)]
     LIMIT_PACE = "ferry_limit_pace_seconds",
         "Time from an unanswered batch to the next partial one, in seconds. Only under the \
          algorithm little, for methods used in the last minute.";
-    #[doc(hidden)]
     LIMIT_QUEUEING_DELAY = "ferry_limit_queueing_delay_seconds",
         "Estimated time that a batch queues at the upstream, in seconds. Only under the algorithm \
          little, for methods used in the last minute.";
-    #[doc(hidden)]
     LIMIT_AT_FLOOR = "ferry_limit_at_floor",
         "1 while partial batches beyond limit.min wait for a reply, whatever the pace. Only under \
          the algorithm little, for methods used in the last minute.";
@@ -150,10 +146,8 @@ names! {
         "Time of one apply call of the state machine, in seconds.";
     RAFT_HAS_LEADER = "ferry_raft_has_leader",
         "1 while this node sees a leader that has a majority.";
-    #[doc(hidden)]
     RAFT_LEADER = "ferry_raft_leader",
         "The number of the node that leads the group; 0 while ferry_raft_has_leader is 0.";
-    #[doc(hidden)]
     RAFT_ROLE = "ferry_raft_role",
         "1 for this node's role in the group, and 0 for the others: leader, follower, candidate, \
          learner or stopped.";

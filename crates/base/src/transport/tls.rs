@@ -258,7 +258,6 @@ fn file_error(path: &Path, wanted: &'static str, error: impl ToString) -> TlsErr
 }
 
 /// The maximum size of a PEM file. A system's whole CA bundle has about 200 KiB.
-#[doc(hidden)]
 pub const MAX_PEM_BYTES: u64 = 16 << 20;
 
 /// Rejects anything but a regular file, since reading a pipe could block, and a file above

@@ -33,7 +33,7 @@ pub struct Entry<Req, P, E> {
     /// The caller's request.
     pub request: Req,
     /// The channel on which the caller is answered.
-    pub reply: Reply<P, E>,
+    pub(super) reply: Reply<P, E>,
 }
 
 /// The requests cut from one window. The service below is called with a batch.

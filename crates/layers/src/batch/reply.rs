@@ -38,7 +38,7 @@ pub(super) fn channel<P, E>() -> (Reply<P, E>, Receiver<P, E>) {
 impl<P, E> Reply<P, E> {
     /// Answers the caller. Returns `false` if the caller had already left.
     #[inline]
-    pub fn send(self, outcome: Outcome<P, E>) -> bool {
+    pub(super) fn send(self, outcome: Outcome<P, E>) -> bool {
         self.0.send(outcome.map_err(Box::new)).is_ok()
     }
 
@@ -48,7 +48,7 @@ impl<P, E> Reply<P, E> {
 
     /// Returns whether the caller has left, that is, dropped its receiver.
     #[must_use]
-    pub fn has_left(&self) -> bool {
+    pub(super) fn has_left(&self) -> bool {
         self.0.is_closed()
     }
 }

@@ -23,8 +23,7 @@ use tokio::{sync::mpsc, time::Sleep};
 use tower::{Layer, Service};
 
 use super::{
-    Batch, BatchError, Coalesce, Entry, Held, KindSettings, PartOf, Reservation, Split, Timeout,
-    Waiter,
+    Batch, BatchError, Coalesce, Entry, Held, KindSettings, PartOf, Reservation, Split, Waiter,
     admit::queue::Queue,
     admit::reservation::Admitted,
     reply::{self, Outcome, Receiver},
@@ -67,7 +66,6 @@ use crate::clock::now;
 pub struct BatchLayer<Req, C> {
     rules: Arc<C>,
     beside: Option<Arc<Queue>>,
-    timeout_of: fn(Duration) -> Timeout,
     kinds: Vec<KindSettings>,
     sort_key: Option<SortKey<Req>>,
 }
@@ -79,7 +77,6 @@ impl<Req, C: Coalesce<Req>> BatchLayer<Req, C> {
         Self {
             rules,
             beside: None,
-            timeout_of: Timeout::Always,
             kinds: Vec::new(),
             sort_key: None,
         }
@@ -93,35 +90,6 @@ impl<Req, C: Coalesce<Req>> BatchLayer<Req, C> {
     #[must_use]
     pub fn beside(mut self, queue: &Arc<Queue>) -> Self {
         self.beside = Some(Arc::clone(queue));
-        self
-    }
-
-    /// Sets whether a batch may outlast [`Coalesce::timeout`]. If `keeps` is true, a batch whose
-    /// requests all have deadlines times out at the last of them. Any other batch times out after
-    /// that timeout or at its requests' last deadline, whichever is later.
-    #[must_use]
-    pub fn keeping_deadlines(mut self, keeps: bool) -> Self {
-        self.timeout_of = if keeps {
-            Timeout::WithoutDeadline
-        } else {
-            Timeout::Always
-        };
-        self
-    }
-
-    /// Gives each of the [kinds](Coalesce::kinds) a priority, which is 0 by default.
-    ///
-    /// While a batch is ready to be sent, no batch of a lower priority is sent. That also holds
-    /// across services that share a concurrency limit.
-    #[must_use]
-    pub fn with_priorities(mut self, priorities: Vec<u8>) -> Self {
-        self.kinds.resize(
-            priorities.len().max(self.kinds.len()),
-            KindSettings::default(),
-        );
-        for (index, kind) in self.kinds.iter_mut().enumerate() {
-            kind.priority = priorities.get(index).copied().unwrap_or(0);
-        }
         self
     }
 
@@ -167,7 +135,6 @@ where
         queue.settings.clone_from(&self.kinds);
         let queue = Arc::new(queue);
         let mut worker = Worker::new(below, Arc::clone(&rules), Arc::clone(&queue), entries);
-        worker.timeout_of = self.timeout_of;
         worker.sort_key.clone_from(&self.sort_key);
         // Panics if the runtime has no timers. Otherwise the worker would panic much later, when a
         // call first has to wait.

@@ -87,9 +87,6 @@ pub enum Wait {
 pub enum Timeout {
     /// After this time, even if its callers' deadlines are later.
     Always(Duration),
-    /// After this time if none of its callers has a deadline. A caller's later deadline extends the
-    /// time.
-    WithoutDeadline(Duration),
     /// Only at its callers' deadlines.
     Never,
 }
@@ -99,7 +96,7 @@ impl Timeout {
     #[must_use]
     pub const fn without_deadline(self) -> Option<Duration> {
         match self {
-            Self::Always(time) | Self::WithoutDeadline(time) => Some(time),
+            Self::Always(time) => Some(time),
             Self::Never => None,
         }
     }

@@ -254,14 +254,6 @@ impl<T> Window<T> {
         self.bounds = BatchBounds::of(&self.settings, self.count(), constraints);
     }
 
-    /// Returns whether the rule's `share` keeps the next batch smaller than a full one. The entries
-    /// that the batch leaves behind then do not count as backlog.
-    pub(super) fn is_spread(&self, share: u32) -> bool {
-        let fit =
-            self.count().saturating_mul(self.bounds.bytes.most as u64) / self.bytes.max(1) as u64;
-        self.bounds.is_bounded_by_rule && share < self.full_entries() && u64::from(share) < fit
-    }
-
     /// Returns the bound that limited the batch that has just been `sealed`.
     pub(super) fn bound_of(&self, sealed: &Sealed<T>) -> BoundBy {
         let Some(next) = self.line.front() else {
@@ -407,11 +399,6 @@ impl<T> Window<T> {
         self.cut_short
     }
 
-    /// Calls [`Window::seal_for`] for entries without keys, and with no estimate of the latency.
-    pub fn seal(&mut self, now: Instant, caller: impl Fn(&T) -> Caller) -> Sealed<T> {
-        self.seal_for(now, &LatencyEstimate::default(), caller, |_| &[])
-    }
-
     /// Cuts one batch from the front of the queue, within the window's bounds. Under overload,
     /// takes the newest entries instead. The batch ends at the first entry that does not fit, so
     /// order is kept. An entry that is too large for any batch is sent as a batch of its own.
@@ -425,21 +412,10 @@ impl<T> Window<T> {
     ///
     /// For example, with three entries in a batch and letters for keys, the queue `a1 a2 a3 b c d`
     /// yields the batch `a1 b c`, and leaves `d a2 a3`.
-    pub fn seal_for(
-        &mut self,
-        now: Instant,
-        estimate: &LatencyEstimate,
-        caller: impl Fn(&T) -> Caller,
-        keys: impl Fn(&T) -> &[u64],
-    ) -> Sealed<T> {
-        let mut sealed = Sealed::default();
-        self.seal_into(&mut sealed, now, estimate, caller, keys);
-        sealed
-    }
-
-    /// Works like [`Window::seal_for`], but fills an emptied `sealed` to reuse its memory.
+    ///
+    /// The batch is written into an emptied `sealed`, to reuse its memory.
     /// Allocating a large batch's memory each time would add much to the cost per entry.
-    pub(super) fn seal_into(
+    pub fn seal_into(
         &mut self,
         sealed: &mut Sealed<T>,
         now: Instant,

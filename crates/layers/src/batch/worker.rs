@@ -88,8 +88,6 @@ where
     report: mpsc::UnboundedSender<Finished<C::Partition>>,
     /// The limiter of the service below. The worker learns of it when it first asks for a permit.
     limiter: Option<Arc<SharedLimiter>>,
-    /// Wraps [`Coalesce::timeout`] in the variant that says whether a later deadline extends it.
-    pub(super) timeout_of: fn(Duration) -> Timeout,
     pub(super) sort_key: Option<SortKey<Req>>,
     /// Whether `poll_ready` of the service below is pending. If so, `below` holds a place in the
     /// limiter's queue for permits.
@@ -127,7 +125,6 @@ where
             finished,
             report,
             limiter: None,
-            timeout_of: Timeout::Always,
             sort_key: None,
             awaits_permit: false,
             has_just_sent: false,
@@ -315,9 +312,9 @@ where
         self.take_finished();
         let now = now();
         let mut sealed = std::mem::take(&mut self.sealed);
-        let size = |id, waiting, timeout| {
+        let size = |id, timeout| {
             let limiter = self.limiter.as_ref()?;
-            limiter.with_mut(|limiter| limiter.batch_size(id, waiting, timeout))
+            limiter.with_mut(|limiter| limiter.batch_size(id, timeout))
         };
         let rules = Rules(&*self.rules);
         let departure = self.scheduler.seal(now, &rules, granted, size, &mut sealed);
@@ -355,13 +352,9 @@ where
             return;
         }
         let timeout = self.queue.settings_of(self.rules.kind(partition)).timeout;
-        let deadlines = sealed.entries.iter().map(|held| held.deadline);
-        let given_up = match timeout.or_else(|| self.rules.timeout(partition).map(self.timeout_of))
+        let given_up = match timeout.or_else(|| self.rules.timeout(partition).map(Timeout::Always))
         {
             Some(Timeout::Always(time)) => Some(after(now, time)),
-            Some(Timeout::WithoutDeadline(time)) => {
-                deadlines.fold(Some(after(now, time)), Option::max)
-            }
             Some(Timeout::Never) | None => None,
         };
         let patience = sealed.patience();

@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 
 use super::{
     BoundBy, Profile,
-    adapter::{self, Adapter},
     classes::has_cheap_entries,
     diagnosis::Replies,
     linger::LingerBound,
@@ -18,9 +17,6 @@ use super::{
 /// The rule's bounds on the next batch, in entries.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct BatchSize {
-    /// The batch's share of the entries that wait or are in flight, if the rule spreads them over
-    /// several batches.
-    pub(crate) share: Option<u32>,
     /// The most entries that the rule allows. `bound_by` gives the reason.
     pub(crate) most: u32,
     pub(crate) bound_by: BoundBy,
@@ -47,7 +43,6 @@ pub(super) struct Class {
     pub(super) in_flight: u32,
     pub(super) last_sent: Option<Instant>,
     pub(super) stragglers: Stragglers,
-    pub(super) adapter: Adapter,
     pub(super) replies: Replies,
     /// The number of requests that had ended without a reply when this class's latest successful
     /// batch was sent. That success shows that they no longer occupy the upstream.
@@ -66,7 +61,6 @@ impl Class {
             in_flight: 0,
             last_sent: None,
             stragglers: Stragglers::default(),
-            adapter: Adapter::default(),
             replies: Replies::default(),
             settled: 0,
             want: Want::default(),
@@ -85,7 +79,6 @@ impl Class {
         }
         let least_patience = self.rule.as_pacing().map_or(Duration::ZERO, |_| LOST_AFTER);
         self.stragglers.set_least_patience(least_patience);
-        self.adapter.gap_until = None;
         self.profile = None;
     }
 
@@ -108,8 +101,7 @@ impl Class {
     }
 
     pub(super) fn is_rising(&self) -> bool {
-        let is_prompt =
-            self.stragglers.passed() == 0 || self.stragglers.is_cold() || self.is_open();
+        let is_prompt = self.stragglers.passed() == 0 || self.stragglers.is_cold();
         is_prompt && self.rule.is_rising()
     }
 
@@ -143,26 +135,16 @@ impl Class {
         Some(known.map_or(sample.rtt(), |known| known.least.min(sample.rtt())))
     }
 
-    pub(super) fn is_open(&self) -> bool {
-        adapter::is_open(&*self.rule)
-    }
-
     /// Returns whether [`batch_size`](Self::batch_size) returns a bound.
     pub(super) fn sizes_batches(&self) -> bool {
-        self.rule.as_pacing().is_some() || adapter::spreads(&*self.rule)
+        self.rule.as_pacing().is_some()
     }
 
     /// Returns the rule's bounds on a batch that has been granted its permit, if the rule sets any.
-    /// `waiting` is the number of entries that wait in the whole class.
-    pub(super) fn batch_size(&self, waiting: u64, timeout: Option<Duration>) -> Option<BatchSize> {
-        let Some(rule) = self.rule.as_pacing() else {
-            return self
-                .adapter
-                .batch_size(&*self.rule, self.counted(), waiting, timeout);
-        };
+    pub(super) fn batch_size(&self, timeout: Option<Duration>) -> Option<BatchSize> {
+        let rule = self.rule.as_pacing()?;
         let (most, bound_by) = rule.most_entries(timeout);
         Some(BatchSize {
-            share: None,
             most,
             bound_by,
             linger: rule.linger_bound(),

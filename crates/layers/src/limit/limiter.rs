@@ -16,7 +16,6 @@ use std::{
 };
 
 use super::{
-    adapter,
     aimd::Aimd,
     class::{BatchSize, Class},
     classes::{PartitionId, Sorting, Tiers},
@@ -155,10 +154,6 @@ pub struct Limiter {
     /// The class that last asked for a permit or finished a batch. The gauges show its estimates.
     latest: ClassIndex,
     tiers: Option<Tiers>,
-    /// Whether the rule is the user's own, and not the one that the settings name.
-    is_own: bool,
-    /// The instant that was last passed to `align`.
-    origin: Option<Instant>,
     /// How often `retune` has replaced the rules.
     retuned: u32,
     /// The policy's `upstream.group_commit`. It is passed to a class's rule whenever the class
@@ -174,10 +169,7 @@ impl Limiter {
     #[must_use]
     pub fn new(settings: LimitSettings) -> Self {
         let rule = settings.algorithm.rule(settings.min, settings.max);
-        Self {
-            is_own: false,
-            ..Self::with_rule(settings, rule)
-        }
+        Self::with_rule(settings, rule)
     }
 
     /// Creates a limiter with a rule of your own. It uses only `min` and `max` of `settings`, and
@@ -189,8 +181,6 @@ impl Limiter {
             tiers: rule.for_other_kinds().map(|_| Tiers::default()),
             classes: vec![Class::new(0, rule)],
             latest: FIRST,
-            is_own: true,
-            origin: None,
             retuned: 0,
             has_group_commit: false,
             is_alone: false,
@@ -201,9 +191,7 @@ impl Limiter {
     /// Applies new settings. Batches in flight still count. If the settings differ, a built-in rule
     /// is replaced and has to learn everything again; a rule of your own is kept.
     pub fn retune(&mut self, settings: LimitSettings) {
-        if self.is_own {
-            self.settings = settings;
-        } else if settings != self.settings {
+        if settings != self.settings {
             (self.settings, self.retuned) = (settings, self.retuned.wrapping_add(1));
             for class in &mut self.classes {
                 class.rule = settings.algorithm.rule(settings.min, settings.max);
@@ -213,20 +201,13 @@ impl Limiter {
                 .rule
                 .for_other_kinds()
                 .map(|_| Tiers::default());
-            if let Some(origin) = self.origin {
-                self.align(origin);
-            }
         }
     }
 
     /// Returns a new limiter for another upstream, with the same settings and alignment. Its rule
     /// is the one that the settings name.
     pub(super) fn for_new_upstream(&self) -> Self {
-        let mut new = Self::new(self.settings);
-        if let Some(origin) = self.origin {
-            new.align(origin);
-        }
-        new
+        Self::new(self.settings)
     }
 
     /// Sets whether the upstream is known to commit all waiting requests together.
@@ -245,22 +226,6 @@ impl Limiter {
     #[must_use]
     pub fn settings(&self) -> LimitSettings {
         self.settings
-    }
-
-    /// Sets an instant on which all processes that share the upstream agree, so that their rules
-    /// can measure its unloaded latency at the same time. Call this before the first sample, and
-    /// again whenever their common clock is adjusted.
-    pub fn align(&mut self, origin: Instant) {
-        self.origin = Some(origin);
-        for class in &mut self.classes {
-            adapter::align(&mut *class.rule, origin);
-        }
-    }
-
-    /// Sets whether the next permit is for a full batch, which may have [a different
-    /// limit](Rule::limit_if_full).
-    pub fn asks(&mut self, is_full: bool) {
-        self.class_mut(FIRST).want.is_full = is_full;
     }
 
     /// Returns the index of the class with this `number`, adding the class if it is new. Also makes
@@ -282,12 +247,9 @@ impl Limiter {
     /// Adds a class and returns its index. Returns the first class's index instead if the rule has
     /// only one limit for all calls.
     fn add_class(&mut self, number: usize) -> usize {
-        let Some(mut rule) = self.classes[0].rule.for_other_kinds() else {
+        let Some(rule) = self.classes[0].rule.for_other_kinds() else {
             return 0;
         };
-        if let Some(origin) = self.origin {
-            adapter::align(&mut *rule, origin);
-        }
         self.classes.push(Class::new(number, rule));
         self.classes.len() - 1
     }
@@ -321,7 +283,6 @@ impl Limiter {
                 PacingRule::pacing
             };
             let own = ClassState {
-                is_open: class.is_open(),
                 is_rising: class.is_rising(),
                 pacing: class.rule.as_pacing().map(pacing),
             };
@@ -358,48 +319,25 @@ impl Limiter {
     pub(crate) fn batch_size(
         &mut self,
         id: PartitionId,
-        waiting: u64,
         timeout: Option<Duration>,
     ) -> Option<BatchSize> {
         if id.merges_equal {
             return None;
         }
         let class = self.index_of(self.class_of(id));
-        self.class(class).batch_size(waiting, timeout)
-    }
-
-    /// Returns whether the limit [is rising](Rule::is_rising). Returns false while a passed batch
-    /// is in flight, unless the rule [is open](Rule::is_open), or paces batches and has no latency
-    /// yet.
-    #[must_use]
-    pub fn is_rising(&self) -> bool {
-        self.class(FIRST).is_rising()
-    }
-
-    /// Takes a permit if one is free, and returns whether it did. Ignores permits that only the
-    /// passing of time would free: if this fails, call [`try_pass`](Self::try_pass) for those.
-    pub fn try_admit(&mut self) -> bool {
-        self.admit(FIRST)
+        self.class(class).batch_size(timeout)
     }
 
     pub(super) fn admit(&mut self, class: ClassIndex) -> bool {
-        let admitted = self.is_below_limit(class) && self.class(class).adapter.gap_until.is_none();
+        let admitted = self.is_below_limit(class);
         self.class_mut(class).in_flight += u32::from(admitted);
         admitted
-    }
-
-    /// Takes a permit if time has freed one, and returns whether it did. That happens when the
-    /// [gap](Rule::gap) after the last batch is over, or when the oldest batch in flight is late
-    /// and stops counting.
-    pub fn try_pass(&mut self, now: Instant) -> bool {
-        self.pass(FIRST, now)
     }
 
     fn pass(&mut self, class: ClassIndex, now: Instant) -> bool {
         if self.next_pass(class).is_none_or(|at| at > now) {
             return false;
         }
-        self.class_mut(class).adapter.gap_until = None;
         if !self.is_below_limit(class) {
             let makes_room = self.class(class).counted() <= self.permits(class);
             self.class_mut(class).stragglers.pass(now, makes_room);
@@ -407,28 +345,12 @@ impl Limiter {
         self.admit(class)
     }
 
-    /// Returns when [`try_pass`](Self::try_pass) may find a permit, unless a batch is answered
-    /// first. Returns `None` if time alone would free none.
-    #[must_use]
-    pub fn passes_at(&self) -> Option<Instant> {
-        self.next_pass(FIRST)
-    }
-
     fn next_pass(&self, class: ClassIndex) -> Option<Instant> {
         if self.is_below_limit(class) {
-            return self.class(class).adapter.gap_until;
+            return None;
         }
-        let late_at = self
-            .class(class)
-            .stragglers
-            .late_at()
-            .filter(|_| self.has_room(class))?;
-        Some(
-            self.class(class)
-                .adapter
-                .gap_until
-                .map_or(late_at, |until| until.max(late_at)),
-        )
+        let late_at = self.class(class).stragglers.late_at();
+        late_at.filter(|_| self.has_room(class))
     }
 
     /// Returns whether a waiter should be woken to ask again: a permit is free, or time alone may
@@ -461,13 +383,6 @@ impl Limiter {
             0
         };
         self.in_flight() < max && self.class(class).in_flight < max - reserve
-    }
-
-    /// Records that a batch with a permit is sent at `now`. `held_back` says whether the limit
-    /// delayed the batch or caused callers to be shed. `backlog` is the number of entries that
-    /// still wait.
-    pub fn sent(&mut self, now: Instant, entries: u32, held_back: HeldBack, backlog: u64) -> Sent {
-        self.send(FIRST, now, entries, held_back, backlog)
     }
 
     pub(crate) fn send(
@@ -503,9 +418,6 @@ impl Limiter {
             Some(rule) if class.want.is_gathered => rule.was_gathered(now, entries),
             _ => {}
         }
-        class
-            .adapter
-            .on_sent(&*class.rule, now, entries, class.want.is_unmerged);
         Sent {
             number: class.stragglers.sent(now),
             class: index,
@@ -569,7 +481,7 @@ impl Limiter {
         // A late batch's latency says nothing about other batches, so report it to the rule as a
         // failure and not as a success.
         let outcome = match self.learn_tier((now, rtt), &sent, outcome) {
-            Outcome::Success if late && !self.class(class).is_open() => Outcome::Failed,
+            Outcome::Success if late => Outcome::Failed,
             outcome => outcome,
         };
         let class = &mut self.classes[class.0];
@@ -642,16 +554,8 @@ impl Limiter {
             .note(now, rtt, outcome, is_at_max);
     }
 
-    /// Takes back a permit that was not used.
-    pub fn release(&mut self) {
-        self.return_permit(FIRST);
-    }
-
     pub(crate) fn return_permit(&mut self, class: ClassIndex) {
         self.class_mut(class).in_flight -= 1;
-        if self.class(class).in_flight == 0 {
-            self.class_mut(class).adapter.gap_until = None;
-        }
     }
 
     /// Frees the permit of a batch that ended without a reply. The rule learns nothing. Returns
@@ -665,7 +569,6 @@ impl Limiter {
         let class = sent.class;
         self.latest = class;
         self.return_permit(class);
-        self.class_mut(class).adapter.on_ended(sent.entries);
         self.class_mut(class).stragglers.gone(sent.number)
     }
 

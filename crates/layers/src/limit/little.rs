@@ -23,10 +23,7 @@
 //! `partial_gap` and `learn_limit` below implement the two formulas. docs/dev/limiter.md explains
 //! the whole rule.
 
-use std::{
-    ops::RangeInclusive,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 use self::{
     ceiling::Ceiling, claims::Claims, entry_cost::EntryCost, group_commit::GroupCommit,
@@ -278,17 +275,6 @@ impl Rule for Little {
 
     fn as_pacing_mut(&mut self) -> Option<&mut dyn PacingRule> {
         Some(self)
-    }
-
-    // `spread` and `entries` serve a user's rule that wraps this one without forwarding
-    // `as_pacing`. Through them, the limiter still gets the bound on a batch's size.
-    fn spread(&self) -> Option<f64> {
-        Some(1.0)
-    }
-
-    fn entries(&self, timeout: Option<Duration>) -> RangeInclusive<u32> {
-        let (most, _) = self.most_entries(timeout);
-        RangeInclusive::new(u32::MAX, most)
     }
 
     /// Forgets the latency estimates, because the least latency came from the quick calls that have

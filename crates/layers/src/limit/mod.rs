@@ -7,7 +7,6 @@
 //! [`Little`] is the default rule, and [`Algorithm`] lists all built-in rules. Implement [`Rule`]
 //! to supply your own.
 
-mod adapter;
 mod aimd;
 pub(crate) mod ask;
 mod bound_by;

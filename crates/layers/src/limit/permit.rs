@@ -199,11 +199,6 @@ impl SharedLimiter {
         state.wake_first();
     }
 
-    /// Sets the time origin that all proxies of the upstream share. See `Rule::align`.
-    pub(super) fn align(&self, origin: Instant) {
-        self.lock().limiter.align(origin);
-    }
-
     pub(crate) fn with<T>(&self, look: impl FnOnce(&Limiter) -> T) -> T {
         look(&self.lock().limiter)
     }

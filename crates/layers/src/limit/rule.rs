@@ -6,7 +6,6 @@
 
 use std::{
     fmt,
-    ops::RangeInclusive,
     time::{Duration, Instant},
 };
 
@@ -109,13 +108,6 @@ impl Sample {
         self.held_back != HeldBack::Nothing
     }
 
-    /// Returns whether the batch ended at or after its callers' deadline.
-    #[must_use]
-    pub fn is_too_late(&self) -> bool {
-        self.patience
-            .is_some_and(|patience| self.now >= patience.until)
-    }
-
     /// Returns whether the batch was backlogged: at least as many entries waited behind it as it
     /// held.
     #[must_use]
@@ -133,19 +125,8 @@ pub trait Rule: Send + fmt::Debug {
     /// Learns from a finished batch.
     fn learn(&mut self, sample: &Sample);
 
-    /// Sets a time origin that all proxies of the upstream share, so that a rule can run periodic
-    /// actions in step with the others. Called before the first sample, and again after the shared
-    /// clock has been adjusted.
-    fn align(&mut self, _origin: Instant) {}
-
     /// Records that a batch of `entries` is sent now, while `backlog` further entries still wait.
     fn leaves(&mut self, _now: Instant, _entries: u32, _backlog: u64) {}
-
-    /// Returns the minimum time between the batch that was just sent and the next one, or `None`
-    /// for no pacing. The gap ends early once nothing is in flight.
-    fn gap(&self) -> Option<Duration> {
-        None
-    }
 
     /// Returns the limit, in batches. The limiter clamps it to its bounds.
     fn limit(&self) -> f64;
@@ -164,25 +145,6 @@ pub trait Rule: Send + fmt::Debug {
     /// far then understates the capacity, and is no reason to shed a call.
     fn is_rising(&self) -> bool {
         false
-    }
-
-    /// Returns whether the upstream has shown no queue. Calls then do not wait for others to merge
-    /// with.
-    fn is_open(&self) -> bool {
-        false
-    }
-
-    /// Returns the number of batches in flight over which entries are spread before batches grow.
-    /// With `None`, a batch takes all entries that fit.
-    fn spread(&self) -> Option<f64> {
-        None
-    }
-
-    /// Returns the range of batch sizes, in entries, for a rule that [spreads](Self::spread) them.
-    /// Up to the start of the range, entries are too cheap to be worth spreading. The end is the
-    /// largest batch that can be answered within `timeout`.
-    fn entries(&self, _timeout: Option<Duration>) -> RangeInclusive<u32> {
-        1..=u32::MAX
     }
 
     /// Notifies the rule that a partition whose calls are far quicker than the others has moved to

@@ -17,7 +17,6 @@ use std::{
     },
     task::{Context, Poll, ready},
     time::Duration,
-    time::Instant,
 };
 
 use pin_project_lite::pin_project;
@@ -206,23 +205,6 @@ impl<C> LimitLayer<C> {
             current: Arc::new(Mutex::new(SharedLimiter::new(limiter))),
             classify,
         }
-    }
-
-    /// Sets a common time origin, so that all processes that share the upstream can probe its
-    /// unloaded latency at the same moments.
-    ///
-    /// `origin` is a moment in the past on which all processes agree, for example a wall-clock time
-    /// that is a multiple of 64 s. A rule schedules its probes relative to `origin`. Rules that do
-    /// not coordinate their probes ignore it, which includes all of ferry's own.
-    ///
-    /// [`Instant`] reflects neither changes to the wall clock nor the time for which a machine was
-    /// suspended. After either, call this again on a clone of the layer. A process that probes out
-    /// of step mistakes the other processes' queue for unloaded latency, and keeps raising its
-    /// limit.
-    #[must_use]
-    pub fn aligned(self, origin: Instant) -> Self {
-        lock(&self.current).align(origin);
-        self
     }
 
     /// Applies new settings to the current limiter and all services that share it. Batches that are

@@ -149,8 +149,6 @@ pub struct Pacing {
 /// The state of one class of calls, as the scheduler sees it.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct ClassState {
-    /// Whether the upstream has shown no queue.
-    pub(crate) is_open: bool,
     pub(crate) is_rising: bool,
     pub(crate) pacing: Option<Pacing>,
 }

@@ -3,14 +3,14 @@
 
 use ferry_layers::{batch::Close, internal::Wait, limit::Algorithm};
 use ferry_wire::{
-    Expected, FieldState, KeyUse, Lift, Made, Plan, Require, SharedField,
-    rules::{Bound, LegacyReply, Matching},
+    Bound, Expected, FieldState, KeyUse, LegacyReply, Lift, Made, Matching, Plan, Require,
+    SharedField,
 };
 use tonic::Code;
 
 use super::{describe_fields, describe_reply};
 use crate::{
-    sections::{Method, Mode, OnError, Policy, Upstream, name},
+    sections::{Destination, Method, Mode, OnError, Policy, name},
     vocabulary::may_name_call,
     yaml::{show_duration, show_size},
 };
@@ -26,15 +26,15 @@ pub fn plan(policy: &Policy, method: &Method) -> Vec<(&'static str, String)> {
     let mut lines = Vec::new();
     let text = &mut lines;
     let state = policy.resolve().state_of(method);
-    let mode = match (method.mode, &policy.upstream) {
+    let mode = match (method.mode, &policy.upstream.destination) {
         (Mode::Enforce, _) => "enforce: single calls leave as batches",
         (Mode::Observe, _) => {
             "observe: calls are forwarded one by one; ferry counts the batches that they would \
              have made"
         }
         (Mode::Off, _) if state.route.admit.is_some() => "off: forwarded",
-        (Mode::Off, Upstream::Remote { .. }) => "off: forwarded, as if it were not listed",
-        (Mode::Off, Upstream::Embedded { .. }) => "off: every call is a proposal of its own",
+        (Mode::Off, Destination::Remote { .. }) => "off: forwarded, as if it were not listed",
+        (Mode::Off, Destination::Embedded { .. }) => "off: every call is a proposal of its own",
     };
     let mut parts = vec![mode.to_owned()];
     parts.extend(mode_warnings(policy, method));
@@ -50,7 +50,7 @@ pub fn plan(policy: &Policy, method: &Method) -> Vec<(&'static str, String)> {
     let mut others: Vec<_> = others.collect();
     others.sort_unstable();
     others.dedup();
-    let has_rows = method.plan.rules().table.is_some();
+    let has_rows = method.plan.shape().table.is_some();
     if !others.is_empty() && !has_rows {
         text.push((
             "partition",
@@ -61,7 +61,7 @@ pub fn plan(policy: &Policy, method: &Method) -> Vec<(&'static str, String)> {
         lists(text, &method.plan);
     }
     keys(text, &method.plan);
-    if let fields @ [_, ..] = &method.plan.rules().sort_by[..] {
+    if let fields @ [_, ..] = &method.plan.shape().sort_by[..] {
         let names: Vec<_> = fields
             .iter()
             .map(|field| {
@@ -101,7 +101,7 @@ pub fn plan(policy: &Policy, method: &Method) -> Vec<(&'static str, String)> {
                     or reply.errors";
         text.push(("unread", format!("{}: {what}", unread.join(", "))));
     }
-    let known = &method.plan.rules().known;
+    let known = &method.plan.shape().known;
     if !known.copied.is_empty() {
         let withheld = if known.is_copy_retyped {
             "fields"
@@ -125,7 +125,7 @@ pub fn plan(policy: &Policy, method: &Method) -> Vec<(&'static str, String)> {
     }
     required_of_reply(text, &method.plan);
     text.push(("on error", on_error(&method.on_error, &method.plan)));
-    if method.may_repeat() && !method.plan.rules().read {
+    if method.may_repeat() && !method.plan.shape().read {
         let twice = "a retry after UNKNOWN or a timeout can apply a write twice, over a later one";
         let once = match method.has_write_ids() {
             true => "ferry's own store applies each write once; in other services, ",
@@ -139,7 +139,7 @@ pub fn plan(policy: &Policy, method: &Method) -> Vec<(&'static str, String)> {
         text.push(("cost", what.to_owned()));
     }
     if let Some(profile) = state.kind.profile
-        && policy.limit.algorithm == Algorithm::Little
+        && policy.upstream.limit.algorithm == Algorithm::Little
     {
         text.push(("profile", profile_of(profile)));
     }
@@ -149,13 +149,13 @@ pub fn plan(policy: &Policy, method: &Method) -> Vec<(&'static str, String)> {
     let window = method.window;
     let linger = show_duration(window.linger);
     let close = match window.close {
-        Close::Adaptive if policy.limit.algorithm == Algorithm::Little => {
+        Close::Adaptive if policy.upstream.limit.algorithm == Algorithm::Little => {
             "calls wait only while the upstream queues".to_owned()
         }
         Close::Adaptive => format!(
             "linger {linger}; closes at once while the upstream is idle, otherwise at its pace"
         ),
-        Close::Fixed if policy.limit.algorithm == Algorithm::Little => format!(
+        Close::Fixed if policy.upstream.limit.algorithm == Algorithm::Little => format!(
             "linger {linger}; closes when it is full or the linger has passed, or later while the upstream queues"
         ),
         Close::Fixed => format!("linger {linger}; closes when it is full or the linger has passed"),
@@ -176,7 +176,7 @@ pub fn plan(policy: &Policy, method: &Method) -> Vec<(&'static str, String)> {
             "at most {bytes}, and {} partitions{}, beyond which each call is its own batch; an entry waits \
              {wait}",
             method.max_partitions,
-            policy.upstream.each()
+            policy.upstream.destination.each()
         ),
     ));
     lines
@@ -206,7 +206,7 @@ pub fn mode_warnings(policy: &Policy, method: &Method) -> Vec<String> {
 /// upstream that may not accept it.
 fn unlifted(policy: &Policy, method: &Method) -> Option<String> {
     let from = &method.plan.lift()?.from;
-    let is_remote = matches!(policy.upstream, Upstream::Remote { .. });
+    let is_remote = !policy.upstream.is_embedded();
     (is_remote && method.mode != Mode::Enforce && from != method.plan.request_name()).then(|| {
         format!("{from} is not lifted, so an upstream that takes only the batch form refuses it")
     })
@@ -246,15 +246,15 @@ fn on_error(rules: &OnError, plan: &Plan) -> String {
         let names: Vec<_> = codes.iter().map(|code| name(*code)).collect();
         names.join(", ")
     };
-    let own = plan.rules().bisect_codes.iter().map(i32::to_string);
+    let own = plan.shape().bisect_codes.iter().map(i32::to_string);
     let standard = rules.bisect.iter().map(|code| name(*code).to_owned());
-    let final_codes = Vec::from_iter(plan.rules().never_resend.iter().copied().map(Code::from));
-    let mut errors = plan.rules().errors.iter();
+    let final_codes = Vec::from_iter(plan.shape().never_resend.iter().copied().map(Code::from));
+    let mut errors = plan.shape().errors.iter();
     let bisected = match standard.chain(own).collect::<Vec<_>>() {
         _ if !final_codes.is_empty() => {
             format!("bisected, but never resent after {}", names(&final_codes))
         }
-        _ if plan.rules().read => "bisected".to_owned(),
+        _ if plan.shape().read => "bisected".to_owned(),
         codes if !codes.is_empty() => format!("bisected on {}", codes.join(", ")),
         _ if errors.any(|error| error.bisect.is_some()) => "bisected on no status".to_owned(),
         _ => "never bisected".to_owned(),
@@ -272,10 +272,10 @@ fn on_error(rules: &OnError, plan: &Plan) -> String {
             )
         }
     };
-    if plan.rules().merges_equal {
+    if plan.shape().merges_equal {
         return format!("{retried}; the status is copied to every caller");
     }
-    let unbatch_on = plan.rules().unbatch_on.iter();
+    let unbatch_on = plan.shape().unbatch_on.iter();
     let mut unbatched = match unbatch_on
         .clone()
         .map(|rule| &rule.message)
@@ -295,13 +295,13 @@ fn on_error(rules: &OnError, plan: &Plan) -> String {
     }
     let conflicts = [Code::AlreadyExists, Code::NotFound].into_iter();
     let unbisected =
-        Vec::from_iter(conflicts.filter(|code| !plan.rules().read && !rules.bisect.contains(code)));
+        Vec::from_iter(conflicts.filter(|code| !plan.shape().read && !rules.bisect.contains(code)));
     let masked = match unbisected[..] {
         [] => String::new(),
         [code] => format!(", except that {} becomes UNKNOWN", name(code)),
         _ => ", except that ALREADY_EXISTS and NOT_FOUND become UNKNOWN".to_owned(),
     };
-    let inherited = match &plan.rules().inherited_from[..] {
+    let inherited = match &plan.shape().inherited_from[..] {
         [] => String::new(),
         rules => format!(" (inherited from {})", rules.join(", ")),
     };
@@ -341,7 +341,7 @@ fn forms(text: &mut Lines, plan: &Plan) {
         if !shared.is_empty() {
             text.push(("shared", format!("{}, once a batch", shared.join(", "))));
         }
-        let generated = match (&plan.rules().matching, plan.rules().generated_id) {
+        let generated = match (&plan.shape().matching, plan.shape().generated_id) {
             (Matching::Key(id), Some(_)) => format!("{batched}[].{}", id[0].entry.name),
             _ => String::new(),
         };
@@ -360,11 +360,11 @@ fn forms(text: &mut Lines, plan: &Plan) {
         }
         return;
     }
-    if plan.rules().merges_equal {
+    if plan.shape().merges_equal {
         let what = "calls that wait with the same request become one call; none joins a call that has been sent";
         return text.push(("equal", what.to_owned()));
     }
-    if plan.rules().table.is_some() {
+    if plan.shape().table.is_some() {
         let what = "are joined row by row; all else in them must be equal within a batch, and a \
                     call whose sizes disagree with its count is not batched";
         text.push(("rows", format!("{request}: {batched} {what}")));
@@ -393,7 +393,7 @@ fn lifted(plan: &Plan, lift: &Lift) -> String {
     let fields = lift.fields.iter().map(|field| {
         let to = plan.entry_fields().find(|entry| entry.number == field.to);
         let to = match (made, to) {
-            _ if plan.rules().lifts_element => format!("{batched}[]"),
+            _ if plan.shape().lifts_element => format!("{batched}[]"),
             (Some(Made::Value(_)), _) | (_, None) => format!("{batched}[]"),
             (_, Some(to)) => format!("{batched}[].{}", to.name),
         };
@@ -408,7 +408,7 @@ fn lifted(plan: &Plan, lift: &Lift) -> String {
 /// Describes the calls that ferry itself rejects, because they are unreadable, invalid or too
 /// large. Such an error affects only the one call.
 fn refused(method: &Method) -> String {
-    let forwards = method.plan.rules();
+    let forwards = method.plan.shape();
     let too_large = format!(
         "a message over {}",
         show_size(method.max_message_bytes as u64)
@@ -475,7 +475,7 @@ fn keys(text: &mut Lines, plan: &Plan) {
     if keys.is_empty() {
         return;
     }
-    let rules = plan.rules();
+    let rules = plan.shape();
     // The fields by which parts are matched, if a batch may hold each of their values only once.
     let matched: Vec<&str> = match &rules.matching {
         _ if rules.deduplicates() || rules.generated_id.is_some() || rules.is_sequential => {
@@ -509,7 +509,7 @@ fn alone_if(plan: &Plan) -> String {
             FieldState::Empty => format!("{field} is empty"),
         })
         .collect();
-    if plan.rules().merges_equal {
+    if plan.shape().merges_equal {
         rules.push("its request is over 16 KiB".into());
         return rules.join("; ");
     }
@@ -518,15 +518,15 @@ fn alone_if(plan: &Plan) -> String {
         let within = |field: &&String| field.starts_with(&*list);
         let mixed = plan.discriminators().iter().filter(within);
         rules.extend(mixed.map(|field| format!("its entries differ in {field}")));
-        let is_by_key = matches!(plan.rules().matching, Matching::Key(_));
-        if plan.keys() == KeyUse::Distinct || is_by_key && !plan.rules().is_sequential {
+        let is_by_key = matches!(plan.shape().matching, Matching::Key(_));
+        if plan.keys() == KeyUse::Distinct || is_by_key && !plan.shape().is_sequential {
             rules.push("it has one key twice".into());
         }
         if plan.other_fields().any(|field| field.choice.is_some()) {
             rules.push("it sets two fields of one oneof outside its entries".into());
         }
         let batched = plan.batched_name();
-        if plan.rules().takes_both_forms && plan.rules().forwards_unreadable {
+        if plan.shape().takes_both_forms && plan.shape().forwards_unreadable {
             rules.push(format!("it has both {batched} and the single form"));
         }
         let mut fields = plan.entry_fields();
@@ -568,7 +568,7 @@ fn reply(method: &Method) -> String {
             names.join(", ")
         ),
     };
-    if plan.rules().table.is_some() {
+    if plan.shape().table.is_some() {
         return format!("each caller gets its own rows, by count{for_all}");
     }
     let Some(split) = &plan.reply().split else {
@@ -580,14 +580,14 @@ fn reply(method: &Method) -> String {
         &split.name
     };
     let reply = &plan.reply().name;
-    let by = match plan.rules().matching {
+    let by = match plan.shape().matching {
         Matching::Position(_) => ", by position",
         Matching::Key(_) | Matching::Index(_) => "",
     };
     if plan.wrap().is_none() {
-        let status = match &plan.rules().legacy_reply {
+        let status = match &plan.shape().legacy_reply {
             Some(field) => Some(legacy_reply(plan, field)),
-            None => plan.rules().statuses.first().map(|_| {
+            None => plan.shape().statuses.first().map(|_| {
                 "; a caller of the single form gets a failed one as its status, unless the call is \
                  unbatched: then the status is OK and the failure is in the reply"
                     .to_owned()
@@ -605,7 +605,7 @@ fn reply(method: &Method) -> String {
         }
         None => format!("{reply}: each caller gets its own {name}[]{by}"),
     };
-    if let Some((_, field)) = &plan.rules().part_field {
+    if let Some((_, field)) = &plan.shape().part_field {
         what += &format!(", as the {field} of its reply");
     }
     for fill in &split.fill {
@@ -615,7 +615,7 @@ fn reply(method: &Method) -> String {
             false => format!("; if it has no {to}, it gets the reply's {from}"),
         };
     }
-    if !plan.rules().statuses.is_empty() {
+    if !plan.shape().statuses.is_empty() {
         what += "; if a part has a status of its own, its caller alone gets that status";
     }
     what
@@ -623,7 +623,7 @@ fn reply(method: &Method) -> String {
 
 /// Describes what a caller of the single form gets under `reply.legacy`.
 fn legacy_reply(plan: &Plan, field: &LegacyReply) -> String {
-    let rules = plan.rules();
+    let rules = plan.shape();
     let if_failed = if field.keeps_failures {
         ", with status OK even if it shows a failure"
     } else if rules.statuses.is_empty() && rules.status_lists.is_empty() {

@@ -1,10 +1,7 @@
 //! Describes how a batch's reply is divided among its callers, and how ferry detects failures in
 //! it. `describe_method` includes these lines in a method's plan.
 
-use ferry_wire::{
-    Plan,
-    rules::{Fails, KeyPair, Matching, Missing, Path, Role, StatusRule},
-};
+use ferry_wire::{Fails, KeyPair, Matching, Missing, Path, Plan, Role, StatusRule};
 
 use crate::sections::{Method, name};
 
@@ -12,7 +9,7 @@ use crate::sections::{Method, name};
 /// statuses, errors, counts, call ids and audits.
 pub(super) fn lines(method: &Method) -> Vec<(&'static str, String)> {
     let (plan, mut lines) = (&method.plan, Vec::new());
-    let rules = plan.rules();
+    let rules = plan.shape();
     if plan.reply().split.is_some() {
         lines.push(("matched", matched(plan)));
     }
@@ -151,7 +148,7 @@ fn is_error_text(status: &StatusRule) -> bool {
 
 /// Describes how parts are matched with entries, and what a caller gets whose entry has no part.
 fn matched(plan: &Plan) -> String {
-    let rules = plan.rules();
+    let rules = plan.shape();
     let mut how = match (&rules.matching, rules.generated_id) {
         (Matching::Key(pairs), Some(_)) => {
             format!("by an id that ferry generates: {}", keys(pairs))

@@ -29,7 +29,6 @@ pub fn schema() -> Value {
 impl NodeFile {
     /// Returns the JSON Schema of a node file. This is not a stable interface: it is public only
     /// for the test that writes `docs/reference/node.md`.
-    #[doc(hidden)]
     #[must_use]
     pub fn schema() -> serde_json::Value {
         of_map(&NODE)
@@ -72,7 +71,7 @@ fn of_key(key: &Key) -> Value {
 
 fn of_value(takes: &Takes) -> Value {
     match takes {
-        Takes::Version(newest) => json!({"enum": Vec::from_iter(1..=*newest)}),
+        Takes::Version(version) => json!({"enum": [version]}),
         Takes::Text => json!({"type": "string"}),
         Takes::Count(most) => json!({"type": "integer", "minimum": 1, "maximum": most}),
         Takes::Fraction => json!({"type": "number", "minimum": 0, "maximum": 1}),

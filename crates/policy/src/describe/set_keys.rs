@@ -104,7 +104,7 @@ mod tests {
 
     #[test]
     fn every_key_that_is_set_is_listed_once_with_its_line() {
-        let yaml = "version: 1\nupstream:\n  embedded: {}\n  limit: {min: 2,\n    max: 64}\n\
+        let yaml = "version: 2\nupstream:\n  embedded: {}\n  limit: {min: 2,\n    max: 64}\n\
                     metadata: {identity: [a, b]}\nmethods:\n  - selector: a.B/C\n    mode: off\n  \
                     - selector: 'a b'\n";
         let mut all = Vec::new();
@@ -113,7 +113,7 @@ mod tests {
         assert_eq!(
             told,
             [
-                "version 1 (line 1)",
+                "version 2 (line 1)",
                 "upstream.embedded {} (line 3)",
                 "upstream.limit.min 2 (line 4)",
                 "upstream.limit.max 64 (line 5)",

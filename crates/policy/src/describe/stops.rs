@@ -15,7 +15,7 @@ pub(crate) fn notices(policy: &Policy) -> Vec<String> {
 /// Returns why the rule of the method at `path` is stopped, or may stop after a restart because the
 /// upstream has renamed fields. The text omits the rule's name.
 pub fn notice(policy: &Policy, path: &str) -> Option<String> {
-    let standing = policy.extensions().standings.get(path)?;
+    let standing = policy.standings.get(path)?;
     let text = match &standing.stop {
         Some(stop) => format!("merging is stopped: {stop}"),
         None if standing.renames.is_empty() => return None,

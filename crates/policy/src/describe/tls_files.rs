@@ -9,7 +9,7 @@ use std::path::Path;
 use ferry_base::transport::{TlsError, TlsFiles as _};
 
 use crate::{
-    sections::{Policy, Upstream},
+    sections::{Destination, Policy},
     yaml::{Fault, Node, tree},
 };
 
@@ -30,9 +30,9 @@ impl Policy {
             let section = format!("listen[{i}].tls");
             faults.extend(error_at_key(root.as_ref(), &section, key_of, loaded));
         }
-        let upstream = match &self.upstream {
-            Upstream::Remote { tls, .. } => Some(("upstream.tls", tls)),
-            Upstream::Embedded { .. } => None,
+        let upstream = match &self.upstream.destination {
+            Destination::Remote { tls, .. } => Some(("upstream.tls", tls)),
+            Destination::Embedded { .. } => None,
         };
         let traces = self.telemetry.traces.as_ref();
         let traces = traces.map(|traces| ("telemetry.traces.tls", &traces.tls));

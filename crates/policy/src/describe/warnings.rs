@@ -20,10 +20,10 @@ pub fn warnings(policy: &Policy) -> Vec<String> {
 pub(crate) fn rule_warnings(policy: &Policy) -> Vec<String> {
     let methods = policy.methods.iter().filter(|m| m.mode != Mode::Off);
     let all = methods.flat_map(|method| {
-        let own = method.plan.rules().warnings.iter();
+        let own = method.plan.shape().warnings.iter();
         own.map(|warning| format!("{}: {warning}", &method.path[1..]))
     });
-    let in_vain = policy.extensions().limited_without_rule.iter().map(|path| {
+    let in_vain = policy.limited_without_rule.iter().map(|path| {
         format!("limited: {}: has while_enforced and no rule under methods, so it never applies; remove the entry or that key", &path[1..])
     });
     all.chain(in_vain)
@@ -35,7 +35,7 @@ pub(crate) fn rule_warnings(policy: &Policy) -> Vec<String> {
 /// ineffective, so that a retry could be applied twice.
 pub(crate) fn dropped_idempotency_keys(policy: &Policy) -> Vec<String> {
     let mut methods = policy.methods.iter();
-    let Some(write) = methods.find(|method| method.mode != Mode::Off && !method.plan.rules().read)
+    let Some(write) = methods.find(|method| method.mode != Mode::Off && !method.plan.shape().read)
     else {
         return Vec::new();
     };

@@ -1,10 +1,7 @@
 //! Checks a rule's `on_duplicate_key`, which says how entries with the same key may share a batch,
 //! and resolves it for the plan.
 
-use ferry_wire::{
-    KeyUse,
-    rules::{Matching, Missing, Rules},
-};
+use ferry_wire::{KeyUse, Matching, Missing, Shape};
 
 use crate::{
     sections::{Duplicates, MethodFile},
@@ -28,7 +25,7 @@ pub(super) fn key_use(file: &MethodFile, found: &mut Found) -> Option<KeyUse> {
 
 /// Returns whether the setting is `sequential`. Reports an error if the method is a read, has no
 /// key, or has a reply that cannot distinguish two entries with the same key.
-pub(super) fn is_sequential(file: &MethodFile, rules: &Rules, found: &mut Found) -> Option<bool> {
+pub(super) fn is_sequential(file: &MethodFile, rules: &Shape, found: &mut Found) -> Option<bool> {
     if file.form.keys.value != Duplicates::Sequential {
         return Some(false);
     }

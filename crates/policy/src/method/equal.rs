@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use ferry_wire::{Message, Plan, Shape, rules::Rules};
+use ferry_wire::{Message, Plan, Shape};
 use prost_reflect::MethodDescriptor;
 
 use super::{
@@ -37,16 +37,13 @@ pub(super) fn check(
         Ok(described) => described,
         Err(why) => return selector.fault(key, why, found),
     };
-    let mut rules = Rules {
+    let mut shape = Shape {
+        messages: vec![Message::default()],
         read: true,
         merges_equal: true,
         may_stream: described.is_none(),
         forwards_unreadable: true,
         forwards_oversized: !file.bounds.has_max_message_bytes,
-        ..Rules::default()
-    };
-    let mut shape = Shape {
-        messages: vec![Message::default()],
         ..Shape::default()
     };
     if let Some(method) = &described {
@@ -55,10 +52,10 @@ pub(super) fn check(
         shape.messages = types.into_messages();
         shape.alone_if = form::conditions(&file, &method.input(), found)?;
         if let Some(name) = &file.form.call_id {
-            rules.nested_call_id = Some(call_id::paths(&file, name, method, method, found)?);
+            shape.nested_call_id = Some(call_id::paths(&file, name, method, method, found)?);
         }
     }
-    let plan = match Plan::with_rules(shape, rules) {
+    let plan = match Plan::new(shape) {
         Ok(plan) => plan,
         Err(why) => return selector.fault(key, why, found),
     };
@@ -73,6 +70,8 @@ pub(super) fn check(
         max_partitions: file.bounds.max_partitions,
         barrier: Vec::new(),
         on_error: file.on_error,
+        kind: file.kind,
+        audited: None,
         max_message_bytes: file.bounds.max_message_bytes,
         max_reply_bytes: MAX_REPLY_BYTES,
     })

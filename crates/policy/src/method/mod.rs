@@ -17,7 +17,7 @@ mod standing;
 use std::sync::Arc;
 
 use ferry_base::command::Kind as Write;
-use ferry_wire::{Lift, Plan, Require, Shape, rules::Rules};
+use ferry_wire::{Lift, Plan, Require, Shape};
 use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 
 use self::{
@@ -33,8 +33,8 @@ use crate::{
     yaml::{At, Found},
 };
 pub use descriptors::Descriptors;
-pub(crate) use descriptors::{fields::own_default, is_of_edition, unlike};
-pub(crate) use reply::is_rpc_status_type;
+pub use descriptors::{fields::own_default, is_of_edition, unlike};
+pub use reply::is_rpc_status_type;
 pub use reply::reported::ReplyErrors;
 pub(crate) use standing::{Judge, Running};
 
@@ -145,7 +145,7 @@ fn check(
     let key_types = barrier::key_types(&file, &form);
     let is_split = file.form.reply.is_passed_whole
         || plan.reply().split.is_some()
-        || plan.rules().table.is_some();
+        || plan.shape().table.is_some();
     let method = Method {
         path: format!("/{}", selector.value),
         target: format!(
@@ -160,6 +160,8 @@ fn check(
         max_partitions: file.bounds.max_partitions,
         barrier: Vec::new(),
         on_error: file.on_error,
+        kind: file.kind,
+        audited: None,
         max_message_bytes: file.bounds.max_message_bytes,
         max_reply_bytes: file.form.reply.max_bytes(is_split),
     };
@@ -329,8 +331,9 @@ fn plan(
         discriminators,
         alone_if,
         reply,
+        ..rules
     };
-    match Plan::with_rules(shape, rules) {
+    match Plan::new(shape) {
         Ok(plan) => Some((plan, reply_fields)),
         Err(why) => {
             let (key, name) = form::blame(file, &why);
@@ -358,7 +361,7 @@ fn keep_required(
 }
 
 /// Sets which calls may be sent unbatched, and to which method.
-fn set_unbatching(file: &MethodFile, calls_another: bool, write: Option<Write>, rules: &mut Rules) {
+fn set_unbatching(file: &MethodFile, calls_another: bool, write: Option<Write>, rules: &mut Shape) {
     // Do not forward an unreadable call if the rule declares checks, since that call would bypass
     // them.
     let has_checks = !file.require.is_empty() || !file.form.max_field_bytes.is_empty();

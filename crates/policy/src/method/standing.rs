@@ -192,7 +192,7 @@ fn unaccepted(Checked { method, .. }: &Checked, accepted: Option<&[String]>) -> 
     (!fields.is_empty()).then(|| Stop {
         fields,
         lacks: lacks.clone(),
-        fillable: method.plan.rules().fillable.clone(),
+        fillable: method.plan.shape().fillable.clone(),
         ..Stop::default()
     })
 }

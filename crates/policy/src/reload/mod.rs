@@ -121,7 +121,6 @@ impl ReloadablePolicy {
     }
 
     /// Runs `then` after each accepted reload that an operator has requested.
-    #[doc(hidden)]
     #[must_use]
     pub fn on_request(self, then: impl Fn() + Send + Sync + 'static) -> Self {
         Self {
@@ -161,7 +160,6 @@ impl ReloadablePolicy {
     /// Records a descriptor `set` that reflection has returned. If that changes the running
     /// releases, loads the policy's current text again against them. `from` is the connection that
     /// returned the set, and `open` lists all open connections.
-    #[doc(hidden)]
     pub async fn reflect(&self, now: Instant, set: Arc<[u8]>, from: Vantage, open: Vec<Vantage>) {
         // Releases are identified by the descriptors that the rules use, but the rules are known
         // only after the first set has been loaded.
@@ -188,7 +186,6 @@ impl ReloadablePolicy {
     }
 
     /// Returns the method at `path` in a descriptor `set` from reflection.
-    #[doc(hidden)]
     pub fn reflected_method(set: &[u8], path: &str) -> Option<prost_reflect::MethodDescriptor> {
         let pool = crate::method::Descriptors::decode_reflected(set).ok()?;
         identity::method(&pool, path.trim_start_matches('/'))
@@ -197,11 +194,10 @@ impl ReloadablePolicy {
     /// Makes the rules in force the basis on which releases are identified. Returns whether they
     /// replace earlier rules that named other methods or messages, in which case each replica must
     /// be asked again.
-    #[doc(hidden)]
     pub async fn follow_rules(&self) -> bool {
         let _turn = self.turn.lock().await;
         let policy = self.policy();
-        let standings = policy.extensions().standings.values();
+        let standings = policy.standings.values();
         let rules: Vec<Roots> = standings.map(|standing| standing.roots.clone()).collect();
         if lock(&self.releases).rules() == rules {
             return false;
@@ -227,14 +223,12 @@ impl ReloadablePolicy {
 
     /// Returns whether one of several releases may be gone. Only frequent reflection reads can
     /// confirm that.
-    #[doc(hidden)]
     pub fn misses_release(&self, now: Instant) -> bool {
         lock(&self.releases).is_one_missing(now)
     }
 
     /// Returns whether the upstream's descriptors are likely to change soon: an enforced rule is
     /// stopped, the last reload was rejected, or several releases are running.
-    #[doc(hidden)]
     pub fn expects_release(&self) -> bool {
         let is_stopped = self
             .policy()
@@ -271,7 +265,6 @@ impl ReloadablePolicy {
     }
 
     /// Returns the file that the policy is read from, if any.
-    #[doc(hidden)]
     pub fn path(&self) -> Option<&Path> {
         self.source.as_ref().map(Source::path)
     }
@@ -292,7 +285,6 @@ impl ReloadablePolicy {
 
     /// Returns the errors that keep the policy file from being fully in force: those of the last
     /// reload if it was rejected, or else those of the stopped rules.
-    #[doc(hidden)]
     pub fn refusal(&self) -> Vec<String> {
         match lock(&self.recent).back() {
             Some(last) if self.source.is_some() && !last.accepted => last.faults.clone(),
@@ -382,13 +374,15 @@ impl ReloadablePolicy {
             Ok(seen) => *lock(&self.read) = seen,
             Err(error) => return Err(vec![format!("the policy loader failed: {error}")]),
         }
-        let before = old.upstream.clone();
+        let before = old.upstream.destination.clone();
         // The reflected descriptors belong to the old upstream, and must not cause a policy for
         // another upstream to be rejected. After an error, try again without them.
         let read = move || {
             source.read().or_else(|faults| {
                 let pending = source.with_reflected(None).read().ok();
-                pending.filter(|new| new.upstream != before).ok_or(faults)
+                pending
+                    .filter(|new| new.upstream.destination != before)
+                    .ok_or(faults)
             })
         };
         self.put_into_force(load_off_thread(read).await?)?;
@@ -414,7 +408,7 @@ impl ReloadablePolicy {
             }
         }
         (self.install)(&new).map_err(|why| vec![new.redact(&why)])?;
-        if !new.reflection().pending.is_empty() {
+        if !new.reflection.pending.is_empty() {
             *lock(&self.releases) = Releases::default();
         }
         self.in_force.store(Arc::new(new));
@@ -478,7 +472,7 @@ fn log_warnings(old: &Policy, new: &Policy) {
     for warning in warnings {
         tracing::warn!("{warning}");
     }
-    for path in new.extensions().standings.keys() {
+    for path in new.standings.keys() {
         if let Some(notice) = stops::notice(new, path) {
             tracing::warn!("{}: {notice}", &path[1..]);
         } else if old.stop(path).is_some() {

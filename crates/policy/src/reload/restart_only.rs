@@ -5,7 +5,7 @@
 use std::fmt;
 
 use crate::{
-    sections::{Listen, Policy, Upstream},
+    sections::{Destination, Listen, Policy},
     yaml::show_size,
 };
 
@@ -32,9 +32,9 @@ fn fixed(policy: &Policy) -> Vec<(&'static str, String)> {
         ("listen", places(&policy.listen)),
         ("admin", admin.unwrap_or_else(|| "off".to_owned())),
     ];
-    match &policy.upstream {
-        Upstream::Remote { .. } => fixed.push(("upstream", "endpoints".to_owned())),
-        Upstream::Embedded {
+    match &policy.upstream.destination {
+        Destination::Remote { .. } => fixed.push(("upstream", "endpoints".to_owned())),
+        Destination::Embedded {
             data_dir,
             pipeline,
             groups,

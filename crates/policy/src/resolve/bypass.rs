@@ -4,7 +4,7 @@
 use std::fmt;
 
 use super::{MethodState, Resolved};
-use crate::sections::{Mode, Upstream};
+use crate::sections::Mode;
 
 /// Why a rule stays enforced during a bypass. Without the rule, its callers could fail or get other
 /// results.
@@ -41,7 +41,7 @@ impl Resolved<'_> {
         let plan = &method.plan;
         if method.mode != Mode::Enforce {
             None
-        } else if matches!(self.policy.upstream, Upstream::Embedded { .. }) {
+        } else if self.policy.upstream.is_embedded() {
             Some(StaysEnforced::Embedded)
         } else if plan
             .lift()
@@ -50,7 +50,7 @@ impl Resolved<'_> {
             Some(StaysEnforced::ConvertsLegacyCalls)
         } else if method.route.is_ordered {
             Some(StaysEnforced::Barrier)
-        } else if method.target != method.path && plan.rules().lone_path.is_none() {
+        } else if method.target != method.path && plan.shape().lone_path.is_none() {
             Some(StaysEnforced::LoneCallBatched)
         } else {
             None

@@ -1,7 +1,7 @@
 //! Declares and reads a rule's `audit` setting, for `method.rs`. The setting turns audits on, and
 //! says how the answer to a batched read may differ from the unbatched answer.
 
-use ferry_wire::rules::Audit;
+use ferry_wire::Audit;
 
 use crate::yaml::{Found, Keys, Section, Takes::*, Value, key};
 

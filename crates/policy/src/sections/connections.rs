@@ -42,6 +42,13 @@ pub(super) static CONNECTIONS: Keys = Keys::new(&[
 pub struct Connections {
     /// The maximum number of connections.
     pub max: usize,
+    /// The minimum number of connections that are kept open and share the calls.
+    pub min: usize,
+    /// The maximum number of connections that share the calls. ferry opens one for each client, up
+    /// to this number.
+    pub spread: usize,
+    /// The age at which a connection is replaced, or `None` for no limit.
+    pub max_age: Option<Duration>,
     /// The time from a connection's last answer to an HTTP/2 PING. The connection is closed if it
     /// then stays silent for the same time again.
     ///
@@ -54,66 +61,22 @@ pub struct Connections {
 /// can spread them over replicas.
 const MAX_SPREAD: usize = 16;
 
-/// The settings of `upstream.connections` that have no field in [`Connections`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Pooling {
-    /// The minimum number of connections that are kept open and share the calls.
-    pub min: usize,
-    /// The maximum number of connections that share the calls. ferry opens one for each client, up
-    /// to this number.
-    pub spread: usize,
-    /// The age at which a connection is replaced, or `None` for no limit.
-    pub max_age: Option<Duration>,
-}
-
-impl Pooling {
-    /// Returns whether each client is pinned to one connection for its calls outside shared
-    /// batches.
-    #[doc(hidden)]
+impl Connections {
+    /// Returns these settings for ferry's own calls, which share one connection of any age.
     #[must_use]
-    pub const fn pins_clients(&self) -> bool {
-        self.spread > self.min
-    }
-}
-
-impl Default for Pooling {
-    fn default() -> Self {
+    pub const fn unpooled(self) -> Self {
         Self {
             min: 1,
             spread: 1,
             max_age: None,
+            ..self
         }
-    }
-}
-
-/// Reads `min` and `max_age` from `section`, whose other settings are in `bounds`. If `may_spread`
-/// is true and `min` is not set, clients are spread over up to [`MAX_SPREAD`] connections.
-pub(super) fn pooling(
-    section: &Section<'_>,
-    bounds: Connections,
-    may_spread: bool,
-    found: &mut Found,
-) -> Pooling {
-    let min = section.count("min", found);
-    if min > bounds.max {
-        let what = format!("{min}: must be at most max, which is {}", bounds.max);
-        section.fault::<()>("min", what, found);
-    }
-    let spreads = may_spread && section.node("min").is_none();
-    Pooling {
-        min,
-        spread: if spreads {
-            MAX_SPREAD.min(bounds.max)
-        } else {
-            min
-        },
-        max_age: section.written_duration("max_age", found),
     }
 }
 
 impl Default for Connections {
     fn default() -> Self {
-        read(&Section::empty(&CONNECTIONS), &mut Found::default())
+        read(&Section::empty(&CONNECTIONS), false, &mut Found::default())
     }
 }
 
@@ -127,10 +90,23 @@ impl fmt::Display for Connections {
     }
 }
 
-pub(super) fn read(section: &Section<'_>, found: &mut Found) -> Connections {
+/// Reads the section. If `may_spread` is true and `min` is not set, clients are spread over up to
+/// [`MAX_SPREAD`] connections.
+pub(super) fn read(section: &Section<'_>, may_spread: bool, found: &mut Found) -> Connections {
+    let max = section.count("max", found);
+    let keep_alive = section.written_duration("keep_alive", found);
+    let min = section.count("min", found);
+    if min > max {
+        let what = format!("{min}: must be at most max, which is {max}");
+        section.fault::<()>("min", what, found);
+    }
+    let spreads = may_spread && section.node("min").is_none();
     Connections {
-        max: section.count("max", found),
-        keep_alive: section.written_duration("keep_alive", found),
+        max,
+        min,
+        spread: if spreads { MAX_SPREAD.min(max) } else { min },
+        max_age: section.written_duration("max_age", found),
+        keep_alive,
     }
 }
 

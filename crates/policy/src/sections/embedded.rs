@@ -5,7 +5,7 @@ use std::num::NonZeroU32;
 
 use ferry_base::store_settings::{GROUPS_MAX, Pipeline, Runtime};
 
-use super::Upstream;
+use super::Destination;
 use crate::yaml::{Found, Key, Keys, Section, Takes::*, key, names};
 
 /// The values of `pipeline`, by their names in a policy or a node file.
@@ -58,7 +58,7 @@ pub(super) const LOG_MAX: Key = key("log_max", Size("1MiB", "1024GiB"))
     );
 
 /// Reads the `embedded` section.
-pub(super) fn read(section: &Section<'_>, found: &mut Found) -> Option<Upstream> {
+pub(super) fn read(section: &Section<'_>, found: &mut Found) -> Option<Destination> {
     let groups = self::groups(section, found);
     let log_max = section.size("log_max", found);
     let pipeline = section.chosen("pipeline", &PIPELINES, found);
@@ -72,7 +72,7 @@ pub(super) fn read(section: &Section<'_>, found: &mut Found) -> Option<Upstream>
         Some(text) => text.value.into(),
         None => default.into(),
     };
-    Some(Upstream::Embedded {
+    Some(Destination::Embedded {
         data_dir,
         pipeline,
         groups,

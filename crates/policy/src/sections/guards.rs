@@ -124,6 +124,10 @@ pub struct Guards {
     pub message_timeout: Duration,
     /// How long a connection may stay open without a call.
     pub idle_timeout: Duration,
+    /// The age at which a client is asked to reconnect, or `None` for no limit.
+    pub max_connection_age: Option<Duration>,
+    /// The interval between PINGs to a client that has open calls, or `None` for no PINGs.
+    pub keep_alive: Option<Duration>,
 }
 
 impl Guards {
@@ -136,13 +140,11 @@ impl Guards {
     }
 
     /// Returns the highest `max_connections` for which [`Guards::most_open`] is at most `most`.
-    #[doc(hidden)]
     pub fn connections_of(most: usize) -> usize {
         (most / 2).max(most.saturating_sub(MAX_CLOSING_CONNECTIONS))
     }
 
     /// Returns the interval at which a connection is checked for expired timeouts.
-    #[doc(hidden)]
     pub fn check_interval(&self) -> Duration {
         let least = self.frame_timeout.min(self.idle_timeout) / 2;
         least.clamp(Duration::from_millis(5), Duration::from_secs(1))
@@ -169,6 +171,8 @@ pub(super) fn read(guards: &Section<'_>, found: &mut Found) -> Guards {
         frame_timeout: guards.duration("frame_timeout", found),
         message_timeout: guards.duration("message_timeout", found),
         idle_timeout: guards.duration("idle_timeout", found),
+        max_connection_age: guards.written_duration("max_connection_age", found),
+        keep_alive: guards.written_duration("keep_alive", found),
     }
 }
 
@@ -187,6 +191,8 @@ pub(crate) fn describe(guards: &Guards) -> String {
         frame_timeout,
         message_timeout,
         idle_timeout,
+        max_connection_age: _,
+        keep_alive: _,
     } = guards;
     let [handshake, frame, message, idle] = [
         handshake_timeout,

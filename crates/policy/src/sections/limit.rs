@@ -1,11 +1,8 @@
 //! Declares and reads `upstream.limit`: the algorithm and the bounds of the concurrency limit. Used
 //! by `upstream.rs`.
 
-use std::num::NonZeroU32;
-
 use ferry_layers::limit::{Algorithm, LimitSettings};
 
-use super::extensions::UpstreamSpec;
 use crate::yaml::{
     Found, Keys, Section,
     Takes::{self, *},
@@ -48,17 +45,9 @@ pub(super) static LIMIT: Keys = Keys::new(&[
         ),
 ]);
 
-/// Reads the `limit` section, and stores its `proxies` in `spec`. Returns `None` if the bounds are
+/// Reads the algorithm and the bounds of the `limit` section. Returns `None` if the bounds are
 /// invalid.
-pub(super) fn read(
-    upstream: &Section<'_>,
-    spec: &mut UpstreamSpec,
-    found: &mut Found,
-) -> Option<LimitSettings> {
-    let limit = upstream.part("limit", found);
-    spec.proxies = limit
-        .written_count("proxies", found)
-        .and_then(NonZeroU32::new);
+pub(super) fn read(limit: &Section<'_>, found: &mut Found) -> Option<LimitSettings> {
     let algorithm = limit.chosen("algorithm", &ALGORITHMS, found);
     let [min, max] = ["min", "max"].map(|key| limit.written_count(key, found));
     let default = |key| LIMIT.key(key).default_by(|it| it.parse::<u32>().ok());

@@ -231,7 +231,6 @@ impl NodeFile {
     }
 
     /// Returns whether `yaml` looks like a node file and not like a policy.
-    #[doc(hidden)]
     pub fn is_one(yaml: &str) -> bool {
         tree::parse(yaml).is_ok_and(|root| policy::is_node(&root))
     }
@@ -253,7 +252,7 @@ impl NodeFile {
 fn check(root: &Node, folder: &Path, with_token: bool, found: &mut Found) -> Option<NodeFile> {
     found.top = Some(&NODE);
     let top = Section::open(root, "", &NODE, found)?;
-    super::version::read(&top, 1, found);
+    super::version::check(&top, 1, found);
     let (cluster, node) = (cluster(&top, found), top.written_count("node", found));
     let members = members(&top, node, found);
     let data_dir = top.text("data_dir", found);

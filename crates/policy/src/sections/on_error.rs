@@ -3,10 +3,7 @@
 
 use std::time::Duration;
 
-use ferry_wire::{
-    frame::STATUS_NAMES,
-    rules::{Bound, Unbatch},
-};
+use ferry_wire::{Bound, Unbatch, frame::STATUS_NAMES};
 use tonic::Code;
 
 use crate::yaml::{Found, Keys, Section, Takes::*, key, names, show_duration};

@@ -33,7 +33,6 @@ impl Secret {
     }
 
     /// Returns the secret's bytes, for sending them.
-    #[doc(hidden)]
     pub fn reveal(&self) -> &[u8] {
         &self.0
     }

@@ -1,9 +1,10 @@
 //! Declares and reads the `shed` section, for `policy.rs`. It sets the status, the message and the
 //! pushback with which ferry rejects a call under overload.
 
+use std::sync::Arc;
+
 use tonic::Code;
 
-use super::Extensions;
 use crate::yaml::{Found, Keys, Section, Takes::*, key, names};
 
 const STATUSES: [(&str, Code); 2] = [
@@ -38,9 +39,20 @@ pub struct ShedAnswer {
     pub pushback: bool,
 }
 
-pub(super) fn read(shed: &Section<'_>, more: &mut Extensions, found: &mut Found) -> ShedAnswer {
+/// The `shed` section.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Shed {
+    /// The status and the pushback.
+    pub answer: ShedAnswer,
+    /// The status's message, if the policy replaces ferry's own.
+    pub message: Option<Arc<str>>,
+}
+
+pub(super) fn read(shed: &Section<'_>, found: &mut Found) -> Shed {
     let code = shed.chosen("status", &STATUSES, found);
     let pushback = shed.flag("pushback", found);
-    more.shed_message = shed.text("message", found).map(|text| text.value);
-    ShedAnswer { code, pushback }
+    Shed {
+        answer: ShedAnswer { code, pushback },
+        message: shed.text("message", found).map(|text| text.value.into()),
+    }
 }

@@ -138,66 +138,53 @@ pub(crate) struct Standing {
 
 impl Policy {
     /// Returns why the rule of the method at `path` is stopped, if it is, whatever its mode.
-    #[doc(hidden)]
     pub fn stop(&self, path: &str) -> Option<&Stop> {
-        self.extensions().standings.get(path)?.stop.as_ref()
+        self.standings.get(path)?.stop.as_ref()
     }
 
     /// Returns how the running releases differ from the plan of the method at `path`.
-    #[doc(hidden)]
     pub fn rivals(&self, path: &str) -> Option<&Rivals> {
-        Some(&self.extensions().standings.get(path)?.rivals)
+        Some(&self.standings.get(path)?.rivals)
     }
 
     /// Returns whether the plan of the method at `path` can turn a batch's reply into the caller's
     /// reply. Even a stopped rule needs that if the server has only the batch method.
-    #[doc(hidden)]
     pub fn converts_replies(&self, path: &str) -> bool {
-        let standing = self.extensions().standings.get(path);
+        let standing = self.standings.get(path);
         standing.is_none_or(|standing| !standing.passes_reply_whole)
     }
 
     /// Returns the roles of the fields of a batch's reply, under the rule of the method at `path`.
-    #[doc(hidden)]
     pub fn reply_fields(&self, path: &str) -> &[super::ReplyField] {
-        let standing = self.extensions().standings.get(path);
+        let standing = self.standings.get(path);
         standing.map_or(&[], |standing| &standing.reply_fields)
     }
 
     /// Returns `reply.lacks` of the method at `path`, if its rule has that setting.
-    #[doc(hidden)]
     pub fn accepted_fields(&self, path: &str) -> Option<&[String]> {
-        self.extensions()
-            .standings
-            .get(path)?
-            .declared_lacks
-            .as_deref()
+        self.standings.get(path)?.declared_lacks.as_deref()
     }
 
     /// Returns the path of each enforced rule, with the reason if it is stopped.
-    #[doc(hidden)]
     pub fn enforced_rules(&self) -> impl Iterator<Item = (&str, Option<&Stop>)> {
-        self.extensions()
-            .standings
-            .iter()
-            .filter_map(|(path, standing)| {
-                let method = self.methods.iter().find(|method| method.path == *path);
-                let is_enforced =
-                    method.map_or(standing.is_enforced, |method| method.mode == Mode::Enforce);
-                is_enforced.then_some((&**path, standing.stop.as_ref()))
-            })
+        self.standings.iter().filter_map(|(path, standing)| {
+            let method = self.methods.iter().find(|method| method.path == *path);
+            let is_enforced =
+                method.map_or(standing.is_enforced, |method| method.mode == Mode::Enforce);
+            is_enforced.then_some((&**path, standing.stop.as_ref()))
+        })
     }
 
     /// Returns descriptions of the retired request fields that were removed from the rule of the
     /// method at `path`.
     pub(crate) fn retired(&self, path: &str) -> &[String] {
-        let standing = self.extensions().standings.get(path);
+        let standing = self.standings.get(path);
         standing.map_or(&[], |standing| &standing.retired)
     }
 
     /// Returns the path of each stopped rule, with the reason.
     pub(crate) fn stops(&self) -> impl Iterator<Item = (&str, &Stop)> {
-        let all = self.extensions().standings.iter();
+        let all = self.standings.iter();
         all.filter_map(|(path, standing)| Some((&**path, standing.stop.as_ref()?)))
     }
 }

@@ -77,7 +77,7 @@ mod tests {
     use super::{super::Policy, *};
 
     fn load(section: &str) -> Result<Telemetry, String> {
-        let yaml = format!("version: 1\nupstream: {{embedded: {{}}}}\nmethods: []\n{section}");
+        let yaml = format!("version: 2\nupstream: {{embedded: {{}}}}\nmethods: []\n{section}");
         let policy = Policy::load(&yaml, Path::new("policy.yaml"));
         policy
             .map(|policy| policy.telemetry)

@@ -188,7 +188,7 @@ mod tests {
         fs::write(home.path().join("two-lines"), "one\ntwo\n").unwrap();
         fs::write(home.path().join("empty"), "\n").unwrap();
         let yaml = format!(
-            "version: 1\nupstream: {{embedded: {{}}}}\nmethods: []\ntelemetry: {{traces: {traces}}}\n"
+            "version: 2\nupstream: {{embedded: {{}}}}\nmethods: []\ntelemetry: {{traces: {traces}}}\n"
         );
         let policy = Policy::load(&yaml, &home.path().join("policy.yaml"));
         policy.map_err(|faults| faults.to_string())

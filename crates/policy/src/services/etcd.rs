@@ -2,16 +2,16 @@
 
 use ferry_base::transport::common_name;
 
-use crate::sections::{Policy, Upstream};
+use crate::sections::{Destination, Policy};
 
 /// Returns a warning if `policy` names an etcd method, and ferry's client certificate has a Common
 /// Name. With `--client-cert-auth`, etcd runs every call without a token as the user of that name.
 pub(super) fn user(policy: &Policy) -> Option<String> {
-    let Upstream::Remote { tls, .. } = &policy.upstream else {
+    let Destination::Remote { tls, .. } = &policy.upstream.destination else {
         return None;
     };
     let methods = policy.methods.iter().map(|m| m.path[1..].to_owned());
-    let mut named = methods.chain(policy.idempotent.named());
+    let mut named = methods.chain(policy.upstream.idempotent.named());
     named.find(|name| name.starts_with("etcdserverpb."))?;
     let name = common_name(&tls.identity.as_ref()?.0)?;
     Some(format!(

@@ -14,7 +14,7 @@ use self::{
     robustmq::{METHODS, Values},
     store::Names,
 };
-use crate::sections::{Layout, Method, Mode, Policy, Upstream, UpstreamSpec};
+use crate::sections::{Layout, Method, Mode, Policy};
 
 const MILVUS_UPSERT: &str = "/milvus.proto.milvus.MilvusService/Upsert";
 
@@ -55,13 +55,10 @@ pub enum OnFailure {
 }
 
 impl Check {
-    /// Returns the checks that `upstream.validate` enables, each with the path of its method. A
+    /// Returns the checks that `policy.upstream.validate` enables, each with the path of its method. A
     /// failure is only counted if that method is observed, or if the policy observes some methods
     /// and enforces none.
-    pub(crate) fn of_policy(
-        policy: &Policy,
-        upstream: &UpstreamSpec,
-    ) -> impl Iterator<Item = (&'static str, Self)> {
+    pub(crate) fn of_policy(policy: &Policy) -> impl Iterator<Item = (&'static str, Self)> {
         let has = |mode| policy.methods.iter().any(|method| method.mode == mode);
         let only_observes = has(Mode::Observe) && !has(Mode::Enforce);
         METHODS.into_iter().filter_map(move |(path, values)| {
@@ -70,7 +67,7 @@ impl Check {
                 true => OnFailure::Count,
                 false => OnFailure::Refuse,
             };
-            let subject = Subject::Values(values, upstream.validate?);
+            let subject = Subject::Values(values, policy.upstream.validate?);
             Some((
                 path,
                 Self {
@@ -83,7 +80,7 @@ impl Check {
 
     /// Returns the check that a call must pass to join a batch under `plan`, if any.
     pub(crate) fn of_plan(plan: &Plan) -> Option<Self> {
-        let subject = match plan.rules() {
+        let subject = match plan.shape() {
             rules if rules.saves_offsets => Subject::Offsets,
             rules if rules.has_models => Subject::Sequence,
             _ => return None,
@@ -167,7 +164,7 @@ pub(crate) fn warnings(policy: &Policy) -> Vec<String> {
     let mut warnings = Vec::from_iter(etcd::user(policy).or(milvus));
     // Only a remote store needs this warning. The embedded store checks each call before it joins a
     // batch.
-    if matches!(policy.upstream, Upstream::Remote { .. }) {
+    if !policy.upstream.is_embedded() {
         let methods = policy
             .methods
             .iter()
@@ -178,9 +175,9 @@ pub(crate) fn warnings(policy: &Policy) -> Vec<String> {
 }
 
 /// Returns the path of the RobustMQ method that writes to two Raft groups in turn, if `policy` is
-/// for RobustMQ. A policy with both `upstream.validate` and a leader hint is taken to be for
+/// for RobustMQ. A policy with both `policy.upstream.validate` and a leader hint is taken to be for
 /// RobustMQ.
-pub(crate) fn stepwise_method(policy: &Policy, upstream: &UpstreamSpec) -> Option<&'static str> {
-    let is_robustmq = upstream.validate.is_some() && policy.leader_hint.is_some();
+pub(crate) fn stepwise_method(policy: &Policy) -> Option<&'static str> {
+    let is_robustmq = policy.upstream.validate.is_some() && policy.upstream.leader_hint.is_some();
     is_robustmq.then_some("/meta.service.mqtt.MqttService/DeleteSession")
 }

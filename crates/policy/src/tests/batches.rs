@@ -4,10 +4,7 @@
 use std::{path::Path, sync::LazyLock};
 
 use bytes::{Bytes, BytesMut};
-use ferry_wire::{
-    Piece, Scan,
-    rules::{Divided, Failure, Findings, Trust},
-};
+use ferry_wire::{Divided, Failure, Findings, Piece, Scan, Trust};
 use prost::Message as _;
 use prost_reflect::{DescriptorPool, DynamicMessage, MethodDescriptor, Value};
 
@@ -45,7 +42,7 @@ pub(crate) struct Batched {
 
 pub(crate) fn policy(method: &str) -> Result<Policy, crate::yaml::Faults> {
     let yaml = format!(
-        "version: 1\nupstream: {{endpoints: [http://127.0.0.1:1]}}\ndescriptors: [store.proto]\n\
+        "version: 2\nupstream: {{endpoints: [http://127.0.0.1:1]}}\ndescriptors: [store.proto]\n\
          methods:\n  - {{{method}}}"
     );
     Policy::load(&yaml, Path::new("src/tests/test.yaml"))
@@ -104,7 +101,7 @@ impl Batched {
         Self {
             own: described(&method.path),
             target: described(&method.target),
-            trust: Trust::by_names(method.plan.rules()),
+            trust: Trust::by_names(method.plan.shape()),
             method,
         }
     }
@@ -171,7 +168,7 @@ impl Batched {
         for text in server(&DynamicMessage::decode(self.target.input(), merged).unwrap()) {
             let message = DynamicMessage::parse_text_format(self.target.output(), &text);
             let message = message.unwrap().encode_to_vec();
-            match plan.rules().stream {
+            match plan.shape().stream {
                 Some(stream) => stream.append(&message, &mut reply),
                 None => reply.extend_from_slice(&message),
             }

@@ -2,7 +2,7 @@
 //! entries and parts have in common. That check must not fail a correct reply whose keys the server
 //! assigned or normalized.
 
-use ferry_wire::rules::{Fields, Trust};
+use ferry_wire::{Fields, Trust};
 
 use crate::{
     describe::warnings,

@@ -114,7 +114,7 @@ fn a_flag_in_the_message_around_the_entries_decides() {
 fn a_gateway_keeps_the_condition_on_a_shared_field() {
     let (_folder, source, yaml) = unbatched_without("wait", LIFTED);
     let policy = source.load(&yaml).unwrap();
-    let descriptors = Descriptors::of(policy.descriptor_files(), None).unwrap();
+    let descriptors = Descriptors::of(&policy.descriptor_files, None).unwrap();
     let tiers = Tiers::of(&policy, &source, &descriptors).unwrap();
     let gateway = source.load(&tiers.gateway(None).unwrap()).unwrap();
     let mut methods = gateway.methods.iter();

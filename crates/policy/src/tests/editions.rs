@@ -95,7 +95,7 @@ fn compiled(edition: u64) -> Vec<u8> {
 fn load_compiled(edition: u64) -> Result<Policy, String> {
     let folder = tempfile::tempdir().expect("a temporary directory can be made");
     fs::write(folder.path().join("shop.binpb"), compiled(edition)).expect("it is writable");
-    let yaml = "version: 1\nupstream: {endpoints: [http://127.0.0.1:1]}\n\
+    let yaml = "version: 2\nupstream: {endpoints: [http://127.0.0.1:1]}\n\
                 descriptors: [shop.binpb]\n\
                 methods:\n- {selector: shop.Orders/PlaceAll, batched_field: orders}\n";
     let policy = Policy::load(yaml, &folder.path().join("policy.yaml"));

@@ -2,10 +2,7 @@
 //! is a request or reply that nests its list inside other messages.
 
 use bytes::BytesMut;
-use ferry_wire::{
-    records,
-    rules::{Doubt, Findings, Trust},
-};
+use ferry_wire::{Doubt, Findings, Trust, records};
 
 use super::{
     batches::{Answer, Batched},
@@ -40,7 +37,7 @@ fn answers(batched: &Batched, messages: &[&str]) -> Vec<Answer> {
 }
 
 fn warns(batched: &Batched, field: &str) -> bool {
-    let mut warnings = batched.method.plan.rules().warnings.iter();
+    let mut warnings = batched.method.plan.shape().warnings.iter();
     warnings.any(|warning| warning.starts_with(field))
 }
 

@@ -61,24 +61,24 @@ const CASES: &[(&str, &str, &str)] = &[
         "line 13, column 3: metadata.everything: unknown key (valid keys: identity, ignore, call_ids, other, drop_from_replies)",
     ),
     (
-        "version: 1\n",
+        "version: 2\n",
         "",
         "line 1, column 1: version: is missing; write version: 2",
     ),
     (
-        "version: 1",
+        "version: 2",
         "version: 3",
-        "line 1, column 10: version: 3: must be 1 or 2; this ferry reads no other version",
+        "line 1, column 10: version: 3: must be 2; this ferry reads no other version",
     ),
     (
-        "version: 1",
+        "version: 2",
         "version: one",
-        "line 1, column 10: version: \"one\": must be the number 1 or 2",
+        "line 1, column 10: version: \"one\": must be the number 2",
     ),
     (
-        "version: 1",
+        "version: 2",
         "version: 1.0",
-        "line 1, column 10: version: 1.0: must be the number 1 or 2",
+        "line 1, column 10: version: 1.0: must be the number 2",
     ),
     (
         "admin: {address: 127.0.0.1:0}",
@@ -119,7 +119,7 @@ const CASES: &[(&str, &str, &str)] = &[
     (
         "pushback: true",
         "pushback: 1",
-        "line 9, column 39: shed.pushback: 1: must be true or false",
+        "line 9, column 39: shed.answer.pushback: 1: must be true or false",
     ),
     (
         "identity: [authorization]",
@@ -540,7 +540,7 @@ fn the_embedded_group_refuses_methods_that_it_cannot_apply() {
 #[test]
 fn all_faults_are_found_at_once_in_the_order_of_the_file() {
     let token = "admin: {address: 127.0.0.1:0, token_file: nowhere}";
-    let yaml = with("version: 1", "version: 7")
+    let yaml = with("version: 2", "version: 7")
         .replace("admin: {address: 127.0.0.1:0}", token)
         .replace("pushback: true", "pushback: maybe")
         .replace("linger: 2ms", "linger: 0ms")
@@ -570,7 +570,7 @@ fn a_token_of_two_lines_is_refused_since_no_request_can_bring_it() {
 
 #[test]
 fn broken_yaml_is_refused_with_its_place() {
-    let open = faults("version: 1\nmethods: [a\n");
+    let open = faults("version: 2\nmethods: [a\n");
     assert!(open[0].starts_with("test.yaml: line "), "{open:?}");
     assert_eq!(faults("- a\n").len(), 1);
     assert!(faults("")[0].starts_with("test.yaml: "));
@@ -591,7 +591,12 @@ fn a_key_that_stands_twice_hides_no_other_fault() {
 
 #[test]
 fn a_policy_that_cannot_be_read_is_refused_by_its_path() {
-    let missing = Policy::read(Path::new("/nonexistent/ferry.yaml")).expect_err("there is none");
+    let missing = Source::new(
+        Path::new("/nonexistent/ferry.yaml").into(),
+        Default::default(),
+    )
+    .read()
+    .expect_err("there is none");
     assert!(
         missing
             .to_string()
@@ -601,7 +606,7 @@ fn a_policy_that_cannot_be_read_is_refused_by_its_path() {
 
 #[test]
 fn what_the_yaml_library_says_is_told_in_words_that_an_operator_can_act_upon() {
-    let two = faults(&format!("{SOUND}---\nversion: 1\n"));
+    let two = faults(&format!("{SOUND}---\nversion: 2\n"));
     assert!(
         two[0].contains("more than one document: must be one; remove the line ---"),
         "{two:?}"

@@ -122,7 +122,7 @@ fn guessed_successes(fields: &str, keys: &str) -> Vec<String> {
          message Reply {{ repeated Part results = 1; Outcome state = 2; }}"
     );
     let rule = Batched::of_proto(&proto, &format!("batched_field: rows, {keys}")).unwrap();
-    let mut warnings = rule.method.plan.rules().warnings.clone();
+    let mut warnings = rule.method.plan.shape().warnings.clone();
     warnings.retain(|warning| warning.contains("set ok"));
     warnings
 }

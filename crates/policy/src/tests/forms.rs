@@ -107,7 +107,7 @@ fn the_etcd_policy_sends_puts_as_one_transaction_and_splits_its_reply() {
 #[test]
 fn puts_that_require_a_leader_share_a_transaction_that_requires_one_too() {
     let policy = load(ETCD).expect("the shipped policy is sound");
-    assert_eq!(policy.metadata.classify("hasleader"), Classify::Identity);
+    assert!(policy.metadata.role("hasleader").is_identity());
 }
 
 #[test]
@@ -168,7 +168,7 @@ fn shop(method: &str, keys: &str) -> Result<Policy, String> {
 /// settings `keys`.
 fn load_shop(folder: &TempDir, method: &str, keys: &str) -> Result<Policy, String> {
     let yaml = format!(
-        "version: 1\nupstream: {{endpoints: [http://127.0.0.1:1]}}\ndescriptors: [shop.proto]\n\
+        "version: 2\nupstream: {{endpoints: [http://127.0.0.1:1]}}\ndescriptors: [shop.proto]\n\
          methods:\n- {{selector: shop.Orders/{method}, {keys}}}\n"
     );
     Policy::load(&yaml, &folder.path().join("policy.yaml")).map_err(|faults| faults.to_string())
@@ -220,11 +220,7 @@ fn a_method_of_its_own_batch_method_loads_in_every_form() {
 fn details_of_an_entrys_status_are_passed_on_only_where_clients_can_read_them() {
     let details = |status: &str| {
         let policy = with_status(status).unwrap_or_else(|faults| panic!("{faults}"));
-        let split = policy.methods[0].plan.reply().split.clone();
-        split
-            .and_then(|split| split.status)
-            .expect("it has one")
-            .details
+        policy.methods[0].plan.shape().statuses[0].details
     };
     let any = "google.protobuf.Any";
     let own = format!("int32 code = 1; string message = 2; repeated {any} details = 3;");
@@ -244,7 +240,7 @@ fn the_codes_of_a_services_own_enum_are_not_taken_for_grpcs() {
     let own = "enum Fault { NONE = 0; SOLD_OUT = 14; NOT_FOUND = 1; } \
                Fault code = 1; string message = 2;";
     let policy = with_status(own).expect("it has a code");
-    let status = &policy.methods[0].plan.rules().statuses[0];
+    let status = &policy.methods[0].plan.shape().statuses[0];
     // As a gRPC code, 14 would be UNAVAILABLE, which clients retry.
     assert_eq!(
         (&status.mapped[..], status.otherwise),
@@ -434,7 +430,7 @@ fn of_several_names_the_one_at_fault_is_pointed_at() {
 #[test]
 fn what_parts_calls_is_no_field_that_is_lifted_from_them() {
     let delete = "\
-version: 1
+version: 2
 upstream: {endpoints: [http://127.0.0.1:1228]}
 methods:
   - selector: meta.service.mqtt.MqttService/DeleteSession

@@ -1,5 +1,5 @@
 # Every key that a policy may have, but for those of `embedded`.
-version: 1
+version: 2
 listen:
   - address: 127.0.0.1:0
     tls: {cert: cert.pem, key: key.pem, client_ca: ca.pem}

@@ -68,7 +68,7 @@ fn a_huge_file_is_refused_by_its_size() {
 fn a_file_of_very_many_values_is_refused() {
     let many = format!("version: [{}]", "1,".repeat(200_000));
     assert!(refused(&many).contains("not a policy in YAML"));
-    let several = "version: 1\n---\n".repeat(10_000);
+    let several = "version: 2\n---\n".repeat(10_000);
     assert!(refused(&several).contains("not a policy in YAML"));
 }
 
@@ -90,7 +90,7 @@ fn a_fault_that_is_not_shown_takes_no_time_either() {
         .collect();
     let names: String = (0..9_000).map(|i| format!("a{i:060}, ")).collect();
     let barrier = format!("- {{selector: a.B/C, batched_field: f, barrier: [{names}]}}\n");
-    let head = "version: 1\nupstream: {endpoints: [http://127.0.0.1:1]}\nmethods:\n";
+    let head = "version: 2\nupstream: {endpoints: [http://127.0.0.1:1]}\nmethods:\n";
     assert!(refused(&format!("{head}{methods}{barrier}")).contains("and more errors"));
 }
 

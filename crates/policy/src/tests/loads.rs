@@ -23,13 +23,13 @@ const CLUSTER: &str = include_str!("../../../../policies/cluster.yaml");
 #[test]
 fn the_built_in_policy_loads() {
     let policy = Policy::embedded();
-    let Upstream::Embedded {
+    let Destination::Embedded {
         data_dir,
         pipeline: Pipeline::Full,
         groups,
         runtime: Runtime::Shared,
         log_max: 0x4000_0000,
-    } = &policy.upstream
+    } = &policy.upstream.destination
     else {
         panic!("must be embedded and pipelined: {:?}", policy.upstream);
     };
@@ -37,7 +37,7 @@ fn the_built_in_policy_loads() {
         (data_dir.as_path(), groups.get()),
         (Path::new("ferry-data"), 1)
     );
-    assert_eq!(policy.shed.code, Code::ResourceExhausted);
+    assert_eq!(policy.shed.answer.code, Code::ResourceExhausted);
     assert_eq!(
         policy.methods[0].path,
         "/meta.service.mqtt.MqttService/CreateSession"
@@ -47,7 +47,7 @@ fn the_built_in_policy_loads() {
 #[test]
 fn the_robustmq_policy_loads() {
     let policy = load(ROBUSTMQ).expect("the shipped policy is sound");
-    let Upstream::Remote { endpoints, .. } = &policy.upstream else {
+    let Destination::Remote { endpoints, .. } = &policy.upstream.destination else {
         panic!("must be remote")
     };
     assert_eq!(
@@ -57,7 +57,7 @@ fn the_robustmq_policy_loads() {
             .collect::<Vec<_>>(),
         ["http://127.0.0.1:1228"]
     );
-    assert_eq!(policy.shed.code, Code::Unavailable);
+    assert_eq!(policy.shed.answer.code, Code::Unavailable);
     let told = "methods not listed are forwarded; follows the leader named in errors (leader_hint); a batch \
                 may take 10s at most";
     assert!(describe(&policy).contains(told), "{}", describe(&policy));
@@ -101,14 +101,17 @@ fn the_shipped_policies_say_what_the_defaults_are() {
     for (written, max_wait) in [Policy::embedded(), remote].into_iter().zip(max_waits) {
         assert_eq!(written.listen, default.listen);
         assert_eq!(written.admin, default.admin);
-        assert_eq!(written.limit, default.limit);
-        assert_eq!(written.batch_timeout, default.batch_timeout);
-        assert_eq!(written.shed.pushback, default.shed.pushback);
+        assert_eq!(written.upstream.limit, default.upstream.limit);
+        assert_eq!(
+            written.upstream.batch_timeout,
+            default.upstream.batch_timeout
+        );
+        assert_eq!(written.shed.answer.pushback, default.shed.answer.pushback);
         assert_eq!(written.metadata.identity(), default.metadata.identity());
         let mut ignored = written.metadata.ignored();
         ignored.retain(|name| name != "baggage");
         assert_eq!(ignored, default.metadata.ignored());
-        assert_eq!(written.metadata.classify("baggage"), Classify::Ignore);
+        assert!(written.metadata.role("baggage").may_differ());
         let (written, default) = (&written.methods[0], &default.methods[0]);
         assert_eq!(written.window, default.window);
         assert_eq!(written.queue.max_wait, max_wait);
@@ -139,7 +142,10 @@ fn by_every_ready_policy_calls_still_batch_behind_a_mesh_and_only_with_their_own
             continue;
         }
         policies += 1;
-        let rules = Policy::read(&path).expect("it is sound").metadata;
+        let rules = Source::new(path.clone(), Default::default())
+            .read()
+            .expect("it is sound")
+            .metadata;
         // Headers added by Istio's proxy (Envoy), by Linkerd's proxy, by tracers, and by gRPC
         // itself.
         for name in [
@@ -173,7 +179,7 @@ fn by_every_ready_policy_calls_still_batch_behind_a_mesh_and_only_with_their_own
             "user-agent",
             "te",
         ] {
-            assert_eq!(rules.classify(name), Classify::Ignore, "{name}, {path:?}");
+            assert!(rules.role(name).may_differ(), "{name}, {path:?}");
         }
         for name in [
             "authorization",
@@ -181,12 +187,12 @@ fn by_every_ready_policy_calls_still_batch_behind_a_mesh_and_only_with_their_own
             "l5d-client-id",
             "sw8-correlation",
         ] {
-            assert_eq!(rules.classify(name), Classify::Identity, "{name}, {path:?}");
+            assert!(rules.role(name).is_identity(), "{name}, {path:?}");
         }
         // These headers must not be ignored: the upstream's answer may depend on the caller's
         // address or tenant.
         for name in ["x-forwarded-for", "x-tenant"] {
-            assert_ne!(rules.classify(name), Classify::Ignore, "{name}, {path:?}");
+            assert!(!rules.role(name).may_differ(), "{name}, {path:?}");
         }
     }
     assert!(policies >= 5, "{policies}");
@@ -204,14 +210,14 @@ fn the_defaults_are_those_of_the_documentation() {
     );
     assert_eq!(policy.admin, Some(([127, 0, 0, 1], 9901).into()));
     assert_eq!(
-        policy.limit,
+        policy.upstream.limit,
         LimitSettings {
             algorithm: Algorithm::Little,
             min: 1,
             max: 256
         }
     );
-    assert_eq!(policy.batch_timeout, Duration::from_secs(10));
+    assert_eq!(policy.upstream.longest_wait(), Duration::from_secs(10));
     let max_entries = 500.try_into().expect("not zero");
     let linger = Duration::from_millis(2);
     let window = WindowSettings {
@@ -234,7 +240,10 @@ fn values_are_taken_over_as_written() {
         "{algorithm: little, min: 1, max: 256}",
         "{algorithm: fixed, max: 20}",
     ));
-    let limit = policy.expect("a fixed limit needs one number").limit;
+    let limit = policy
+        .expect("a fixed limit needs one number")
+        .upstream
+        .limit;
     assert_eq!(
         limit,
         LimitSettings {
@@ -270,14 +279,14 @@ fn values_are_taken_over_as_written() {
         assert!(describe(&policy).contains(bound), "{}", describe(&policy));
     }
     let upstream = policy.upstream;
-    let expected = Upstream::Embedded {
+    let expected = Destination::Embedded {
         data_dir: "/var/lib/ferry".into(),
         pipeline: Pipeline::Serial,
         groups: 4.try_into().unwrap(),
         runtime: Runtime::Dedicated,
         log_max: 64 << 20,
     };
-    assert_eq!(upstream, expected);
+    assert_eq!(upstream.destination, expected);
 }
 
 #[test]
@@ -316,7 +325,7 @@ fn the_plan_refuses_what_would_poison_a_batch() {
 
 #[test]
 fn no_policy_has_the_embedded_group_write_what_could_not_be_read() {
-    let yaml = "version: 1\nupstream: {embedded: {}}\nmethods:\n- selector: meta.service.common.MetaServiceService/Set\n  \
+    let yaml = "version: 2\nupstream: {embedded: {}}\nmethods:\n- selector: meta.service.common.MetaServiceService/Set\n  \
                 batched_field: entries\n  lift: {from: SetRequest, fields: {key: key, value: value}}\n  \
                 max_field_bytes: {key: 128KiB}\n";
     let plan = load(yaml).expect("it is sound").methods.remove(0).plan;
@@ -333,7 +342,7 @@ fn no_policy_has_the_embedded_group_write_what_could_not_be_read() {
 fn the_policies_for_robustmq_know_a_member_that_refuses_a_read_because_it_does_not_lead() {
     let observe = include_str!("../../../../policies/observe.yaml");
     for yaml in [ROBUSTMQ, observe] {
-        let hint = load(yaml).expect("it is sound").leader_hint;
+        let hint = load(yaml).expect("it is sound").upstream.leader_hint;
         let hint = hint.expect("there is one");
         let names = |text: &str| hint.captures(text).map(|said| said.get(1).is_some());
         let read = "meta-service node is not currently the raft leader for ListScramCredential";
@@ -356,7 +365,7 @@ fn the_policies_for_robustmq_know_a_member_that_refuses_a_read_because_it_does_n
 fn a_leader_hint_in_a_block_does_not_ask_for_its_line_break() {
     let block = "leader_hint: |\n    leader is \"([^\"]+)\"\n  batch_timeout: 10s";
     let policy = load(&with("batch_timeout: 10s", block)).expect("it is sound");
-    let hint = policy.leader_hint.expect("there is one");
+    let hint = policy.upstream.leader_hint.expect("there is one");
     assert!(hint.is_match("the leader is \"10.0.0.1:1228\""));
 }
 
@@ -399,7 +408,7 @@ fn what_keeps_callers_apart_is_for_the_policy_to_say() {
     assert!(!ignoring.by_certificate());
     let identity = rules("other: alone", "other: identity");
     assert!(identity.by_certificate());
-    assert_eq!(identity.classify("x-tenant"), Classify::Identity);
+    assert!(identity.role("x-tenant").is_identity());
 }
 
 #[test]
@@ -527,7 +536,7 @@ fn every_algorithm_is_accepted_by_its_name_and_described() {
         let limit = format!("{{algorithm: {}, max: 20}}", algorithm.name());
         let policy = load(&with("{algorithm: little, min: 1, max: 256}", &limit));
         let policy = policy.expect("one number is enough for each of them");
-        assert_eq!(policy.limit.algorithm, algorithm);
+        assert_eq!(policy.upstream.limit.algorithm, algorithm);
         let text = describe(&policy);
         let sentence = match algorithm {
             Algorithm::Fixed => "always 20 batches in flight".to_owned(),

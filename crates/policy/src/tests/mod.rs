@@ -12,7 +12,6 @@ mod field_roles;
 mod forms;
 mod guessed_errors;
 mod hostile;
-mod inferred;
 mod inherited;
 mod legacy;
 mod loads;
@@ -24,10 +23,8 @@ mod other_forms;
 mod poison;
 mod recipes;
 mod releases;
-mod roles;
 mod routes;
 mod rows;
-mod samples;
 mod secrets;
 mod services;
 mod shapes;
@@ -42,7 +39,7 @@ use super::*;
 
 /// A valid policy. Tests change it in one place with `with`.
 const SOUND: &str = "\
-version: 1
+version: 2
 listen:
   - address: 127.0.0.1:0
 admin: {address: 127.0.0.1:0}

@@ -5,7 +5,6 @@
 use super::{
     batches::{Answer, Batched},
     field_roles::policy,
-    inferred::inferred,
 };
 use crate::warnings;
 
@@ -78,7 +77,7 @@ fn a_listed_field_fails_no_call() {
             !told
                 .method
                 .plan
-                .rules()
+                .shape()
                 .warnings
                 .concat()
                 .contains("no_failure"),
@@ -109,7 +108,7 @@ fn a_listed_field_of_a_copied_reply_is_neither_checked_nor_refused() {
         "no_failure: [saved, zone]",
     )
     .unwrap();
-    let known = &policy.methods[0].plan.rules().known;
+    let known = &policy.methods[0].plan.shape().known;
     assert!(known.counts.is_empty());
     assert_eq!(known.dropped, [2, 3]);
 }
@@ -139,7 +138,7 @@ fn any_field_of_a_part_can_be_a_further_status() {
             [false, true],
             "{field}"
         );
-        assert_eq!(rule.method.plan.rules().warnings, [""; 0], "{field}");
+        assert_eq!(rule.method.plan.shape().warnings, [""; 0], "{field}");
     }
 }
 
@@ -188,7 +187,7 @@ fn contradicting_or_misplaced_settings_are_named() {
         assert!(error.contains(expected), "{error}");
     }
     let rule = rule("int32 size = 2;", "", "no_failure: [results.siz]").unwrap();
-    let warnings = rule.method.plan.rules().warnings.concat();
+    let warnings = rule.method.plan.shape().warnings.concat();
     assert!(
         warnings.contains("did you mean size") && warnings.contains("no caller gets results.size"),
         "{warnings}"
@@ -247,26 +246,6 @@ fn check_warns_of_a_writes_field_that_nobody_reads() {
             )
         });
         assert_eq!(named, overlooked, "{in_reply} {in_part}");
-    }
-}
-
-#[test]
-fn init_observes_a_write_with_such_a_field_but_no_read() {
-    let types =
-        "message Part { User user = 1; bool f1 = 2; } message Parts { repeated Part parts = 1; }";
-    for (methods, is_observed) in [
-        (
-            "rpc PutUser(User) returns (User); rpc BatchPutUsers(Users) returns (Parts);",
-            true,
-        ),
-        (
-            "rpc GetUser(Id) returns (User); rpc BatchGetUsers(Ids) returns (Parts);",
-            false,
-        ),
-    ] {
-        let rule = &inferred(methods, types, true).methods[0];
-        assert_eq!(rule.contains("mode: observe"), is_observed, "{rule}");
-        assert_eq!(rule.contains("parts.f1"), is_observed, "{rule}");
     }
 }
 
@@ -387,7 +366,7 @@ fn an_enforced_rule_whose_entries_are_not_independent_gets_a_warning() {
     for (promise, is_warned) in [("false", true), ("true", false)] {
         let keys = format!("status_field: status, independent: {promise}");
         let rule = rule("Status status = 2;", "", &keys).unwrap();
-        let mut all = rule.method.plan.rules().warnings.iter();
+        let mut all = rule.method.plan.shape().warnings.iter();
         assert_eq!(all.any(|it| it.contains("reply.independent")), is_warned);
     }
 }

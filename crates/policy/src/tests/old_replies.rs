@@ -1,6 +1,6 @@
 //! Tests `reply.legacy`, which returns a legacy client's part in a singular field of the reply.
 
-use ferry_wire::rules::OldReply;
+use ferry_wire::OldReply;
 
 use super::batches::{Answer, Batched};
 
@@ -249,7 +249,7 @@ fn an_unmapped_old_reply_is_named() {
             "match: position",
         )
         .unwrap();
-        let rules = rule.method.plan.rules();
+        let rules = rule.method.plan.shape();
         assert_eq!(rules.old_reply, expected);
         assert!(rules.warnings.concat().contains(advice), "{field}");
     }
@@ -270,7 +270,7 @@ fn a_deprecated_field_warns_only_if_a_part_has_its_like() {
     ] {
         let reply = format!("{fields} [deprecated = true]; repeated Part results = 2;");
         let rule = rule(&reply, LIFT, &format!("match: position, {keys}")).unwrap();
-        let warnings = rule.method.plan.rules().warnings.concat();
+        let warnings = rule.method.plan.shape().warnings.concat();
         assert_eq!(warnings.contains("old clients"), warns, "{fields}");
     }
 }

@@ -110,7 +110,7 @@ fn a_listed_failure_fails_an_old_client() {
         let warns = rule
             .method
             .plan
-            .rules()
+            .shape()
             .warnings
             .concat()
             .contains("missing: INTERNAL");
@@ -158,7 +158,7 @@ fn a_converted_rule_must_say_whether_its_list_has_every_entry() {
              reply: {{subresponse_field: results, status_field: ., {reply}}}"
         );
         let rule = Batched::of_proto(proto, &keys).unwrap();
-        rule.method.plan.rules().warnings.concat()
+        rule.method.plan.shape().warnings.concat()
     };
     for status in ["code: reason", "code: number", "code: number, ok: [0]"] {
         let by_key = format!("status: {{{status}}}, match: {{key: {{id: id}}}}");
@@ -332,7 +332,7 @@ fn only_a_related_field_can_fill_another() {
     let rule = rule(fields, "reply: {subresponse_field: rows}").unwrap();
     assert_eq!(rule.method.plan.reply().lacks, ["found", "revision"]);
     assert_eq!(
-        rule.method.plan.rules().fillable,
+        rule.method.plan.shape().fillable,
         [("store_revision".to_owned(), "revision".to_owned())]
     );
 }

@@ -60,7 +60,7 @@ fn shop(method: &str, keys: &str) -> Result<Policy, String> {
     let folder = tempfile::tempdir().expect("a temporary directory can be made");
     fs::write(folder.path().join("shop.proto"), PROTO).expect("it is writable");
     let yaml = format!(
-        "version: 1\nupstream: {{endpoints: [http://127.0.0.1:1]}}\ndescriptors: [shop.proto]\n\
+        "version: 2\nupstream: {{endpoints: [http://127.0.0.1:1]}}\ndescriptors: [shop.proto]\n\
          methods:\n- {{selector: shop.Orders/{method}, {keys}}}\n"
     );
     Policy::load(&yaml, &folder.path().join("policy.yaml")).map_err(|faults| faults.to_string())

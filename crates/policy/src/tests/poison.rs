@@ -51,7 +51,7 @@ fn store(
     let proto = format!("syntax = \"{syntax}\"; package store;{STORE}{messages}");
     fs::write(folder.path().join("store.proto"), proto).expect("it is writable");
     let yaml = format!(
-        "version: 1\nupstream: {{endpoints: [http://127.0.0.1:1]}}\ndescriptors: [store.proto]\n\
+        "version: 2\nupstream: {{endpoints: [http://127.0.0.1:1]}}\ndescriptors: [store.proto]\n\
          methods:\n- {{selector: store.Store/{method}, {keys}}}\n"
     );
     let policy = Policy::load(&yaml, &folder.path().join("policy.yaml"));

@@ -17,7 +17,7 @@ fn tiers(name: &str) -> [Policy; 2] {
     let source = Source::new(root.join("policy.yaml"), AddressOverrides::default());
     let yaml = yaml.replace("descriptors: reflection", &files);
     let policy = source.load(&yaml).unwrap();
-    let descriptors = Descriptors::of(policy.descriptor_files(), None).unwrap();
+    let descriptors = Descriptors::of(&policy.descriptor_files, None).unwrap();
     let tiers = Tiers::of(&policy, &source, &descriptors).unwrap();
     let gateway = source.load(&tiers.gateway(None).unwrap()).unwrap();
     [policy, gateway]
@@ -105,7 +105,7 @@ fn endless_prefetches_are_not_followed() {
     let [policy, _] = tiers("qdrant");
     let plan = &method(&policy, "Query").plan;
     assert!(plan.scan(&prefetching(10_000, b"").into()).is_err());
-    assert!(plan.rules().forwards_unreadable);
+    assert!(plan.shape().forwards_unreadable);
 }
 
 #[test]
@@ -124,7 +124,7 @@ fn openfga_checks_with_a_context_are_unbatched() {
 fn openfga_bisects_a_forbidden_write() {
     const FORBIDDEN: i32 = 1600;
     for policy in tiers("openfga") {
-        let rules = method(&policy, "Write").plan.rules();
+        let rules = method(&policy, "Write").plan.shape();
         assert!(rules.bisect_codes.contains(&FORBIDDEN));
     }
 }

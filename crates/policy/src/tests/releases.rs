@@ -138,7 +138,7 @@ impl Proxy {
 
     fn stopped(&self) -> Vec<String> {
         let policy = self.live.policy();
-        assert!(policy.reflection().pending.is_empty());
+        assert!(policy.reflection.pending.is_empty());
         policy.stops().map(|(path, _)| path.to_owned()).collect()
     }
 

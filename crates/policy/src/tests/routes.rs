@@ -42,19 +42,16 @@ fn a_changed_mode_changes_the_route() {
 }
 
 #[test]
-fn version_2_is_not_checked_against_the_defaults_of_version_1() {
+fn long_waits_need_no_further_setting() {
     for keys in [
         "on_error: {retry: {on: [UNAVAILABLE], idempotent: true, attempt_timeout: 30s}}",
         "window: {close: adaptive, linger: 2s}",
     ] {
-        let loads = |version| {
-            load(&format!(
-                "version: {version}\nupstream: {{endpoints: [http://127.0.0.1:1]}}\n\
+        let policy = load(&format!(
+            "version: 2\nupstream: {{endpoints: [http://127.0.0.1:1]}}\n\
                  methods: [{{selector: {}, batched_field: sessions, {keys}}}]",
-                &CREATE[1..]
-            ))
-            .is_ok()
-        };
-        assert_eq!([1, 2].map(loads), [false, true], "{keys}");
+            &CREATE[1..]
+        ));
+        assert!(policy.is_ok(), "{keys}");
     }
 }

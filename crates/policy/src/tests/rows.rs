@@ -8,13 +8,18 @@ use proptest::prelude::*;
 use prost_reflect::{DynamicMessage, Value};
 
 use crate::{
+    Source,
     describe::warnings,
-    sections::Policy,
     tests::batches::{Answer, Batched, at, messages, policy},
 };
 
 fn shipped(name: &str) -> Batched {
-    let policy = Policy::read(Path::new(&format!("../../policies/{name}.yaml"))).unwrap();
+    let policy = Source::new(
+        Path::new(&format!("../../policies/{name}.yaml")).into(),
+        Default::default(),
+    )
+    .read()
+    .unwrap();
     Batched::new(policy.methods[0].clone())
 }
 
@@ -262,7 +267,7 @@ fn each_caller_gets_its_own_uuids() {
 #[test]
 fn the_errors_of_a_text_embedding_function_unbatch_an_insert() {
     let milvus = shipped("milvus");
-    let rules = &milvus.method.plan.rules().unbatch_on;
+    let rules = &milvus.method.plan.shape().unbatch_on;
     for (error, lowers) in [
         ("TextEmbedding function does not support empty text", false),
         (
@@ -307,7 +312,15 @@ fn no_shipped_policy_has_a_warning() {
         .collect();
     assert!(files.len() >= 9);
     for path in files {
-        assert_eq!(warnings(&Policy::read(&path).unwrap()), [""; 0], "{path:?}");
+        assert_eq!(
+            warnings(
+                &Source::new(path.clone(), Default::default())
+                    .read()
+                    .unwrap()
+            ),
+            [""; 0],
+            "{path:?}"
+        );
     }
 }
 

@@ -32,7 +32,7 @@ fn errors_quote_the_variable() {
             ("[client_id]", "['${TEST}']"),
             ("[authorization]", "['Bearer ${TEST}']"),
             ("meta.service.mqtt.MqttService/CreateSession", "'${TEST}'"),
-            ("version: 1", "version: 1\ndescriptors: ${TEST}"),
+            ("version: 2", "version: 2\ndescriptors: ${TEST}"),
         ] {
             let error = error(from, to);
             assert!(
@@ -64,8 +64,8 @@ fn errors_omit_literal_credentials() {
         (ENDPOINT, "'http://db:1?token=7777'"),
         (ENDPOINT, "'http://user:7777@${FERRY_UNSET}'"),
         (
-            "version: 1",
-            "version: 1\ntelemetry: {traces: 'u:7777@db:1'}",
+            "version: 2",
+            "version: 2\ntelemetry: {traces: 'u:7777@db:1'}",
         ),
         (IN_UPSTREAM, "proxy: 'user:7777@${FERRY_UNSET}'"),
         (IN_UPSTREAM, "reflection_headers: 'token: 7777'"),

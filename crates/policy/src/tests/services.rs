@@ -18,7 +18,7 @@ message Odd { string id = 5; Address to = 6; int32 count = 7; map<int32, Order> 
 const COMMON: &str = r#"syntax = "proto3"; package shop;
 message Order { string id = 1; Address to = 2; sint32 count = 3; repeated fixed32 parts = 4; map<string, Order> gifts = 5; }
 message Address { string town = 1; }"#;
-const SHOP: &str = "version: 1\nupstream: {endpoints: [http://127.0.0.1:1]}\ndescriptors: [DESCRIPTORS]\nmethods:\n\
+const SHOP: &str = "version: 2\nupstream: {endpoints: [http://127.0.0.1:1]}\ndescriptors: [DESCRIPTORS]\nmethods:\n\
     - {selector: shop.Orders/METHOD, batched_field: orders, entry_key: [id], require: [id, to], LIFT}\n";
 
 /// Creates a folder with two .proto files. `shop/orders.proto` imports `shop/common.proto` by its
@@ -245,7 +245,7 @@ fn a_type_that_two_listed_files_share_is_one_type() {
         "batched_field: lines, wrap: order, reply: {subresponse_field: slips, unwrap: receipt}",
     ] {
         let yaml = format!(
-            "version: 1\nupstream: {{endpoints: [http://127.0.0.1:1]}}\n\
+            "version: 2\nupstream: {{endpoints: [http://127.0.0.1:1]}}\n\
              descriptors: [orders.proto, baskets.proto]\n\
              methods:\n- {{selector: shop.Orders/Place, call: shop.Baskets/PlaceAll, {form}}}\n"
         );
@@ -266,7 +266,7 @@ fn a_single_form_that_would_lose_a_field_is_refused_whichever_file_is_listed_fir
     fs::write(folder.path().join("store.proto"), store).expect("it is writable");
     for listed in ["store.proto, sets.proto", "sets.proto, store.proto"] {
         let yaml = format!(
-            "version: 1\nupstream: {{endpoints: [http://127.0.0.1:1]}}\ndescriptors: [{listed}]\n\
+            "version: 2\nupstream: {{endpoints: [http://127.0.0.1:1]}}\ndescriptors: [{listed}]\n\
              methods:\n- {{selector: shop.Store/Put, batched_field: sets, \
              lift: {{from: SetRequest, fields: {{key: key}}}}}}\n"
         );
@@ -351,7 +351,7 @@ fn a_misspelt_name_hides_none_of_the_faults_behind_it() {
     fs::write(folder.path().join("orders.proto"), orders).expect("it is writable");
     let meant = |selector: &str| {
         let yaml = format!(
-            "version: 1\nupstream: {{endpoint: [http://127.0.0.1:1]}}\n\
+            "version: 2\nupstream: {{endpoint: [http://127.0.0.1:1]}}\n\
              descriptors: [orders.proto]\nmethods:\n- selector: {selector}\n  \
              call: shop.Orders/PlaceAl\n  batched_feild: order\n  require: [idd]\n  \
              reply: {{subresponse_field: receipt}}\n"
@@ -384,7 +384,7 @@ fn a_short_name_is_that_of_the_methods_own_package_whichever_file_is_listed_firs
         message Old { string key = 2; } message Done {}"#;
     fs::write(folder.path().join("plain.proto"), plain).expect("it is writable");
     fs::write(folder.path().join("shop.proto"), shop).expect("it is writable");
-    let yaml = "version: 1\nupstream: {endpoints: [http://127.0.0.1:1]}\n\
+    let yaml = "version: 2\nupstream: {endpoints: [http://127.0.0.1:1]}\n\
                 descriptors: [plain.proto, shop.proto]\nmethods:\n\
                 - {selector: shop.Store/Put, batched_field: sets, \
                 lift: {from: Old, fields: {key: key}}}\n";

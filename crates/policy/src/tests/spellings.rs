@@ -28,9 +28,9 @@ fn other_spellings_mean_the_same() {
         ("1MiB", "1.5MB", "1500000B"),
         ("max: 256", "max: \"64\"", "max: 64"),
         (
-            "version: 1",
-            "version: '1'\nx-anchors: &a {b: c}",
-            "version: 1",
+            "version: 2",
+            "version: '2'\nx-anchors: &a {b: c}",
+            "version: 2",
         ),
         ("pushback: true", "pushback: no", "pushback: false"),
         ("pushback: true", "pushback: 'True'", "pushback: true"),
@@ -81,12 +81,12 @@ fn a_variable_is_one_value_and_stays_out_of_regular_expressions() {
         "message: '${FERRY_UNSET:-a, pushback: false}'",
     );
     let policy = load(&injected).unwrap();
-    assert!(policy.shed.pushback);
-    let message = policy.extensions().shed_message.as_deref();
+    assert!(policy.shed.answer.pushback);
+    let message = policy.shed.message.as_deref();
     assert_eq!(message, Some("a, pushback: false"));
     let hint = with("batch_timeout: 10s", "leader_hint: '(a)${1}'");
     assert_eq!(
-        load(&hint).unwrap().leader_hint.unwrap().as_str(),
+        load(&hint).unwrap().upstream.leader_hint.unwrap().as_str(),
         "(a)${1}"
     );
 }
@@ -107,7 +107,7 @@ fn data_under_the_unexpanded_name_is_not_left_behind() {
     let home = tempfile::tempdir().unwrap();
     let old = home.path().join("${FERRY_UNSET:-data}");
     let policy = |name: &str| {
-        format!("version: 1\nupstream: {{embedded: {{data_dir: '{name}'}}}}\nmethods:")
+        format!("version: 2\nupstream: {{embedded: {{data_dir: '{name}'}}}}\nmethods:")
     };
     let node = format!(
         "version: 1\ncluster: c\nnode: 1\ndata_dir: '{}'",
@@ -141,7 +141,7 @@ fn descriptors_load_with_a_mark_with_gzip_and_without_googles_files() {
     zipped.finish().unwrap();
     for name in ["marked.proto", "set.gz"] {
         let yaml = format!(
-            "version: 1\nupstream: db:1\ndescriptors: {name}\nmethods: {{selector: s.O/P, batched_field: all}}"
+            "version: 2\nupstream: db:1\ndescriptors: {name}\nmethods: {{selector: s.O/P, batched_field: all}}"
         );
         let policy = Policy::load(&yaml, &at("p.yaml")).unwrap_or_else(|all| panic!("{all}"));
         assert_eq!(policy.methods.len(), 1);
@@ -151,15 +151,15 @@ fn descriptors_load_with_a_mark_with_gzip_and_without_googles_files() {
 #[test]
 fn unknown_metadata_is_identity_and_credentials_cannot_be_ignored() {
     const RULES: &str = "identity: [authorization]\n  ignore: [x-request-id]\n  other: alone";
-    let class = |rules, key| load(&with(RULES, rules)).unwrap().metadata.classify(key);
-    assert_eq!(class("", "x-version"), Classify::Identity);
-    assert_eq!(class("", "idempotency-key"), Classify::Alone);
-    assert_eq!(class("other: alone", "x-version"), Classify::Alone);
+    let class = |rules, key| load(&with(RULES, rules)).unwrap().metadata.role(key);
+    assert_eq!(class("", "x-version"), Role::Identity);
+    assert_eq!(class("", "idempotency-key"), Role::Alone);
+    assert_eq!(class("other: alone", "x-version"), Role::Alone);
     for rules in [
         "identity: [x-tenant]",
         "identity: []\n  ignore: [auth*]",
         "identity: []\n  ignore: [authorization]",
     ] {
-        assert_eq!(class(rules, "authorization"), Classify::Identity, "{rules}");
+        assert_eq!(class(rules, "authorization"), Role::Identity, "{rules}");
     }
 }

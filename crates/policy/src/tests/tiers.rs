@@ -24,7 +24,7 @@ fn shipped(name: &str) -> String {
 fn split(yaml: &str) -> Split {
     let source = Source::new(root().join("policy.yaml"), AddressOverrides::default());
     let policy = source.load(yaml).unwrap();
-    let descriptors = Descriptors::of(policy.descriptor_files(), None).unwrap();
+    let descriptors = Descriptors::of(&policy.descriptor_files, None).unwrap();
     let tiers = Tiers::of(&policy, &source, &descriptors).unwrap();
     Split {
         gateway: source.load(&tiers.gateway(None).unwrap()).unwrap(),
@@ -39,7 +39,7 @@ fn recipe(name: &str) -> Split {
     let yaml = shipped(&format!("recipes/{name}"));
     let (_, methods) = yaml.split_once("\nmethods:").unwrap();
     split(&format!(
-        "version: 1\nupstream: 127.0.0.1:1\ndescriptors: tests/real/proto/{name}.proto\nmethods:{methods}"
+        "version: 2\nupstream: 127.0.0.1:1\ndescriptors: tests/real/proto/{name}.proto\nmethods:{methods}"
     ))
 }
 
@@ -77,8 +77,11 @@ fn both_tiers_merge_and_only_one_retries() {
             );
         }
         assert_eq!(two.sidecar.methods.len(), one.methods.len());
-        assert_eq!(two.gateway.leader_hint.is_some(), one.leader_hint.is_some());
-        assert!(two.sidecar.leader_hint.is_none() && !two.gateway.metadata.by_authority());
+        assert_eq!(
+            two.gateway.upstream.leader_hint.is_some(),
+            one.upstream.leader_hint.is_some()
+        );
+        assert!(two.sidecar.upstream.leader_hint.is_none() && !two.gateway.metadata.by_authority());
     }
 }
 
@@ -117,7 +120,7 @@ fn lifted_calls_merge_twice() {
     let two = recipe("tikv");
     assert_eq!(two.changes, [""; 0]);
     assert_eq!(two.gateway.methods.len(), 6);
-    assert!(method(&two.gateway, "/RawBatchGet").plan.rules().read);
+    assert!(method(&two.gateway, "/RawBatchGet").plan.shape().read);
 }
 
 #[test]
@@ -151,10 +154,7 @@ fn variables_stay_variables() {
     TEST_VARIABLE.set(Some("a secret".to_owned()));
     let two = split(&shipped("etcd").replace("etcdserver: too many requests", "${TEST}"));
     for policy in [two.gateway, two.sidecar] {
-        assert_eq!(
-            policy.extensions().shed_message.as_deref(),
-            Some("a secret")
-        );
+        assert_eq!(policy.shed.message.as_deref(), Some("a secret"));
         assert!(!policy.text.contains("a secret"));
     }
 }

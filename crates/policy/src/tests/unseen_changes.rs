@@ -4,10 +4,7 @@
 use std::{fs, path::Path, sync::Arc};
 
 use bytes::Bytes;
-use ferry_wire::{
-    Scan,
-    rules::{Divided, Doubt, Findings, Trust},
-};
+use ferry_wire::{Divided, Doubt, Findings, Scan, Trust};
 use prometheus::{IntCounterVec, IntGauge, Opts};
 use prost::Message as _;
 

@@ -5,7 +5,7 @@
 //! describe, such as a conditional transaction. The derived rule therefore merges only requests
 //! that a sidecar could have built.
 
-use ferry_wire::{Made, Wrap, rules::Missing};
+use ferry_wire::{Made, Missing, Wrap};
 use prost_reflect::{Cardinality, MessageDescriptor, MethodDescriptor};
 
 use crate::{
@@ -46,10 +46,10 @@ pub(super) fn rule(
     item: &Node,
     target: &MethodDescriptor,
 ) -> Result<Node, String> {
-    if method.plan.rules().generated_id.is_some() {
+    if method.plan.shape().generated_id.is_some() {
         return Err("every sidecar generates the same ids for reply.match".to_owned());
     }
-    let rules = method.plan.rules();
+    let rules = method.plan.shape();
     let counts = rules.known.counts.iter().map(|count| &count.at);
     if let Some(count) = counts.chain(rules.tallies.iter().map(|it| &it.at)).next() {
         return Err(format!(
@@ -127,7 +127,7 @@ pub(super) fn rule(
 /// sidecar does that conversion. `message` is the batch method's reply type.
 fn keep_parts_whole(reply: &mut Node, method: &Method, message: &MessageDescriptor) {
     reply.remove(&["unwrap", "wrap", "fill", "lacks", "drop"]);
-    if method.plan.rules().missing != Some(Missing::Alone) {
+    if method.plan.shape().missing != Some(Missing::Alone) {
         reply.remove(&["missing"]);
     }
     // Keep the status settings only if the statuses are a list beside the parts. The gateway must

@@ -48,8 +48,8 @@ impl Tiers {
             sidecar: root.clone(),
             changes: Vec::new(),
         };
-        if policy.limit.max == 1
-            && policy.limit.algorithm == Algorithm::Little
+        if policy.upstream.limit.max == 1
+            && policy.upstream.limit.algorithm == Algorithm::Little
             && policy.methods.iter().any(Method::has_write_ids)
         {
             // The limit of one protects a serial node, so only the gateway needs it. If the

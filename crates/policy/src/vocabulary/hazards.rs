@@ -169,61 +169,61 @@ pub fn names_withdrawal(name: &str) -> bool {
 
 impl Name {
     /// Returns whether a record's field with this name may be a balance or a stock. A price is neither.
-    pub(crate) fn may_be_balance(&self) -> bool {
+    pub fn may_be_balance(&self) -> bool {
         self.has(BALANCES) && !self.has(CHARGES)
     }
 
-    pub(crate) fn relates_entries(&self) -> bool {
+    pub fn relates_entries(&self) -> bool {
         self.has(&RELATES) || self.is_transaction() || self.replaces()
     }
 
-    pub(crate) fn separates_entries(&self) -> bool {
+    pub fn separates_entries(&self) -> bool {
         self.has(&SEPARATES) || self.has(&["ignore", "skip"]) && self.has(&["error", "failure"])
     }
 
-    pub(crate) fn is_transaction(&self) -> bool {
+    pub fn is_transaction(&self) -> bool {
         self.has(&TRANSACTION)
     }
 
     /// Returns whether the name has a word for a transaction that may also be a kind of record, as
     /// in `GetCommit`.
-    pub(crate) fn has_transaction_noun(&self) -> bool {
+    pub fn has_transaction_noun(&self) -> bool {
         self.has(&["transaction", "commit"])
     }
 
-    pub(crate) fn replaces(&self) -> bool {
+    pub fn replaces(&self) -> bool {
         self.has(&REPLACES)
     }
 
-    pub(crate) fn starts_job(&self) -> bool {
+    pub fn starts_job(&self) -> bool {
         self.has(&["start"]) && self.has(&["operation", "job"])
     }
 
-    pub(crate) fn has_several_steps(&self) -> bool {
+    pub fn has_several_steps(&self) -> bool {
         self.has(&["and", "then"])
     }
 
-    pub(crate) fn is_destination(&self) -> bool {
+    pub fn is_destination(&self) -> bool {
         self.has(&DESTINATIONS)
     }
 
-    pub(crate) fn counts_calls(&self) -> bool {
+    pub fn counts_calls(&self) -> bool {
         self.has(COUNTERS)
     }
 
-    pub(crate) fn is_step(&self) -> bool {
+    pub fn is_step(&self) -> bool {
         self.has(STEPS)
     }
 
-    pub(crate) fn is_amount(&self) -> bool {
+    pub fn is_amount(&self) -> bool {
         self.has(AMOUNTS)
     }
 
-    pub(crate) fn is_sequence(&self) -> bool {
+    pub fn is_sequence(&self) -> bool {
         self.has(SEQUENCES)
     }
 
-    pub(crate) fn is_occurrence(&self) -> bool {
+    pub fn is_occurrence(&self) -> bool {
         self.is_sequence() || self.has(&OCCURRENCES)
     }
 }

@@ -30,19 +30,19 @@ const OF_RETRIES: [&str; 7] = [
 
 /// Finds the best key by which to sort writes. Calls `named` with each candidate name, the most
 /// reliable first, and returns the first hit.
-pub(crate) fn find_row_key<T>(named: impl FnMut(&str) -> Option<T>) -> Option<T> {
+pub fn find_row_key<T>(named: impl FnMut(&str) -> Option<T>) -> Option<T> {
     OF_ROWS.into_iter().find_map(named)
 }
 
 /// Finds the best key by which to match parts to entries. Calls `named` with each candidate name,
 /// the most reliable first, and returns the first hit.
-pub(crate) fn find_sufficient_key<T>(named: impl FnMut(&str) -> Option<T>) -> Option<T> {
+pub fn find_sufficient_key<T>(named: impl FnMut(&str) -> Option<T>) -> Option<T> {
     SUFFICIENT.into_iter().find_map(named)
 }
 
 /// Returns whether the field at `path` may identify one call. Such a field deserves a warning if a
 /// batch's calls share it.
-pub(crate) fn may_name_call(path: &str) -> bool {
+pub fn may_name_call(path: &str) -> bool {
     let mut parts = ["idempoten", "request_id", "dedup"].iter();
     parts.any(|part| path.contains(part))
 }
@@ -91,84 +91,84 @@ pub fn key_rank(name: &str) -> usize {
 
 impl Name {
     /// Returns whether a list of numbers with this name holds keys.
-    pub(crate) fn lists_numeric_keys(&self) -> bool {
+    pub fn lists_numeric_keys(&self) -> bool {
         self.has(&["id", "key"])
     }
 
     /// Returns whether each value in a list with this name identifies a record.
-    pub(crate) fn lists_records(&self) -> bool {
+    pub fn lists_records(&self) -> bool {
         self.has(&["id", "key", "name"])
     }
 
-    pub(crate) fn is_call_id(&self) -> bool {
+    pub fn is_call_id(&self) -> bool {
         self.has(&["idempotency"]) || self.is_like(&Self::of("request_id"))
     }
 
     /// Returns whether a field with this name may be a record's key, if it is the first field after
     /// the scope fields, such as `tenant`.
-    pub(crate) fn may_begin_row_key(&self) -> bool {
+    pub fn may_begin_row_key(&self) -> bool {
         self.has(&["id", "key", "sku"])
     }
 
     /// Returns whether a field with this name may be a further component of a composite key.
-    pub(crate) fn may_extend_row_key(&self) -> bool {
+    pub fn may_extend_row_key(&self) -> bool {
         self.ends_in_one_of(&["id", "sku"])
     }
 
-    pub(crate) fn may_be_assigned_id(&self) -> bool {
+    pub fn may_be_assigned_id(&self) -> bool {
         self.has(&["id", "uuid"])
     }
 
     /// Returns whether a field with this name identifies one event, rather than a kind of event.
-    pub(crate) fn identifies_occurrence(&self) -> bool {
+    pub fn identifies_occurrence(&self) -> bool {
         self.has(&["id", "uuid", "digest", "idempotency"])
     }
 
     /// Returns whether an id with this name is a second key of its own record, such as
     /// `external_id`, rather than a reference to another record.
-    pub(crate) fn is_alias(&self) -> bool {
+    pub fn is_alias(&self) -> bool {
         self.has(&["external", "unique"])
     }
 
     /// Returns whether each message in a list with this name is itself a key, made up of all its
     /// fields.
-    pub(crate) fn lists_whole_keys(&self) -> bool {
+    pub fn lists_whole_keys(&self) -> bool {
         self.has(&["id", "key", "digest", "name", "ref", "hash"])
     }
 
     /// Returns whether the name ends in `id`, `name` or `key`.
-    pub(crate) fn names_one(&self) -> bool {
+    pub fn names_one(&self) -> bool {
         self.ends_in_one_of(NAMES)
     }
 
     /// Returns the name without the words `id`, `name` and `key`: `trial` for `trial_ids`.
-    pub(crate) fn named_thing(&self) -> Self {
+    pub fn named_thing(&self) -> Self {
         self.without(NAMES)
     }
 
     /// Returns the kind of record that the field refers to: `project` for `project_id`.
-    pub(crate) fn referent(&self) -> Self {
+    pub fn referent(&self) -> Self {
         self.without(&["id", "name"])
     }
 
     /// Returns whether a drafted sample fills a field with this name as a key.
-    pub(crate) fn is_key_of_sample(&self) -> bool {
+    pub fn is_key_of_sample(&self) -> bool {
         OF_SAMPLES.iter().any(|key| self.ends_in(&Self::of(key)))
     }
 
     /// Returns the kind of record that this key identifies: `blob` for `blob_digest`.
-    pub(crate) fn keyed_record(&self) -> Self {
+    pub fn keyed_record(&self) -> Self {
         self.without(&OF_SAMPLES)
     }
 
     /// Returns the kind of element that a key or an index refers to: `door` for `door_id` or
     /// `door_index`.
-    pub(crate) fn element_referent(&self) -> Self {
+    pub fn element_referent(&self) -> Self {
         self.keyed_record().without(&["index", "idx", "position"])
     }
 
     /// Returns the subject of a result's name: `door` for `door_results` or `DoorResponse`.
-    pub(crate) fn subject_of_result(&self) -> Self {
+    pub fn subject_of_result(&self) -> Self {
         self.without(&["result", "response", "reply", "status", "outcome", "answer"])
     }
 }

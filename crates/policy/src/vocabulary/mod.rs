@@ -11,10 +11,12 @@
 //!
 //! This module imports nothing from the rest of the crate.
 
+#![allow(missing_docs)]
+
 mod comments;
 mod hazards;
 mod keys;
-pub(crate) mod loader;
+pub mod loader;
 mod methods;
 mod name;
 mod replies;
@@ -23,7 +25,7 @@ mod scopes;
 mod secrets;
 mod values;
 
-pub(crate) use self::{
+pub use self::{
     comments::ends_counted_phrase,
     keys::{find_row_key, find_sufficient_key, may_name_call},
     methods::{Likeness, Verb, is_infrastructure},

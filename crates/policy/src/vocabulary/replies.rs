@@ -92,62 +92,62 @@ pub fn may_be_same_value(one: &str, other: &str) -> bool {
 }
 
 impl Name {
-    pub(crate) fn is_failure(&self) -> bool {
+    pub fn is_failure(&self) -> bool {
         self.has(&FAILURES)
     }
 
-    pub(crate) fn is_refusal(&self) -> bool {
+    pub fn is_refusal(&self) -> bool {
         self.is_failure() || self.has(&REFUSALS)
     }
 
-    pub(crate) fn is_absence(&self) -> bool {
+    pub fn is_absence(&self) -> bool {
         self.has(&ABSENCES)
     }
 
-    pub(crate) fn is_status(&self) -> bool {
+    pub fn is_status(&self) -> bool {
         self.is_failure() || self.has(&["status"])
     }
 
-    pub(crate) fn is_status_code(&self) -> bool {
+    pub fn is_status_code(&self) -> bool {
         self.has_only(OF_A_STATUS) && self.ends_in_one_of(&["code", "status"])
     }
 
     /// Returns whether the name suggests a gRPC status code. `error_code` does not, since it often
     /// holds the service's own codes.
-    pub(crate) fn is_grpc_code(&self) -> bool {
+    pub fn is_grpc_code(&self) -> bool {
         self.has_only(&["grpc", "rpc", "status", "code"]) && self.has(&["grpc", "code"])
     }
 
-    pub(crate) fn is_part_of_status(&self) -> bool {
+    pub fn is_part_of_status(&self) -> bool {
         self.has_only(OF_A_STATUS)
     }
 
-    pub(crate) fn mentions_status(&self) -> bool {
+    pub fn mentions_status(&self) -> bool {
         self.has(OF_A_STATUS)
     }
 
-    pub(crate) fn is_empty_on_success(&self) -> bool {
+    pub fn is_empty_on_success(&self) -> bool {
         self.has(&["error", "not"])
     }
 
-    pub(crate) fn lists_misses(&self) -> bool {
+    pub fn lists_misses(&self) -> bool {
         self.has(NOT_FOUND)
     }
 
-    pub(crate) fn may_be_new_version(&self) -> bool {
+    pub fn may_be_new_version(&self) -> bool {
         self.has(OF_A_RECORD) && !self.has(SERVED_BY)
     }
 
     /// Returns whether the field says when, where or at which revision the request was served, and
     /// so is equally valid for every entry.
-    pub(crate) fn is_serving_metadata(&self) -> bool {
+    pub fn is_serving_metadata(&self) -> bool {
         let is_servers = self.names_one() && self.has(SERVED_BY);
         // Any other time, such as `processing_time`, may be the cost of this particular call.
         let is_moment = self.ends_in_one_of(&["time"]) && self.has_only(MOMENTS);
         is_servers || is_moment || self.ends_in_one_of(SERVING_METADATA)
     }
 
-    pub(crate) fn is_aside(&self) -> bool {
+    pub fn is_aside(&self) -> bool {
         self.has(&ASIDES)
     }
 }

@@ -82,27 +82,27 @@ pub fn is_range_word(word: &str) -> bool {
 }
 
 impl Name {
-    pub(crate) fn is_qualifier(&self) -> bool {
+    pub fn is_qualifier(&self) -> bool {
         self.has(&QUALIFIERS)
     }
 
     /// Returns whether a map of lists with this name qualifies a request, rather than holds columns
     /// of entries.
-    pub(crate) fn is_qualifying_map(&self) -> bool {
+    pub fn is_qualifying_map(&self) -> bool {
         self.has(&["filter", "header", "metadata", "label", "tag"])
     }
 
-    pub(crate) fn is_of_whole_request(&self) -> bool {
+    pub fn is_of_whole_request(&self) -> bool {
         self.has(&OF_THE_WHOLE)
     }
 
-    pub(crate) fn orders_entries(&self) -> bool {
+    pub fn orders_entries(&self) -> bool {
         self.has(&ORDERS)
     }
 
     /// Returns whether a request flag with this name controls whether the reply includes `list`, as
     /// `return_ids` does for `ids`.
-    pub(crate) fn switches(&self, list: &Self) -> bool {
+    pub fn switches(&self, list: &Self) -> bool {
         let asks = self.has(&[
             "return", "include", "with", "want", "need", "skip", "omit", "prev",
         ]);
@@ -112,19 +112,19 @@ impl Name {
         list.ends_in(self) || asks && names_list
     }
 
-    pub(crate) fn is_projection(&self) -> bool {
+    pub fn is_projection(&self) -> bool {
         self.ends_in_one_of(PROJECTIONS)
     }
 
-    pub(crate) fn is_version(&self) -> bool {
+    pub fn is_version(&self) -> bool {
         self.has_only(VERSIONS)
     }
 
-    pub(crate) fn is_control(&self) -> bool {
+    pub fn is_control(&self) -> bool {
         self.has_word(&CONTROLS)
     }
 
-    pub(crate) fn holds_options(&self) -> bool {
+    pub fn holds_options(&self) -> bool {
         self.has(&["option", "precondition"])
     }
 }

@@ -63,7 +63,7 @@ static SHOP: LazyLock<(DescriptorPool, Vec<Plan>)> = LazyLock::new(|| {
     ];
     let methods = methods.map(|keys| format!("- {{selector: shop.Orders/{keys}}}\n"));
     let yaml = format!(
-        "version: 1\nupstream: {{endpoints: [http://127.0.0.1:1]}}\n\
+        "version: 2\nupstream: {{endpoints: [http://127.0.0.1:1]}}\n\
          descriptors: [shop.proto]\nmethods:\n{}",
         methods.concat()
     );

@@ -223,7 +223,6 @@ pub(crate) fn is_from_upstream(status: &Status) -> bool {
 
 /// Returns whether `status` says only that the upstream cannot serve now, or that the call was
 /// lost.
-#[doc(hidden)]
 pub fn is_transient(status: &Status) -> bool {
     let failure = Failure::of(status);
     (failure.topic().is_transient() || failure.gateway_error().is_some()) && !is_too_large(status)

@@ -8,7 +8,7 @@ use std::ops::RangeInclusive;
 
 use ferry_layers::{batch::Batch, internal::TraceContext};
 use ferry_policy::Role;
-use ferry_wire::rules::IdShape;
+use ferry_wire::IdShape;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use tonic::metadata::{BinaryMetadataValue, MetadataMap};
 

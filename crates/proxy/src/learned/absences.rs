@@ -7,7 +7,7 @@
 use std::sync::{Arc, Mutex};
 
 use ferry_layers::internal::lock;
-use ferry_wire::rules::Matching;
+use ferry_wire::Matching;
 use tonic::Code;
 
 use super::{proof::Proof, subject::Subject};
@@ -30,7 +30,7 @@ impl Absences {
     }
 
     fn is_keyed(&self) -> bool {
-        matches!(self.subject.plan.rules().matching, Matching::Key(_))
+        matches!(self.subject.plan.shape().matching, Matching::Key(_))
     }
 
     /// Returns whether a part's error with this `code` needs no confirmation. Only NOT_FOUND in a

@@ -3,10 +3,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use ferry_wire::{
-    Piece,
-    rules::{Echo, Fields, Guess, Trust},
-};
+use ferry_wire::{Echo, Fields, Guess, Piece, Trust};
 
 use super::{
     guesses::GuessState,
@@ -41,7 +38,7 @@ impl GuessedKeys {
         };
         let plan = &subject.plan;
         let state = State {
-            trials: Trials::new(plan.guessed_fields(), plan.rules().read, is_inferred),
+            trials: Trials::new(plan.guessed_fields(), plan.shape().read, is_inferred),
             backlog: Backlog::default(),
         };
         Some(Self {
@@ -106,7 +103,7 @@ impl GuessedKeys {
     pub(crate) fn test_own(&self, piece: &Piece, reply: &[u8]) {
         let plan = &self.subject.plan;
         if self.subject.guess == Some(Guess::Clues)
-            && (plan.rules().read || self.subject.is_fixed)
+            && (plan.shape().read || self.subject.is_fixed)
             && !self.state.is_clear()
             && let Some(echoes) = plan.own_echoes(reply, piece)
         {
@@ -121,7 +118,7 @@ impl GuessedKeys {
         if fields.is_empty() {
             return false;
         }
-        if !self.subject.plan.rules().read {
+        if !self.subject.plan.shape().read {
             self.breaker
                 .notices
                 .warn(|with_data| Some(evidence.describe(with_data)));

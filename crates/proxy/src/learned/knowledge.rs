@@ -7,7 +7,7 @@ use std::{
 };
 
 use ferry_layers::internal::now;
-use ferry_wire::rules::{Doubt, Trust};
+use ferry_wire::{Doubt, Trust};
 
 use super::{
     absences::Absences, audits::AuditSchedule, conflicts::Conflicts, guesses::GuessState,
@@ -66,7 +66,7 @@ impl Knowledge {
     pub(crate) fn trust(&self) -> Trust {
         match &self.keys {
             Some(keys) => keys.trust(),
-            None => Trust::by_names(self.subject.plan.rules()),
+            None => Trust::by_names(self.subject.plan.shape()),
         }
     }
 
@@ -78,7 +78,7 @@ impl Knowledge {
             let event = Event::failed(concerned.max(1), now(), evidence(trigger));
             self.breaker.on(|| scope, &event);
         };
-        let is_read = self.subject.plan.rules().read;
+        let is_read = self.subject.plan.shape().read;
         match (doubt, &self.keys) {
             (Doubt::Reordered(fields), Some(keys))
                 if keys.dispute(*fields, &evidence(Trigger::Doubt)) => {}

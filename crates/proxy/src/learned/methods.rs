@@ -137,7 +137,7 @@ impl Methods {
     /// both. If the policy bisects UNIMPLEMENTED, only `Refusal::Absent` has an effect.
     pub(crate) fn on_refusal(&self, scope: Scope, refusal: Refusal, status: &Status) {
         let doubt_writes = || {
-            if !self.subject.plan.rules().read {
+            if !self.subject.plan.shape().read {
                 self.presence.with(|presence, _| presence.doubt_all());
             }
         };
@@ -208,7 +208,7 @@ impl Methods {
     /// Returns whether the callers' own method differs from the batch method, and has never
     /// succeeded.
     pub(crate) fn is_own_untried(&self) -> bool {
-        self.subject.plan.rules().own_path.is_some() && !self.own_has_worked.load(Relaxed)
+        self.subject.plan.shape().own_path.is_some() && !self.own_has_worked.load(Relaxed)
     }
 
     /// Returns whether the server may still turn out to lack the callers' own method, and ferry
@@ -221,7 +221,7 @@ impl Methods {
     /// reaches it, so while the callers' own method may be one, only one write at a time does.
     pub(crate) fn may_bypass(&self, call: &Arc<impl Send + Sync + 'static>) -> bool {
         let may_be_stub = self.may_need_conversion() && !self.own_has_answered.load(Relaxed);
-        if !may_be_stub || self.subject.plan.rules().read {
+        if !may_be_stub || self.subject.plan.shape().read {
             return true;
         }
         let mut trial = lock(&self.own_trial);

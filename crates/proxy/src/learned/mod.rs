@@ -33,7 +33,7 @@ use std::{
 
 use ferry_layers::internal::lock;
 use ferry_policy::{MethodState, Policy, kserve};
-use ferry_wire::{Piece, rules::Learned};
+use ferry_wire::{Learned, Piece};
 
 use self::subject::Subject;
 pub(crate) use self::{
@@ -113,7 +113,7 @@ impl MethodKnowledge {
     /// models, and otherwise the method's.
     #[inline]
     pub(crate) fn of(&self, piece: &Piece) -> Arc<Knowledge> {
-        match self.subject().plan.rules().has_models {
+        match self.subject().plan.shape().has_models {
             true => self.of_model(piece.message()),
             false => Arc::clone(&self.own),
         }
@@ -146,7 +146,7 @@ impl MethodKnowledge {
     /// The text quotes the upstream's error messages only if `may_see_data`, since they can contain
     /// callers' data.
     pub fn why_not_merging(&self, may_see_data: bool) -> Option<String> {
-        if !self.subject().plan.rules().has_models {
+        if !self.subject().plan.shape().has_models {
             return self.own.why_not_merging(may_see_data);
         }
         let mut all: Vec<_> = lock(&self.models)
@@ -166,7 +166,6 @@ impl MethodKnowledge {
 
     /// Returns whether merging is suspended because a write's reply had a field that the
     /// descriptors lack, or a wrong count.
-    #[doc(hidden)]
     pub fn has_lost_field(&self) -> bool {
         self.own.breaker.cause() == Some(Trigger::LostField)
     }

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use ferry_wire::rules::Guess;
+use ferry_wire::Guess;
 
 use super::{guesses::GuessState, knowledge::Knowledge};
 use crate::breaker::{Admission, Event, Scope, Trigger};
@@ -69,7 +69,7 @@ impl Knowledge {
             Admission::Free => SendMode::Usual,
         };
         let standing = self.standing(Duration::ZERO);
-        let has_lone_path = self.subject.plan.rules().lone_path.is_some();
+        let has_lone_path = self.subject.plan.shape().lone_path.is_some();
         if admission == Admission::Trial || self.methods.needs_trial(scope) {
             // A trial may fail its call, so risk one only if batches are needed. Fixed batching
             // needs them even if no other call waits: its windows gather no calls until the trial
@@ -99,7 +99,7 @@ impl Knowledge {
     /// calls, or if its calls already merge as reads or under fixed batching. A dispute always
     /// needs tests.
     fn may_skip_test(&self, standing: &GuessState, company: OtherCalls) -> bool {
-        let needs_no_test = self.subject.is_fixed || self.subject.plan.rules().read;
+        let needs_no_test = self.subject.is_fixed || self.subject.plan.shape().read;
         self.subject.guess == Some(Guess::Clues)
             && (company == OtherCalls::None || needs_no_test && standing.max_entries.is_some())
             && !standing.is_disputed

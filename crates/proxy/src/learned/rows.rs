@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use ferry_layers::internal::{lock, now};
 use ferry_policy::kserve;
-use ferry_wire::{Piece, key_hash, rules::Guess};
+use ferry_wire::{Guess, Piece, key_hash};
 
 use super::{
     guesses::GuessState,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ferry_layers::{batch::Close, limit::Algorithm};
 use ferry_policy::{MethodState, Mode, OnError, Policy, Rivals, Stop};
-use ferry_wire::{Plan, rules::Guess};
+use ferry_wire::{Guess, Plan};
 use http::HeaderMap;
 use prometheus::IntCounter;
 use prost_reflect::MessageDescriptor;
@@ -50,8 +50,8 @@ impl Subject {
         } else {
             method.plan.guess()
         };
-        let is_fixed =
-            method.window.close == Close::Fixed || policy.limit.algorithm == Algorithm::Fixed;
+        let is_fixed = method.window.close == Close::Fixed
+            || policy.upstream.limit.algorithm == Algorithm::Fixed;
         Self {
             path: method.path.clone(),
             plan: Arc::clone(&method.plan),
@@ -61,7 +61,7 @@ impl Subject {
             stop: policy.stop(&method.path).cloned(),
             rivals: policy.rivals(&method.path).cloned().unwrap_or_default(),
             can_convert: policy.converts_replies(&method.path),
-            reflection_headers: policy.reflection().headers.clone(),
+            reflection_headers: policy.reflection.headers.clone(),
             target: method.target.clone(),
             on_error: method.on_error.clone(),
             is_observed,
@@ -86,7 +86,7 @@ impl Subject {
             && self.can_convert == other.can_convert
             && (&self.target, &self.on_error) == (&other.target, &other.on_error)
             && (self.reflection_headers == other.reflection_headers
-                || self.plan.rules().known.counts.is_empty())
+                || self.plan.shape().known.counts.is_empty())
             && self.is_observed == other.is_observed
             && (self.is_fixed == other.is_fixed || self.guess != Some(Guess::Clues))
     }

@@ -11,7 +11,7 @@
 //! read in doubt can be resent, so reads merge until there is a dispute. A write in doubt fails, so
 //! writes are tested before they merge.
 
-use ferry_wire::rules::{Echo, Echoes, Fields, Trust};
+use ferry_wire::{Echo, Echoes, Fields, Trust};
 
 use super::guesses::Progress;
 

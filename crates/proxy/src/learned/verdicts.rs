@@ -3,10 +3,7 @@
 //! `pipeline/deliver.rs` asks this for each converted batch of one.
 
 use bytes::Bytes;
-use ferry_wire::{
-    Piece, Plan, SplitError,
-    rules::{Divided, Failure},
-};
+use ferry_wire::{Divided, Failure, Piece, Plan, SplitError};
 
 use super::knowledge::Knowledge;
 
@@ -28,7 +25,7 @@ impl Verdict {
             Ok(Divided::Rejected(_)) | Err(SplitError::NotHeld { .. }) => Self::Failure,
             // For a read, an unclear result proves nothing: any field that only another release has
             // would cause it.
-            _ if plan.rules().read => Self::NoFailure,
+            _ if plan.shape().read => Self::NoFailure,
             _ => Self::Unclear,
         }
     }

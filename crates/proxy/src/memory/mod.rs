@@ -132,7 +132,6 @@ pub fn set_limit(limit: usize) {
 }
 
 /// Returns the budget in bytes, if there is one.
-#[doc(hidden)]
 pub fn limit() -> Option<usize> {
     BUDGET.get().map(|budget| budget.limit)
 }

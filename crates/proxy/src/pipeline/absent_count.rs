@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use ferry_wire::{WireType, records, rules::Count};
+use ferry_wire::{Count, WireType, records};
 use prost::encoding::{fixed32, fixed64, uint32};
 use tokio::time::{Instant, timeout};
 
@@ -26,7 +26,7 @@ pub(super) async fn complete(
     (client, origin): (&RemoteClient, &Origin),
     deadline: Option<Instant>,
 ) {
-    let counts = &delivery.method.plan.rules().known.counts;
+    let counts = &delivery.method.plan.shape().known.counts;
     for count in counts.iter().filter(|count| !count.is_of_failures) {
         let number = count.at.steps[0].number;
         if records(reply).flatten().all(|field| field.number != number) {

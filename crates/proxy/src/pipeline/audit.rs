@@ -255,7 +255,7 @@ impl Audit {
         let compare = move || {
             let (kind, allowed) = (
                 subject.audited.as_ref()?,
-                subject.plan.rules().audit.as_ref()?,
+                subject.plan.shape().audit.as_ref()?,
             );
             (single.len().max(other.len()) <= MAX_BYTES)
                 .then(|| differing_fields([&single, &other], kind, allowed))

@@ -377,7 +377,14 @@ pub(super) mod tests {
         }
         let mut sent = Vec::new();
         while !window.is_empty() {
-            let sealed = window.seal(now, |_| Caller::Waiting);
+            let mut sealed = ferry_layers::internal::Sealed::default();
+            window.seal_into(
+                &mut sealed,
+                now,
+                &Default::default(),
+                |_| Caller::Waiting,
+                |_| &[],
+            );
             let mut bytes = BytesMut::new();
             plan.merge(
                 sealed.entries.iter().map(|held| &held.entry.piece),

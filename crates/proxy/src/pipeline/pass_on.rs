@@ -42,7 +42,7 @@ pub(super) fn pass_on(
     }
     let codec = Encoding::of(response.headers()).codec();
     let is_readable = codec.is_none() || codec == compress::accepted_by(calls);
-    if !is_readable || is_cut_short || all.method.plan.rules().has_call_id() {
+    if !is_readable || is_cut_short || all.method.plan.shape().has_call_id() {
         return Cause::PassedOn(Tee::default()).of(status);
     }
     // A large reply goes to only one caller, because several readers would need a buffer.

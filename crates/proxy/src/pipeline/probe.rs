@@ -11,7 +11,7 @@ use std::{sync::Mutex, time::Duration};
 
 use bytes::Bytes;
 use ferry_layers::internal::lock;
-use ferry_wire::rules::Rules;
+use ferry_wire::Shape;
 use http::Request;
 use tokio::time::{Instant, timeout};
 use tonic::Status;
@@ -61,7 +61,7 @@ impl Probe<'_> {
         let request = head.map(|()| Bytes::from_static(&NO_MESSAGE));
         let refusal = async {
             let mut response = self.origin.clone().send(request, is_whole).await?;
-            match received::read(&mut response, 0, None, &Rules::default()).await {
+            match received::read(&mut response, 0, None, &Shape::default()).await {
                 Ok(received) => received.failure,
                 Err(Unread::Refused(status)) => Some(status),
                 Err(
@@ -112,7 +112,7 @@ pub(super) async fn diagnose_unimplemented(
     };
     // If the callers' own method is absent too, there is nothing to fall back on.
     let has_own = !knowledge.methods.lacks_own();
-    let is_read = delivery.method.plan.rules().read;
+    let is_read = delivery.method.plan.shape().read;
     let report = |refusal| {
         knowledge
             .methods
@@ -159,7 +159,7 @@ pub(super) async fn diagnose_own_unimplemented(
     let Some(knowledge) = delivery.batch.requests[0].knowledge() else {
         return status;
     };
-    if delivery.method.plan.rules().read || probe.confirms(head, &status).await {
+    if delivery.method.plan.shape().read || probe.confirms(head, &status).await {
         return Cause::NoOwnMethod(status.clone()).of(status);
     }
     knowledge.methods.on_own_refusal(&status);

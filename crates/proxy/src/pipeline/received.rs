@@ -3,15 +3,15 @@
 //! probes.
 //!
 //! An *equal read* is a read without entries, whose calls share one request if they are identical
-//! (`Rules::merges_equal`). Its reply need not be split, so a large or slow one can be streamed to
+//! (`Shape::merges_equal`). Its reply need not be split, so a large or slow one can be streamed to
 //! the callers instead of being read to the end.
 
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
 use ferry_wire::{
+    Shape, Stream,
     frame::{self, HEADER, Unary},
-    rules::{Rules, Stream},
 };
 use http::{HeaderMap, Response};
 use http_body::Body;
@@ -99,7 +99,7 @@ pub(super) async fn read<B>(
     response: &mut Response<B>,
     bound: usize,
     stream: Option<Stream>,
-    rules: &Rules,
+    rules: &Shape,
 ) -> Result<Received, Unread>
 where
     B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin,
@@ -184,7 +184,7 @@ where
     })
 }
 
-async fn collect<B>(body: &mut B, bound: usize, rules: &Rules) -> Result<(Bytes, HeaderMap), Unread>
+async fn collect<B>(body: &mut B, bound: usize, rules: &Shape) -> Result<(Bytes, HeaderMap), Unread>
 where
     B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin,
 {
@@ -322,7 +322,7 @@ mod tests {
             let body = Empty::<Bytes>::new().with_trailers(std::future::ready(Some(Ok(trailers))));
             let mut response = Response::new(body);
             *response.headers_mut() = headers;
-            let Err(Unread::Cut(lost, _)) = read(&mut response, 0, None, &Rules::default()).await
+            let Err(Unread::Cut(lost, _)) = read(&mut response, 0, None, &Shape::default()).await
             else {
                 panic!("status in block {status}, marker in block {marker}");
             };

@@ -250,7 +250,7 @@ mod tests {
         (call.barrier_guard, _) = barriers.enter(&set, &[1]);
         batch.requests = Arc::new(vec![call]);
         let (_, before) = barriers.enter(&delete, &[1]);
-        let mut waits = Box::pin(before.finished(None));
+        let mut waits = Box::pin(async move { { before }.wait(None).await });
 
         // Acts like an upstream client, which drops the batch once it has been sent.
         let (answer, answered) = oneshot::channel();

@@ -6,7 +6,7 @@
 use std::{sync::Arc, time::Duration};
 
 use ferry_policy::{Method, OnError, Retry};
-use ferry_wire::{Plan, rules::Rules};
+use ferry_wire::{Plan, Shape};
 use tonic::{Code, Status};
 
 use crate::call::{
@@ -177,7 +177,6 @@ pub(super) fn recover(
 /// Returns whether ferry would split a shared batch of `method` to get each call its own answer, if
 /// the upstream kept failing the batch with `status`. Pass OK for a reply that lacks the calls'
 /// parts. `ferry verify` uses this.
-#[doc(hidden)]
 pub fn resends_apart(method: &Method, status: &Status) -> bool {
     let errors = MethodErrors {
         on_error: method.on_error.clone(),
@@ -211,27 +210,27 @@ pub fn resends_apart(method: &Method, status: &Status) -> bool {
 }
 
 impl MethodErrors {
-    fn rules(&self) -> Option<&Rules> {
-        self.plan.as_deref().map(Plan::rules)
+    fn shape(&self) -> Option<&Shape> {
+        self.plan.as_deref().map(Plan::shape)
     }
 
     pub(super) fn is_read(&self) -> bool {
-        self.rules().is_some_and(|rules| rules.read)
+        self.shape().is_some_and(|rules| rules.read)
     }
 
     pub(super) fn merges_equal(&self) -> bool {
-        self.rules().is_some_and(|rules| rules.merges_equal)
+        self.shape().is_some_and(|rules| rules.merges_equal)
     }
 
     /// Returns whether a batch of one normally goes to the caller's own method. Trials and tests of
     /// the batch method are the exception.
     pub(super) fn keeps_lone_calls(&self) -> bool {
-        self.rules().is_some_and(|rules| rules.lone_path.is_some())
+        self.shape().is_some_and(|rules| rules.lone_path.is_some())
     }
 
     /// Returns whether the method's batches may be retried or bisected, and so need a retry budget.
     pub(super) fn has_resends(&self) -> bool {
-        let bisects = self.rules().is_some_and(|rules| {
+        let bisects = self.shape().is_some_and(|rules| {
             let mut errors = rules.errors.iter();
             rules.read || !rules.bisect_codes.is_empty() || errors.any(|it| it.bisect.is_some())
         });
@@ -268,7 +267,7 @@ impl MethodErrors {
             failure.topic().may_blame_entries() && !is_retried || is_too_large(failure.status);
         self.on_error.bisect.contains(&code)
             || self
-                .rules()
+                .shape()
                 .is_some_and(|it| it.bisect_codes.contains(&number))
             || self.is_read() && blames_read
     }
@@ -277,7 +276,7 @@ impl MethodErrors {
     /// has made up, as for a missing part, does not count.
     fn forbids_resend(&self, failure: Failure<'_>) -> bool {
         let is_listed = |code: Code| {
-            self.rules()
+            self.shape()
                 .is_some_and(|rules| rules.never_resend.contains(&(code as i32)))
         };
         let is_timeout = failure.gateway_error() == Some(GatewayError::Timeout);
@@ -299,7 +298,7 @@ impl MethodErrors {
             Cause::Unmatched { .. } => is_read,
             Cause::ReplyTooLarge => is_read && !is_shared,
             _ if failure.asked().is_some() => {
-                let rules = self.rules()?;
+                let rules = self.shape()?;
                 let says = |text: &str| failure.status.message().contains(text);
                 // Resend a lone read after such an error, because the caller's own method may
                 // report the error differently from the batch method.
@@ -325,7 +324,7 @@ impl MethodErrors {
             GatewayError::TooLarge => {
                 // A plain 413 means that the service did not receive the whole request. With a
                 // `grpc-status`, the 413 may be a translation of the service's own error.
-                let is_unary = self.rules().is_none_or(|rules| rules.stream.is_none());
+                let is_unary = self.shape().is_none_or(|rules| rules.stream.is_none());
                 let is_first = attempts.made == 1 && !attempts.may_be_applied;
                 (gateway.is_plain && is_unary && is_first).then_some(Recovery::Bisect)
             }

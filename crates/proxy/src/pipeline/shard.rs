@@ -60,7 +60,6 @@ impl<S> Sharded<S> {
     }
 
     /// Sets the shard for calls that are unbatched because of an operator's bypass.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_bypass(self, lane: Option<S>) -> Self {
         Self {

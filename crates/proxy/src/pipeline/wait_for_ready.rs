@@ -15,7 +15,7 @@ use ferry_layers::{
     internal::{Reservation, Wait},
 };
 use ferry_policy::{MethodState, Mode, Resolved};
-use ferry_wire::{Scan, rules::Learned};
+use ferry_wire::{Learned, Scan};
 use futures_util::future::{BoxFuture, Either, FutureExt as _, TryFutureExt as _};
 use http::uri::Authority;
 use tokio::time::{Instant, timeout_at};
@@ -175,7 +175,7 @@ impl Waiting {
                 .into_iter()
                 .cloned()
                 .collect(),
-            timeout: resolved.timeout.without_deadline(),
+            timeout: resolved.policy.upstream.timeout().without_deadline(),
         }
     }
 

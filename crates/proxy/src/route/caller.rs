@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Instant};
 
 use ferry_base::transport::ClientCertificate;
 use ferry_layers::internal::{TraceContext, now};
-use ferry_policy::{Classify, MetadataRules, Role, application_baggage};
+use ferry_policy::{MetadataRules, Role, application_baggage};
 use http::{
     HeaderMap, HeaderName, HeaderValue, Request, Uri, header,
     request::Parts,
@@ -215,7 +215,7 @@ pub(crate) fn explained(
     let Some(reason) = alone else {
         return call::explained("forwarded", None);
     };
-    let keeps = |name: &&HeaderName| rules.classify(name.as_str()) == Classify::Alone;
+    let keeps = |name: &&HeaderName| rules.role(name.as_str()) == Role::Alone;
     match headers
         .keys()
         .find(keeps)

@@ -7,9 +7,8 @@ use bytes::Bytes;
 use ferry_layers::internal::now;
 use ferry_policy::{Check, MetadataRules, OnFailure, RouteSpec};
 use ferry_wire::{
-    Form, Piece, Plan, Scan,
+    Form, Learned, Piece, Plan, Scan,
     frame::{self, HEADER, Unary},
-    rules::Learned,
 };
 use http::{HeaderMap, HeaderName, request::Parts};
 use tonic::Status;

@@ -21,7 +21,6 @@ impl Metrics {
     ///
     /// # Errors
     /// If this registry already has it.
-    #[doc(hidden)]
     pub fn calls(&self) -> prometheus::Result<IntCounterVec> {
         self.keep(IntCounterVec::new(opts(names::CALLS), &["method", "code"])?)
     }

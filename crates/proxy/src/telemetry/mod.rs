@@ -31,14 +31,11 @@ pub use limits::LimitMetrics;
 pub use metrics::{ForwardedMetrics, MethodMetrics, Metrics, outcome_name};
 pub use observed::{Forecast, LingerForecast, ObservedCounts, ObservedMetrics, reasons};
 pub(crate) use pace::UNBATCHED_SUFFIX;
-#[doc(hidden)]
 pub use recent::ListedBatch;
 pub use recent::{Recent, RecentBatch};
-#[doc(hidden)]
 pub use requests::Requests;
 pub(crate) use requests::{MethodRequests, OpenRequest, Size};
 pub use sent::Sent;
 pub use separating_keys::{SeparatingKey, SeparatingKeys};
 pub use traces::{BatchSpan, Traces, TracesError};
-#[doc(hidden)]
 pub use unsent::{Incident, UnsentCalls, UnsentReport};

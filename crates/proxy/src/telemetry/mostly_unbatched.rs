@@ -10,7 +10,7 @@ use std::sync::{
     atomic::{AtomicU32, Ordering::Relaxed},
 };
 
-use ferry_wire::{Plan, rules::OldReply};
+use ferry_wire::{OldReply, Plan};
 
 /// The score at which to warn. It is high enough that an operator's few test calls cause no
 /// warning.
@@ -102,11 +102,11 @@ impl MostlyUnbatched {
 /// Returns extra advice for the case that the calls come from legacy clients. Returns `None` if the
 /// rule already converts calls or merges equal reads, since it then cannot take another lift.
 fn for_old_clients(reason: &str, plan: &Plan) -> Option<String> {
-    if plan.lift().is_some() || plan.wrap().is_some() || plan.rules().merges_equal {
+    if plan.lift().is_some() || plan.wrap().is_some() || plan.shape().merges_equal {
         return None;
     }
     let add_lift = "If clients send the fields of one entry instead, add a lift";
-    Some(match (reason, &plan.rules().old_reply) {
+    Some(match (reason, &plan.shape().old_reply) {
         ("empty", None) => add_lift.to_owned(),
         ("empty", Some(OldReply::Singular(field))) => {
             format!("{add_lift}, and under reply: legacy: {field}")

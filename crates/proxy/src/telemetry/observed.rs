@@ -227,7 +227,6 @@ impl ObservedMetrics {
     }
 
     /// Returns the number of calls whose error would have failed their whole batch.
-    #[doc(hidden)]
     pub fn failed_calls(&self) -> u64 {
         self.failed.load(Relaxed)
     }
@@ -270,7 +269,6 @@ impl ObservedMetrics {
 
     /// Returns what a fixed linger would have saved so far; `None` until a call would have been
     /// batched.
-    #[doc(hidden)]
     pub fn linger_forecast(&self) -> Option<LingerForecast> {
         let calls = self.batch_entries.get_sample_count() + self.saved.get();
         let saved = self.lingering_saved.load(Relaxed);
@@ -287,7 +285,6 @@ impl ObservedMetrics {
     }
 
     /// Returns what `enforce` would have done so far; `None` until a call would have been batched.
-    #[doc(hidden)]
     pub fn forecast(&self) -> Option<Forecast> {
         let many = self.batch_entries.get_sample_count();
         let calls = Some(many + self.saved.get()).filter(|_| many > 0)?;

@@ -15,9 +15,7 @@ use std::{
 
 use ferry_base::command::WRITE_ID;
 use ferry_layers::internal::lock;
-use ferry_policy::{
-    Classify, MetadataRules, Role, application_baggage, vocabulary::is_idempotency_key,
-};
+use ferry_policy::{MetadataRules, Role, application_baggage, vocabulary::is_idempotency_key};
 use http::HeaderMap;
 use serde::Serialize;
 
@@ -85,7 +83,6 @@ pub struct SeparatingKey {
 impl SeparatingKey {
     /// Returns whether nearly every call has its own value, so that no amount of waiting would let
     /// calls merge.
-    #[doc(hidden)]
     pub fn is_per_call(&self) -> bool {
         self.effect == PER_CALL
     }
@@ -133,7 +130,7 @@ impl SeparatingKeys {
     fn look_at(&self, headers: &HeaderMap) -> Option<String> {
         let mut per_call = None;
         for name in headers.keys().map(|name| name.as_str()) {
-            let is_ignored = self.rules.classify(name) == Classify::Ignore;
+            let is_ignored = self.rules.role(name).may_differ();
             if is_ignored || name == WRITE_ID || name.len() > MAX_NAME_BYTES {
                 continue;
             }
@@ -159,7 +156,6 @@ impl SeparatingKeys {
     }
 
     /// Returns a per-call key that the latest inspected call of the method at `path` carried.
-    #[doc(hidden)]
     pub fn per_call_key(&self, path: &str) -> Option<SeparatingKey> {
         let name = lock(&self.per_call).get(path)?.clone()?;
         let finding = self.finding(&name, lock(&self.keys).get(&name)?)?;
@@ -176,7 +172,7 @@ impl SeparatingKeys {
     }
 
     fn finding(&self, name: &str, seen: &Seen) -> Option<SeparatingKey> {
-        let is_alone = self.rules.classify(name) == Classify::Alone;
+        let is_alone = self.rules.role(name) == Role::Alone;
         let effect = match () {
             () if is_alone => "a call with this key is forwarded unbatched",
             () if seen.is_per_call => PER_CALL,

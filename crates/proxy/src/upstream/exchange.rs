@@ -37,7 +37,6 @@ impl RemoteClient {
     ///
     /// # Errors
     /// The call's status, if it is not OK.
-    #[doc(hidden)]
     pub async fn exchange(
         &self,
         path: &str,

@@ -26,7 +26,6 @@ pub use leader::{LeaderCall, LeaderTracker};
 pub(crate) use leader::{LeaderHint, MAX_REDIRECTS, lost_leader, no_leader};
 pub(crate) use omitted::{Omission, Omitted};
 pub(crate) use origin::Origin;
-#[doc(hidden)]
 pub use pool::is_http_not_found;
 pub use reflection::ReflectionError;
 pub(crate) use repeat::Repeatable;

@@ -66,7 +66,6 @@ impl RemoteClient {
     ///
     /// # Errors
     /// If the upstream cannot be reached, has no reflection, or describes no service.
-    #[doc(hidden)]
     pub async fn reflect(&self, headers: &HeaderMap) -> Result<Arc<[u8]>, ReflectionError> {
         Ok(self.reflect_services(headers).await?.0)
     }
@@ -76,7 +75,6 @@ impl RemoteClient {
     ///
     /// # Errors
     /// If the upstream cannot be reached, has no reflection, or describes no service.
-    #[doc(hidden)]
     pub async fn reflect_services(
         &self,
         headers: &HeaderMap,
@@ -101,7 +99,6 @@ impl RemoteClient {
 
     /// Returns whether the upstream's v1 reflection answers a request for `symbol` with a file of
     /// that symbol's package. The upstream need not list the symbol as a service.
-    #[doc(hidden)]
     pub async fn describes(&self, symbol: &str, headers: &HeaderMap) -> bool {
         let replica = Replica {
             client: self,
@@ -117,7 +114,6 @@ impl RemoteClient {
     }
 
     /// Returns, for each open connection, whether descriptors have been requested on it.
-    #[doc(hidden)]
     pub fn reflected_connections(&self) -> Vec<bool> {
         let connections = self.latest().connections().into_iter();
         connections

@@ -77,14 +77,12 @@ impl RemoteClient {
     }
 
     /// Returns the address and id of each open connection.
-    #[doc(hidden)]
     pub fn vantages(&self) -> Vec<Vantage> {
         let all = self.candidates().into_iter();
         all.map(|candidate| candidate.vantage).collect()
     }
 
     /// Returns whether some address has only new connections, as after a replica's restart.
-    #[doc(hidden)]
     pub fn has_new_address(&self) -> bool {
         self.candidates()
             .iter()
@@ -92,7 +90,6 @@ impl RemoteClient {
     }
 
     /// Marks all connections as new, so that surveys read them again.
-    #[doc(hidden)]
     pub fn forget_surveys(&self) {
         for (_, connection) in self.latest().connections() {
             *lock(&connection.reflected) = None;
@@ -104,7 +101,6 @@ impl RemoteClient {
     ///
     /// With `is_search`, also reads them on a temporary connection, since a load balancer may have
     /// routed none of the pooled connections to some release.
-    #[doc(hidden)]
     pub async fn survey(
         &self,
         headers: &HeaderMap,

@@ -16,7 +16,6 @@ use crate::types::LogId;
 const FENCES: &str = "ferry-fences";
 
 /// The advice to give if a port accepts connections, but does not serve the cluster's calls.
-#[doc(hidden)]
 pub const WHICH_PEER_ADDRESS: &str = "check that this is the node's peer address (peer.address in \
                                       its file), not its client or admin port";
 

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use ferry_policy::Effect;
+use ferry_draft::Effect;
 use ferry_wire::FieldState;
 use prost_reflect::{DynamicMessage, MessageDescriptor, Value};
 
@@ -70,7 +70,7 @@ impl Case<'_> {
         };
         let requests = Vec::from_iter(entries.filter_map(decoded));
 
-        let rules = rule.plan.rules();
+        let rules = rule.plan.shape();
         let conditions = rule
             .plan
             .alone_if()
@@ -192,7 +192,7 @@ fn unset(
     let mut paths = Vec::new();
     for field in kind.fields() {
         let path = format!("{prefix}{}", field.name());
-        if exempt.contains(&path) || ferry_policy::is_output_only(&field) {
+        if exempt.contains(&path) || ferry_draft::is_output_only(&field) {
             continue;
         }
         let holders = messages.iter().filter(|message| message.has_field(&field));

@@ -6,8 +6,8 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
+use ferry_draft::Effect;
 use ferry_policy::{
-    Effect,
     compare::in_json,
     is_key_name,
     vocabulary::{

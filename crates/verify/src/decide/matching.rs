@@ -1,8 +1,8 @@
 //! Chooses `reply.match`, which says how each caller's part of a reply is found, and
 //! `reply.missing`, which says what a missing part means. `Case::conclude` runs this check.
 
-use ferry_policy::Effect;
-use ferry_wire::rules::{Matching, ValueType};
+use ferry_draft::Effect;
+use ferry_wire::{Matching, ValueType};
 
 use super::{
     conclusion::{Inquiry, Need, lines, setting},
@@ -37,7 +37,7 @@ pub(crate) fn matches<'a>(draft: &Draft<'a>, selector: &str, keys: &Keys) -> Vec
     if let Some(written) = draft.file.get(selector, MATCH)
         && let Some(pairs) = written["key"].as_object()
     {
-        let is_too_wide = !rule.plan.rules().read
+        let is_too_wide = !rule.plan.shape().read
             && pairs.len() > 1
             && !pairs.keys().all(|entry| keys.may_widen_key(entry));
         let parts = Vec::from_iter(pairs.values().filter_map(|part| part.as_str()));
@@ -52,7 +52,7 @@ pub(crate) fn matches<'a>(draft: &Draft<'a>, selector: &str, keys: &Keys) -> Vec
     let mut all = Vec::from_iter(values.into_iter().map(|value| setting(MATCH, value, "")));
     let by_position = setting(MATCH, POSITION, "");
     all.insert(
-        if rule.plan.rules().read { all.len() } else { 0 },
+        if rule.plan.shape().read { all.len() } else { 0 },
         by_position,
     );
     let loaded = |matching: Setting| {
@@ -76,7 +76,7 @@ pub(crate) fn matches<'a>(draft: &Draft<'a>, selector: &str, keys: &Keys) -> Vec
 /// setting is missing or only inferred.
 pub(crate) fn is_match_open(draft: &Draft<'_>, selector: &str) -> bool {
     let rule = draft.rule(selector);
-    let is_written = draft.has(selector, MATCH) && !rule.plan.rules().is_inferred;
+    let is_written = draft.has(selector, MATCH) && !rule.plan.shape().is_inferred;
     rule.plan.reply().split.is_some() && !is_written
 }
 
@@ -120,7 +120,7 @@ impl<'d> Inquiry<'_, 'd> {
                 return;
             }
         }
-        let is_by_position = matches!(self.rule().plan.rules().matching, Matching::Position(_));
+        let is_by_position = matches!(self.rule().plan.shape().matching, Matching::Position(_));
         if !is_by_position && !is_right && self.may_go_by_position() {
             self.object(Reason::KeyFindsNoParts);
         }
@@ -139,7 +139,7 @@ impl<'d> Inquiry<'_, 'd> {
     /// Doubts a written `reply.match` that pairs two different fields, and passes only because the
     /// samples give them the same value.
     pub(super) fn paired_fields(&mut self) {
-        let Matching::Key(pairs) = &self.rule().plan.rules().matching else {
+        let Matching::Key(pairs) = &self.rule().plan.shape().matching else {
             return;
         };
         let mut names = pairs.iter().map(|pair| (&pair.entry.name, &pair.part.name));
@@ -176,7 +176,7 @@ impl<'d> Inquiry<'_, 'd> {
     /// aliases. Other writes are exempt: a create names its record itself, and a delete can be
     /// repeated.
     fn fails_aliases(&self) -> bool {
-        let rules = self.rule().plan.rules();
+        let rules = self.rule().plan.shape();
         let Matching::Key(key) = &rules.matching else {
             return false;
         };

@@ -106,7 +106,7 @@ impl<'a> Draft<'a> {
     /// Returns a copy of the draft in which the rule of `selector` sends equal reads as separate
     /// entries.
     pub(crate) fn without_deduplication(&self, selector: &str) -> Self {
-        if !self.rule(selector).plan.rules().deduplicates() {
+        if !self.rule(selector).plan.shape().deduplicates() {
             return self.clone();
         }
         let setting = Setting {

@@ -65,7 +65,7 @@ impl Draft<'_> {
         let batch = &former.rule(selector).target[1..];
         let inherits = |draft: &Self| {
             rule_of(&draft.policy, batch)
-                .is_some_and(|rule| !rule.plan.rules().inherited_from.is_empty())
+                .is_some_and(|rule| !rule.plan.shape().inherited_from.is_empty())
         };
         if !inherits(former) || inherits(&self) {
             return Ok(self);
@@ -92,7 +92,7 @@ impl Draft<'_> {
 
     /// Returns whether a method is listed under `limited`.
     pub(crate) fn is_limited(&self, selector: &str) -> bool {
-        let listed = self.policy.resolve().limited;
+        let listed = &self.policy.limited;
         listed.iter().any(|method| method.path[1..] == *selector)
     }
 

@@ -2,7 +2,8 @@
 //! as reads, such as `Score`. `ferry verify` and `ferry record` ask the owner whether they change
 //! anything.
 
-use ferry_policy::{Effect, Method, Mode};
+use ferry_draft::Effect;
+use ferry_policy::{Method, Mode};
 use prost_reflect::MethodDescriptor;
 
 use crate::{edit::draft::Draft, trials::baseline::Baseline};
@@ -13,7 +14,7 @@ pub(crate) fn by_name(rule: &Method, method: &MethodDescriptor) -> bool {
     rule.mode != Mode::Off
         && rule.on_error.bisect.is_empty()
         && rule.on_error.retry.is_none()
-        && !rule.plan.rules().read
+        && !rule.plan.shape().read
         && matches!(Effect::of(method), Effect::Unknown | Effect::Read)
 }
 
@@ -38,7 +39,7 @@ pub(crate) fn is_answered(draft: &Draft<'_>, selector: &str) -> bool {
 }
 
 fn is_drafted_write(rule: &Method) -> bool {
-    rule.mode == Mode::Observe && !rule.plan.rules().read
+    rule.mode == Mode::Observe && !rule.plan.shape().read
 }
 
 pub(crate) fn question(method: &str) -> String {

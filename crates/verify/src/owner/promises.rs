@@ -46,7 +46,7 @@ fn batch_method<'a>(
     policy: &'a Policy,
     about: About,
 ) -> Result<&'a String> {
-    let fits = |rule: &&Method| about == About::ReadsToo || !rule.plan.rules().read;
+    let fits = |rule: &&Method| about == About::ReadsToo || !rule.plan.shape().read;
     let rules = || policy.methods.iter().filter(fits);
     let or_read = if about == About::ReadsToo {
         ", a read"
@@ -159,7 +159,7 @@ impl Promises {
         fields: &[OpenField],
     ) -> Option<Vec<Sign>> {
         let ask = || {
-            let is_read = rule.plan.rules().read;
+            let is_read = rule.plan.shape().read;
             let prompt = refusal_answers::prompt(is_read);
             let mut question = refusal_answers::question(&rule.target[1..], fields, is_read);
             question.push(prompt.clone());

@@ -2,12 +2,12 @@
 //! the offer of `--sequential`, which lets them merge.
 
 use ferry_policy::Method;
-use ferry_wire::{KeyUse, rules::Matching};
+use ferry_wire::{KeyUse, Matching};
 
 /// Returns the fields in which two writes must differ to share a batch, worded to follow "calls
 /// with the same". Returns `None` if `rule` has no such fields.
 pub(crate) fn separating_fields(rule: &Method) -> Option<String> {
-    let (plan, rules) = (&rule.plan, rule.plan.rules());
+    let (plan, rules) = (&rule.plan, rule.plan.shape());
     if rules.read || rules.is_sequential {
         return None;
     }

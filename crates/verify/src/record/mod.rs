@@ -14,8 +14,9 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
+use ferry_draft::Effect;
 use ferry_policy::{
-    Descriptors, Effect, Mode, Policy,
+    Descriptors, Mode, Policy,
     vocabulary::{is_idempotency_key, may_be_secret, may_hold_secret, only_routes},
 };
 use ferry_proxy::accept::request::tap::Exchange;
@@ -80,13 +81,7 @@ impl<'a> Recorder<'a> {
         others: &[String],
     ) -> Result<Self> {
         let mut paths = Vec::from_iter(policy.methods.iter().map(|rule| rule.path.clone()));
-        paths.extend(
-            policy
-                .resolve()
-                .limited
-                .iter()
-                .map(|method| method.path.clone()),
-        );
+        paths.extend(policy.limited.iter().map(|method| method.path.clone()));
         for name in others {
             paths.push(format!(
                 "/{}",
@@ -206,12 +201,18 @@ impl<'a> Recorder<'a> {
             return vec![line];
         }
 
-        let renew = self
-            .descriptors
-            .field_to_renew(&track.method, track.rule, &line.request);
-        let mut idempotency_keys =
-            self.descriptors
-                .idempotency_keys(&track.method, track.rule, &line.request);
+        let renew = ferry_draft::field_to_renew(
+            &self.descriptors,
+            &track.method,
+            track.rule,
+            &line.request,
+        );
+        let mut idempotency_keys = ferry_draft::idempotency_keys(
+            &self.descriptors,
+            &track.method,
+            track.rule,
+            &line.request,
+        );
         if renew.as_ref().is_some_and(|(_, is_scope)| *is_scope) {
             // `verify` can use a new scope only if the write has no other placeholder, so renew only
             // what the server must not see twice.
@@ -269,11 +270,15 @@ impl<'a> Recorder<'a> {
         let names_record = |request: &Value| {
             !Needs::of(request).is_empty() || has_old_keys && !leaves(request).is_empty()
         };
-        let (method, request) = self
-            .descriptors
-            .read_backs(&track.method, track.rule, &write.request, drafted)
-            .into_iter()
-            .find(|(_, request)| names_record(request))?;
+        let (method, request) = ferry_draft::read_backs(
+            &self.descriptors,
+            &track.method,
+            track.rule,
+            &write.request,
+            drafted,
+        )
+        .into_iter()
+        .find(|(_, request)| names_record(request))?;
         if !Needs::of(&request).replies.is_empty() {
             write.name = Some(name);
         }

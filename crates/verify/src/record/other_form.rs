@@ -7,7 +7,7 @@
 use std::{collections::BTreeSet, fmt, path::Path};
 
 use ferry_policy::{Method, Policy};
-use ferry_wire::{records, rules::OldReply};
+use ferry_wire::{OldReply, records};
 use prost_reflect::{FieldDescriptor, Kind, MethodDescriptor};
 use serde_json::json;
 
@@ -46,7 +46,7 @@ impl OtherForm {
                 .split
                 .as_ref()
                 .map(|split| split.name.clone()),
-            old_reply: rule.plan.rules().old_reply.clone(),
+            old_reply: rule.plan.shape().old_reply.clone(),
             instead: BTreeSet::new(),
             beside: BTreeSet::new(),
         })
@@ -104,12 +104,12 @@ impl OtherForm {
             }
             _ => format!("{}: {list}", list.strip_suffix('s').unwrap_or(list)),
         };
-        let files = policy.descriptor_files().iter();
+        let files = policy.descriptor_files.iter();
         let files = files.map(|file| file.strip_prefix(folder).unwrap_or(file));
         let files = files.filter(|file| *file != FILE);
         let mut sources =
             Vec::from_iter(files.map(|file| json!(file.to_string_lossy()).to_string()));
-        if policy.reflection().is_used {
+        if policy.reflection.is_used {
             sources.push("reflection".into());
         }
         sources.push(FILE.into());

@@ -72,7 +72,7 @@ impl<'a> Selection<'a> {
     }
 
     fn merges_equal(&self) -> bool {
-        self.rule.is_some_and(|rule| rule.plan.rules().merges_equal)
+        self.rule.is_some_and(|rule| rule.plan.shape().merges_equal)
     }
 
     fn can_share(&self, one: &Heard, other: &Heard) -> bool {

@@ -8,8 +8,9 @@ use std::{
 };
 
 use bytes::Bytes;
+use ferry_draft::Effect;
 use ferry_policy::{
-    Descriptors, Effect, Method, Policy, ReplyErrors, Role, application_baggage, compare::in_json,
+    Descriptors, Method, Policy, ReplyErrors, Role, application_baggage, compare::in_json,
     vocabulary::is_request_id,
 };
 use ferry_proxy::accept::request::tap::{Exchange, has_single_form};
@@ -62,13 +63,13 @@ impl<'a> Track<'a> {
         Self {
             selector: selector.to_owned(),
             is_read: rule.map_or(Effect::of(&method) == Effect::Read, |rule| {
-                rule.plan.rules().read
+                rule.plan.shape().read
             }),
             errors: ReplyErrors::of(&method, rule),
             selection: Selection::new(rule),
             last_problem: None,
             legacy: rule
-                .and_then(|rule| descriptors.legacy_request(rule))
+                .and_then(|rule| ferry_draft::legacy_request(&descriptors, rule))
                 .filter(|legacy| legacy.full_name() != method.input().full_name()),
             other_form: rule.and_then(|rule| OtherForm::of(rule, &method)),
             method,
@@ -150,7 +151,7 @@ impl<'a> Track<'a> {
             && let Some(other) = from_json(&anonymous, &kind)
                 .ok()
                 .and_then(|message| mergeable(rule, &message.into()))
-            && (rule.plan.rules().has_call_id()
+            && (rule.plan.shape().has_call_id()
                 || piece
                     .as_ref()
                     .is_none_or(|own| own.partition() != other.partition()))

@@ -4,7 +4,7 @@
 use std::fmt;
 
 use ferry_policy::{Method, Mode};
-use ferry_wire::rules::Matching;
+use ferry_wire::Matching;
 
 use crate::{
     decide::{
@@ -149,7 +149,7 @@ impl Checklist<'_> {
         if let Some(split) = &plan.reply().split
             && found.open.is_empty()
         {
-            let by = match &plan.rules().matching {
+            let by = match &plan.shape().matching {
                 Matching::Key(pairs) if !pairs[0].part.name.is_empty() => {
                     &Vec::from_iter(pairs.iter().map(|pair| &*pair.part.name)).join(" and ")[..]
                 }
@@ -169,7 +169,7 @@ impl Checklist<'_> {
                 }
             ));
         }
-        if plan.rules().is_sequential {
+        if plan.shape().is_sequential {
             checks.push("writes to one key merge, as you have promised".into());
         }
         checks.extend(found.legacy.map(String::from));

@@ -81,7 +81,7 @@ pub(crate) fn failures(
         }
     };
     for found in &verified.findings {
-        let is_read = verified.draft.rule(&found.method).plan.rules().read;
+        let is_read = verified.draft.rule(&found.method).plan.shape().read;
         add(
             &found.method,
             Level::Always,

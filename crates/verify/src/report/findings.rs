@@ -209,7 +209,7 @@ impl Findings {
             self.warnings.push(Warning::Note(UNTESTED_PROMISE.into()));
         }
 
-        self.is_timed &= !baseline.rule.plan.rules().merges_equal;
+        self.is_timed &= !baseline.rule.plan.shape().merges_equal;
     }
 
     /// Records the `unbatched` fields, whose calls do not merge. Warns about the other `unset`

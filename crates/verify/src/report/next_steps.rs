@@ -5,7 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Result, ensure};
-use ferry_policy::{Effect, Method, Mode, Policy};
+use ferry_draft::Effect;
+use ferry_policy::{Method, Mode, Policy};
 
 use crate::{
     decide::{
@@ -371,7 +372,7 @@ format!("Does the {field} of {method} only name a call?"),
             let (fields, has_write) = methods
                 .entry(short_name(self.policy, &rule.target[1..]))
                 .or_default();
-            *has_write |= !rule.plan.rules().read;
+            *has_write |= !rule.plan.shape().read;
             for field in &found.asks.open_fields {
                 if fields.iter().all(|known| known.path != field.path) {
                     fields.push(field.clone());

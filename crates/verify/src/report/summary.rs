@@ -82,7 +82,7 @@ impl Summary {
                 .filter_map(|found| found.unconfirmed().map(String::from))
                 .collect(),
             has_blind_spot: findings.iter().any(|found| {
-                let write = rule_of(policy, &found.method).filter(|rule| !rule.plan.rules().read);
+                let write = rule_of(policy, &found.method).filter(|rule| !rule.plan.shape().read);
                 found.has_merged
                     && write.is_some_and(|rule| {
                         rule.mode == Mode::Enforce && !policy.reply_fields(&rule.path).is_empty()

@@ -26,7 +26,7 @@ pub(crate) fn ranked<'a>(rule: &Method, own: &[&'a Sample], all: &[&'a Sample]) 
     // sample creates. A drafted read is otherwise unlikely to find anything.
     let has_records =
         |sample: &&Sample| !relations::setups(sample, all, &Needs::default()).is_empty();
-    if rule.plan.rules().read
+    if rule.plan.shape().read
         && own.iter().filter(|sample| sample.is_recorded).count() > 1
         && !own.iter().any(has_records)
     {
@@ -53,7 +53,7 @@ pub(crate) fn ranked<'a>(rule: &Method, own: &[&'a Sample], all: &[&'a Sample]) 
         let repeats = |earlier: &usize| {
             pair(*earlier, place).is_some_and(|(one, other)| repeats_key(rule, one, other))
         };
-        let is_equal_read = rule.plan.rules().read
+        let is_equal_read = rule.plan.shape().read
             && sample.needs.is_empty()
             && own[..place]
                 .iter()

@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 use ferry_policy::{Descriptors, Method, json::UNKNOWN_FIELDS};
-use ferry_wire::rules::{Matching, OldReply};
+use ferry_wire::{Matching, OldReply};
 use prost_reflect::{FieldDescriptor, MessageDescriptor};
 use serde_json::{Map, Value, json};
 
@@ -34,7 +34,7 @@ struct ReplyFields {
 
 impl ReplyFields {
     fn of(rule: &Method) -> Option<Self> {
-        let rules = rule.plan.rules();
+        let rules = rule.plan.shape();
         let steps = rules
             .parts_holder
             .iter()
@@ -64,7 +64,7 @@ impl Forms {
         let mut fields = Vec::new();
         for lifted in &lift.fields {
             let mut target = None;
-            if !rule.plan.rules().lifts_element {
+            if !rule.plan.shape().lifts_element {
                 target = Some(list.kind().as_message()?.get_field(lifted.to)?);
             }
             fields.push((legacy.get_field(lifted.from)?, target));
@@ -218,7 +218,7 @@ pub(crate) fn old_reply(
     reply: &Value,
     kind: &MessageDescriptor,
 ) -> Option<OldReply> {
-    let rules = rule.plan.rules();
+    let rules = rule.plan.shape();
     let list = kind.get_field_by_name(&rule.plan.reply().split.as_ref()?.name)?;
     // Parts that are matched by index may report only failures, so their list can be empty.
     if value_of(reply, &list).is_some()

@@ -22,8 +22,9 @@ use std::{collections::BTreeMap, path::Path, rc::Rc};
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use bytes::Bytes;
+use ferry_draft::{Effect, ReadKey};
 use ferry_policy::{
-    Descriptors, Effect, Policy, ReadKey, ReplyErrors, is_key_name,
+    Descriptors, Policy, ReplyErrors, is_key_name,
     vocabulary::{names_attempt, names_quantity},
 };
 use http::{HeaderMap, HeaderName, HeaderValue};
@@ -186,7 +187,7 @@ impl Samples {
                 policy
                     .methods
                     .iter()
-                    .any(|rule| rule.path[1..] == selector && rule.plan.rules().read)
+                    .any(|rule| rule.path[1..] == selector && rule.plan.shape().read)
             };
             let is_settled =
                 |todo: &str| line.recorded && todo.starts_with(WRITE_NOTE) && is_read();
@@ -303,8 +304,8 @@ impl Sample {
         let selector = selector_named(&line.method, policy, descriptors)?;
         let method = descriptors.method(&selector).map_err(anyhow::Error::msg)?;
         let rule = policy.methods.iter().find(|it| it.path[1..] == selector);
-        let is_declared_read = rule.is_some_and(|rule| rule.plan.rules().read)
-            || ferry_policy::has_no_side_effects(&method);
+        let is_declared_read = rule.is_some_and(|rule| rule.plan.shape().read)
+            || ferry_draft::has_no_side_effects(&method);
         let header = |(name, value): (&String, &String)| {
             let both = HeaderName::try_from(name)
                 .ok()
@@ -419,7 +420,7 @@ impl Sample {
         if self.effect == Effect::Read {
             return Vec::new();
         }
-        let keys = ferry_policy::read_keys(&self.method);
+        let keys = ferry_draft::read_keys(&self.method);
         keys.iter().filter_map(|key| self.fixed(key)).collect()
     }
 
@@ -438,7 +439,7 @@ impl Sample {
     /// Returns whether this write creates a record that can be read, and seems only to refer to
     /// existing ones, as an order refers to its customer. No read of those shows a balance or a stock.
     pub(crate) fn only_refers(&self) -> bool {
-        let keys = ferry_policy::read_keys(&self.method);
+        let keys = ferry_draft::read_keys(&self.method);
         let (existing, others): (Vec<_>, Vec<_>) =
             keys.iter().partition(|key| self.fixed(key).is_some());
         let is_set = |key: &&ReadKey| key.paths.iter().any(|path| self.sets(path));

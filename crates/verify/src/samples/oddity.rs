@@ -7,7 +7,8 @@
 
 use std::fmt;
 
-use ferry_policy::{Effect, is_key_name, json::UNKNOWN_FIELDS, vocabulary::is_range_word};
+use ferry_draft::Effect;
+use ferry_policy::{is_key_name, json::UNKNOWN_FIELDS, vocabulary::is_range_word};
 use prost_reflect::Kind;
 use serde_json::{Value, json};
 

@@ -8,7 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ferry_policy::Effect;
+use ferry_draft::Effect;
 use serde_json::Value;
 
 use super::{Sample, oddity::leaves, run::as_text, template::Needs};

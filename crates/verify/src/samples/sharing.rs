@@ -7,14 +7,12 @@ use std::{
 };
 
 use bytes::Bytes;
+use ferry_draft::Drafts;
 use ferry_policy::{
-    Classify, Descriptors, Drafts, MetadataRules, Method,
+    Descriptors, MetadataRules, Method, Role,
     vocabulary::{is_idempotency_key, is_request_id, may_be_secret, only_routes},
 };
-use ferry_wire::{
-    FieldState, KeyUse, Piece, Reason, Scan,
-    rules::{Matching, OldReply},
-};
+use ferry_wire::{FieldState, KeyUse, Matching, OldReply, Piece, Reason, Scan};
 use prost_reflect::{Kind, MessageDescriptor};
 use serde_json::Value;
 
@@ -89,7 +87,7 @@ impl KeySetting {
             keys.into_iter().all(|key| seen.insert(*key))
         };
         let is_entry_key = rule.plan.keys() == KeyUse::Distinct && !calls.into_iter().all(is_new);
-        let fields = match &rule.plan.rules().matching {
+        let fields = match &rule.plan.shape().matching {
             Matching::Key(pairs) if !is_entry_key => {
                 Vec::from_iter(pairs.iter().map(|pair| pair.entry.name.clone()))
             }
@@ -103,7 +101,7 @@ impl KeySetting {
                 "key".to_owned()
             },
             is_entry_key,
-            sorts: !rule.plan.rules().sort_by.is_empty(),
+            sorts: !rule.plan.shape().sort_by.is_empty(),
             are_existing,
         }
     }
@@ -268,7 +266,7 @@ impl Sharing<'_> {
         if let Some(name) = call
             .headers
             .keys()
-            .find(|name| self.metadata.classify(name) == Classify::Alone)
+            .find(|name| self.metadata.role(name) == Role::Alone)
         {
             return Err(Separator::UnbatchableHeader(name.clone()));
         }
@@ -310,7 +308,7 @@ impl Sharing<'_> {
     /// Returns whether the method is a write whose parts are matched by the request's field at
     /// `path`.
     fn finds_write_by(&self, path: &str) -> bool {
-        let rules = self.rule.plan.rules();
+        let rules = self.rule.plan.shape();
         let is_key = |name: &str| last_step(name) == last_step(path);
         !rules.read
             && matches!(&rules.matching, Matching::Key(pairs) if pairs.iter().any(|pair| is_key(&pair.entry.name)))
@@ -322,7 +320,7 @@ impl Sharing<'_> {
 
     fn unknown_field(&self) -> String {
         let mut why = "they have a field that the descriptors lack; update the descriptors if the clients are newer".to_owned();
-        if self.may_lift() && self.rule.plan.rules().old_reply.is_none() {
+        if self.may_lift() && self.rule.plan.shape().old_reply.is_none() {
             why += ", and add a `lift` with `from` if they send an older form";
         }
         why
@@ -331,7 +329,7 @@ impl Sharing<'_> {
     fn no_entries(&self, call: &Candidate) -> String {
         let plan = &self.rule.plan;
         let why = format!("they have no {}", plan.batched_name());
-        let keys = match plan.rules().old_reply.as_ref().or(call.old_reply.as_ref()) {
+        let keys = match plan.shape().old_reply.as_ref().or(call.old_reply.as_ref()) {
             Some(OldReply::Unmappable(field)) => {
                 return format!(
                     "{why}, and ferry cannot map their old reply, since no policy can supply {field}"
@@ -380,7 +378,7 @@ impl Sharing<'_> {
     fn headers(&self, one: &Candidate, other: &Candidate) -> Vec<Separator> {
         let names = BTreeSet::from_iter(one.headers.keys().chain(other.headers.keys()));
         let separates = |name: &&String| {
-            self.metadata.classify(name) == Classify::Identity
+            self.metadata.role(name).is_identity()
                 && one.headers.get(*name) != other.headers.get(*name)
         };
         names

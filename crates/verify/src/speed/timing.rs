@@ -5,8 +5,8 @@ use std::{cell::RefCell, time::Duration};
 
 use anyhow::Result;
 use bytes::Bytes;
+use ferry_draft::Effect;
 use ferry_layers::internal::{Measured, Survey, SurveyStep};
-use ferry_policy::Effect;
 use futures_util::future::try_join_all;
 use tokio::time::{Instant, sleep, timeout_at};
 

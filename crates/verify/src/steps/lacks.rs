@@ -2,7 +2,8 @@
 //! not get.
 
 use anyhow::Result;
-use ferry_policy::{Method, Policy, Unaccounted};
+use ferry_draft::Unaccounted;
+use ferry_policy::{Method, Policy};
 
 use crate::{
     edit::{draft::Draft, policy_file::Setting},

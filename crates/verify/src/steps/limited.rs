@@ -1,7 +1,8 @@
 //! Times the methods under `limited`. Their calls are forwarded, so they need no trials.
 
 use anyhow::Result;
-use ferry_policy::{Effect, Limited};
+use ferry_draft::Effect;
+use ferry_policy::Limited;
 
 use crate::{
     edit::draft::Draft,

@@ -39,7 +39,7 @@ pub(crate) async fn measure(
         .as_ref()
         .filter(|real| real.distinct() > 1)
         .unwrap_or(lab);
-    let measured = if lab.rule.plan.rules().merges_equal {
+    let measured = if lab.rule.plan.shape().merges_equal {
         timing::of_calls(session.server, session.samples, lab.templates[0].sample).await?
     } else {
         timing::of_batches(lab, &case.evidence).await?
@@ -84,14 +84,10 @@ pub(crate) fn declare_group_commit(session: &Session<'_>, outcome: &mut Verified
     };
     let bears = |selector: &str| capacity(selector).is_some_and(Capacity::tolerates_group_commit);
     let policy = &original.policy;
-    let mut writes = policy.methods.iter().filter(|it| !it.plan.rules().read);
+    let mut writes = policy.methods.iter().filter(|it| !it.plan.shape().read);
     if writes.any(|it| capacity(&it.path[1..]).is_some_and(|own| own.group_commit))
         && policy.methods.iter().all(|it| bears(&it.path[1..]))
-        && policy
-            .resolve()
-            .limited
-            .iter()
-            .all(|it| bears(&it.path[1..]))
+        && policy.limited.iter().all(|it| bears(&it.path[1..]))
         && !original.has("", GROUP_COMMIT)
     {
         let setting = Setting {

@@ -56,5 +56,5 @@ fn with_samples<'a>(policy: &'a Policy, samples: &Samples) -> Vec<&'a Limited> {
         let selector = &method.path[1..];
         samples.of(selector).next().is_some() && rule_of(policy, selector).is_none()
     };
-    policy.resolve().limited.iter().filter(is_timed).collect()
+    policy.limited.iter().filter(is_timed).collect()
 }

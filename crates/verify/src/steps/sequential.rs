@@ -3,7 +3,7 @@
 //! not refute it.
 
 use anyhow::Result;
-use ferry_wire::rules::Matching;
+use ferry_wire::Matching;
 
 use crate::{
     decide::{
@@ -30,7 +30,7 @@ pub(crate) async fn settle(
     let selector = tried.lab.selector();
     let rule = draft.rule(selector);
     let (is_written, is_promised) = (
-        rule.plan.rules().is_sequential,
+        rule.plan.shape().is_sequential,
         session.promises.is_sequential(rule),
     );
     let could_merge = separating_fields(rule).is_some() && (is_promised || !tried.is_preset);
@@ -93,7 +93,7 @@ pub(crate) async fn settle(
 /// position. A key cannot distinguish the parts of two entries that share it.
 fn reorders(tried: &Tried<'_>, draft: &Draft<'_>) -> bool {
     let selector = tried.lab.selector();
-    let rules = draft.rule(selector).plan.rules();
+    let rules = draft.rule(selector).plan.shape();
     matches!(rules.matching, Matching::Key(_))
         && rules.generated_id.is_none()
         && draft

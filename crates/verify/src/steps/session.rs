@@ -7,7 +7,8 @@ use std::{
 };
 
 use anyhow::Result;
-use ferry_policy::{Descriptors, Effect, Method, Upstream};
+use ferry_draft::Effect;
+use ferry_policy::{Descriptors, Destination, Method};
 
 use crate::{
     decide::{conclusion::Conclusion, keys::Keys, matching, reason::Reason},
@@ -66,7 +67,7 @@ impl<'a> Session<'a> {
         self.server
             .max_records
             .set(self.server.records.get() + records);
-        let Upstream::Remote { endpoints, .. } = &policy.upstream else {
+        let Destination::Remote { endpoints, .. } = &policy.upstream.destination else {
             return;
         };
         let mut methods = BTreeSet::new();
@@ -174,7 +175,7 @@ impl<'a> Session<'a> {
     pub(crate) fn allowed(&self, rule: &Method) -> Allowed {
         let mut audit = rule
             .plan
-            .rules()
+            .shape()
             .audit
             .clone()
             .unwrap_or_else(ferry_policy::default_audit);
@@ -256,7 +257,7 @@ impl<'a> Session<'a> {
         wanted: fn(&Sample) -> bool,
     ) -> Result<Result<(Tried<'a>, Conclusion), Reason>> {
         let rule = draft.rule(selector);
-        if !rule.plan.rules().read {
+        if !rule.plan.shape().read {
             self.server.reset()?;
         }
         let mut lab =

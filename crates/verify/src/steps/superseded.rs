@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::Result;
-use ferry_policy::Effect;
+use ferry_draft::Effect;
 
 use crate::{
     edit::draft::rule_of,

@@ -4,7 +4,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use anyhow::Result;
-use ferry_policy::Effect;
+use ferry_draft::Effect;
 use tokio::time::Instant;
 
 use crate::{

@@ -241,7 +241,7 @@ pub(crate) async fn run<'a>(
             .iter()
             .filter(|(_, subject)| subject.tried.is_some() && subject.warnings.is_empty());
         let verified = Vec::from_iter(tried.map(|(selector, _)| selector.as_str()));
-        draft = draft.with_file(PolicyFile::new(ferry_policy::without_stale_remarks(
+        draft = draft.with_file(PolicyFile::new(ferry_draft::without_stale_remarks(
             draft.file.text(),
             &draft.policy,
             &verified,
@@ -382,7 +382,7 @@ fn withdraw_refuted(draft: &Draft<'_>, subjects: &mut BTreeMap<String, Subject<'
             *obstacle = reason.clone();
         }
         let is_in_use = rule.mode == Mode::Enforce || subjects.contains_key(selector);
-        if is_in_use && !rule.plan.rules().read && !rule.on_error.bisect.is_empty() {
+        if is_in_use && !rule.plan.shape().read && !rule.on_error.bisect.is_empty() {
             let subject = subjects.entry(selector.to_owned()).or_default();
             subject.on_reason(reason);
             subject.added.clear();

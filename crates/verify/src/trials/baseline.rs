@@ -10,8 +10,9 @@
 
 use std::{cell::RefCell, collections::BTreeSet, rc::Rc};
 
-use ferry_policy::{Effect, Method, compare::Difference, gets_record};
-use ferry_wire::{Piece, rules::StatusRule};
+use ferry_draft::{Effect, gets_record};
+use ferry_policy::{Method, compare::Difference};
+use ferry_wire::{Piece, StatusRule};
 
 use super::compare::{Allowed, Answer, Comparison};
 use crate::samples::{
@@ -59,7 +60,7 @@ impl<'a> Template<'a> {
                     })
             }
         };
-        rule.plan.rules().read && !self.is_fresh && self.answer.as_ref().is_some_and(is_empty)
+        rule.plan.shape().read && !self.is_fresh && self.answer.as_ref().is_some_and(is_empty)
     }
 
     /// Returns the samples that delete a call's records, or none if the template has fixed keys.
@@ -171,7 +172,7 @@ impl<'a> Baseline<'a> {
     }
 
     pub(crate) fn is_read(&self) -> bool {
-        self.rule.plan.rules().read
+        self.rule.plan.shape().read
     }
 
     pub(crate) fn is_fresh(&self) -> bool {

@@ -15,7 +15,7 @@ use ferry_proxy::{
     call::EXPLAIN,
     upstream::{Replies, is_http_not_found},
 };
-use ferry_wire::{frame::STATUS_NAMES, rules::Audit};
+use ferry_wire::{Audit, frame::STATUS_NAMES};
 use http::HeaderMap;
 use prost_reflect::{DynamicMessage, MessageDescriptor, SerializeOptions};
 use serde_json::{Value, json};

@@ -5,10 +5,8 @@
 //! An id or a total advances with each entry, and reads 7, 9, 10.
 
 use anyhow::Result;
-use ferry_policy::{
-    Unaccounted,
-    vocabulary::{is_log_position, may_be_same_value},
-};
+use ferry_draft::Unaccounted;
+use ferry_policy::vocabulary::{is_log_position, may_be_same_value};
 use prost_reflect::{MessageDescriptor, MethodDescriptor};
 
 use super::{

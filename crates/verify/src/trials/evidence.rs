@@ -8,8 +8,9 @@
 use std::{cmp::Reverse, collections::BTreeSet, mem, rc::Rc};
 
 use anyhow::Result;
+use ferry_draft::Effect;
 use ferry_layers::internal::Survey;
-use ferry_policy::{Effect, Method};
+use ferry_policy::Method;
 use tonic::Status;
 
 use super::{
@@ -110,15 +111,15 @@ pub(crate) fn max_records(samples: &Samples, rule: &Method, is_timed: bool) -> u
     let oddities = count + changes.max().unwrap_or(0) + selectors.max().unwrap_or(0);
     // Double the count, since a write may be repeated to see whether it was applied.
     let small = 2 * (CALLS_PER_SAMPLE * count + CALLS_PER_ODDITY * oddities + FURTHER_CALLS);
-    let windows = if rule.plan.rules().merges_equal {
+    let windows = if rule.plan.shape().merges_equal {
         0
-    } else if rule.plan.rules().read {
+    } else if rule.plan.shape().read {
         1
     } else {
         WINDOWS_SENT + REFUSED_WINDOWS + 1
     };
     let window = windows * (rule.window.max_entries.get() as usize).min(MAX_CALLS);
-    let repeated = if rule.plan.rules().read {
+    let repeated = if rule.plan.shape().read {
         0
     } else {
         sequences::MAX_CALLS
@@ -144,7 +145,7 @@ impl Evidence {
         } else if lab.writes_new_records() {
             evidence.removes_records = lab.batch_removes_records(samples).await?;
         }
-        if evidence.removes_records || lab.rule.plan.rules().merges_equal {
+        if evidence.removes_records || lab.rule.plan.shape().merges_equal {
             return Ok(evidence);
         }
         let entries = async || valid_entries(lab, 0, 2, &Oddity::None).await;

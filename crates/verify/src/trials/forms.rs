@@ -6,8 +6,9 @@
 use std::cell::Cell;
 
 use anyhow::Result;
-use ferry_policy::{Effect, Method, compare::Difference};
-use ferry_wire::rules::OldReply;
+use ferry_draft::Effect;
+use ferry_policy::{Method, compare::Difference};
+use ferry_wire::OldReply;
 use prost_reflect::{FieldDescriptor, Kind};
 use serde_json::{Value, json};
 
@@ -82,7 +83,7 @@ impl Lab<'_> {
             forms.has_legacy_reply()
                 && !self.is_read()
                 && !declares_failures
-                && self.rule.plan.rules().has_entry_errors(),
+                && self.rule.plan.shape().has_entry_errors(),
         );
         let latest_reply = Cell::new(None);
         let as_list = async |call: Call| {
@@ -201,7 +202,7 @@ impl Lab<'_> {
     /// Returns whether a list of one write got OK, but its entry failed. `mapped` is the answer
     /// that ferry would give a legacy caller.
     fn has_failed_in_part(&self, listed: &Answer, mapped: &Answer) -> bool {
-        let rules = self.rule.plan.rules();
+        let rules = self.rule.plan.shape();
         listed.is_ok()
             && (!mapped.is_ok()
                 || self.reports_failure(listed, &rules.statuses)
@@ -211,7 +212,7 @@ impl Lab<'_> {
     /// Explains the difference if ferry's `mapped` answer has another status than the server's
     /// `legacy` answer, or lacks some of its fields.
     fn mapping_problem(&self, legacy: &Answer, mapped: &Answer) -> Option<String> {
-        let rules = self.rule.plan.rules();
+        let rules = self.rule.plan.shape();
         let (direct, merged) = (legacy.status().0, mapped.status().0);
         if direct != merged {
             return Some(format!(

@@ -7,9 +7,7 @@ use bytes::Bytes;
 use ferry_policy::Method;
 use ferry_proxy::pipeline::resends_apart;
 use ferry_wire::{
-    Form, KeyUse, Piece, Scan,
-    frame::STATUS_NAMES,
-    rules::{Divided, Doubt, Failure, Findings, Trust},
+    Divided, Doubt, Failure, Findings, Form, KeyUse, Piece, Scan, Trust, frame::STATUS_NAMES,
 };
 use tonic::{Code, Status};
 
@@ -103,7 +101,7 @@ fn pieces(trial: &Trial, rule: &Method) -> Option<Vec<Piece>> {
         keys.extend(own);
         pieces.push(piece);
     }
-    let is_sent_once = trial.purpose == Purpose::Twice && rule.plan.rules().deduplicates();
+    let is_sent_once = trial.purpose == Purpose::Twice && rule.plan.shape().deduplicates();
     (!is_sent_once).then_some(pieces)
 }
 
@@ -133,7 +131,7 @@ pub(super) fn divide(
     pieces: &[Piece],
     wanted: impl Fn(usize) -> bool,
 ) -> Split {
-    let (rules, mut findings) = (rule.plan.rules(), Findings::default());
+    let (rules, mut findings) = (rule.plan.shape(), Findings::default());
     let (borrowed, trust) = (Vec::from_iter(pieces), Trust::by_names(rules));
     let parts = match rule
         .plan
@@ -200,7 +198,7 @@ pub(crate) fn refusal_of_size(
         reply,
         &pieces,
         true,
-        Trust::by_names(plan.rules()),
+        Trust::by_names(plan.shape()),
         &mut findings,
     );
     match (divided, findings.doubt) {

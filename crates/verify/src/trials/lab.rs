@@ -8,7 +8,8 @@ use std::{cell::RefCell, ops::Deref, rc::Rc};
 
 use anyhow::Result;
 use bytes::Bytes;
-use ferry_policy::{Effect, Method};
+use ferry_draft::Effect;
+use ferry_policy::Method;
 use ferry_proxy::upstream::Replies;
 use ferry_wire::Piece;
 use futures_util::future::try_join_all;
@@ -212,12 +213,12 @@ impl<'a> Lab<'a> {
                     shared.extend(&Needs::of(value));
                 }
             }
-            if self.rule.plan.rules().merges_equal {
+            if self.rule.plan.shape().merges_equal {
                 shared = sample.needs.clone();
             }
             self.baseline.shared = relations::with_sources(shared, all);
             self.baseline.is_scoped = !self.is_read()
-                && !self.rule.plan.rules().merges_equal
+                && !self.rule.plan.shape().merges_equal
                 && !self.shared.is_empty()
                 && sample.needs.without(&self.shared).is_empty()
                 && !relations::reads_in_scope(sample, all).is_empty();

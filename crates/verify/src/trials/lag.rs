@@ -5,7 +5,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use anyhow::{Result, ensure};
-use ferry_policy::Effect;
+use ferry_draft::Effect;
 use tokio::time::{Instant, sleep};
 
 use super::{

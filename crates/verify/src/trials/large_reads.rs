@@ -8,10 +8,7 @@ use std::collections::{HashMap, HashSet};
 
 use anyhow::Result;
 use ferry_policy::Method;
-use ferry_wire::{
-    records,
-    rules::{Matching, Step},
-};
+use ferry_wire::{Matching, Step, records};
 use prost::encoding;
 
 use super::{
@@ -163,7 +160,7 @@ fn read(baseline: &Baseline<'_>, trial: &Trial, rule: &Method) -> Reading {
     if copies == 1 {
         return compare(&all, reply);
     }
-    let rules = rule.plan.rules();
+    let rules = rule.plan.shape();
     if let Matching::Key(pairs) = &rules.matching
         && rules.generated_id.is_none()
         && let Some(split) = &rule.plan.reply().split

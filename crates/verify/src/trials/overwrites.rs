@@ -2,7 +2,8 @@
 //! keeps or patches it. `Lab::compare_forms` runs this trial.
 
 use anyhow::Result;
-use ferry_policy::{Effect, is_key_name};
+use ferry_draft::Effect;
+use ferry_policy::is_key_name;
 use serde_json::Value;
 
 use super::{

@@ -44,7 +44,7 @@ impl Proxy {
         (policy.admin, policy.guards) = (None, ferry_policy::Guards::default());
         policy.guards.max_unfinished_bytes = ROOM_BYTES;
         (policy.telemetry.explain, policy.telemetry.traces) = (true, None);
-        policy.limit = LimitSettings {
+        policy.upstream.limit = LimitSettings {
             algorithm: Algorithm::Fixed,
             min: 1,
             max: 1,

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use ferry_wire::{records, rules::Stream};
+use ferry_wire::{Stream, records};
 use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, Value};
 
 use super::{
@@ -207,7 +207,7 @@ impl Batch {
             return None;
         };
         let mut messages = vec![&bytes[..]];
-        if baseline.rule.plan.rules().stream == Some(Stream::Parts) {
+        if baseline.rule.plan.shape().stream == Some(Stream::Parts) {
             messages = records(bytes)
                 .flatten()
                 .map(|part| part.payload(bytes))

@@ -10,7 +10,7 @@ use std::{
 
 use anyhow::{Context as _, Result, bail, ensure};
 use bytes::Bytes;
-use ferry_policy::Effect;
+use ferry_draft::Effect;
 use ferry_proxy::{
     call::{EXPLAIN, is_transient},
     upstream::{RemoteClient, Replies},

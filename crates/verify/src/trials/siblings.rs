@@ -4,8 +4,8 @@
 use std::rc::Rc;
 
 use anyhow::Result;
-use ferry_policy::Effect;
-use ferry_wire::rules::Matching;
+use ferry_draft::Effect;
+use ferry_wire::Matching;
 
 use super::{
     baseline::{Call, Outcome},
@@ -22,7 +22,7 @@ impl Lab<'_> {
     /// Returns the JSON pointers to the key's fields in the samples, if the rule has a guessed key
     /// of several fields.
     pub(super) fn key_fields(&self) -> Vec<String> {
-        let rules = self.rule.plan.rules();
+        let rules = self.rule.plan.shape();
         let Matching::Key(pairs) = &rules.matching else {
             return Vec::new();
         };

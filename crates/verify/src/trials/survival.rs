@@ -2,7 +2,7 @@
 //! write, since further batches could destroy data if the batch method replaces a whole collection.
 
 use anyhow::Result;
-use ferry_policy::Effect;
+use ferry_draft::Effect;
 
 use super::{baseline::Call, compare::Answer, lab::Lab};
 use crate::samples::{Sample, Samples, oddity::Oddity, template::Needs};

@@ -126,7 +126,6 @@ impl Record {
 
     /// Returns the value of a varint record. The wire type is not checked: for any other record,
     /// this returns the varint that follows the tag, or 0 if those bytes are not a valid varint.
-    #[doc(hidden)]
     pub fn varint(&self, message: &[u8]) -> u64 {
         varint(message, self.value, self.start).map_or(0, |(value, _)| value)
     }

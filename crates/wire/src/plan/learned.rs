@@ -32,7 +32,7 @@ pub struct Learned {
     /// A countdown of replies, which starts when the upstream seems to have rewritten a key. Until
     /// it ends, a read's entry without a part may have been answered under another key.
     pub(crate) rewrites: AtomicU32,
-    /// One bit for each field in `Rules::unexplained`. A bit is set once a complete reply has had
+    /// One bit for each field in `Shape::unexplained`. A bit is set once a complete reply has had
     /// that field, which shows that the field does not signal missing parts.
     pub(crate) seen_in_complete_reply: AtomicU64,
     has_shared: AtomicBool,
@@ -45,7 +45,7 @@ impl Learned {
         // Assume reordering if a key is a message, such as a digest. A service has such a key so
         // that it need not keep the order.
         let is_message = |clue: &Clue| matches!(clue.key.entry.value, ValueType::Message(_));
-        let reorders = match &plan.rules.matching {
+        let reorders = match &plan.shape.matching {
             Matching::Position(clues) => {
                 clues.iter().any(|clue| clue.identifies && is_message(clue))
             }
@@ -99,12 +99,6 @@ impl LearnedSize {
     #[must_use]
     pub fn max_entries(&self) -> u32 {
         self.replied.load(Relaxed)
-    }
-
-    /// Updates `max_entries` from a reply of `bytes` to `entries` calls of one entry each. `bound`
-    /// is the reply's size limit, in bytes.
-    pub fn on_reply(&self, entries: u32, bytes: usize, bound: usize) {
-        self.on_reply_to_calls(entries, entries as usize, bytes, bound);
     }
 
     /// Updates `max_entries` from a reply of `bytes` to a batch of `calls` calls with `entries`

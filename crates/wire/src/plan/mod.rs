@@ -42,11 +42,9 @@ pub struct Plan {
     /// The messages that enclose the list of entries, starting with the request. Empty if the list
     /// is in another method's request, or if there is no list.
     pub(super) levels: Vec<Level>,
-    pub(super) wrap: Option<Wrap>,
     /// Maps a shared field's number in the caller's request to its number in the other method's
     /// request.
     pub(super) share: Table<u32>,
-    pub(super) keys: KeyUse,
     pub(super) key_parts: Vec<KeyPart>,
     /// The slots of the values that must be equal in all entries of a batch.
     pub(super) discriminators: Vec<u8>,
@@ -54,14 +52,12 @@ pub struct Plan {
     pub(super) remembers: bool,
     /// The maps outside the entries, if there are any.
     pub(super) maps: Option<Maps>,
-    pub(super) reply: ReplyShape,
-    pub(super) rules: Rules,
+    pub(super) shape: Shape,
     pub(super) has_parts: bool,
     /// The learned state for programs that call [`Plan::scan`], which has no argument for it. The
     /// proxy passes its own state to `scan_with`, so its plans never change.
     pub(super) of_program: OnceLock<Arc<Learned>>,
     fingerprint: u64,
-    lift: Option<Lift>,
     key_names: Vec<String>,
     discriminator_names: Vec<String>,
     alone_if: Vec<(String, FieldState)>,
@@ -124,30 +120,16 @@ impl Plan {
     /// # Errors
     /// If parts of the shape contradict each other.
     pub fn new(shape: Shape) -> Result<Self, PlanError> {
-        Self::with_rules(shape, Rules::default())
-    }
-
-    /// Builds a plan as [`Plan::new`] does, for a method that has further `rules`.
-    ///
-    /// # Errors
-    /// If parts of the shape contradict each other.
-    #[doc(hidden)]
-    pub fn with_rules(shape: Shape, mut rules: Rules) -> Result<Self, PlanError> {
         let mut fingerprint = DefaultHasher::new();
-        fingerprint.write(format!("{shape:?} {rules:?}").as_bytes());
-        let split = shape.reply.split.as_ref();
-        let status = split.and_then(|split| split.status);
-        if rules.statuses.is_empty() {
-            rules.statuses.extend(status.map(Into::into));
-        }
-        let has_parts = split.is_some() || rules.table.is_some();
+        fingerprint.write(format!("{shape:?}").as_bytes());
+        let has_parts = shape.reply.split.is_some() || shape.table.is_some();
         if let (Some(lift), Some(wrap @ Wrap { entry: None, .. })) = (&shape.lift, &shape.wrap) {
             return Err(PlanError::LiftAndWrap {
                 from: lift.from.clone(),
                 request: wrap.request.clone(),
             });
         }
-        let marked = Marked::of(&shape, !rules.merges_equal)?;
+        let marked = Marked::of(&shape, !shape.merges_equal)?;
         let (request, entry, levels) = (marked.request, marked.entry, marked.levels);
         let remembers = !marked.key_parts.is_empty() || !marked.discriminators.is_empty();
         let messages = std::iter::zip(marked.messages, marked.marks)
@@ -162,7 +144,7 @@ impl Plan {
             }
         };
         let takes = match &shape.wrap {
-            None if rules.merges_equal => Takes::Whole,
+            None if shape.merges_equal => Takes::Whole,
             None if levels.len() > 1 => Takes::Nested,
             None => Takes::Entries,
             Some(wrap) if wrap.entry.is_some() => Takes::Fields,
@@ -176,7 +158,7 @@ impl Plan {
                 levels.first().map(|level| level.inner),
                 &messages[entry],
                 shape.lift.as_ref(),
-                rules.lifts_element,
+                shape.lifts_element,
             )?,
         };
         let share = shape.wrap.iter().flat_map(|wrap| &wrap.share);
@@ -188,7 +170,7 @@ impl Plan {
         // Maps are not sorted for `Nested`: that partition includes parts of the enclosing
         // messages, so it is not a sequence of whole records.
         let maps = match takes {
-            Takes::Whole if rules.merges_equal => Maps::of(&messages, request, None),
+            Takes::Whole if shape.merges_equal => Maps::of(&messages, request, None),
             Takes::Whole | Takes::Nested => None,
             Takes::Entries => Maps::of(&messages, request, Some(shape.batched_field)),
             Takes::Fields | Takes::WholeAndShared => Maps::of(&messages, request, None),
@@ -202,22 +184,18 @@ impl Plan {
             takes,
             top,
             levels,
-            wrap: shape.wrap,
             share,
-            keys: shape.keys,
             key_parts: marked.key_parts,
             discriminators: marked.discriminators,
             remembers,
             maps,
-            reply: shape.reply,
             has_parts,
-            rules,
             of_program: OnceLock::new(),
             fingerprint: fingerprint.finish(),
-            lift: shape.lift,
             key_names: marked.key_names,
             discriminator_names: marked.discriminator_names,
             alone_if: marked.alone_if,
+            shape,
         })
     }
 
@@ -265,7 +243,7 @@ impl Plan {
             let others = fields.filter(|field| field.number != level.inner);
             others.map(|field| format!("{}{}", level.path, field.name))
         });
-        let shared = self.wrap.iter().flat_map(|wrap| &wrap.share);
+        let shared = self.shape.wrap.iter().flat_map(|wrap| &wrap.share);
         own.chain(shared.map(|shared| shared.name.clone()))
     }
 
@@ -278,7 +256,7 @@ impl Plan {
     /// Returns how a scan uses the entries' keys.
     #[must_use]
     pub fn keys(&self) -> KeyUse {
-        self.keys
+        self.shape.keys
     }
 
     /// Returns the dotted paths, from the request, of the fields that must be equal in all entries
@@ -298,24 +276,22 @@ impl Plan {
     /// Returns the single form that is lifted into entries, if any.
     #[must_use]
     pub fn lift(&self) -> Option<&Lift> {
-        self.lift.as_ref()
+        self.shape.lift.as_ref()
     }
 
     /// Returns how a request becomes an entry of another method, if it does.
     #[must_use]
     pub fn wrap(&self) -> Option<&Wrap> {
-        self.wrap.as_ref()
+        self.shape.wrap.as_ref()
     }
 
-    /// Returns the rules that the plan has in addition to its shape.
-    #[doc(hidden)]
+    /// Returns the shape from which the plan was built.
     #[must_use]
-    pub fn rules(&self) -> &Rules {
-        &self.rules
+    pub fn shape(&self) -> &Shape {
+        &self.shape
     }
 
-    /// Returns whether this plan was built from the same shape and rules as `other`.
-    #[doc(hidden)]
+    /// Returns whether this plan was built from the same shape as `other`.
     #[must_use]
     pub const fn is_like(&self, other: &Self) -> bool {
         self.fingerprint == other.fingerprint
@@ -324,7 +300,7 @@ impl Plan {
     /// Returns how a batch's reply is checked and split.
     #[must_use]
     pub fn reply(&self) -> &ReplyShape {
-        &self.reply
+        &self.shape.reply
     }
 }
 

@@ -1,11 +1,12 @@
 //! Defines [`Shape`], the unchecked description of a method's request and reply.
 //!
-//! The policy loader fills in a shape from the service's descriptors, and a user of the library can
-//! write one by hand. [`Plan::new`](super::Plan::new) validates it.
+//! The policy loader fills in a shape from the service's descriptors.
+//! [`Plan::new`](super::Plan::new) validates it.
 
 use std::sync::Arc;
 
-use crate::encoding::Kind;
+use super::{rules::*, table::Table};
+use crate::encoding::{Kind, Path, WireType};
 
 /// A method's requests and replies as the policy describes them.
 #[derive(Clone, Debug, Default)]
@@ -38,6 +39,164 @@ pub struct Shape {
     pub alone_if: Vec<Condition>,
     /// How a batch's reply is checked and split.
     pub reply: ReplyShape,
+    /// The method changes nothing, so equal entries may be sent only once, and a call may be
+    /// resent.
+    pub read: bool,
+    /// The method is a read without a list of entries. Calls with equal requests share one upstream
+    /// request.
+    pub merges_equal: bool,
+    /// No descriptor confirms that the method is unary.
+    pub may_stream: bool,
+    /// A read's equal entries are not deduplicated, since the upstream may count them.
+    pub keeps_equal: bool,
+    /// The reply's fields whose names suggest that it is incomplete, such as the token of a next
+    /// page.
+    pub more: Vec<Path>,
+    /// The reply's other fields that the policy does not account for. If a reply lacks parts, one
+    /// of these may also mean that it is incomplete.
+    pub unexplained: Vec<Path>,
+    /// The entry's fields by which the calls of a batch are sorted. Empty if they are not sorted.
+    pub sort_by: Vec<Path>,
+    /// How parts are matched with entries.
+    pub matching: Matching,
+    /// The key in `matching` is a guess, which single calls have to confirm.
+    pub is_inferred: bool,
+    /// Parts usually follow the order of the entries, so the key in `matching` is needed only when
+    /// a part has moved.
+    pub is_in_order: bool,
+    /// The upstream applies and answers entries with the same key in order, so such entries may
+    /// share a batch.
+    pub is_sequential: bool,
+    /// The wire type of an entry, if entries are numbers.
+    pub entry_numbers: Option<WireType>,
+    /// The wire type of a part, if parts are numbers.
+    pub part_numbers: Option<WireType>,
+    /// The method's single form holds its whole entry in one field.
+    pub lifts_element: bool,
+    /// The upstream treats the single form like a list of one entry, so a call is lifted only if it
+    /// is merged.
+    pub takes_both_forms: bool,
+    /// The top-level field that holds a call id, if any.
+    pub call_id: Option<CallId>,
+    /// The field that holds a call id, if it is in a nested message or in a oneof.
+    pub nested_call_id: Option<NestedCallId>,
+    /// The nested message of the other method's request that holds the entries and the shared
+    /// fields. `None` if they are at the top level.
+    pub entries_holder: Option<Path>,
+    /// The nested message of the reply that holds the list of parts. `None` if the list is at the
+    /// top level.
+    pub parts_holder: Option<Path>,
+    /// The reply of the callers' own method has the same type as a part.
+    pub own_reply_is_part: bool,
+    /// The reply's fields that the descriptors define, for the places where unknown fields might
+    /// not reach the callers.
+    pub known: KnownFields,
+    /// How a sample of batched reads is compared with unbatched calls. `None` if the method is not
+    /// audited.
+    pub audit: Option<Audit>,
+    /// The rows in `table` belong to the tensors of an inference model.
+    pub has_models: bool,
+    /// The number and wire type of the entry's field that ferry fills with a generated id.
+    pub generated_id: Option<(u32, WireType)>,
+    /// The result for a caller whose entry has no part. `None` selects the default.
+    pub missing: Option<Missing>,
+    /// The parts are the values of a map.
+    pub is_map: bool,
+    /// The number and name of the field in a caller's reply that receives the part. `None` if the
+    /// part is not wrapped in a field.
+    pub part_field: Option<(u32, String)>,
+    /// The field in which a legacy client receives its part, if it does not read the list of parts.
+    pub legacy_reply: Option<LegacyReply>,
+    /// A reply field that seems to be meant for legacy clients, and that stays empty for a batched
+    /// call. Used only for advice.
+    pub old_reply: Option<OldReply>,
+    /// Fields that `reply.fill` could supply, as pairs of names: the field in the batch's reply,
+    /// and the field that callers lack. Used only for advice.
+    pub fillable: Vec<(String, String)>,
+    /// How the reply is streamed, if it is.
+    pub stream: Option<Stream>,
+    /// The fields in which a part reports that its entry failed.
+    pub statuses: Vec<StatusRule>,
+    /// Fields of a read's parts that look like errors, but are passed to callers unchanged.
+    pub passed_statuses: Vec<StatusRule>,
+    /// The reply's lists of per-entry statuses, which are separate from the parts.
+    pub status_lists: Vec<StatusList>,
+    /// The fields in which a reply reports that the whole batch failed.
+    pub errors: Vec<ErrorRule>,
+    /// The fields in which a reply reports that some of its entries failed.
+    pub summaries: Vec<Summary>,
+    /// The counts in a reply that must report no more failures than its parts.
+    pub tallies: Vec<Tally>,
+    /// The fields in which a part reports a failure to its caller. They fail no call, but count as
+    /// failures when `summaries` and `tallies` are checked.
+    pub part_errors: Vec<StatusRule>,
+    /// The names of fields that may report failures, but that neither ferry nor a caller reads.
+    pub unread_errors: Vec<String>,
+    /// Non-standard values of `grpc-status` after which a batch is bisected.
+    pub bisect_codes: Vec<i32>,
+    /// The methods from whose rules this method inherited its error handling, for descriptions.
+    pub inherited_from: Vec<String>,
+    /// Errors after which the calls of a batch are resent unbatched.
+    pub unbatch_on: Vec<Unbatch>,
+    /// The status codes after which no read of a batch is sent again.
+    pub never_resend: Vec<i32>,
+    /// Whether the rule has `on_error.retry`, and so confirms that a batch may be applied twice.
+    pub is_retried: bool,
+    /// The layout of the rows in requests and replies, if they are stored in columns or tensors.
+    pub table: Option<Table>,
+    /// The policy sets no size limit for a reply. The default limit applies, which grows with the
+    /// number of calls in the batch.
+    pub has_default_bound: bool,
+    /// A request that cannot be read is sent unbatched instead of being rejected.
+    pub forwards_unreadable: bool,
+    /// A request that exceeds the method's size limit is sent unbatched instead of being rejected.
+    pub forwards_oversized: bool,
+    /// The method is `SaveOffsetData`. ferry's store rejects calls to it whose offsets expand too
+    /// much.
+    pub saves_offsets: bool,
+    /// The path of the callers' own method, if batches go to another method.
+    pub own_path: Option<String>,
+    /// The path of the callers' own method, if a batch of one is normally sent there unchanged.
+    pub lone_path: Option<String>,
+    /// The warnings that `ferry check` prints for the method.
+    pub warnings: Vec<String>,
+}
+
+impl Shape {
+    /// Returns whether requests have a field with a call id.
+    #[must_use]
+    pub const fn has_call_id(&self) -> bool {
+        self.call_id.is_some() || self.nested_call_id.is_some()
+    }
+
+    /// Returns whether a reply can report which of its entries failed.
+    #[must_use]
+    pub const fn has_entry_errors(&self) -> bool {
+        !(self.statuses.is_empty() && self.status_lists.is_empty() && self.part_errors.is_empty())
+    }
+
+    /// Returns whether a caller that sent a list gets its reply with a missing part left out,
+    /// rather than an error. If legacy clients have their own reply field, `Missing::Status`
+    /// applies only to them.
+    pub(crate) const fn omits_from_list(&self, missing: Option<Missing>) -> bool {
+        match missing {
+            None | Some(Missing::Empty) => true,
+            Some(Missing::Status(_)) => self.legacy_reply.is_some(),
+            Some(Missing::Alone | Missing::Unmatched) => false,
+        }
+    }
+
+    /// Returns the wire type of an element in the list of parts.
+    pub(crate) fn part_wire(&self) -> WireType {
+        self.part_numbers
+            .filter(|_| !self.is_map)
+            .unwrap_or(WireType::Len)
+    }
+
+    /// Returns whether equal entries of a batch are sent only once.
+    pub const fn deduplicates(&self) -> bool {
+        self.read && !self.keeps_equal
+    }
 }
 
 /// How a scan uses the keys of entries.
@@ -271,8 +430,6 @@ pub struct SplitShape {
     pub renumber: Option<Vec<(u32, u32)>>,
     /// The reply's fields that are copied into a part that lacks them.
     pub fill: Vec<Fill>,
-    /// The location of the entry's status in a sub-response, if it has one.
-    pub status: Option<StatusShape>,
 }
 
 /// A field of the batch's reply that is copied into a part that lacks the corresponding field.
@@ -288,18 +445,4 @@ pub struct Fill {
     pub to_name: String,
     /// Whether the field is a message, whose missing fields are filled individually.
     pub message: bool,
-}
-
-/// The location of an entry's status in its sub-response. The status has the shape of
-/// `google.rpc.Status`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct StatusShape {
-    /// The field number of the status in the sub-response.
-    pub field: u32,
-    /// The field number of the code in the status. A code of 0 means success.
-    pub code: u32,
-    /// The field number of the text in the status.
-    pub message: u32,
-    /// The field number of the list of details in the status, if it has one.
-    pub details: Option<u32>,
 }

@@ -23,7 +23,7 @@ impl Plan {
         reply: &[u8],
         pieces: &[&Piece],
     ) -> Result<Option<Doubt>, SplitError> {
-        for count in &self.rules.known.counts {
+        for count in &self.shape.known.counts {
             if count.may_be_absent && matches!(count.at.find(reply), Ok(None)) {
                 continue;
             }
@@ -44,7 +44,7 @@ impl Plan {
 
     /// Returns `reply` without the top-level fields that the rule drops.
     pub(super) fn without_dropped_fields(&self, reply: &Bytes) -> Result<Bytes, SplitError> {
-        let dropped = &self.rules.known.dropped;
+        let dropped = &self.shape.known.dropped;
         if dropped.is_empty() {
             return Ok(reply.clone());
         }
@@ -65,12 +65,12 @@ impl Plan {
         reply: &[u8],
         pieces: &[&Piece],
     ) -> Option<(Bytes, Doubt)> {
-        let is_retyped = self.rules.known.is_copy_retyped;
+        let is_retyped = self.shape.known.is_copy_retyped;
         if !is_retyped && pieces.len() < 2 {
             return None;
         }
         let mut cleaned: Option<(Bytes, Doubt)> = None;
-        for (path, known) in &self.rules.known.copied {
+        for (path, known) in &self.shape.known.copied {
             let reply = cleaned.as_ref().map_or(reply, |(rest, _)| &rest[..]);
             let Ok(Some(message)) = path.find(reply) else {
                 continue;

@@ -116,14 +116,14 @@ impl Doubt {
         let usual = learned.seen_in_complete_reply.load(Relaxed);
         let others = (0..u64::BITS)
             .map(|place| 1 << place)
-            .zip(&plan.rules.unexplained);
+            .zip(&plan.shape.unexplained);
         let mut unusual = others.filter(|(bit, path)| usual & bit == 0 && is_set(path));
         if !has_gaps {
             unusual.for_each(|(bit, _)| _ = learned.seen_in_complete_reply.fetch_or(bit, Relaxed));
             return None;
         }
         let sign = plan
-            .rules
+            .shape
             .more
             .iter()
             .find(is_set)
@@ -134,7 +134,7 @@ impl Doubt {
     /// Returns a doubt if an envelope of `reply` has an unknown field. An envelope is a message
     /// around the one that holds the parts.
     pub(super) fn of_envelope(plan: &Plan, reply: &[u8]) -> Option<Self> {
-        let mut levels = plan.rules.known.around.iter();
+        let mut levels = plan.shape.known.around.iter();
         levels.find_map(|(path, known)| Self::of_fields(&path.find(reply).ok()??, Some(known)))
     }
 

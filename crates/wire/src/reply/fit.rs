@@ -11,7 +11,7 @@
 use super::pairing::{Column, Owned, Paired, pair};
 use crate::{
     encoding::Malformed,
-    plan::{Clue, Matching, Rules},
+    plan::{Clue, Matching, Shape},
 };
 
 /// A set of a plan's guessed fields, with one bit for each. It can hold only the first 32.
@@ -53,7 +53,7 @@ pub struct Trust {
 impl Trust {
     /// Returns a `Trust` that takes every id for a key. It is for code that does not test the
     /// fields against the replies to single calls.
-    pub fn by_names(rules: &Rules) -> Self {
+    pub fn by_names(rules: &Shape) -> Self {
         let keys = match &rules.matching {
             Matching::Position(clues) => {
                 let places = 0..clues.len();

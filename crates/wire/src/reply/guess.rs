@@ -43,13 +43,12 @@ pub enum Echo {
 /// list is empty if the reply has no part.
 pub type Echoes = Vec<Option<Echo>>;
 
-#[doc(hidden)]
 impl Plan {
     /// Returns the assumption that this plan makes, if any.
     pub fn guess(&self) -> Option<Guess> {
-        match &self.rules.matching {
-            _ if self.rules.has_models => Some(Guess::Rows),
-            Matching::Key(_) if self.rules.is_inferred => Some(Guess::Key),
+        match &self.shape.matching {
+            _ if self.shape.has_models => Some(Guess::Rows),
+            Matching::Key(_) if self.shape.is_inferred => Some(Guess::Key),
             Matching::Position(clues) if !clues.is_empty() => Some(Guess::Clues),
             _ => None,
         }
@@ -57,9 +56,9 @@ impl Plan {
 
     /// Returns, for each guessed field, whether it is an id. An inferred key counts as one field.
     pub fn guessed_fields(&self) -> Vec<bool> {
-        match &self.rules.matching {
+        match &self.shape.matching {
             Matching::Position(clues) => clues.iter().map(|clue| clue.identifies).collect(),
-            Matching::Key(_) if self.rules.is_inferred => vec![true],
+            Matching::Key(_) if self.shape.is_inferred => vec![true],
             Matching::Key(_) | Matching::Index(_) => Vec::new(),
         }
     }
@@ -70,9 +69,14 @@ impl Plan {
     /// reply has none, and the policy resends such a call unbatched. A complete reply also updates
     /// the piece's record of which fields are set in complete replies.
     pub fn echoes(&self, reply: &[u8], piece: &Piece) -> Option<Echoes> {
-        let list = self.reply.split.as_ref().map(|shape| shape.subresponse);
+        let list = self
+            .shape
+            .reply
+            .split
+            .as_ref()
+            .map(|shape| shape.subresponse);
         let mut parts = Vec::new();
-        let within = match &self.rules.parts_holder {
+        let within = match &self.shape.parts_holder {
             Some(holder) => holder.find(reply).ok()??,
             None => reply.into(),
         };
@@ -80,13 +84,13 @@ impl Plan {
             .flatten()
             .filter(|it| Some(it.number) == list)
         {
-            elements_of(&record, &within, self.rules.part_wire(), &mut parts).ok()?;
+            elements_of(&record, &within, self.shape.part_wire(), &mut parts).ok()?;
         }
         if parts.len() >= piece.entries() as usize {
             Doubt::of_silence(self, &piece.learned, reply, false);
         }
-        let is_keyed = matches!(self.rules.matching, Matching::Key(_));
-        if is_keyed && parts.is_empty() && self.rules.missing == Some(Missing::Alone) {
+        let is_keyed = matches!(self.shape.matching, Matching::Key(_));
+        if is_keyed && parts.is_empty() && self.shape.missing == Some(Missing::Alone) {
             return None;
         }
         if parts.is_empty() {
@@ -98,7 +102,7 @@ impl Plan {
     /// Returns how the `reply` of the caller's own method repeats the guessed fields of `piece`.
     /// Returns `None` unless that reply has the type of a part.
     pub fn own_echoes(&self, reply: &[u8], piece: &Piece) -> Option<Echoes> {
-        let is_part = self.rules.own_reply_is_part;
+        let is_part = self.shape.own_reply_is_part;
         is_part.then(|| self.echoes_in(&[reply], piece))
     }
 
@@ -114,7 +118,7 @@ impl Plan {
                 Echo::Same
             })
         };
-        match &self.rules.matching {
+        match &self.shape.matching {
             Matching::Position(clues) => clues.iter().map(|clue| compare(&clue.key)).collect(),
             Matching::Key(key) => {
                 vec![key.iter().filter_map(compare).min()]
@@ -127,7 +131,7 @@ impl Plan {
     /// unless the reply has exactly `rows` rows.
     pub fn row_shapes(&self, reply: &[u8], rows: u32) -> Option<u64> {
         let (_, tree) = read::tree(
-            &self.rules.table.as_ref()?.reply,
+            &self.shape.table.as_ref()?.reply,
             reply,
             Some(rows as usize),
         )?;

@@ -42,15 +42,15 @@ impl Plan {
         let is_placeholder = element.is_some_and(|part| {
             part.is_empty() || !may_be_unset && !has_failed && has_only_empty_messages(part)
         });
-        if is_placeholder && self.rules.read && !may_be_unset {
+        if is_placeholder && self.shape.read && !may_be_unset {
             // A list cannot distinguish an empty answer from an absent one, but the singular field
             // can. Resend the read unbatched to find out.
             return Ok(Err(Failure::Alone));
         }
         let is_absent =
-            is_placeholder && (self.rules.read || self.successes_have_keys(&opened.parts));
+            is_placeholder && (self.shape.read || self.successes_have_keys(&opened.parts));
         if let Some(element) = element.filter(|_| !is_absent) {
-            let element = at_index(&self.rules.matching, element, 0);
+            let element = at_index(&self.shape.matching, element, 0);
             let (kind, _) = self.part_type();
             put_record(out, field.number, kind.wire(), &self.part_in(&element)?);
         } else if !may_be_unset {
@@ -71,7 +71,7 @@ impl Plan {
             })
         };
         let is_in_record = |clue: &Clue| clue.key.part.steps.len() > 1;
-        match &self.rules.matching {
+        match &self.shape.matching {
             Matching::Key(_) => true,
             Matching::Index(_) => false,
             Matching::Position(clues) => clues

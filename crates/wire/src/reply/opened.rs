@@ -90,7 +90,7 @@ impl<'a> Opened<'a> {
         let learned = pieces.first().map_or(&nothing, |piece| &piece.learned);
         let rebuilt = OnceCell::new();
         let entries = || -> &Entries { rebuilt.get_or_init(|| plan.entries(pieces)) };
-        let sent = match plan.rules.deduplicates() {
+        let sent = match plan.shape.deduplicates() {
             true => entries().len(),
             false => pieces.iter().map(|piece| piece.entries() as usize).sum(),
         };
@@ -114,10 +114,10 @@ impl<'a> Opened<'a> {
         opened.owned = match opened.matching {
             Matching::Index(index) => Some(by_index(index, sent, parts).map_err(malformed)?),
             Matching::Key(key) => {
-                let may_fail = !plan.rules.statuses.is_empty();
+                let may_fail = !plan.shape.statuses.is_empty();
                 let order = Order {
-                    of_all: plan.rules.is_in_order,
-                    of_each_key: plan.rules.is_sequential,
+                    of_all: plan.shape.is_in_order,
+                    of_each_key: plan.shape.is_sequential,
                 };
                 // Entries with the same key take that key's parts in order, so skip the failed
                 // entries, which have no part.
@@ -127,14 +127,14 @@ impl<'a> Opened<'a> {
                 if let Some(survivors) = survivors {
                     owned = spread(owned, &survivors, sent);
                 }
-                if plan.rules.is_inferred && pieces.len() > 1 {
+                if plan.shape.is_inferred && pieces.len() > 1 {
                     let paired = Paired {
                         owned,
                         doubt: doubt.take(),
                     };
                     owned = owned_by(fit_inferred(trust, paired), sent, doubt);
                 }
-                if plan.rules.read && !parts.is_empty() && owned.contains(&Owned::Nothing) {
+                if plan.shape.read && !parts.is_empty() && owned.contains(&Owned::Nothing) {
                     mark_spellings(key, &all(), &mut owned);
                 }
                 Some(owned)
@@ -187,23 +187,23 @@ impl<'a> Opened<'a> {
         let record = shape
             .unwrap
             .as_ref()
-            .filter(|_| plan.rules.read && !plan.rules.is_map);
+            .filter(|_| plan.shape.read && !plan.shape.is_map);
         let is_blank = |part: &[u8]| {
             part.is_empty() || record.is_some_and(|(number, _)| holds_only_empty(part, *number))
         };
-        if (plan.rules.read || plan.rules.is_sequential)
+        if (plan.shape.read || plan.shape.is_sequential)
             && plan.wrap().is_some()
             && opened.parts.iter().any(|part| is_blank(part))
         {
             opened.drop_placeholders(trust, &all(), is_blank);
         }
         opened.keeps_order = opened.owned.as_deref().is_none_or(keeps_order);
-        let omits_parts = plan.rules.omits_from_list(plan.rules.missing);
+        let omits_parts = plan.shape.omits_from_list(plan.shape.missing);
         if has_gaps && omits_parts && plan.wrap().is_none() {
             opened.assign_placeholders();
         }
         opened.places =
-            (rebuilt.into_inner()).and_then(|e| plan.rules.deduplicates().then_some(e.places));
+            (rebuilt.into_inner()).and_then(|e| plan.shape.deduplicates().then_some(e.places));
         Ok(opened)
     }
 
@@ -303,7 +303,7 @@ impl<'a> Opened<'a> {
     /// reply is in `doubt`, or if a read lacks a part soon after a rewritten key (`SUSPECT_REPLIES_AFTER_REWRITE`).
     fn withhold(&mut self, plan: &Plan, learned: &Learned, doubt: &mut Option<Doubt>) {
         let Some(owned) = &mut self.owned else { return };
-        let (rewrites, is_read) = (&learned.rewrites, plan.rules.read);
+        let (rewrites, is_read) = (&learned.rewrites, plan.shape.read);
         let is_wary = rewrites
             .fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1))
             .is_ok();
@@ -331,7 +331,7 @@ impl<'a> Opened<'a> {
 
     /// Sorts the top-level fields of `reply` into parts, statuses and other fields.
     fn lists(plan: &'a Plan, shape: &SplitShape, reply: &'a [u8]) -> Result<Self, SplitError> {
-        let statuses = plan.rules.status_lists.iter().map(|list| Statuses {
+        let statuses = plan.shape.status_lists.iter().map(|list| Statuses {
             list,
             elements: Vec::new(),
             failures: Vec::new(),
@@ -343,15 +343,15 @@ impl<'a> Opened<'a> {
             parts: Vec::new(),
             others: Vec::new(),
             number: shape.subresponse,
-            wire: plan.rules.part_wire(),
-            matching: &plan.rules.matching,
+            wire: plan.shape.part_wire(),
+            matching: &plan.shape.matching,
             owned: None,
             keeps_order: true,
             has_moved_placeholders: false,
             statuses: statuses.collect(),
             places: None,
         };
-        let legacy_field = plan.rules.legacy_reply.as_ref().map(|field| field.number);
+        let legacy_field = plan.shape.legacy_reply.as_ref().map(|field| field.number);
         let not_a_message = |name: &String| SplitError::NotAMessage {
             field: name.clone(),
         };
@@ -419,7 +419,7 @@ impl<'a> Opened<'a> {
                 return Ok(Some(Failure::Status(status.clone())));
             }
         }
-        for rule in &plan.rules.statuses {
+        for rule in &plan.shape.statuses {
             for part in self.owned(entry).parts() {
                 let failure = rule.failure(self.parts[*part]);
                 if let Some((_, status)) = failure.map_err(|why| plan.no_reply(why))? {
@@ -434,10 +434,10 @@ impl<'a> Opened<'a> {
     /// `entries`. This includes fields that only look like errors, and that callers get unchanged.
     pub(super) fn error_code(&self, plan: &Plan, entries: Range<usize>) -> Option<i32> {
         let rules = || {
-            plan.rules
+            plan.shape
                 .statuses
                 .iter()
-                .chain(&plan.rules.passed_statuses)
+                .chain(&plan.shape.passed_statuses)
         };
         let of_part = |part: &usize| rules().find_map(|it| it.failure(self.parts[*part]).ok()?);
         entries.into_iter().find_map(|entry| {

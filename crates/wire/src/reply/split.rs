@@ -118,21 +118,20 @@ impl Plan {
     }
 
     /// Splits `reply` like [`Plan::split`], but also returns the outcomes that
-    /// [`Rules`](crate::rules::Rules) can ask for, such as bisecting or resending.
+    /// [`Shape`](crate::Shape) can ask for, such as bisecting or resending.
     ///
     /// `is_whole` is false if the reply's stream broke off. A missing part then says nothing about
     /// its entry.
     ///
     /// # Errors
     /// As for `split`.
-    #[doc(hidden)]
     pub fn divide(
         &self,
         reply: &Bytes,
         pieces: &[&Piece],
         is_whole: bool,
     ) -> Result<Divided, SplitError> {
-        let trust = Trust::by_names(&self.rules);
+        let trust = Trust::by_names(&self.shape);
         self.examine(reply, pieces, is_whole, trust, &mut Findings::default())
     }
 
@@ -141,7 +140,6 @@ impl Plan {
     ///
     /// # Errors
     /// As for `split`.
-    #[doc(hidden)]
     pub fn examine(
         &self,
         reply: &Bytes,
@@ -155,7 +153,7 @@ impl Plan {
             Some((rest, doubt)) => {
                 // Reads fail here, so that they are resent. A write cannot be resent, so its caller
                 // gets the reply without the unsafe fields.
-                let divided = if self.rules.read {
+                let divided = if self.shape.read {
                     Divided::Each(vec![Err(unclear()); pieces.len()])
                 } else {
                     self.parts(&rest, pieces, is_whole, trust, findings)?
@@ -169,7 +167,7 @@ impl Plan {
         }
         let parts = match divided {
             Divided::Same(reply)
-                if self.rules.merges_equal && reply.len() * pieces.len() > MAX_COPIED_BYTES =>
+                if self.shape.merges_equal && reply.len() * pieces.len() > MAX_COPIED_BYTES =>
             {
                 vec![Err(Failure::Alone); pieces.len()]
             }
@@ -207,11 +205,11 @@ impl Plan {
         }) = &failed
         {
             let listed = |codes: &Vec<i64>| codes.is_empty() || codes.contains(code);
-            if pieces.len() > 1 && (self.rules.read || rule.bisect.as_ref().is_some_and(listed)) {
+            if pieces.len() > 1 && (self.shape.read || rule.bisect.as_ref().is_some_and(listed)) {
                 return Ok(Divided::Rejected(status.clone()));
             }
             if self
-                .rules
+                .shape
                 .unbatch_on
                 .iter()
                 .any(|it| status.message.contains(&it.message))
@@ -219,20 +217,20 @@ impl Plan {
                 return Ok(Divided::Each(vec![Err(Failure::Alone); pieces.len()]));
             }
             if !is_copied {
-                let failure = match self.rules.read {
+                let failure = match self.shape.read {
                     true => Failure::Alone,
                     false => Failure::Status(status.clone()),
                 };
                 return Ok(Divided::Each(vec![Err(failure); pieces.len()]));
             }
         }
-        for held in &self.reply.require {
+        for held in &self.shape.reply.require {
             self.check(held, reply)?;
         }
-        if let Some(table) = &self.rules.table {
+        if let Some(table) = &self.shape.table {
             return Ok(table.split(reply, pieces, failed.map(|failed| failed.rule), doubt));
         }
-        let Some(shape) = &self.reply.split else {
+        let Some(shape) = &self.shape.reply.split else {
             // Check the counts only if the reply has no error, which would explain any count.
             if failed.is_none()
                 && let Some(count) = self.wrong_count(reply, pieces)?
@@ -245,7 +243,7 @@ impl Plan {
             return Ok(Divided::Same(self.without_dropped_fields(reply)?));
         };
         let mut out = BytesMut::with_capacity(2 * reply.len());
-        let holder = self.rules.parts_holder.as_ref();
+        let holder = self.shape.parts_holder.as_ref();
         let within = holder.map(|path| path.find(reply)).transpose();
         let within = within.map_err(|why| self.no_reply(why))?;
         let has_holder = matches!(within, Some(Some(_)));
@@ -273,14 +271,14 @@ impl Plan {
         };
         let opened = Opened::of(self, shape, replies, pieces, failed.is_some(), trust, doubt)?;
         let mut unknown = opened.others.iter().find_map(|it| {
-            Doubt::of_fields(&within[it.start..it.end], self.rules.known.reply.as_ref())
+            Doubt::of_fields(&within[it.start..it.end], self.shape.known.reply.as_ref())
         });
         unknown = unknown.or_else(|| Doubt::of_envelope(self, reply));
         let is_complete = is_whole && failed.is_none();
         let missing = match (failed, is_whole) {
             (_, false) => Err(()),
             (Some(_), true) => Ok(Some(Missing::Empty)),
-            (None, true) => Ok(self.rules.missing),
+            (None, true) => Ok(self.shape.missing),
         };
         let mut drafts: Vec<Draft> = Vec::with_capacity(pieces.len());
         let mut next = 0;
@@ -288,7 +286,7 @@ impl Plan {
             let own = next..next + piece.entries() as usize;
             let first = own.start;
             next = own.end;
-            if self.rules.read
+            if self.shape.read
                 && let Some(code) = opened.error_code(self, own.clone())
                 && !self.is_plain_miss(shape, &opened, first, code)
             {
@@ -296,10 +294,10 @@ impl Plan {
             }
             let start = out.len();
             let written = match piece.form() {
-                Form::Whole | Form::Fields | Form::Value if self.wrap.is_some() => {
+                Form::Whole | Form::Fields | Form::Value if self.shape.wrap.is_some() => {
                     self.unwrapped(shape, &opened, first, missing, &mut unknown, &mut out)?
                 }
-                Form::Fields if let Some(field) = &self.rules.legacy_reply => {
+                Form::Fields if let Some(field) = &self.shape.legacy_reply => {
                     self.in_legacy_field(field, &opened, first, missing, &mut out)?
                 }
                 form => self.write_same_type_reply(&opened, form, own, missing, &mut out)?,
@@ -312,7 +310,7 @@ impl Plan {
             }
             drafts.push(written.map(|()| start..out.len()));
         }
-        if unknown.is_some() && self.rules.read {
+        if unknown.is_some() && self.shape.read {
             drafts.fill(Err(unclear()));
         }
         *doubt = doubt.take().or(unknown);
@@ -328,7 +326,7 @@ impl Plan {
         let mut parts: Vec<Result<Bytes, Failure>> = parts.collect();
         // Callers of the batch method itself get their parts in the reply's own envelope, and only
         // their own statuses.
-        if self.wrap().is_none() && (holder.is_some() || !self.rules.status_lists.is_empty()) {
+        if self.wrap().is_none() && (holder.is_some() || !self.shape.status_lists.is_empty()) {
             let mut next = 0;
             for (part, piece) in parts.iter_mut().zip(pieces) {
                 let own = next..next + piece.entries() as usize;
@@ -337,7 +335,7 @@ impl Plan {
                 if let Some(path) = holder {
                     *part = path.replace(reply, has_holder.then_some(&part[..])).into();
                 }
-                let is_legacy = self.rules.legacy_reply.is_some() && piece.form() == Form::Fields;
+                let is_legacy = self.shape.legacy_reply.is_some() && piece.form() == Form::Fields;
                 opened.keep_own_statuses(if is_legacy { 0..0 } else { own }, part);
             }
         }
@@ -348,7 +346,7 @@ impl Plan {
     /// Returns the error of the whole batch that `reply` reports, if any. A summary of failures
     /// that the parts do not account for is such an error too.
     fn error_in(&self, reply: &[u8], pieces: &[&Piece]) -> Result<Option<Failed<'_>>, SplitError> {
-        for rule in &self.rules.errors {
+        for rule in &self.shape.errors {
             let failure = rule.status.failure(reply);
             if let Some((code, status)) = failure.map_err(|why| self.no_reply(why))? {
                 return Ok(Some(Failed {
@@ -377,9 +375,9 @@ impl Plan {
         };
         let is_flag = |rule: &StatusRule| rule.otherwise.is_some() && rule.message.is_none();
         let lacks_record = |part: Cow<'_, [u8]>| matches!(self.field_of(&part, *number), Ok(None));
-        self.rules.missing == Some(Missing::Status(code))
-            && self.rules.status_lists.is_empty()
-            && self.rules.statuses.iter().all(is_flag)
+        self.shape.missing == Some(Missing::Status(code))
+            && self.shape.status_lists.is_empty()
+            && self.shape.statuses.iter().all(is_flag)
             && self.part_in(opened.parts[*part]).is_ok_and(lacks_record)
     }
 
@@ -401,7 +399,7 @@ impl Plan {
         match holds {
             true => Ok(()),
             false => Err(SplitError::NotHeld {
-                field: format!("{}.{}", self.reply.name, held.name),
+                field: format!("{}.{}", self.shape.reply.name, held.name),
                 is,
                 must,
                 code: held.code,
@@ -411,7 +409,7 @@ impl Plan {
 
     /// Returns the type of a part, and the encoding of that type's default value.
     pub(super) fn part_type(&self) -> (ValueType, &'static [u8]) {
-        match self.rules.part_numbers {
+        match self.shape.part_numbers {
             None => (ValueType::Message(Vec::new()), &[]),
             Some(WireType::Fixed32) => (ValueType::Number(Kind::Fixed32), &[0; 4]),
             Some(WireType::Fixed64) => (ValueType::Number(Kind::Fixed64), &[0; 8]),
@@ -422,7 +420,7 @@ impl Plan {
     /// Returns the part in an `element` of the list: the whole element, or its value if the list is
     /// a map.
     pub(super) fn part_in<'a>(&self, element: &'a [u8]) -> Result<Cow<'a, [u8]>, SplitError> {
-        if !self.rules.is_map {
+        if !self.shape.is_map {
             return Ok(Cow::Borrowed(element));
         }
         let (_, default) = self.part_type();
@@ -471,7 +469,7 @@ impl Plan {
                 *unknown = Some(doubt);
             }
         };
-        check(part, &self.rules.known.element);
+        check(part, &self.shape.known.element);
         let unwrapped;
         if let (Some(element), Some((number, name))) = (part, &shape.unwrap) {
             unwrapped = self.field_of(element, *number)?;
@@ -482,10 +480,10 @@ impl Plan {
                 ))));
             }
         }
-        check(part, &self.rules.known.part);
+        check(part, &self.shape.known.part);
         let mut wrapped = Vec::new();
         let part = match (part, missing) {
-            (Some(part), _) if let Some((number, _)) = &self.rules.part_field => {
+            (Some(part), _) if let Some((number, _)) = &self.shape.part_field => {
                 put_record(&mut wrapped, *number, kind.wire(), part);
                 &wrapped
             }
@@ -517,7 +515,7 @@ impl Plan {
             };
             match (opened.owned(entry).as_ref(), missing) {
                 (Owned::Unclear, _) => return Ok(Err(unclear())),
-                (Owned::Nothing, Ok(rule)) if !self.rules.omits_from_list(rule) && !has_failed => {
+                (Owned::Nothing, Ok(rule)) if !self.shape.omits_from_list(rule) && !has_failed => {
                     return Ok(Err(absent(missing)));
                 }
                 _ => {}
@@ -529,7 +527,6 @@ impl Plan {
 
     /// Returns whether a batch of `pieces` equals one caller's own call, so that its reply is that
     /// of a direct call.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_direct(&self, pieces: &[&Piece]) -> bool {
         matches!(pieces, [piece] if matches!(piece.form(), Form::Batch | Form::Nested))
@@ -539,7 +536,7 @@ impl Plan {
     #[cold]
     pub(super) fn no_reply(&self, why: Malformed) -> SplitError {
         SplitError::Malformed {
-            message: self.reply.name.clone(),
+            message: self.shape.reply.name.clone(),
             why,
         }
     }

@@ -185,7 +185,6 @@ impl StatusRule {
 
     /// Returns the failure that `holder` reports, if any, as the service's own code and a gRPC
     /// status.
-    #[doc(hidden)]
     pub fn failure(&self, holder: &[u8]) -> Result<Option<(i64, EntryStatus)>, Malformed> {
         let Some(status) = self.at.find(holder)? else {
             return Ok(None);

@@ -48,7 +48,7 @@ impl Plan {
         reply: &[u8],
         pieces: &[&Piece],
     ) -> Result<Option<Failed<'_>>, SplitError> {
-        for summary in self.rules.summaries.iter().filter(|it| it.fails_calls) {
+        for summary in self.shape.summaries.iter().filter(|it| it.fails_calls) {
             let rule = &summary.error;
             let failure = rule.status.failure(reply);
             let Some((code, status)) = failure.map_err(|why| self.no_reply(why))? else {
@@ -77,10 +77,10 @@ impl Plan {
         pieces: &[&Piece],
         refusals: &[StatusRule],
     ) -> Result<Reported, SplitError> {
-        let Some(shape) = &self.reply.split else {
+        let Some(shape) = &self.shape.reply.split else {
             return Ok(Reported::default());
         };
-        let within = match &self.rules.parts_holder {
+        let within = match &self.shape.parts_holder {
             Some(holder) => holder.find(reply).map_err(|why| self.no_reply(why))?,
             None => Some(reply.into()),
         };
@@ -112,7 +112,7 @@ impl Plan {
 
     /// Returns whether a missing part is the only way in which a reply shows that an entry failed.
     fn omits_failed_parts(&self) -> bool {
-        let rules = &self.rules;
+        let rules = &self.shape;
         !rules.read
             && !rules.has_entry_errors()
             && rules.missing != Some(Missing::Empty)
@@ -126,7 +126,7 @@ impl Plan {
             let own = all.filter(|record| Some(record.number) == rule.field());
             own.count().max(1)
         };
-        let rules = self.rules.statuses.iter().chain(&self.rules.part_errors);
+        let rules = self.shape.statuses.iter().chain(&self.shape.part_errors);
         let failed = rules.filter(|rule| matches!(rule.failure(part), Ok(Some(_))));
         failed.map(count).max().unwrap_or(0)
     }
@@ -140,7 +140,7 @@ impl Plan {
         pieces: &[&Piece],
         own_replies: &mut [Result<Bytes, E>],
     ) {
-        for summary in &self.rules.summaries {
+        for summary in &self.shape.summaries {
             let rule = &summary.error.status;
             let (Some(path), Ok(Some(_))) = (&summary.in_own_reply, rule.failure(reply)) else {
                 continue;

@@ -20,7 +20,7 @@ impl Plan {
         pieces: &[&Piece],
         drafts: &[Draft],
     ) -> Result<Option<Doubt>, SplitError> {
-        if self.rules.tallies.is_empty() {
+        if self.shape.tallies.is_empty() {
             return Ok(None);
         }
         let (mut entries, mut stored) = (0, 0);
@@ -34,7 +34,7 @@ impl Plan {
                 entries += 1;
             }
         }
-        for tally in &self.rules.tallies {
+        for tally in &self.shape.tallies {
             if tally.may_be_absent && matches!(tally.at.find(reply), Ok(None)) {
                 continue;
             }

@@ -16,7 +16,7 @@ impl Plan {
     pub(super) fn is_call_id(&self, record: &Record) -> bool {
         record.wire == WireType::Len
             && self
-                .rules
+                .shape
                 .call_id
                 .is_some_and(|id| id.request == record.number)
     }
@@ -42,7 +42,7 @@ impl Plan {
     }
 
     fn call_id<'a>(&self, piece: &'a Piece) -> Option<Cow<'a, [u8]>> {
-        if let Some(id) = &self.rules.nested_call_id {
+        if let Some(id) = &self.shape.nested_call_id {
             return id.request.find(&piece.message).ok().flatten();
         }
         let own = records(&piece.message)
@@ -56,7 +56,7 @@ impl Plan {
     /// call's id. A shared batch gets an id that depends only on the calls' messages, because a
     /// server may use it as an idempotency key.
     pub(super) fn with_batch_id(&self, mut message: Vec<u8>, pieces: &[&Piece]) -> Vec<u8> {
-        if !self.rules.has_call_id() {
+        if !self.shape.has_call_id() {
             return message;
         }
         let Some(mut id) = pieces.iter().find_map(|piece| self.call_id(piece)) else {
@@ -71,12 +71,12 @@ impl Plan {
             let ids: Vec<_> = ids.iter().map(|id| &id[..]).collect();
             id = IdShape::of(&ids).id(hash, None).into();
         }
-        if let Some(number) = self.rules.call_id.and_then(|it| it.batch) {
+        if let Some(number) = self.shape.call_id.and_then(|it| it.batch) {
             put_record(&mut message, number, WireType::Len, &id);
         }
         // Rewrite the enclosing message instead of appending a second record of it. grpc-js does
         // not merge such records, and keeps only the last.
-        let nested = self.rules.nested_call_id.as_ref();
+        let nested = self.shape.nested_call_id.as_ref();
         match nested.and_then(|id| id.batch.as_ref()) {
             Some(path) => path.replace(&message, Some(&id)),
             None => message,
@@ -85,15 +85,15 @@ impl Plan {
 
     /// Returns whether replies have a field for the call id.
     pub(crate) fn returns_call_id(&self) -> bool {
-        let nested = self.rules.nested_call_id.as_ref();
-        self.rules.call_id.is_some_and(|id| id.reply.is_some())
+        let nested = self.shape.nested_call_id.as_ref();
+        self.shape.call_id.is_some_and(|id| id.reply.is_some())
             || nested.is_some_and(|id| id.reply.is_some())
     }
 
     /// Returns `reply` with the call id of `piece` in place of the batch's.
     pub(crate) fn with_call_id(&self, reply: Bytes, piece: &Piece) -> Bytes {
         let own = self.call_id(piece);
-        if let Some(number) = self.rules.call_id.and_then(|id| id.reply) {
+        if let Some(number) = self.shape.call_id.and_then(|id| id.reply) {
             let mut named = Vec::with_capacity(reply.len());
             if let Some(id) = own {
                 put_record(&mut named, number, WireType::Len, &id);
@@ -103,7 +103,7 @@ impl Plan {
             }
             return named.into();
         }
-        let nested = self.rules.nested_call_id.as_ref();
+        let nested = self.shape.nested_call_id.as_ref();
         match nested.and_then(|id| id.reply.as_ref()) {
             Some(path) if matches!(path.find(&reply), Ok(Some(_))) => {
                 path.replace(&reply, own.as_deref()).into()

@@ -42,15 +42,14 @@ impl Plan {
     /// ids, a call id, or an enclosing message.
     #[inline]
     pub(crate) fn rewrites_entries(&self) -> bool {
-        self.rules.deduplicates()
-            || self.rules.generated_id.is_some()
-            || self.rules.has_call_id()
-            || self.rules.entries_holder.is_some()
+        self.shape.deduplicates()
+            || self.shape.generated_id.is_some()
+            || self.shape.has_call_id()
+            || self.shape.entries_holder.is_some()
     }
 
     /// Returns a hash by which a retry of the call is recognised. It covers the keys of the
     /// entries, or the whole entries if the scan notes no keys.
-    #[doc(hidden)]
     #[must_use]
     pub fn entries_hash(&self, piece: &Piece) -> u64 {
         match piece.key_hashes() {
@@ -60,7 +59,7 @@ impl Plan {
     }
 
     pub(crate) fn entries(&self, pieces: &[&Piece]) -> Entries {
-        self.entries_of(pieces, self.rules.deduplicates())
+        self.entries_of(pieces, self.shape.deduplicates())
     }
 
     pub(super) fn entries_of(&self, pieces: &[&Piece], deduplicates: bool) -> Entries {
@@ -72,7 +71,7 @@ impl Plan {
         entries.encoded.reserve(len);
         let mut seen = HashMap::new();
         let (wire, mut elements) = (
-            self.rules.entry_numbers.unwrap_or(WireType::Len),
+            self.shape.entry_numbers.unwrap_or(WireType::Len),
             Vec::new(),
         );
         for record in records(&all).flatten() {
@@ -105,7 +104,7 @@ impl Plan {
     /// Ids begin at 1, because 0 would read as absent.
     fn id_field(&self, place: usize) -> Vec<u8> {
         let mut record = Vec::new();
-        if let Some((number, wire)) = self.rules.generated_id {
+        if let Some((number, wire)) = self.shape.generated_id {
             put_tag(&mut record, number, wire);
             if wire == WireType::Len {
                 let digits = (place + 1).to_string();
@@ -122,8 +121,8 @@ impl Plan {
     /// not contain such a key twice, because the reply could not distinguish the two entries.
     /// Returns `None` if the method allows repeated keys.
     pub(crate) fn match_keys(&self, piece: &Piece) -> Option<Keys> {
-        let (fields, is_guessed): (Vec<_>, _) = match &self.rules.matching {
-            Matching::Key(_) if self.rules.generated_id.is_some() || self.rules.is_sequential => {
+        let (fields, is_guessed): (Vec<_>, _) = match &self.shape.matching {
+            Matching::Key(_) if self.shape.generated_id.is_some() || self.shape.is_sequential => {
                 return None;
             }
             Matching::Key(pairs) => (pairs.iter().map(|pair| &pair.entry).collect(), false),

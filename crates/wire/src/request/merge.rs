@@ -30,11 +30,11 @@ const HEAD: usize = 10;
 impl Plan {
     /// Returns the number of bytes that [`Plan::merge`] appends for `pieces`.
     pub fn merged_len<'a>(&self, pieces: impl IntoIterator<Item = &'a Piece>) -> usize {
-        if self.rules.table.is_some() || self.rewrites_entries() {
+        if self.shape.table.is_some() || self.rewrites_entries() {
             return self
                 .rewritten(
                     &pieces.into_iter().collect::<Vec<_>>(),
-                    self.rules.deduplicates(),
+                    self.shape.deduplicates(),
                 )
                 .len();
         }
@@ -56,9 +56,9 @@ impl Plan {
         I::IntoIter: Clone,
     {
         let pieces = pieces.into_iter();
-        if self.rules.table.is_some() || self.rewrites_entries() {
+        if self.shape.table.is_some() || self.rewrites_entries() {
             return out.extend_from_slice(
-                &self.rewritten(&pieces.collect::<Vec<_>>(), self.rules.deduplicates()),
+                &self.rewritten(&pieces.collect::<Vec<_>>(), self.shape.deduplicates()),
             );
         }
         let start = out.len();
@@ -82,20 +82,19 @@ impl Plan {
     ///
     /// # Panics
     /// If the pieces are of different partitions.
-    #[doc(hidden)]
     #[inline(never)]
     pub fn rewritten(&self, pieces: &[&Piece], deduplicates: bool) -> Vec<u8> {
         let Some(first) = pieces.first() else {
             return Vec::new();
         };
-        if let Some(table) = &self.rules.table {
+        if let Some(table) = &self.shape.table {
             assert!(
                 pieces.iter().all(|p| same(&p.partition, &first.partition)),
                 "pieces of one batch are of one partition"
             );
             return table.join(pieces);
         }
-        if self.rules.merges_equal {
+        if self.shape.merges_equal {
             assert!(
                 pieces
                     .iter()
@@ -106,7 +105,7 @@ impl Plan {
         }
         let entries = self.entries_of(pieces, deduplicates).encoded;
         let mut message = [&self.head(first.shared(), entries.len())[..], &entries].concat();
-        if let Some(holder) = &self.rules.entries_holder {
+        if let Some(holder) = &self.shape.entries_holder {
             message = holder.replace(&[], Some(&message));
         }
         self.with_batch_id(message, pieces)
@@ -130,11 +129,11 @@ impl Plan {
             );
             match piece.form {
                 Form::Whole => self.merge_whole(&piece.message, &mut rest),
-                Form::Batch if piece.shared().is_empty() && !self.rules.has_call_id() => {
+                Form::Batch if piece.shared().is_empty() && !self.shape.has_call_id() => {
                     rest.put_slice(&piece.message)
                 }
                 Form::Batch => self.merge_scattered(&piece.message, &mut rest),
-                Form::Single | Form::Fields if self.rules.lifts_element => {
+                Form::Single | Form::Fields if self.shape.lifts_element => {
                     self.merge_element(&piece.message, &mut rest);
                 }
                 Form::Single | Form::Fields => self.merge_single(piece, &mut rest),
@@ -177,7 +176,7 @@ impl Plan {
             }
         }
         let mut lifted = BytesMut::with_capacity(message.len() + HEAD);
-        let wire = self.rules.entry_numbers.unwrap_or(WireType::Len);
+        let wire = self.shape.entry_numbers.unwrap_or(WireType::Len);
         put_record(&mut lifted, self.batched, wire, &entry);
         lifted.extend_from_slice(&rest);
         lifted.freeze()
@@ -279,7 +278,7 @@ impl Plan {
     /// itself is the entry.
     #[inline]
     fn wrapped_in(&self) -> Option<u32> {
-        let field = self.wrap.as_ref()?.field.as_ref();
+        let field = self.shape.wrap.as_ref()?.field.as_ref();
         field.map(|&(number, _)| number)
     }
 

@@ -142,7 +142,6 @@ impl Piece {
 
     /// Returns the hashes of the keys that no other entry of the batch may have, because parts are
     /// matched by key. If this is `None`, the plan may still require distinct `key_hashes`.
-    #[doc(hidden)]
     #[must_use]
     pub fn match_keys(&self) -> Option<&[u64]> {
         self.apart.as_deref().map(Keys::as_slice)
@@ -150,14 +149,12 @@ impl Piece {
 
     /// Returns the bound on batch size that was learned from the method's replies, or `None` if
     /// those replies have no parts.
-    #[doc(hidden)]
     #[must_use]
     pub fn learned_size(&self) -> Option<&LearnedSize> {
         self.learned.size.as_ref()
     }
 
     /// Returns the state that has been learned from the method's replies.
-    #[doc(hidden)]
     #[must_use]
     pub fn learned(&self) -> &Arc<Learned> {
         &self.learned

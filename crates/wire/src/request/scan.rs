@@ -92,9 +92,8 @@ impl Plan {
     ///
     /// # Errors
     /// If the bytes are not a message of the request's type, or hold a value that the plan refuses.
-    #[doc(hidden)]
     pub fn scan_with(&self, message: &Bytes, learned: &Arc<Learned>) -> Result<Scan, ScanError> {
-        match &self.rules.nested_call_id {
+        match &self.shape.nested_call_id {
             None => self.scan_all(message, learned),
             Some(id) => self.scan_without(&id.request, message, learned),
         }
@@ -113,10 +112,10 @@ impl Plan {
         }
         let buf = &message[..];
         let mut tally = Tally::default();
-        if let Some(table) = &self.rules.table {
+        if let Some(table) = &self.shape.table {
             return self.rows(table, message, tally, learned);
         }
-        if self.rules.merges_equal {
+        if self.shape.merges_equal {
             return self.equal(message, tally, learned);
         }
         let form = match self.takes {
@@ -128,10 +127,10 @@ impl Plan {
         if let Takes::Fields | Takes::WholeAndShared = self.takes {
             form = self.finish_for_other_method(form, buf, &mut tally);
         }
-        if form == Form::Single && self.rules.takes_both_forms {
+        if form == Form::Single && self.shape.takes_both_forms {
             form = Form::Fields;
         }
-        if self.keys == KeyUse::Distinct && tally.keys.repeat() {
+        if self.shape.keys == KeyUse::Distinct && tally.keys.repeat() {
             tally.alone(Reason::DuplicateKey);
         }
         if let Some(reason) = tally.alone {
@@ -140,7 +139,7 @@ impl Plan {
         let (entries, merged_len) = match form {
             Form::Batch | Form::Nested => (tally.entries, tally.batched_len),
             // A numeric entry has no length prefix.
-            Form::Single | Form::Fields | Form::Value if self.rules.entry_numbers.is_some() => {
+            Form::Single | Form::Fields | Form::Value if self.shape.entry_numbers.is_some() => {
                 (1, self.entry_len(tally.lifted_len) - 1)
             }
             Form::Single | Form::Fields | Form::Value => (1, self.entry_len(tally.lifted_len)),
@@ -187,7 +186,7 @@ impl Plan {
         if request.lacks_expected(tally.held) {
             tally.alone(Reason::Condition);
         }
-        if form == Form::Single && !self.rules.lifts_element {
+        if form == Form::Single && !self.shape.lifts_element {
             self.end_entry(buf, tally);
         }
         Ok(form)

@@ -13,15 +13,14 @@ use crate::{
 impl Plan {
     /// Returns the sort key of the first entry of `piece`, with one byte string for each field.
     /// Returns `None` if the method does not sort.
-    #[doc(hidden)]
     #[must_use]
     pub fn sort_key(&self, piece: &Piece) -> Option<Vec<Vec<u8>>> {
-        if self.rules.sort_by.is_empty() {
+        if self.shape.sort_by.is_empty() {
             return None;
         }
         let mut key = Vec::new();
         append(
-            &self.rules.sort_by,
+            &self.shape.sort_by,
             self.entries_of(&[piece], false).iter().next()?,
             &mut key,
         );

@@ -2,6 +2,18 @@
 
 use super::*;
 
+/// Returns the rule for a `google.rpc.Status` in a part's field `number`.
+fn status_in(number: u32, details: Option<u32>) -> StatusRule {
+    StatusRule {
+        at: Path::field(number, ValueType::Message(Vec::new())),
+        codes: vec![Path::field(1, ValueType::Number(Kind::Varint32))],
+        message: Some(Path::field(2, ValueType::Text)),
+        details,
+        ok: vec![0],
+        ..StatusRule::default()
+    }
+}
+
 /// Returns a plan that splits a `Txn` reply into `Put` replies. Each is taken from
 /// `responses[].response_put`, and its header is filled in from the outer one.
 fn put_plan() -> Plan {
@@ -35,16 +47,11 @@ fn put_plan() -> Plan {
                     message: true,
                     ..Fill::default()
                 }],
-                status: Some(StatusShape {
-                    field: 9,
-                    code: 1,
-                    message: 2,
-                    details: Some(3),
-                }),
                 ..SplitShape::default()
             }),
             ..ReplyShape::default()
         },
+        statuses: vec![status_in(9, Some(3))],
         ..Shape::default()
     })
     .expect("the shape is sound")
@@ -60,16 +67,11 @@ fn results_plan() -> Plan {
         split: Some(SplitShape {
             subresponse: 1,
             name: "results".into(),
-            status: Some(StatusShape {
-                field: 2,
-                code: 1,
-                message: 2,
-                details: None,
-            }),
             ..SplitShape::default()
         }),
         ..ReplyShape::default()
     };
+    shape.statuses = vec![status_in(2, None)];
     Plan::new(shape).expect("the shape is sound")
 }
 

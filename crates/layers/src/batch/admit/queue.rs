@@ -197,14 +197,6 @@ impl Queue {
         self.is_flushing.load(Ordering::Relaxed)
     }
 
-    /// Returns whether some kind's bypass is open and the queue is empty, so that a call that skips
-    /// its window would overtake no other.
-    #[doc(hidden)]
-    #[inline]
-    pub fn may_be_skipped(&self) -> bool {
-        self.bypasses.iter().any(|bypass| bypass.is_open()) && self.entries() == 0
-    }
-
     /// Returns whether merging is futile for `kind`: its recent calls waited, but could not share
     /// batches.
     #[doc(hidden)]
@@ -402,31 +394,6 @@ impl Queue {
         let bytes = &self.kinds[kind].bytes;
         bytes.fetch_sub(amount.bytes, Ordering::Relaxed);
         self.shared.flows.remove(amount);
-    }
-
-    /// Decides whether to admit an entry of `kind` that takes `bytes` of memory. The entry must fit
-    /// into `bounds`, and be answerable within `slack`, the time to its deadline. `enters` is true
-    /// if the entry joins a window now, and false if it only reserves a place.
-    ///
-    /// Returns how long the entry may wait: `bounds.max_wait`, or the higher
-    /// [`longest_wait`](Self::longest_wait) if batches are slow.
-    ///
-    /// # Errors
-    /// The reason for shedding the entry, and the estimated time until the backlog has drained.
-    #[inline]
-    pub fn admit(
-        &self,
-        kind: usize,
-        bytes: u64,
-        slack: Option<Duration>,
-        enters: bool,
-        bounds: QueueSettings,
-    ) -> Result<Duration, (ShedReason, Duration)> {
-        let amount = Amount {
-            bytes,
-            ..Amount::default()
-        };
-        self.admit_amount(kind, amount, slack, enters, bounds)
     }
 
     /// Decides like `admit`, for an entry of any flow. Flows take turns, so the entry is judged by

@@ -24,7 +24,7 @@ use crate::batch::{
     window::partitions::PartitionLimit,
     window::{ClosedBy, Held},
 };
-use crate::limit::{Algorithm, LimitSettings, Limiter, Outcome};
+use crate::limit::{LimitSettings, Limiter, Outcome};
 
 /// A call that has waited this long is counted as expired. No linger is as long. The bound is
 /// needed because the real callers feel no backpressure from the model, so under a fixed limit its
@@ -124,18 +124,8 @@ pub struct Shadow<K> {
 }
 
 impl<K: Clone + Eq + Hash> Shadow<K> {
-    /// Creates an empty shadow whose clock starts at `now`.
-    #[must_use]
-    pub fn new(rules: ShadowRules<K>, now: Instant) -> Self {
-        let limit = rules.limit.map(|max| LimitSettings {
-            algorithm: Algorithm::Fixed,
-            min: 1,
-            max: u32::try_from(max).unwrap_or(u32::MAX),
-        });
-        Self::with_limit(rules, limit.unwrap_or_default(), &[], now)
-    }
-
-    /// Creates a shadow with any `limit`, and with the settings of its `kinds`.
+    /// Creates an empty shadow with a `limit` and the settings of its `kinds`. Its clock starts at
+    /// `now`.
     #[doc(hidden)]
     #[must_use]
     pub fn with_limit(
@@ -307,7 +297,12 @@ mod tests {
             kind: Box::new(|partition| usize::from(*partition == QUICK)),
             limit,
         };
-        Shadow::new(rules, start)
+        let limit = rules.limit.map(|max| LimitSettings {
+            algorithm: crate::limit::Algorithm::Fixed,
+            min: 1,
+            max: max as u32,
+        });
+        Shadow::with_limit(rules, limit.unwrap_or_default(), &[], start)
     }
 
     /// A limit that is never reached, so that only the windows decide the batches.

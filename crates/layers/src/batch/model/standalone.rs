@@ -159,7 +159,7 @@ impl<K: Clone + Eq + Hash, T> Standalone<K, T> {
         class: ClassIndex,
     ) -> Cut<K, T> {
         let mut sealed = Sealed::default();
-        let size = |id, waiting, timeout| self.limiter.batch_size(id, waiting, timeout);
+        let size = |id, timeout| self.limiter.batch_size(id, timeout);
         let departure = self.scheduler.seal(now, rules, granted, size, &mut sealed);
         let has_waited = std::mem::take(&mut self.has_waited);
         let flight = if sealed.entries.is_empty() {

@@ -31,7 +31,7 @@ pub(super) enum Discipline {
 /// state.
 impl Default for Discipline {
     fn default() -> Self {
-        Self::Lingering(Lingering::default())
+        Self::Lingering(Lingering)
     }
 }
 
@@ -39,9 +39,7 @@ impl Discipline {
     pub(super) const fn of(limit: ClassState) -> Self {
         match limit.pacing {
             Some(pacing) => Self::Paced(Paced(pacing)),
-            None => Self::Lingering(Lingering {
-                is_open: limit.is_open,
-            }),
+            None => Self::Lingering(Lingering),
         }
     }
 
@@ -58,7 +56,7 @@ impl Discipline {
         timer: &mut Option<Instant>,
     ) -> Due {
         match self {
-            Self::Paced(_) if moment.upstream.draining => Lingering::default().due(window, moment),
+            Self::Paced(_) if moment.upstream.draining => Lingering.due(window, moment),
             Self::Paced(paced) => paced.due(window, moment, timer),
             Self::Lingering(lingering) => lingering.due(window, moment),
         }
@@ -76,7 +74,7 @@ impl Discipline {
     pub(super) const fn sends_at_once(&self) -> bool {
         match self {
             Self::Paced(Paced(pacing)) => pacing.full == 1,
-            Self::Lingering(lingering) => lingering.is_open,
+            Self::Lingering(_) => false,
         }
     }
 

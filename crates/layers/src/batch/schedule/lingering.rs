@@ -11,15 +11,12 @@ use super::discipline::DueInputs;
 use crate::batch::{Close, ClosedBy, Due, UpstreamState, Window, settings::after};
 
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Lingering {
-    /// Whether the upstream [has shown no queue](crate::limit::Rule::is_open).
-    pub(super) is_open: bool,
-}
+pub(super) struct Lingering;
 
 impl Lingering {
     pub(super) fn due<T>(self, window: &Window<T>, moment: &DueInputs) -> Due {
         let mut upstream = moment.upstream;
-        if moment.is_futile || self.is_open {
+        if moment.is_futile {
             // Waiting would gain nothing, so treat the upstream as idle. An adaptive window is then
             // due at once.
             upstream.in_flight = 0;

@@ -332,7 +332,7 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
         now: Instant,
         rules: &impl Windowing<K, T>,
         granted: usize,
-        size: impl FnOnce(PartitionId, u64, Option<Duration>) -> Option<BatchSize>,
+        size: impl FnOnce(PartitionId, Option<Duration>) -> Option<BatchSize>,
         sealed: &mut Sealed<T>,
     ) -> Departure<K> {
         let Candidate {
@@ -360,7 +360,7 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
             user: window.front().map_or(Constraints::NONE.user, |held| {
                 rules.bounds(&held.entry, now.saturating_duration_since(held.arrived))
             }),
-            rule: size(id, class.waiting, timeout),
+            rule: size(id, timeout),
             scouting: Scouting::None,
         };
         if let Discipline::Paced(paced) = &class.discipline {
@@ -375,8 +375,6 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
             window.cadence.was_split = constraints.rule.is_some();
         }
         window.bound(constraints);
-        let share = constraints.rule.and_then(|size| size.share);
-        let is_spread = share.is_some_and(|share| window.is_spread(share));
         let longest_wait = now.saturating_duration_since(window.oldest().unwrap_or(now));
         let held_after = window.held_after(self.denials);
         window.seal_into(
@@ -434,7 +432,7 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
         self.methods[method].merging.leaves(sealed.entries.len());
 
         let backlog = if self.limit.has_classes() {
-            let gone = waited.entries - if is_spread { 0 } else { window.count() };
+            let gone = waited.entries - window.count();
             class.waiting.saturating_sub(gone)
         } else {
             self.queue.backlog()

@@ -85,7 +85,11 @@ async fn the_limit_hears_whether_an_answer_came_too_late_for_most_of_its_callers
     }
     let heard = heard.lock().expect("no test panics under it");
     assert_eq!(
-        Vec::from_iter(heard.iter().map(Sample::is_too_late)),
+        Vec::from_iter(heard.iter().map(|sample: &Sample| {
+            sample
+                .patience
+                .is_some_and(|patience| sample.now >= patience.until)
+        })),
         [false, true]
     );
 }

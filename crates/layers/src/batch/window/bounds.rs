@@ -118,9 +118,7 @@ impl BatchBounds {
                 bounds.is_scouted = true;
                 before_scout
             }
-            Scouting::From(_) | Scouting::None => {
-                full.and(rule.share.unwrap_or(u32::MAX), BoundBy::Share)
-            }
+            Scouting::From(_) | Scouting::None => full,
         };
         bounds
     }
@@ -143,7 +141,6 @@ mod tests {
         constraints.user.0 = 64;
         assert_eq!(bound(constraints), (64, BoundBy::User));
         constraints.rule = Some(BatchSize {
-            share: None,
             most: 30,
             bound_by: BoundBy::Growth,
             linger: None,

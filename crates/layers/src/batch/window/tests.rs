@@ -7,6 +7,25 @@ use proptest::prelude::*;
 use super::*;
 use crate::batch::UpstreamState;
 
+impl<T> Window<T> {
+    /// Cuts a batch of entries that have no keys, with no estimate of the latency.
+    pub(super) fn seal(&mut self, now: Instant, caller: impl Fn(&T) -> Caller) -> Sealed<T> {
+        self.seal_for(now, &LatencyEstimate::default(), caller, |_| &[])
+    }
+
+    fn seal_for(
+        &mut self,
+        now: Instant,
+        estimate: &LatencyEstimate,
+        caller: impl Fn(&T) -> Caller,
+        keys: impl Fn(&T) -> &[u64],
+    ) -> Sealed<T> {
+        let mut sealed = Sealed::default();
+        self.seal_into(&mut sealed, now, estimate, caller, keys);
+        sealed
+    }
+}
+
 fn settings(max_entries: u32, max_bytes: usize) -> WindowSettings {
     WindowSettings {
         max_entries: NonZeroU32::new(max_entries).expect("a test's bound is positive"),

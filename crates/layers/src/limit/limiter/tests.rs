@@ -25,11 +25,11 @@ pub(crate) fn one_of(max: u32) -> Limiter {
 #[test]
 fn no_more_batches_are_in_flight_than_the_limit_allows() {
     let mut limiter = fixed(2);
-    assert!(limiter.try_admit());
-    assert!(limiter.try_admit());
-    assert!(!limiter.try_admit());
-    limiter.release();
-    assert!(limiter.try_admit());
+    assert!(limiter.admit(FIRST));
+    assert!(limiter.admit(FIRST));
+    assert!(!limiter.admit(FIRST));
+    limiter.return_permit(FIRST);
+    assert!(limiter.admit(FIRST));
     assert_eq!(limiter.in_flight(), 2);
 }
 
@@ -37,29 +37,33 @@ fn no_more_batches_are_in_flight_than_the_limit_allows() {
 fn a_batch_that_hangs_holds_no_place_for_longer_than_batches_take() {
     let mut limiter = one_of(3);
     let mut now = Instant::now();
-    let send = |limiter: &mut Limiter, now| limiter.sent(now, 1, HeldBack::Nothing, 0);
-    assert!(limiter.try_admit());
+    let send = |limiter: &mut Limiter, now| limiter.send(FIRST, now, 1, HeldBack::Nothing, 0);
+    assert!(limiter.admit(FIRST));
     let hangs = send(&mut limiter, now);
-    assert!(!limiter.try_admit() && !limiter.try_pass(now));
-    now = limiter.passes_at().expect("it will be late");
-    assert!(limiter.try_pass(now), "one more may leave");
+    assert!(!limiter.admit(FIRST) && !limiter.pass(FIRST, now));
+    now = limiter.next_pass(FIRST).expect("it will be late");
+    assert!(limiter.pass(FIRST, now), "one more may leave");
     // From now on, the late batch does not count against the limit.
     for _ in 0..20 {
         let sent = send(&mut limiter, now);
-        assert!(!limiter.try_admit(), "the limit is still 1");
+        assert!(!limiter.admit(FIRST), "the limit is still 1");
         now += Duration::from_millis(1);
         limiter.answered(now, sent, Outcome::Success);
-        assert!(limiter.try_admit());
+        assert!(limiter.admit(FIRST));
     }
     let second = send(&mut limiter, now);
-    now = limiter.passes_at().expect("it will be late");
+    now = limiter.next_pass(FIRST).expect("it will be late");
     assert!(
         now - second.at < Duration::from_millis(10),
         "others take 1 ms"
     );
-    assert!(limiter.try_pass(now));
+    assert!(limiter.pass(FIRST, now));
     send(&mut limiter, now);
-    assert_eq!((limiter.in_flight(), limiter.passes_at()), (3, None), "max");
+    assert_eq!(
+        (limiter.in_flight(), limiter.next_pass(FIRST)),
+        (3, None),
+        "max"
+    );
     limiter.answered(now, hangs, Outcome::TimedOut);
     limiter.lost(second);
     assert_eq!(
@@ -84,13 +88,13 @@ fn batches_that_hang_hold_no_places_where_the_limit_has_fallen_below_them() {
     let mut limiter = Limiter::with_rule(LimitSettings::default(), Box::new(Falls(0)));
     let now = Instant::now();
     for _ in 0..3 {
-        assert!(limiter.try_admit());
-        limiter.sent(now, 1, HeldBack::Nothing, 0);
+        assert!(limiter.admit(FIRST));
+        limiter.send(FIRST, now, 1, HeldBack::Nothing, 0);
     }
     assert_eq!((limiter.limit(), limiter.in_flight()), (1, 3));
     // Each attempt passes one late batch, and only the third frees a permit.
-    let late = limiter.passes_at().expect("they are in flight");
-    let asks = (0..3).map(|_| limiter.try_pass(late));
+    let late = limiter.next_pass(FIRST).expect("they are in flight");
+    let asks = (0..3).map(|_| limiter.pass(FIRST, late));
     assert_eq!(asks.collect::<Vec<_>>(), [false, false, true]);
 }
 
@@ -114,23 +118,23 @@ fn however_many_batches_hang_the_next_one_holds_up_others_no_longer() {
         let mut limiter = Limiter::with_rule(LimitSettings::default(), Box::new(One));
         let mut now = Instant::now();
         let answer = |limiter: &mut Limiter, now: &mut Instant| {
-            let sent = limiter.sent(*now, 1, HeldBack::Nothing, 0);
+            let sent = limiter.send(FIRST, *now, 1, HeldBack::Nothing, 0);
             *now += Duration::from_millis(1);
             limiter.answered(*now, sent, Outcome::Success);
         };
-        assert!(limiter.try_admit());
+        assert!(limiter.admit(FIRST));
         answer(&mut limiter, &mut now);
         for _ in 0..50 {
             for _ in 0..others {
-                assert!(limiter.try_admit());
+                assert!(limiter.admit(FIRST));
                 answer(&mut limiter, &mut now);
             }
-            assert!(limiter.try_admit());
-            let hangs = limiter.sent(now, 1, HeldBack::Nothing, 0);
-            now = limiter.passes_at().expect("it will be late");
+            assert!(limiter.admit(FIRST));
+            let hangs = limiter.send(FIRST, now, 1, HeldBack::Nothing, 0);
+            now = limiter.next_pass(FIRST).expect("it will be late");
             let held_up = now - hangs.at;
             assert!(held_up < Duration::from_millis(10), "{ends:?}: {held_up:?}");
-            assert!(limiter.try_pass(now));
+            assert!(limiter.pass(FIRST, now));
             answer(&mut limiter, &mut now);
             now += Duration::from_secs(10);
             limiter.answered(now, hangs, ends);
@@ -156,11 +160,11 @@ fn writes_that_queue_upstream_do_not_escape_the_limit_because_reads_overtake_the
     // The load is always backlogged. Every fifth batch is a write, and the upstream serves one
     // write at a time.
     for n in 0..5_000 {
-        while !limiter.try_admit() && !limiter.try_pass(now) {
+        while !limiter.admit(FIRST) && !limiter.pass(FIRST, now) {
             let ends = in_flight.iter().map(|(at, _)| *at).min();
             let ends = ends.expect("the limit is reached");
             now = limiter
-                .passes_at()
+                .next_pass(FIRST)
                 .map_or(ends, |late| late.min(ends))
                 .max(now);
             for (_, sent) in in_flight.extract_if(.., |(at, _)| *at <= now) {
@@ -174,7 +178,7 @@ fn writes_that_queue_upstream_do_not_escape_the_limit_because_reads_overtake_the
             }
             _ => now + read,
         };
-        in_flight.push((answered, limiter.sent(now, 1, HeldBack::Batch, 9)));
+        in_flight.push((answered, limiter.send(FIRST, now, 1, HeldBack::Batch, 9)));
         if n >= 2_500 {
             most = most.max(limiter.in_flight());
         }
@@ -197,11 +201,11 @@ fn how_long_a_late_batch_took_is_not_learned_although_it_succeeds() {
     }
     let mut limiter = Limiter::with_rule(LimitSettings::default(), Box::new(Successes(1)));
     let start = Instant::now();
-    assert!(limiter.try_admit());
-    let hangs = limiter.sent(start, 1, HeldBack::Nothing, 0);
-    let now = limiter.passes_at().expect("it will be late");
-    assert!(limiter.try_pass(now));
-    let other = limiter.sent(now, 1, HeldBack::Nothing, 0);
+    assert!(limiter.admit(FIRST));
+    let hangs = limiter.send(FIRST, start, 1, HeldBack::Nothing, 0);
+    let now = limiter.next_pass(FIRST).expect("it will be late");
+    assert!(limiter.pass(FIRST, now));
+    let other = limiter.send(FIRST, now, 1, HeldBack::Nothing, 0);
     limiter.answered(now + Duration::from_secs(60), hangs, Outcome::Success);
     assert_eq!(limiter.limit(), 1, "others went past it");
     limiter.answered(now + Duration::from_secs(60), other, Outcome::Success);
@@ -222,8 +226,8 @@ fn every_algorithm_begins_and_stays_within_its_bounds() {
             for outcome in [Outcome::Success, Outcome::TimedOut].repeat(50) {
                 let limit = limiter.limit();
                 assert!((min..=max).contains(&limit), "{algorithm:?}: {limit}");
-                assert!(limiter.try_admit(), "nothing is in flight");
-                let sent = limiter.sent(now, 100, HeldBack::Batch, 1_000);
+                assert!(limiter.admit(FIRST), "nothing is in flight");
+                let sent = limiter.send(FIRST, now, 100, HeldBack::Batch, 1_000);
                 now += Duration::from_millis(10);
                 limiter.answered(now, sent, outcome);
             }
@@ -244,8 +248,8 @@ fn answers_in_no_time_at_all_leave_every_rule_able_to_learn() {
         // The first rounds take no time, as with a coarse clock. Later ones take 30 ms.
         for n in 0..4_000 {
             let sent: Vec<Sent> = std::iter::from_fn(|| {
-                let admitted = limiter.try_admit();
-                admitted.then(|| limiter.sent(now, 100, HeldBack::Batch, 10_000))
+                let admitted = limiter.admit(FIRST);
+                admitted.then(|| limiter.send(FIRST, now, 100, HeldBack::Batch, 10_000))
             })
             .collect();
             let rtt = Duration::from_millis(if n < 10 { 0 } else { 30 });
@@ -266,17 +270,17 @@ fn refusals_that_come_at_once_make_no_batch_at_work_late() {
     let mut now = Instant::now();
     let refusals = [Outcome::Exhausted, Outcome::Unavailable].repeat(50);
     for outcome in std::iter::once(Outcome::Success).chain(refusals) {
-        assert!(limiter.try_admit(), "nothing is in flight");
-        let sent = limiter.sent(now, 1, HeldBack::Nothing, 0);
+        assert!(limiter.admit(FIRST), "nothing is in flight");
+        let sent = limiter.send(FIRST, now, 1, HeldBack::Nothing, 0);
         now += match outcome {
             Outcome::Success => Duration::from_millis(10),
             _ => Duration::from_micros(100),
         };
         limiter.answered(now, sent, outcome);
     }
-    assert!(limiter.try_admit());
-    limiter.sent(now, 1, HeldBack::Nothing, 0);
-    let late = limiter.passes_at().expect("it is in flight") - now;
+    assert!(limiter.admit(FIRST));
+    limiter.send(FIRST, now, 1, HeldBack::Nothing, 0);
+    let late = limiter.next_pass(FIRST).expect("it is in flight") - now;
     assert!(late > Duration::from_millis(40), "{late:?}");
 }
 
@@ -289,47 +293,28 @@ fn bounds_that_contradict_each_other_leave_the_lower_one() {
             max: 3,
         });
         assert_eq!(limiter.limit(), 9);
-        assert!(limiter.try_admit());
+        assert!(limiter.admit(FIRST));
     }
 }
 
 #[test]
 fn what_is_in_flight_counts_against_a_limit_that_was_lowered() {
     let mut limiter = fixed(3);
-    assert!((0..3).all(|_| limiter.try_admit()));
+    assert!((0..3).all(|_| limiter.admit(FIRST)));
     limiter.retune(LimitSettings {
         algorithm: Algorithm::Fixed,
         min: 1,
         max: 2,
     });
-    limiter.release();
-    assert!(!limiter.try_admit());
-    limiter.release();
-    assert!(limiter.try_admit());
-}
-
-#[test]
-fn a_limiter_that_begins_anew_looks_at_the_same_moments_as_the_others() {
-    let origin = Instant::now();
-    let aligned = |max| {
-        let mut limiter = Limiter::new(LimitSettings {
-            max,
-            ..LimitSettings::default()
-        });
-        limiter.align(origin);
-        limiter
-    };
-    let mut retuned = aligned(8);
-    retuned.retune(aligned(9).settings());
-    let expected = format!("{:?}", aligned(9).rule());
-    for limiter in [retuned, aligned(9).for_new_upstream()] {
-        assert_eq!(format!("{:?}", limiter.rule()), expected);
-    }
+    limiter.return_permit(FIRST);
+    assert!(!limiter.admit(FIRST));
+    limiter.return_permit(FIRST);
+    assert!(limiter.admit(FIRST));
 }
 
 #[test]
 fn a_limit_of_zero_still_lets_one_batch_through() {
-    assert!(fixed(0).try_admit());
+    assert!(fixed(0).admit(FIRST));
 }
 
 #[test]
@@ -345,8 +330,8 @@ fn a_rule_of_the_users_own_stays_where_the_bounds_are_changed() {
         }
     }
     let mut limiter = Limiter::with_rule(LimitSettings::default(), Box::new(Learns(4)));
-    assert!(limiter.try_admit());
-    let sent = limiter.sent(Instant::now(), 1, HeldBack::Nothing, 0);
+    assert!(limiter.admit(FIRST));
+    let sent = limiter.send(FIRST, Instant::now(), 1, HeldBack::Nothing, 0);
     for (max, limit) in [(3, 3), (9, 4)] {
         limiter.retune(LimitSettings {
             max,
@@ -364,8 +349,8 @@ fn requests_without_entries_leave_the_rule_its_wits() {
     let mut now = Instant::now();
     for call in 0..2_000_u32 {
         let entries = if call % 50 == 0 { 0 } else { 1 + call % 100 };
-        assert!(limiter.try_admit());
-        let sent = limiter.sent(now, entries, HeldBack::Batch, 1_000);
+        assert!(limiter.admit(FIRST));
+        let sent = limiter.send(FIRST, now, entries, HeldBack::Batch, 1_000);
         now += Duration::from_micros(100) * entries.max(1);
         limiter.answered(now, sent, Outcome::Success);
     }
@@ -374,38 +359,9 @@ fn requests_without_entries_leave_the_rule_its_wits() {
 }
 
 #[test]
-fn a_paced_batch_waits_for_its_gap_unless_nothing_is_in_flight() {
-    const GAP: Duration = Duration::from_millis(3);
-    #[derive(Debug)]
-    struct Paced;
-    impl Rule for Paced {
-        fn learn(&mut self, _: &Sample) {}
-        fn gap(&self) -> Option<Duration> {
-            Some(GAP)
-        }
-        fn limit(&self) -> f64 {
-            2.0
-        }
-    }
-    let mut limiter = Limiter::with_rule(LimitSettings::default(), Box::new(Paced));
-    let now = Instant::now();
-    assert!(limiter.try_admit());
-    let first = limiter.sent(now, 1, HeldBack::Nothing, 0);
-    assert!(!limiter.try_admit() && !limiter.try_pass(now + GAP / 2));
-    assert!(limiter.should_wake_waiter(FIRST) && !limiter.is_free(FIRST, now));
-    assert_eq!(limiter.passes_at(), Some(now + GAP));
-    assert!(limiter.try_pass(now + GAP));
-    let second = limiter.sent(now + GAP, 1, HeldBack::Batch, 0);
-    assert!(!limiter.try_pass(now + 2 * GAP), "the limit still holds");
-    limiter.lost(first);
-    limiter.lost(second);
-    assert!(limiter.try_admit());
-}
-
-#[test]
 fn calls_that_cannot_merge_pass_a_limit_that_is_not_reported_at_its_bound() {
     let mut limiter = Limiter::new(LimitSettings::default());
     limiter.class_mut(FIRST).want.is_unmerged = true;
-    let admitted = (0..1_000).filter(|_| limiter.try_admit()).count();
+    let admitted = (0..1_000).filter(|_| limiter.admit(FIRST)).count();
     assert_eq!((admitted, limiter.limit()), (256, 1));
 }

@@ -206,7 +206,7 @@ fn scouts_overrule_a_profile_and_restore_it() {
 fn calls_of_many_entries_merge_before_the_first_scout() {
     let mut bench = Bench::warm(100);
     bench.rule.leaves(bench.now, 50, 0);
-    assert!(*bench.rule.entries(None).end() >= 150);
+    assert!(bench.rule.most_entries(None).0 >= 150);
 }
 
 #[test]
@@ -249,7 +249,7 @@ fn batches_grow_only_while_they_are_answered_in_time() {
     bench.pair(3, 300, 400);
     let mut entries = 0;
     for _ in 0..20 {
-        entries = *bench.rule.entries(Some(1_000 * MS)).end();
+        entries = bench.rule.most_entries(Some(1_000 * MS)).0;
         // Simulate a serial server that takes 50 ms per batch, plus 50 ms per entry.
         let sample = bench.sample((50 + 50 * entries) * MS, 1, Outcome::Success);
         let (since, until) = (bench.now, bench.now + 1_000 * MS);

@@ -70,7 +70,7 @@ pub(crate) fn numbers(steps: &[FieldDescriptor]) -> Vec<u32> {
 
 /// Returns an error message if an absent `field` does not read as 0, false or empty. That is
 /// possible in proto2, which has explicit defaults, and enums whose first value can be any number.
-pub(crate) fn own_default(field: &FieldDescriptor) -> Option<&'static str> {
+pub fn own_default(field: &FieldDescriptor) -> Option<&'static str> {
     if field.cardinality() == Cardinality::Required {
         return None; // A required field is never absent in a valid message.
     }
@@ -112,7 +112,7 @@ pub(crate) fn alike(one: &FieldDescriptor, other: &FieldDescriptor) -> bool {
 
 /// Returns why a value of `one` cannot be copied to `other` with the same meaning, or `None` if it
 /// can. The types, the membership of a oneof and the defaults must agree.
-pub(crate) fn unlike(one: &FieldDescriptor, other: &FieldDescriptor) -> Option<String> {
+pub fn unlike(one: &FieldDescriptor, other: &FieldDescriptor) -> Option<String> {
     if !alike(one, other) {
         let (is, must) = (kind(one), kind(other));
         let name = other.name();

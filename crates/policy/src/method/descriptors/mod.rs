@@ -28,8 +28,9 @@ use ferry_wire::{Field, Kind, Message, NonPortable, Require};
 
 use self::files::{pool, reflected};
 use crate::yaml::{At, Found, Position, fault, nearest};
-pub(crate) use editions::is_of_edition;
-pub(crate) use fields::{alike, field, is_choice, kind, own_default, unlike};
+pub use editions::is_of_edition;
+pub use fields::unlike;
+pub(crate) use fields::{alike, field, is_choice, kind, own_default};
 pub(super) use renames::Renames;
 pub(super) use value_path::{Place, is_integer, single, type_name};
 
@@ -233,7 +234,6 @@ impl Descriptors {
     }
 
     /// Returns the message type `name`, which is either a full name or relative to `package`.
-    #[doc(hidden)]
     pub fn message(&self, name: &str, package: &str) -> Result<MessageDescriptor, String> {
         let local = format!("{package}.{name}");
         let named = |name: &str| {

@@ -177,7 +177,7 @@ mod tests {
              message A {{ C0 c = 1; }} message R {{}} message B {{ repeated A a = 1; }} {types}"
         );
         std::fs::write(home.path().join("s.proto"), proto).unwrap();
-        let policy = "version: 1\nupstream: {endpoints: ['http://127.0.0.1:1']}\n\
+        let policy = "version: 2\nupstream: {endpoints: ['http://127.0.0.1:1']}\n\
                       descriptors: [s.proto]\n\
                       methods: [{selector: s.O/P, call: s.O/Q, batched_field: a}]\n";
         Policy::load(policy, &home.path().join("p.yaml")).map_err(|faults| faults.to_string())

@@ -1,7 +1,7 @@
 //! Defines [`Place`], a path of fields through the descriptors, and converts it to the `Path` by
 //! which `wire` finds the value in an encoded message.
 
-use ferry_wire::rules::{Path, Step, ValueType};
+use ferry_wire::{Path, Step, ValueType};
 use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor};
 
 use super::{fields, scalar_kind};

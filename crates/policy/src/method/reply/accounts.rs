@@ -5,7 +5,7 @@
 //! A field of a write's reply is *overlooked* if no caller gets it, ferry does not read it, and
 //! nothing accounts for it.
 
-use ferry_wire::rules::{Fails, Missing, Path, StatusRule};
+use ferry_wire::{Fails, Missing, Path, StatusRule};
 
 use super::{
     envelope::fields_of,

@@ -1,10 +1,7 @@
 //! Builds the [`Table`] of a batch's reply, which gives each field its role. A role comes from the
 //! policy, from a standard type, or from the field's name. The parent module lists the steps.
 
-use ferry_wire::{
-    Expected, ReplyCheck,
-    rules::{Missing, Stream},
-};
+use ferry_wire::{Expected, Missing, ReplyCheck, Stream};
 use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 
 use super::{

@@ -1,10 +1,7 @@
-//! Converts the [`Table`] of a reply into the [`Rules`] and the [`ReplyShape`] by which `wire`
+//! Converts the [`Table`] of a reply into the [`Shape`] and the [`ReplyShape`] by which `wire`
 //! splits that reply and finds its errors.
 
-use ferry_wire::{
-    ReplyShape, SplitShape, StatusShape,
-    rules::{KnownFields, Missing, OldReply, Path, Rules, StatusRule},
-};
+use ferry_wire::{KnownFields, Missing, OldReply, ReplyShape, Shape, SplitShape};
 
 use super::{
     envelope::is_list,
@@ -12,8 +9,8 @@ use super::{
 };
 use crate::sections::MethodFile;
 
-pub(super) fn rules(table: &Table, file: &MethodFile) -> Rules {
-    let mut rules = Rules {
+pub(super) fn rules(table: &Table, file: &MethodFile) -> Shape {
+    let mut rules = Shape {
         read: file.form.read.is_some(),
         keeps_equal: !file.form.deduplicates,
         audit: file.form.audit.clone(),
@@ -28,7 +25,7 @@ pub(super) fn rules(table: &Table, file: &MethodFile) -> Rules {
         table: table.layout.columns.clone(),
         known: known_fields(table, file),
         old_reply: old_reply(table),
-        ..Rules::default()
+        ..Shape::default()
     };
     if let Some(split) = &table.layout.split {
         add_split(split, &mut rules);
@@ -42,7 +39,7 @@ pub(super) fn rules(table: &Table, file: &MethodFile) -> Rules {
     rules
 }
 
-fn add_split(split: &Split, rules: &mut Rules) {
+fn add_split(split: &Split, rules: &mut Shape) {
     let Split {
         parts,
         pairing,
@@ -68,7 +65,7 @@ fn add_split(split: &Split, rules: &mut Rules) {
     }
 }
 
-fn add_row(table: &Table, row: &Row, rules: &mut Rules) {
+fn add_row(table: &Table, row: &Row, rules: &mut Shape) {
     match &row.role {
         Role::Status(rule) | Role::ErrorText(rule) | Role::Refusal(rule) => {
             rules.statuses.push(rule.clone())
@@ -147,13 +144,6 @@ pub(super) fn shape(table: &Table) -> ReplyShape {
     let split = layout.split.as_ref().map(|split| SplitShape {
         subresponse: split.parts.number,
         name: split.parts.name.value.clone(),
-        status: rows
-            .iter()
-            .find_map(|row| match &row.role {
-                Role::Status(rule) if row.source.is_written() => Some(standard_status(rule)),
-                _ => None,
-            })
-            .flatten(),
         unwrap: split.conversion.unwrap.clone(),
         renumber: split.conversion.renumber.clone(),
         fill: split.conversion.fill.clone(),
@@ -175,26 +165,9 @@ pub(super) fn shape(table: &Table) -> ReplyShape {
     }
 }
 
-/// Converts the status `rule` of a part to the simpler form in a [`SplitShape`]. Returns `None`
-/// unless the status is laid out like `google.rpc.Status`.
-fn standard_status(rule: &StatusRule) -> Option<StatusShape> {
-    let only = |path: &Path| match &path.steps[..] {
-        [step] => Some(step.number),
-        _ => None,
-    };
-    let is_standard = rule.otherwise.is_none() && rule.mapped.is_empty() && rule.ok == [0];
-    let [code] = &rule.codes[..] else { return None };
-    Some(StatusShape {
-        field: only(&rule.at).filter(|_| is_standard)?,
-        code: only(code)?,
-        message: only(rule.message.as_ref()?)?,
-        details: rule.details,
-    })
-}
-
 /// Makes the paths of a streamed reply ignore oneofs. The messages of a stream are concatenated,
 /// and a later member of a oneof must not hide earlier parts or errors.
-fn ignore_oneofs(rules: &mut Rules) {
+fn ignore_oneofs(rules: &mut Shape) {
     let summaries = rules.summaries.iter_mut().map(|summary| &mut summary.error);
     let statuses = rules
         .errors

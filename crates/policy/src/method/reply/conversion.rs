@@ -1,7 +1,7 @@
 //! Resolves how a part becomes the caller's reply if batches go to another method: `reply.unwrap`,
 //! `reply.wrap` and `reply.fill`. `parts.rs` uses this for a rule with `call`.
 
-use ferry_wire::{Fill, rules::Stream};
+use ferry_wire::{Fill, Stream};
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 
 use super::{

@@ -1,7 +1,7 @@
 //! Decides which fields ferry removes from a reply without parts, if callers decode their copy as
 //! another type. `classify.rs` uses this for a rule with `call`.
 
-use ferry_wire::rules::Count;
+use ferry_wire::Count;
 use prost_reflect::{FieldDescriptor, Kind, MethodDescriptor};
 
 use super::{

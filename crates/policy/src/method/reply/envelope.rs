@@ -4,10 +4,7 @@
 //! The *holder* is the message that holds the list of parts. The *envelope* is everything else in
 //! the reply: the other fields of each *level*, from the reply down to the holder.
 
-use ferry_wire::{
-    Fill,
-    rules::{ErrorRule, Fails, Path, StatusRule, Summary},
-};
+use ferry_wire::{ErrorRule, Fails, Fill, Path, StatusRule, Summary};
 use prost_reflect::FieldDescriptor;
 
 use super::{

@@ -1,7 +1,7 @@
 //! Resolves `reply.legacy`, the singular field in which legacy clients read their part. Also finds
 //! the fields that only such clients seem to read, for advice. `parts.rs` uses both.
 
-use ferry_wire::rules::LegacyReply;
+use ferry_wire::LegacyReply;
 use prost_reflect::FieldDescriptor;
 
 use super::{

@@ -4,10 +4,7 @@
 //! *clues*: fields that entries and parts have in common, by which the positions are verified at
 //! run time.
 
-use ferry_wire::{
-    WireType,
-    rules::{Clue, KeyPair, Matching},
-};
+use ferry_wire::{Clue, KeyPair, Matching, WireType};
 use prost_reflect::Kind;
 
 use super::{
@@ -329,7 +326,7 @@ pub(super) fn index_of(
     name: &At<String>,
     at: &str,
     found: &mut Found,
-) -> Option<ferry_wire::rules::Path> {
+) -> Option<ferry_wire::Path> {
     match index.is_integer() && index.steps.len() < 2 {
         true => Some(index.path()),
         false => name.fault(at, "must be an integer of the element itself", found),

@@ -36,7 +36,7 @@ mod table;
 mod tallies;
 mod warnings;
 
-use ferry_wire::{ReplyShape, rules::Rules};
+use ferry_wire::{ReplyShape, Shape};
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 
 use super::{
@@ -52,7 +52,7 @@ use crate::{
 #[derive(Default)]
 pub(super) struct Reply {
     pub(super) shape: ReplyShape,
-    pub(super) rules: Rules,
+    pub(super) rules: Shape,
     pub(super) fields: Vec<ReplyField>,
 }
 
@@ -66,11 +66,11 @@ pub(super) fn check(
     found: &mut Found,
 ) -> Option<Reply> {
     if whole.form.reply.is_passed_whole {
-        let rules = Rules {
+        let rules = Shape {
             read: whole.form.read.is_some(),
             keeps_equal: true,
             has_default_bound: whole.form.reply.max_bytes.is_none(),
-            ..Rules::default()
+            ..Shape::default()
         };
         return Some(Reply {
             rules,
@@ -84,7 +84,7 @@ pub(super) fn check(
         form,
     }
     .classify(found)?;
-    let rules = Rules {
+    let rules = Shape {
         warnings: warnings::of(&table, whole),
         ..compile::rules(&table, whole)
     };
@@ -96,7 +96,7 @@ pub(super) fn check(
 }
 
 /// Returns whether `kind` is `google.rpc.Status`, or a copy of that type.
-pub(crate) fn is_rpc_status_type(kind: Kind) -> bool {
+pub fn is_rpc_status_type(kind: Kind) -> bool {
     status_type::is_rpc_status(&Place::root(kind))
 }
 

@@ -1,7 +1,7 @@
 //! Resolves `reply.subresponse_field` to the list, map or stream of parts, and classifies the
 //! fields of a part. `classify.rs` uses this for every reply that has parts.
 
-use ferry_wire::rules::Stream;
+use ferry_wire::Stream;
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 
 use super::{

@@ -1,7 +1,7 @@
 //! Detects an error that a single call's reply reports in its fields, although the gRPC status is
 //! OK. `ferry verify` and `ferry record` use this.
 
-use ferry_wire::rules::{ErrorRule, Fails};
+use ferry_wire::{ErrorRule, Fails};
 use prost_reflect::{Kind, MethodDescriptor};
 
 use super::statuses::{guess_error, in_field};
@@ -21,7 +21,7 @@ impl ReplyErrors {
     pub fn of(method: &MethodDescriptor, rule: Option<&Method>) -> Self {
         let own = rule.filter(|rule| rule.path == rule.target);
         let mut certain = own
-            .map(|rule| rule.plan.rules().errors.clone())
+            .map(|rule| rule.plan.shape().errors.clone())
             .unwrap_or_default();
         // Skip an error that has neither a code nor a text. Such a field must only be absent from a
         // batch's reply, and is no error in a single call's.

@@ -1,7 +1,7 @@
 //! Finds the fields by which a reply may report that it is incomplete, such as the token of a next
 //! page. A missing part then does not show that its entry has no result. `classify` uses this.
 
-use ferry_wire::rules::ValueType;
+use ferry_wire::ValueType;
 use prost_reflect::Kind;
 
 use super::{

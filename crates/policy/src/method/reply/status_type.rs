@@ -2,10 +2,7 @@
 //! come first, and the rest is guessed from the names of the status's fields and enum values.
 //! `statuses` decides which fields to treat as statuses.
 
-use ferry_wire::{
-    frame::STATUS_NAMES,
-    rules::{Fails, Path, StatusRule, SuccessCode, ValueType},
-};
+use ferry_wire::{Fails, Path, StatusRule, SuccessCode, ValueType, frame::STATUS_NAMES};
 use prost_reflect::{EnumDescriptor, FieldDescriptor, Kind};
 
 use super::accounts::follow;

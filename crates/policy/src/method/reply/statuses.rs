@@ -2,7 +2,7 @@
 //! resolves `reply.status_field` and `reply.errors`, and guesses rules for other fields that look
 //! like statuses. `status_type` builds the rule for each status.
 
-use ferry_wire::rules::{ErrorRule, Fails, Matching, Missing, StatusList, StatusRule, ValueType};
+use ferry_wire::{ErrorRule, Fails, Matching, Missing, StatusList, StatusRule, ValueType};
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 
 use super::{

@@ -2,7 +2,7 @@
 //! entries failed. It also finds the fields in which parts report those failures, so that the two
 //! can be compared. The other modules of `reply` use this to build the reply's table.
 
-use ferry_wire::rules::{ErrorRule, Fails, StatusRule, Summary};
+use ferry_wire::{ErrorRule, Fails, StatusRule, Summary};
 use prost_reflect::{FieldDescriptor, Kind};
 
 use super::{

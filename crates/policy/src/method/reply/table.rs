@@ -5,11 +5,10 @@
 //! Each field of the reply and of a part has one row that says whether callers get it. A field, or
 //! a value nested in it, has one more row for each way in which ferry reads it.
 
+use ferry_wire as rules;
 use ferry_wire::{
-    Fill, ReplyCheck,
-    rules::{
-        self, Count, ErrorRule, LegacyReply, Missing, Path, StatusList, StatusRule, Summary, Tally,
-    },
+    Count, ErrorRule, Fill, LegacyReply, Missing, Path, ReplyCheck, StatusList, StatusRule,
+    Summary, Tally,
 };
 
 use prost_reflect::FieldDescriptor;

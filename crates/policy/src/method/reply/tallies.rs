@@ -1,7 +1,7 @@
 //! Resolves `reply.counts`: the counts in a write's reply that sum up its parts.
 //! `classify` uses this.
 
-use ferry_wire::rules::Tally;
+use ferry_wire::Tally;
 use prost_reflect::Kind;
 
 use super::{

@@ -2,7 +2,7 @@
 //! the proxy logs them.
 
 use ferry_base::command::Kind as Write;
-use ferry_wire::rules::OldReply;
+use ferry_wire::OldReply;
 
 use super::{
     accounts::overlooked,

@@ -1,10 +1,7 @@
 //! Resolves `call_id`: a request field that only names its call, so that calls that differ in it
 //! can still merge.
 
-use ferry_wire::{
-    ReplyShape,
-    rules::{CallId, NestedCallId, Role, Rules},
-};
+use ferry_wire::{CallId, NestedCallId, ReplyShape, Role, Shape};
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 
 use super::form::Form;
@@ -20,7 +17,7 @@ use crate::{
 pub(crate) fn resolve(
     file: &MethodFile,
     (method, form): (&MethodDescriptor, &Form),
-    (reply, rules): (&mut ReplyShape, &mut Rules),
+    (reply, rules): (&mut ReplyShape, &mut Shape),
     found: &mut Found,
 ) -> Option<()> {
     let Some(name) = &file.form.call_id else {

@@ -1,10 +1,7 @@
 //! Resolves `columns` and `tensors`, which describe methods whose requests and replies store their
 //! rows column by column. The result is the [`Table`] by which `wire` merges and splits the rows.
 
-use ferry_wire::{
-    Condition, FieldState,
-    rules::{Element, Layout, Role, Rules, Table},
-};
+use ferry_wire::{Condition, Element, FieldState, Layout, Role, Shape, Table};
 use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor};
 
 use super::form::Form;
@@ -245,7 +242,7 @@ fn other_lists(layout: &mut Layout, message: &MessageDescriptor, may_hold_rows: 
 /// Detects a request that seems to hold columns or tensors, although the policy merges its list as
 /// ordinary entries. The upstream would then read other rows than the callers sent. Adds a warning
 /// to `rules`, and returns a condition that keeps such calls unbatched.
-pub(crate) fn guard(form: &Form, rules: &mut Rules) -> Option<Condition> {
+pub(crate) fn guard(form: &Form, rules: &mut Shape) -> Option<Condition> {
     if form.wrap.is_some() || rules.table.is_some() {
         return None;
     }

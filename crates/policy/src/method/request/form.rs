@@ -2,7 +2,7 @@
 //! method under `call`. It also resolves `discriminator_fields` and `unbatchable_if`, which keep
 //! calls from merging. The parent module `method` builds the plan from the results.
 
-use ferry_wire::{Condition, FieldState, Lift, Wrap, rules::Path};
+use ferry_wire::{Condition, FieldState, Lift, Path, Wrap};
 use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 
 use super::share;

@@ -1,6 +1,6 @@
 //! Resolves `sort`: the fields by which the calls of a batch are ordered.
 
-use ferry_wire::rules::{Matching, Path, Rules};
+use ferry_wire::{Matching, Path, Shape};
 
 use super::form::Form;
 use crate::{sections::MethodFile, yaml::Found};
@@ -10,7 +10,7 @@ use crate::{sections::MethodFile, yaml::Found};
 pub(crate) fn fields(
     file: &MethodFile,
     form: &Form,
-    rules: &Rules,
+    rules: &Shape,
     found: &mut Found,
 ) -> Option<Vec<Path>> {
     let Some(at) = file.sort else {

@@ -5,10 +5,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use ferry_wire::{
-    Plan,
-    rules::{KnownFields, Matching, Path, StatusList, StatusRule, Stream, Summary},
-};
+use ferry_wire::{KnownFields, Matching, Path, Plan, StatusList, StatusRule, Stream, Summary};
 use prost_reflect::{Kind, MessageDescriptor};
 
 use crate::sections::Rivals;
@@ -64,14 +61,14 @@ pub(super) fn of(plan: &Plan, mut releases: Vec<Reader>) -> Rivals {
 /// release that lacks the field, and that all entries failed from a release that omits a count
 /// of 0.
 pub(super) fn disagree_on_absence(plan: &Plan) -> bool {
-    let mut counts = plan.rules().known.counts.iter();
+    let mut counts = plan.shape().known.counts.iter();
     counts.any(|count| !count.is_of_failures && count.omits_zero && count.may_be_absent)
 }
 
 /// Returns the nesting level and the number of each field that `plan` knows, in the messages whose
 /// unknown fields callers do not get.
 fn known_fields(plan: &Plan) -> BTreeSet<(usize, u32)> {
-    let known = &plan.rules().known;
+    let known = &plan.shape().known;
     let inner = [&known.part, &known.element, &known.reply].map(Option::as_ref);
     let outer = known.around.iter().chain(&known.copied);
     let levels = inner
@@ -87,7 +84,7 @@ fn known_fields(plan: &Plan) -> BTreeSet<(usize, u32)> {
 /// Returns whether `plan` finds the same failures in the `other` release's replies as that
 /// release's own plan does.
 fn reads_failures_of(plan: &Plan, Reader { plan: other, reply }: &Reader) -> bool {
-    let (rules, others) = (plan.rules(), other.rules());
+    let (rules, others) = (plan.shape(), other.shape());
     let reply = Declared(Some(Kind::Message(reply.clone())));
     let holder = reply.at(&others.parts_holder);
     let element = match &other.reply().split {

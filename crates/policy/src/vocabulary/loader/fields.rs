@@ -46,40 +46,40 @@ pub fn is_key_name(name: &str) -> bool {
 }
 
 /// Returns whether a part's field called `name` holds the position of the part's entry.
-pub(crate) fn is_index(name: &str) -> bool {
+pub fn is_index(name: &str) -> bool {
     INDEX_NAMES.contains(&name)
 }
 
-pub(crate) fn counts_rows(name: &str) -> bool {
+pub fn counts_rows(name: &str) -> bool {
     COUNT_NAMES.contains(&name)
 }
 
-pub(crate) fn describes_call(name: &str) -> bool {
+pub fn describes_call(name: &str) -> bool {
     has_word(name, &HEADER_WORDS)
 }
 
-pub(crate) fn lists_statuses(name: &str) -> bool {
+pub fn lists_statuses(name: &str) -> bool {
     has_word(name, &["statuses"])
 }
 
-pub(crate) fn is_error_of_call(name: &str) -> bool {
+pub fn is_error_of_call(name: &str) -> bool {
     ERROR_NAMES.contains(&name)
 }
 
-pub(crate) fn is_count(name: &str) -> bool {
+pub fn is_count(name: &str) -> bool {
     has_word(name, &COUNT_WORDS)
         && !has_word(name, &["code", "status", "errno", "at", "time", "index"])
 }
 
 /// Returns whether a flag called `name` may report that only some entries failed.
-pub(crate) fn is_flag_about_some(name: &str) -> bool {
+pub fn is_flag_about_some(name: &str) -> bool {
     has_word(name, &SOME_WORDS)
 }
 
-pub(crate) fn is_text_about_some(name: &str) -> bool {
+pub fn is_text_about_some(name: &str) -> bool {
     has_word(name, &["partial", "first", "last"])
 }
 
-pub(crate) fn is_message_about_some(name: &str) -> bool {
+pub fn is_message_about_some(name: &str) -> bool {
     has_word(name, &["partial", "summary"])
 }

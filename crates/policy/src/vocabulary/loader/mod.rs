@@ -11,9 +11,9 @@ mod silence;
 mod statuses;
 
 pub use self::fields::is_key_name;
-pub(crate) use self::{fields::*, numbers::*, silence::*, statuses::*};
+pub use self::{fields::*, numbers::*, silence::*, statuses::*};
 
-pub(crate) fn snake_case(name: &str) -> String {
+pub fn snake_case(name: &str) -> String {
     words(name).join("_")
 }
 

@@ -33,7 +33,7 @@ fn is_in(list: &str, word: &str) -> bool {
 
 /// The entries of a batch that a number counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Counted {
+pub enum Counted {
     All,
     Successes,
     Failures,
@@ -44,7 +44,7 @@ pub(crate) enum Counted {
 ///
 /// Every word of `name` must be recognized. For `InsertRows`, `rows_inserted` counts successes and
 /// `failed_count` counts failures, but `bytes_written` gives `None`.
-pub(crate) fn counted(name: &str, method: &str, list: &str) -> Option<Counted> {
+pub fn counted(name: &str, method: &str, list: &str) -> Option<Counted> {
     let own = [words(method), words(list)].concat();
     let is_noun = |word: &str| {
         own.iter()
@@ -74,7 +74,7 @@ pub(crate) fn counted(name: &str, method: &str, list: &str) -> Option<Counted> {
 
 /// Returns whether a number called `name` is a time or a position in a log. A bare `index` or
 /// `offset` is taken for a log position only if it has 64 bits.
-pub(crate) fn is_time_or_position(name: &str, has_64_bits: bool) -> bool {
+pub fn is_time_or_position(name: &str, has_64_bits: bool) -> bool {
     let mut words = words(name);
     words.pop_if(|last| last == "number");
     let Some((last, rest)) = words.split_last() else {
@@ -85,7 +85,7 @@ pub(crate) fn is_time_or_position(name: &str, has_64_bits: bool) -> bool {
 }
 
 /// Returns whether a time or a position called `name` may report a failure, as `failed_index` does.
-pub(crate) fn may_report_failure(name: &str) -> bool {
+pub fn may_report_failure(name: &str) -> bool {
     let is_sign = |word: &String| is_in(UNDONE, word) || is_in(UNFINISHED, word);
     is_clear_failure(name) || is_status(name) || words(name).iter().any(is_sign)
 }

@@ -48,22 +48,22 @@ fn has_word(name: &str, words: &[&str]) -> bool {
     spaced.split('_').any(|word| words.contains(&word))
 }
 
-pub(crate) fn is_about_quota(name: &str) -> bool {
+pub fn is_about_quota(name: &str) -> bool {
     has_word(name, &["rate", "quota"])
 }
 
-pub(crate) fn announces_more(name: &str) -> bool {
+pub fn announces_more(name: &str) -> bool {
     has_word(name, &MORE) || has_word(name, &["page"]) && has_word(name, &["token"])
 }
 
-pub(crate) fn is_harmless(name: &str) -> bool {
+pub fn is_harmless(name: &str) -> bool {
     has_word(name, &HARMLESS)
 }
 
 /// Returns whether `name` is an index in a replicated log, such as `last_applied_index`. Every word
 /// must be recognized: `resume_log_index` does not match, because it says where to continue
 /// reading.
-pub(crate) fn is_log_index(name: &str) -> bool {
+pub fn is_log_index(name: &str) -> bool {
     let mut words = super::words(name);
     words.retain(|word| !matches!(&**word, "last" | "current"));
     words

@@ -97,7 +97,7 @@ const RESULT_WORDS: [&str; 24] = [
 /// Returns whether `list` is a usual name for a list with one result per entry, such as
 /// `lease_results`. The name may also use words of `subjects`, the names of the method and of its
 /// entries. Any other word may mean that the list holds only failures, as in `skipped_items`.
-pub(crate) fn lists_results(list: &str, subjects: &[&str]) -> bool {
+pub fn lists_results(list: &str, subjects: &[&str]) -> bool {
     let singular = |word: &String| word.strip_suffix('s').unwrap_or(word).to_owned();
     let known = Vec::from_iter(subjects.iter().flat_map(|subject| words(subject)));
     words(list)
@@ -107,99 +107,99 @@ pub(crate) fn lists_results(list: &str, subjects: &[&str]) -> bool {
 }
 
 /// Returns whether the enum value `name`, in snake case, means success.
-pub(crate) fn is_success(name: &str) -> bool {
+pub fn is_success(name: &str) -> bool {
     name == "no_error"
         || has_word(name, &SUCCESS_WORDS) && !has_word(name, &["not", "partial", "partially"])
 }
 
 /// Returns whether `name` clearly means failure. Use this where an unrecognized name is not
 /// presumed to be a failure.
-pub(crate) fn is_clear_failure(name: &str) -> bool {
+pub fn is_clear_failure(name: &str) -> bool {
     is_failure_name(name)
         || has_word(name, &CODE_WORDS) && !has_word(name, &["modified", "changed"])
         || has_word(name, &UNDONE_WORDS)
 }
 
-pub(crate) fn is_true_on_success(name: &str) -> bool {
+pub fn is_true_on_success(name: &str) -> bool {
     let is_negated = has_word(name, &["no", "without", "free"]);
     let is_failure = is_failure_name(name) || has_word(name, &["partial", "partially"]);
     is_failure == is_negated
 }
 
 /// Returns whether the value `name` means failure, in an enum that has no value for success.
-pub(crate) fn is_failed_state(name: &str) -> bool {
+pub fn is_failed_state(name: &str) -> bool {
     has_word(name, &CODE_WORDS) || is_failure_name(name)
 }
 
-pub(crate) fn is_failure_name(name: &str) -> bool {
+pub fn is_failure_name(name: &str) -> bool {
     has_word(name, &FAILURE_WORDS)
 }
 
 /// Returns whether a bool called `name` reports that a write was applied, so that `false` means
 /// rejected.
-pub(crate) fn is_applied_flag(name: &str) -> bool {
+pub fn is_applied_flag(name: &str) -> bool {
     let name = name.strip_prefix("is_").unwrap_or(name);
     ["applied", "accepted", "stored", "committed"].contains(&name)
 }
 
-pub(crate) fn is_status(name: &str) -> bool {
+pub fn is_status(name: &str) -> bool {
     has_word(name, &["status", "statuses", "code", "codes", "errno"])
 }
 
-pub(crate) fn is_status_text(name: &str) -> bool {
+pub fn is_status_text(name: &str) -> bool {
     has_word(name, &["status", "statuses"])
 }
 
-pub(crate) fn is_status_type(name: &str) -> bool {
+pub fn is_status_type(name: &str) -> bool {
     has_word(name, &["status"])
 }
 
-pub(crate) fn repeats_option(name: &str) -> bool {
+pub fn repeats_option(name: &str) -> bool {
     has_word(name, &OPTION_WORDS)
 }
 
-pub(crate) fn is_success_flag(name: &str) -> bool {
+pub fn is_success_flag(name: &str) -> bool {
     has_word(name, &SUCCESS_WORDS)
 }
 
-pub(crate) fn mentions_code(name: &str) -> bool {
+pub fn mentions_code(name: &str) -> bool {
     has_word(name, &["code"])
 }
 
-pub(crate) fn is_zero_on_success(name: &str) -> bool {
+pub fn is_zero_on_success(name: &str) -> bool {
     has_word(name, &["code", "errno"])
 }
 
-pub(crate) fn is_none(name: &str) -> bool {
+pub fn is_none(name: &str) -> bool {
     has_word(name, &["none"])
 }
 
-pub(crate) fn is_unset(name: &str) -> bool {
+pub fn is_unset(name: &str) -> bool {
     has_word(name, &["unspecified", "none"])
 }
 
-pub(crate) fn is_partial_code(name: &str) -> bool {
+pub fn is_partial_code(name: &str) -> bool {
     has_word(name, &["partial", "partially", "some"])
 }
 
-pub(crate) fn is_status_number(name: &str) -> bool {
+pub fn is_status_number(name: &str) -> bool {
     CODE_NAMES[..6].contains(&name.trim_end_matches('s'))
 }
 
-pub(crate) fn is_code_field(name: &str) -> bool {
+pub fn is_code_field(name: &str) -> bool {
     code_fields().contains(&name)
 }
 
-pub(crate) fn is_done(name: &str) -> bool {
+pub fn is_done(name: &str) -> bool {
     DONE_NAMES.contains(&name)
 }
 
 /// Returns the names of the fields that may hold a status's code, the most likely first.
-pub(crate) fn code_fields() -> Vec<&'static str> {
+pub fn code_fields() -> Vec<&'static str> {
     [&CODE_NAMES[..], &SUCCESS_WORDS[..3]].concat()
 }
 
 /// Returns the names of the fields that may hold a status's text.
-pub(crate) fn text_fields() -> &'static [&'static str] {
+pub fn text_fields() -> &'static [&'static str] {
     &TEXT_NAMES
 }

@@ -11,7 +11,6 @@ mod read_body;
 mod relayed;
 pub mod response;
 mod shadows;
-#[doc(hidden)]
 pub mod tap;
 
 pub use call_future::CallFuture;

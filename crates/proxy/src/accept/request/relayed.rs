@@ -19,12 +19,13 @@ use super::response::{self, GRPC, OK, ResponseBody, hold_large};
 use crate::{
     call::{
         Asked, Cause, GatewayFailure, ReplyMetadata, cause,
-        status::{self, PUSHBACK, ShedAnswer},
+        status::{self, PUSHBACK},
     },
     clients::ClientConnection,
     memory,
     pipeline::write_status,
 };
+use ferry_policy::Shed;
 
 /// Returns a successful response with `message`, and with the `metadata` of the batch's reply.
 pub(super) fn success(
@@ -73,14 +74,15 @@ pub(super) fn shared(
 /// A shed call's pushback is randomized, so that the callers do not all retry at once.
 pub(super) fn failure(
     error: BatchError<Status>,
-    rules @ (shed, shed_message): &(ShedAnswer, Option<Arc<str>>),
+    rules: &Shed,
     of_reply: Option<&ReplyMetadata>,
     to: &Arc<ClientConnection>,
 ) -> Response<ResponseBody> {
-    let message = shed_message
+    let message = rules
+        .message
         .as_deref()
         .filter(|_| matches!(error, BatchError::Shed { .. }));
-    let mut status = status::of_batch(error, *shed, fastrand::f64());
+    let mut status = status::of_batch(error, rules.answer, fastrand::f64());
     if let Some(message) = message {
         status = Status::with_metadata(status.code(), message, status.metadata().clone());
     }
@@ -122,7 +124,13 @@ pub(super) fn failure(
 
 /// Converts a refusal for lack of memory into the policy's status for shed calls. Returns any other
 /// `status` unchanged.
-pub(super) fn as_shed(status: Status, (shed, message): &(ShedAnswer, Option<Arc<str>>)) -> Status {
+pub(super) fn as_shed(
+    status: Status,
+    Shed {
+        answer: shed,
+        message,
+    }: &Shed,
+) -> Status {
     if !memory::is_refusal(&status) {
         return status;
     }
@@ -167,7 +175,7 @@ mod tests {
     use std::{collections::HashSet, time::Duration};
 
     use ferry_layers::batch::ShedReason;
-    use ferry_policy::Guards;
+    use ferry_policy::{Guards, ShedAnswer};
     use http::HeaderValue;
     use tonic::Code;
 
@@ -185,7 +193,17 @@ mod tests {
                 code: Code::ResourceExhausted,
                 pushback: true,
             };
-            failure(shed, &(answer, None), None, &to).headers()[status::PUSHBACK].clone()
+            failure(
+                shed,
+                &Shed {
+                    answer,
+                    message: None,
+                },
+                None,
+                &to,
+            )
+            .headers()[status::PUSHBACK]
+                .clone()
         };
         let times: HashSet<HeaderValue> = (0..100).map(pushback_for).collect();
         assert!(times.len() > 1, "{times:?}");

@@ -43,7 +43,7 @@ where
         batch: &batch(&["client".into()]),
         dropped: &DroppedKeys::default(),
     };
-    match delivery.of(received::read(response, bound, None, delivery.method.plan.rules()).await)? {
+    match delivery.of(received::read(response, bound, None, delivery.method.plan.shape()).await)? {
         BatchReply::Same(reply) => Ok(reply),
         parts => panic!("{parts:?}"),
     }
@@ -69,7 +69,8 @@ fn noting(came: &Arc<Mutex<Vec<Bytes>>>) -> impl Fn(Came) + Clone + use<> {
 /// Returns a client that sends batches to `stub`, and the idempotent method that it sends them to.
 fn before(stub: &Stub) -> (Batches, BatchMethod) {
     let endpoint = Endpoint::Url(format!("http://{}", stub.address).parse().expect("a URI"));
-    let client = RemoteClient::new(
+    let client = RemoteClient::through(
+        None,
         vec![endpoint],
         ClientFiles::default(),
         Connections::default(),

@@ -165,7 +165,7 @@ impl<S: Below> Recovering<S> {
         let (None, Some(plan)) = (&self.session, &self.errors().plan) else {
             return true;
         };
-        if plan.rules().read {
+        if plan.shape().read {
             return false;
         }
         if plan.keys() == KeyUse::Ignore {

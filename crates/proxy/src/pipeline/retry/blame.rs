@@ -2,7 +2,7 @@
 //!
 //! `verdict.rs` passes these codes to the breaker, as the cause of the bisection's cost.
 
-use ferry_wire::rules::Rules;
+use ferry_wire::Shape;
 use tonic::Code;
 
 use crate::breaker::Codes;
@@ -30,7 +30,7 @@ impl Blame {
 
     /// Returns the codes that make a batch fail under `rules`. `own` holds the codes with which the
     /// individual calls ended.
-    pub(super) const fn fatal(&self, rules: &Rules, own: Codes) -> Codes {
+    pub(super) const fn fatal(&self, rules: &Shape, own: Codes) -> Codes {
         let mut tolerated = self.tolerated;
         if rules.missing.is_some() {
             tolerated.insert(Code::NotFound);
@@ -45,7 +45,7 @@ impl Blame {
 
 #[cfg(test)]
 mod tests {
-    use ferry_wire::rules::Missing;
+    use ferry_wire::Missing;
 
     use super::*;
 
@@ -64,14 +64,14 @@ mod tests {
     #[test]
     fn only_the_code_of_the_rejection_is_fatal() {
         let own = codes(&[Code::InvalidArgument, Code::NotFound]);
-        let fatal = rejected_with(Code::InvalidArgument).fatal(&Rules::default(), own);
+        let fatal = rejected_with(Code::InvalidArgument).fatal(&Shape::default(), own);
         assert_eq!(fatal, codes(&[Code::InvalidArgument]));
     }
 
     #[test]
     fn a_batchs_own_code_stands_for_those_of_its_writes() {
         let own = codes(&[Code::AlreadyExists]);
-        let fatal = rejected_with(Code::Aborted).fatal(&Rules::default(), own);
+        let fatal = rejected_with(Code::Aborted).fatal(&Shape::default(), own);
         assert_eq!(fatal, own);
     }
 
@@ -79,12 +79,12 @@ mod tests {
     fn a_code_that_ok_replies_carry_is_not_fatal() {
         let own = codes(&[Code::NotFound]);
         let mut blame = rejected_with(Code::NotFound);
-        let omits_absent = Rules {
+        let omits_absent = Shape {
             missing: Some(Missing::Alone),
-            ..Rules::default()
+            ..Shape::default()
         };
         assert_eq!(blame.fatal(&omits_absent, own), Codes::default());
         blame.on_tolerated(Code::NotFound);
-        assert_eq!(blame.fatal(&Rules::default(), own), Codes::default());
+        assert_eq!(blame.fatal(&Shape::default(), own), Codes::default());
     }
 }

@@ -4,6 +4,7 @@ use std::sync::{
     Mutex,
     atomic::{AtomicBool, AtomicUsize, Ordering},
 };
+use std::time::Duration;
 
 use ferry_base::{
     proto::mqtt::OldCreateSession,
@@ -14,7 +15,7 @@ use ferry_layers::{
     internal::{Callers, ClosedBy, HandedOver},
     limit::{Algorithm, LimitLayer, LimitSettings},
 };
-use ferry_policy::{Connections, Policy, Retry};
+use ferry_policy::{Compression, Connections, OnError, Policy, Retry};
 use ferry_wire::Scan;
 use futures_util::FutureExt;
 use prometheus::Opts;
@@ -23,11 +24,14 @@ use tokio::sync::Notify;
 use tower::{ServiceExt, service_fn};
 
 use super::{
-    super::{grpc::remote_upstream, prune::split_reply, record_calls::RecordCallsLayer},
+    super::{
+        DroppedKeys, RemoteBatches, RemoteMethod, prune::split_reply,
+        record_calls::RecordCallsLayer,
+    },
     *,
 };
 use crate::{
-    call::{BatchMethod, CallRecords, from_upstream},
+    call::{BatchMethod, CallRecord, CallRecords, OwnMetadata, from_upstream},
     upstream::{
         RemoteClient,
         stub::{Came, Stub},
@@ -37,6 +41,32 @@ use crate::{
 mod halves;
 mod leavers;
 mod throttling;
+
+/// Returns a layer for methods that have these `rules`, and no plans.
+fn layer_of(rules: Vec<OnError>, timeout: Duration, counted: IntCounterVec) -> RetryLayer {
+    let errors = rules.into_iter().map(|on_error| MethodErrors {
+        on_error,
+        plan: None,
+    });
+    RetryLayer::of(errors.collect(), |_| false, timeout.into(), counted)
+}
+
+/// Returns the service that sends the batches of one `method` to `client`.
+pub(crate) fn remote_upstream(
+    client: RemoteClient,
+    tracker: Option<crate::upstream::LeaderTracker>,
+    method: BatchMethod,
+    timeout: Duration,
+) -> Batches {
+    RemoteBatches {
+        client,
+        tracker,
+        methods: vec![RemoteMethod::new(method, false, Compression::None)],
+        timeout: timeout.into(),
+        dropped: DroppedKeys::default(),
+    }
+    .into_service()
+}
 
 type Sent = Arc<Mutex<Vec<Vec<String>>>>;
 
@@ -131,7 +161,7 @@ fn front(
         let refused = refused.map(from_upstream);
         std::future::ready(refused.map_or(Ok(BatchReply::Same(Bytes::new())), Err))
     });
-    let layer = RetryLayer::new(vec![rules], Duration::from_secs(10), counted.clone());
+    let layer = layer_of(vec![rules], Duration::from_secs(10), counted.clone());
     (layer.layer(upstream), sent, counted)
 }
 
@@ -193,7 +223,7 @@ async fn answers_the_first(batch: Batch<Call>) -> Result<BatchReply, Status> {
 async fn who_was_served_is_told_so_in_time_although_another_part_hangs() {
     let time = Duration::from_secs(10);
     let rules = on_error(&[Code::InvalidArgument], None);
-    let layer = RetryLayer::new(vec![rules], time, counted());
+    let layer = layer_of(vec![rules], time, counted());
     let mut batch = batch(&names(4));
     batch.deadline = Some((Instant::now() + time).into());
     let answer = layer.layer(service_fn(answers_the_first)).oneshot(batch);
@@ -222,12 +252,17 @@ impl Coalesce<Call> for Together {
 #[tokio::test(start_paused = true)]
 async fn who_was_served_does_not_wait_for_another_part_that_hangs() {
     let rules = on_error(&[Code::InvalidArgument], None);
-    let layer = RetryLayer::new(vec![rules], Duration::from_secs(10), counted());
+    let layer = layer_of(vec![rules], Duration::from_secs(10), counted());
     let (records, limit) = (
         CallRecords::default(),
         LimitLayer::new(LimitSettings::default()),
     );
-    let record = records.start(Instant::now().into_std(), true, None);
+    let record = Arc::new(records.start_with(
+        Instant::now().into_std(),
+        true,
+        None,
+        CallRecord::unasked(OwnMetadata::new(), None, false),
+    ));
     let recorded = RecordCallsLayer::new(records, limit.view(), None, Arc::default());
     let below = recorded.layer(layer.layer(service_fn(answers_the_first)));
     let front = BatchLayer::new(Arc::new(Together)).layer(below);
@@ -254,7 +289,7 @@ async fn whose_batches_are_all_rejected_takes_no_more_than_every_second_permit()
         max: 1,
     });
     let rules = on_error(&[Code::PermissionDenied], None);
-    let layer = RetryLayer::new(vec![rules], Duration::from_secs(10), counted());
+    let layer = layer_of(vec![rules], Duration::from_secs(10), counted());
     let front = layer.layer(one_at_a_time.layer(upstream));
     let rejected = batch(&names(64));
     for _ in 0..50 {
@@ -337,8 +372,13 @@ async fn batches_until_final(fails: Fails) -> usize {
     let stub = stub.await;
     let uri = format!("http://{}", stub.address);
     let endpoints = vec![Endpoint::Url(uri.parse().expect("a URI"))];
-    let client = RemoteClient::new(endpoints, ClientFiles::default(), Connections::default())
-        .expect("no TLS, no fault");
+    let client = RemoteClient::through(
+        None,
+        endpoints,
+        ClientFiles::default(),
+        Connections::default(),
+    )
+    .expect("no TLS, no fault");
     let target = BatchMethod {
         path: "/s.S/Set".into(),
         plan: Arc::clone(&Policy::embedded().methods[0].plan),
@@ -347,8 +387,8 @@ async fn batches_until_final(fails: Fails) -> usize {
     };
     let minute = Duration::from_secs(60);
     let rules = on_error(&[Code::Internal], None);
-    let layer = RetryLayer::new(vec![rules], minute, counted());
-    let remote = layer.layer(remote_upstream(client, None, vec![target], minute));
+    let layer = layer_of(vec![rules], minute, counted());
+    let remote = layer.layer(remote_upstream(client, None, target, minute));
     let error = match remote.oneshot(batch(&names(2))).await {
         Ok(reply) => caller_results(reply, 2).swap_remove(1).map(drop),
         Err(status) => Err(status),
@@ -477,7 +517,7 @@ async fn an_attempt_that_is_not_answered_in_its_time_is_made_again_and_keeps_its
     let mut rules = on_error(&[], Some((3, &[Code::Unavailable])));
     let retry = rules.retry.as_mut().expect("it has one");
     retry.attempt_timeout = Some(2 * SECOND);
-    let layer = |rules| RetryLayer::new(vec![rules], 10 * SECOND, self::counted());
+    let layer = |rules| layer_of(vec![rules], 10 * SECOND, self::counted());
     let begin = Instant::now();
     let answer = layer(rules.clone()).layer(upstream.clone());
     answer
@@ -520,7 +560,7 @@ async fn a_batch_that_was_answered_while_this_process_stood_still_is_not_sent_ag
         let mut rules = on_error(&[], Some((3, &[Code::Unavailable])));
         let retry = rules.retry.as_mut().expect("it has one");
         retry.attempt_timeout = Some(3 * SECOND);
-        let layer = RetryLayer::new(vec![rules], 10 * SECOND, counted());
+        let layer = layer_of(vec![rules], 10 * SECOND, counted());
         let answer = tokio::spawn(layer.layer(upstream).oneshot(batch(&names(3))));
         tokio::task::yield_now().await;
         tokio::time::advance(stood_still).await;
@@ -552,7 +592,7 @@ async fn a_batch_that_waits_for_a_connection_is_sent_once_when_there_is_one() {
     let mut rules = on_error(&[], Some((16, &[Code::Unavailable])));
     let retry = rules.retry.as_mut().expect("it has one");
     retry.attempt_timeout = Some(2 * answers_in);
-    let layer = RetryLayer::new(vec![rules], 10 * SECOND, counted());
+    let layer = layer_of(vec![rules], 10 * SECOND, counted());
     let answer = layer.layer(upstream).oneshot(batch(&names(3))).await;
     answer.expect("it is answered");
     assert_eq!(sent.load(Ordering::SeqCst), 1);
@@ -570,7 +610,7 @@ async fn a_method_that_always_fails_does_not_hold_up_the_resends_of_another() {
     });
     let second = Duration::from_secs(1);
     let rules = on_error(&[], Some((8, &[Code::Unavailable])));
-    let layer = RetryLayer::new(vec![rules.clone(), rules], 10 * second, counted());
+    let layer = layer_of(vec![rules.clone(), rules], 10 * second, counted());
     let front = layer.layer(upstream);
     let one = batch(&names(1));
     let fail = || tokio::spawn(front.clone().oneshot(one.clone()));
@@ -606,7 +646,7 @@ async fn what_one_attempt_may_have_done_is_never_unavailable_after_the_next() {
     let mut rules = on_error(&[], Some((4, &[Code::Unavailable])));
     let retry = rules.retry.as_mut().expect("it has one");
     retry.attempt_timeout = Some(Duration::from_secs(1));
-    let layer = RetryLayer::new(vec![rules], Duration::from_secs(10), counted());
+    let layer = layer_of(vec![rules], Duration::from_secs(10), counted());
     let answer = layer.layer(upstream).oneshot(batch(&names(2))).await;
     let error = answer.expect_err("all attempts failed");
     assert_eq!(error.code(), Code::DeadlineExceeded, "{error}");
@@ -645,7 +685,7 @@ async fn what_was_perhaps_done_is_not_denied_to_a_caller_whose_half_is_not_sent_
     });
     let mut rules = on_error(&[Code::InvalidArgument], None);
     rules.retry = on_error(&[], Some((2, &[Code::Unknown]))).retry;
-    let layer = RetryLayer::new(vec![rules], Duration::from_secs(10), counted());
+    let layer = layer_of(vec![rules], Duration::from_secs(10), counted());
     let reply = layer.layer(upstream).oneshot(batch(&names(2))).await;
     let parts = caller_results(reply.expect("parts"), 2).into_iter();
     let codes: Vec<_> = parts.map(|part| part.map_err(|s| s.code())).collect();
@@ -656,7 +696,7 @@ async fn what_was_perhaps_done_is_not_denied_to_a_caller_whose_half_is_not_sent_
 async fn however_many_methods_send_again_what_waits_has_one_bound() {
     const METHODS: usize = 7;
     let rules = vec![on_error(&[], Some((3, &[Code::Unavailable]))); METHODS];
-    let layer = RetryLayer::new(rules, Duration::from_secs(10), counted());
+    let layer = layer_of(rules, Duration::from_secs(10), counted());
     let (mut waiting, mut bytes) = (Vec::new(), 1 << 20);
     for Resends { budget, .. } in &layer.0.methods {
         let end = Instant::now() + Duration::from_secs(1);

@@ -4,7 +4,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use ferry_layers::{batch::BatchError, internal::lock};
-use ferry_wire::rules::Findings;
+use ferry_wire::Findings;
 use tonic::Status;
 
 use super::{Below, Part, Recovering, attempt::Share};
@@ -33,7 +33,7 @@ impl<S: Below> Recovering<S> {
             let blame = lock(&self.blame);
             let evidence = match &self.errors().plan {
                 Some(plan) if blame.was_bisected() => Evidence::new(Trigger::Bisection, what)
-                    .caused_by(blame.fatal(plan.rules(), codes_in(reply))),
+                    .caused_by(blame.fatal(plan.shape(), codes_in(reply))),
                 _ => Evidence::new(Trigger::Cost, what),
             };
             self.report_event(&Event::Harm(Harm {
@@ -73,7 +73,7 @@ impl<S: Below> Recovering<S> {
         let Some(knowledge) = self.batch.requests[0].knowledge() else {
             return;
         };
-        let rules = knowledge.subject.plan.rules();
+        let rules = knowledge.subject.plan.shape();
         let mut unbatch_on = rules.unbatch_on.iter();
         let rule = unbatch_on.find(|rule| status.message().contains(&rule.message));
         if rule.is_some_and(|rule| rule.lower.is_some()) && self.batch.requests.len() > 1 {

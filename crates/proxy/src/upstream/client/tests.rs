@@ -57,7 +57,7 @@ fn client_of(stubs: &[&Stub]) -> RemoteClient {
     let targets = endpoints.iter().map(target).collect();
     let connections = ferry_policy::Connections {
         max: 999,
-        keep_alive: None,
+        ..Default::default()
     };
     let settings = PoolSettings {
         connect_timeout: PATIENCE * 100,

@@ -35,7 +35,7 @@ use crate::{
     call::{BatchMethod, Batches},
     clients::ClientConnection,
     forward::{Forward, Forwarder, Sending},
-    pipeline::{remote_upstream, retry::tests::batch},
+    pipeline::retry::tests::{batch, remote_upstream},
     telemetry::Metrics,
     upstream::pool::HealthSignal,
 };
@@ -52,7 +52,12 @@ fn tracker() -> LeaderTracker {
 }
 
 fn upstream_of(endpoints: Vec<Endpoint>) -> (RemoteClient, LeaderTracker) {
-    let client = RemoteClient::new(endpoints, ClientFiles::default(), Connections::default());
+    let client = RemoteClient::through(
+        None,
+        endpoints,
+        ClientFiles::default(),
+        Connections::default(),
+    );
     let client = client.expect("no TLS, no fault");
     let tracker = LeaderTracker::new(&client, Regex::new(HINT).expect("a regex"));
     (client, tracker.expect("no TLS, no fault"))
@@ -299,7 +304,7 @@ fn remote(
         max_reply_bytes: 4 << 20,
         attempt_timeout,
     };
-    remote_upstream(client, Some(tracker.clone()), vec![target], batch_timeout)
+    remote_upstream(client, Some(tracker.clone()), target, batch_timeout)
 }
 
 fn upstream_at(places: [SocketAddr; 2]) -> (RemoteClient, LeaderTracker) {

@@ -179,7 +179,6 @@ pub(crate) fn not_grpc(status: StatusCode) -> Status {
 }
 
 /// Returns whether `status` is the one that ferry makes of a plain HTTP 404.
-#[doc(hidden)]
 pub fn is_http_not_found(status: &Status) -> bool {
     let own = not_grpc(StatusCode::NOT_FOUND);
     status.code() == own.code() && status.message() == own.message()

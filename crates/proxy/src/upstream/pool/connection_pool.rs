@@ -26,7 +26,7 @@ use std::{
 use arc_swap::{ArcSwap, ArcSwapOption};
 use ferry_base::telemetry::LogLimit;
 use ferry_layers::internal::now;
-use ferry_policy::{Connections, Pooling};
+use ferry_policy::Connections;
 use tokio::{
     sync::{Notify, watch},
     time::{Instant, sleep, sleep_until, timeout, timeout_at},
@@ -72,8 +72,21 @@ pub(crate) struct PoolSettings {
     pub connections: usize,
     /// The interval between PINGs on a connection with open calls, if the policy sets `keep_alive`.
     pub keep_alive: Option<Duration>,
-    pub pooling: Pooling,
+    /// See [`Connections::min`].
+    pub min: usize,
+    /// See [`Connections::spread`].
+    pub spread: usize,
+    /// See [`Connections::max_age`].
+    pub max_age: Option<Duration>,
     pub polls_health: bool,
+}
+
+impl PoolSettings {
+    /// Returns whether each client is pinned to one connection for its calls outside shared
+    /// batches.
+    pub(crate) const fn pins_clients(&self) -> bool {
+        self.spread > self.min
+    }
 }
 
 impl From<Connections> for PoolSettings {
@@ -82,7 +95,9 @@ impl From<Connections> for PoolSettings {
             connect_timeout: Duration::from_secs(5),
             connections: connections.max,
             keep_alive: connections.keep_alive,
-            pooling: Pooling::default(),
+            min: connections.min,
+            spread: connections.spread,
+            max_age: connections.max_age,
             polls_health: true,
         }
     }
@@ -448,8 +463,7 @@ impl ConnectionPool {
     fn close_idle(&self) {
         self.uploads.close_idle();
         let connections = self.connections.load();
-        let (first, others) =
-            connections.split_at(connections.len().min(self.settings.pooling.min));
+        let (first, others) = connections.split_at(connections.len().min(self.settings.min));
         let used = others
             .iter()
             .filter(|one| one.was_used() || one.state.clients.count() > 0);

@@ -231,7 +231,7 @@ mod tests {
 
     #[test]
     fn a_machine_that_is_gone_is_given_up_while_a_batch_has_time_to_go_elsewhere() {
-        assert!(SHORT_USER_TIMEOUT < Policy::embedded().batch_timeout);
+        assert!(SHORT_USER_TIMEOUT < Policy::embedded().upstream.longest_wait());
     }
 
     #[test]

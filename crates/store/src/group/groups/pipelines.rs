@@ -19,7 +19,6 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Groups {
     /// Returns whether this node is pipelined, so that waiting proposals share a sync.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_pipelined(&self) -> bool {
         self.all()
@@ -30,7 +29,6 @@ impl Groups {
     /// Asks every member, including learners and this node, whether it is pipelined. An item is
     /// `None` if that member did not answer or is too old to say. Returns an empty list while this
     /// node of a cluster is not ready, since its list of members may be out of date.
-    #[doc(hidden)]
     pub async fn pipelined_members(&self) -> Vec<Option<bool>> {
         let Some(route) = self.at(0).leader_route() else {
             return vec![Some(self.is_pipelined())];

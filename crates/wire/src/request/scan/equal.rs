@@ -17,7 +17,7 @@ impl Plan {
     ) -> Result<Scan, ScanError> {
         // Validate the request only if the rule needs one of its fields. Invalid bytes harm no
         // other caller, since all calls of the batch have the same bytes.
-        if self.rules.has_call_id() || !self.alone_if().is_empty() {
+        if self.shape.has_call_id() || !self.alone_if().is_empty() {
             self.whole(message, &mut tally)
                 .map_err(|refusal| *refusal)?;
         }

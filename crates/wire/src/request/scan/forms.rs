@@ -74,10 +74,9 @@ impl Plan {
     }
 
     /// Returns the metric label for a call that is unbatched for `reason`.
-    #[doc(hidden)]
     #[must_use]
     pub fn label(&self, reason: Reason) -> &'static str {
-        match (reason, &self.rules.table) {
+        match (reason, &self.shape.table) {
             (Reason::MixedDiscriminator, Some(_)) => "row_count",
             _ => reason.as_str(),
         }
@@ -88,26 +87,26 @@ impl Plan {
     /// unbatched.
     #[inline(never)]
     pub(super) fn with_parts(&self, mut piece: Piece) -> Scan {
-        if self.rules.generated_id.is_some() {
+        if self.shape.generated_id.is_some() {
             piece.merged_len += ID_BYTES * piece.entries as usize;
         }
         // A read of one entry needs no unique keys: equal reads become one entry, and a read whose
         // part is in doubt is resent.
-        if self.rules.deduplicates() && piece.entries == 1 {
+        if self.shape.deduplicates() && piece.entries == 1 {
             return Scan::Merge(piece);
         }
         // Only the upstream knows how it answers a call that has the same entry twice.
-        if self.rules.deduplicates() && self.entries(&[&piece]).len() < piece.entries as usize {
+        if self.shape.deduplicates() && self.entries(&[&piece]).len() < piece.entries as usize {
             return Scan::Alone(Reason::DuplicateKey, piece.form);
         }
         if let Some(mut keys) = self.match_keys(&piece) {
             if keys.repeat() {
                 return Scan::Alone(Reason::DuplicateKey, piece.form);
             }
-            if self.keys == KeyUse::Distinct {
+            if self.shape.keys == KeyUse::Distinct {
                 piece.key_hashes().iter().for_each(|key| keys.push(!*key));
             }
-            piece.apart = (!self.rules.deduplicates()).then(|| Box::new(keys));
+            piece.apart = (!self.shape.deduplicates()).then(|| Box::new(keys));
         }
         Scan::Merge(piece)
     }
@@ -249,7 +248,7 @@ impl Plan {
 
     /// Records the key hashes of the entries in `read`. Each such entry is its own key.
     fn note_values(&self, buf: &[u8], read: &Record, tally: &mut Tally) {
-        let wire = self.rules.entry_numbers.unwrap_or(WireType::Len);
+        let wire = self.shape.entry_numbers.unwrap_or(WireType::Len);
         let mut values = Vec::new();
         // The record has already been validated.
         _ = elements_of(read, buf, wire, &mut values);
@@ -291,7 +290,7 @@ impl Plan {
         tally: &mut Tally,
     ) -> Result<(), Refusal> {
         // The field is singular, so unlike the list it cannot be packed.
-        let wire = self.rules.entry_numbers.unwrap_or(WireType::Len);
+        let wire = self.shape.entry_numbers.unwrap_or(WireType::Len);
         if read.wire != wire {
             return Err(wire_type(self.single_name(&list.field), read.wire, wire));
         }
@@ -313,7 +312,7 @@ impl Plan {
     /// otherwise, or if sending it would bypass the policy's checks.
     #[cold]
     pub(super) fn both_forms(&self, tally: &mut Tally) -> Result<Form, Refusal> {
-        if self.rules.takes_both_forms && self.rules.forwards_unreadable {
+        if self.shape.takes_both_forms && self.shape.forwards_unreadable {
             tally.alone = Some(Reason::Oneof);
             return Ok(Form::Batch);
         }
@@ -374,7 +373,7 @@ impl Plan {
     /// exactly one record of that field. An entry can be neither absent nor split over several
     /// records.
     fn lacks_one_message(&self, message: &[u8]) -> bool {
-        let Some(Made::Value(_)) = self.wrap.as_ref().and_then(|wrap| wrap.entry) else {
+        let Some(Made::Value(_)) = self.shape.wrap.as_ref().and_then(|wrap| wrap.entry) else {
             return false;
         };
         let lifted = |read: &Record| matches!(self.top.at(read.number), Some(Role::Lifted { .. }));
@@ -385,7 +384,7 @@ impl Plan {
 
     /// Returns the record whose value is the entry, if the plan makes entries from a single field.
     pub(crate) fn lone_value(&self, message: &[u8]) -> Option<Record> {
-        let made = self.wrap.as_ref()?.entry?;
+        let made = self.shape.wrap.as_ref()?.entry?;
         let lifted = |read: &Record| matches!(self.top.at(read.number), Some(Role::Lifted { .. }));
         // If the field occurs twice, the last value wins, as in any decoder.
         match made {

@@ -6,7 +6,7 @@ use super::*;
 /// A client's id is its key.
 async fn round_trips(clients: [&str; 4]) -> u128 {
     let policy = "
-        version: 1
+        version: 2
         upstream: {endpoints: ['http://127.0.0.1:1']}
         methods:
           - selector: meta.service.mqtt.MqttService/CreateSession

@@ -59,7 +59,7 @@ impl ConnectionPool {
     /// Returns the connection for a call of `client`. Pins the client if it has no open connection
     /// in this pool yet.
     pub(crate) fn affinity(&self, client: &Connected) -> Affinity {
-        if !self.settings.pooling.pins_clients() {
+        if !self.settings.pins_clients() {
             return Affinity::Any;
         }
         self.pinned(client)
@@ -116,7 +116,7 @@ impl ConnectionPool {
         let all = self.connections.load();
         let open = all.iter().filter(|one| !one.is_closed());
         let best = open
-            .take(self.settings.pooling.spread)
+            .take(self.settings.spread)
             .filter(|one| one.has_room())
             .min_by_key(|one| (one.is_blocked(), one.state.clients.count()));
         let is_vacant = best.is_some_and(|one| one.state.clients.count() == 0);
@@ -144,7 +144,7 @@ impl ConnectionPool {
             return 0;
         }
         let allowed = self.settings.connections.saturating_sub(self.uploads.len());
-        let wanted = self.settings.pooling.spread.min(Connected::count());
+        let wanted = self.settings.spread.min(Connected::count());
         wanted.min(allowed).saturating_sub(open)
     }
 
@@ -182,7 +182,6 @@ impl ConnectionPool {
 mod tests {
     use std::task::Poll;
 
-    use ferry_policy::Pooling;
     use futures_util::FutureExt as _;
 
     use super::{
@@ -196,14 +195,10 @@ mod tests {
     /// Returns a pool with one connection, which may grow to `spread` connections for its clients.
     async fn pool_of(spread: usize) -> (Stub, Arc<ConnectionPool>) {
         let stub = Stub::start(STREAMS, usize::MAX, |_| {}).await;
-        let pooling = Pooling {
-            spread,
-            ..Pooling::default()
-        };
         let pool = pool_with(
             stub.address,
             PoolSettings {
-                pooling,
+                spread,
                 ..PoolSettings::default()
             },
         );

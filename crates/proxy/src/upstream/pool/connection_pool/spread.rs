@@ -25,11 +25,11 @@ impl ConnectionPool {
     /// If fewer than two connections are idle and the pool may grow, also requests another for
     /// later calls.
     pub(super) fn next_in_turn(&self, all: &[Arc<Connection>]) -> Option<Arc<Connection>> {
-        let pooling = self.settings.pooling;
-        if pooling.spread == 1 {
+        let settings = &self.settings;
+        if settings.spread == 1 {
             return None;
         }
-        let most = pooling.spread.min(Connected::count()).max(pooling.min);
+        let most = settings.spread.min(Connected::count()).max(settings.min);
         let sharing = &all[..all.len().min(most)];
         let last = self.turn.load(Relaxed);
         let usable = |place: &usize| {
@@ -60,13 +60,13 @@ impl ConnectionPool {
 
     /// Returns whether `connection` is open and has not reached its maximum age.
     fn is_fresh(&self, connection: &Connection) -> bool {
-        let max_age = self.settings.pooling.max_age;
+        let max_age = self.settings.max_age;
         !connection.is_closed() && max_age.is_none_or(|age| Instant::now() < connection.expiry(age))
     }
 
     /// Returns whether fewer than the policy's `min` connections are open and unexpired.
     pub(super) fn lacks_fresh(&self, all: &[Arc<Connection>]) -> bool {
-        all.iter().filter(|it| self.is_fresh(it)).count() < self.settings.pooling.min
+        all.iter().filter(|it| self.is_fresh(it)).count() < self.settings.min
     }
 
     /// Closes expired connections to new calls, provided that an unexpired one can take those
@@ -84,7 +84,7 @@ impl ConnectionPool {
     pub(super) fn next_review(&self) -> Option<Instant> {
         let (all, now) = (self.connections.load(), Instant::now());
         let again = self.lacks_fresh(&all).then(|| now + BACKOFF_MAX);
-        let max_age = self.settings.pooling.max_age;
+        let max_age = self.settings.max_age;
         let expiries = all.iter().filter_map(|it| Some(it.expiry(max_age?)));
         expiries.filter(|at| *at > now).chain(again).min()
     }

@@ -1,0 +1,1 @@
+//! Edits the text of a policy, and keeps its comments and layout.

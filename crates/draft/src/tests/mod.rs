@@ -1,0 +1,11 @@
+//! Tests of what `ferry init` drafts for whole services.
+
+mod composite_keys;
+mod inferred;
+mod legacy;
+mod roles;
+mod samples;
+
+use ferry_policy::*;
+
+use super::*;
