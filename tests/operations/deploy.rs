@@ -120,7 +120,7 @@ fn the_kubernetes_sidecar_finds_the_leader_as_the_policy_for_robustmq_does() {
     };
     assert_eq!(protections(&robustmq).len(), 2);
     assert_eq!(protections(&sidecar), protections(&robustmq));
-    assert_eq!(sidecar.idempotent, robustmq.idempotent);
+    assert_eq!(sidecar.upstream.idempotent, robustmq.upstream.idempotent);
     assert!(sidecar.methods[0].plan.lift().is_some());
     let hint = |policy: &Policy| {
         policy
@@ -133,7 +133,7 @@ fn the_kubernetes_sidecar_finds_the_leader_as_the_policy_for_robustmq_does() {
     assert_eq!(hint(&sidecar), hint(&robustmq));
     // It follows only to members that are listed.
     assert!(
-        matches!(sidecar.upstream, Destination::Remote { endpoints, .. } if endpoints.len() == 3)
+        matches!(sidecar.upstream.destination, Destination::Remote { endpoints, .. } if endpoints.len() == 3)
     );
 }
 
@@ -266,7 +266,7 @@ fn the_nodes_of_the_compose_file_are_where_it_puts_them_and_know_each_other() {
         ferry_policy::Source::new(folder.join("compose/policy.yaml"), Default::default()).read();
     let policy = policy.unwrap_or_else(|faults| panic!("{faults}"));
     assert!(
-        matches!(policy.upstream, Destination::Remote { endpoints, .. } if endpoints.len() == 3)
+        matches!(policy.upstream.destination, Destination::Remote { endpoints, .. } if endpoints.len() == 3)
     );
 }
 
