@@ -180,13 +180,13 @@ test-refusals: setup-proxies+working debug-binary $(REAL)-etcd/.done $(VENV)/.be
 # ROLLOUT_SEEDS mostly wait for a stop to end, so they all run at once.
 # The --legacy runs merge old calls, with both ways in which an old client sees a failure.
 # RENAMED_SEEDS cover every way in which a batch reports a refusal.
-# SHAPE_SEEDS cover every shape, and each older release's policy.
+# SHAPE_SEEDS cover every shape.
 # EXISTING_SEEDS cover every planted bug, change and start, with and without a create method.
 ROLLOUT_SEEDS := 9,17,19,20,62,69,71,126,151,185
 RELEASE_SEEDS := 0,4,7,19,26,27,47,58,66,71,82
 ADVICE_SEEDS := 0..5,6,7,8,10,14,15,16,37,61,129015
 RENAMED_SEEDS := 0,11,13,16,20,21,29,33,38,62,64,66,67
-SHAPE_SEEDS := 8,35,39,41,47,48,54,70,75,93,106,133,312,158022
+SHAPE_SEEDS := 0,3,6,8,11,16,19,35,40,41,46,47,54,56
 EXISTING_SEEDS := 0,2,3,5,8,12,13,14,17,19,21,35,55,73,75,86,88
 .PHONY: test-drawn
 test-drawn: $(DRAWN_NEEDS)

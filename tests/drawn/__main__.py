@@ -91,7 +91,6 @@ def parse_arguments():
         parser.error("--renamed excludes --shapes")
     if needs_owner:
         flag = "--renamed" if arguments.renamed else "--shapes"
-        # The advised owner starts without a policy, and so has no older one.
         allowed = (VERIFYING if arguments.renamed else ("verified",)) + CONTROLS
         if arguments.legacy or arguments.release or arguments.rollout or arguments.write_known:
             parser.error(f"{flag} excludes --legacy, --release, --rollout and --write-known")

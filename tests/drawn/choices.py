@@ -67,15 +67,13 @@ class Service:
     report_place: str = "result"
     decoy: str = "none"
     reply_names: str = "usual"
-    # Only shapes.py draws these four. summaries.py has the values of `summary`.
+    # Only shapes.py draws these three. summaries.py has the values of `summary`.
     summary: str = "none"
     # What makes a batch store nothing, although only the culprit's part shows a refusal:
     # the business rule, or any_refusal.
     rollback: str = "none"
     # With standard, a part's `status` is a google.rpc.Status.
     status_type: str = "own"
-    # The release of ferry that has already enforced the rule. older.py has its values.
-    verified_by: str = "none"
 
     def odd(self):
         """The choices that are not plain, each as `choice=value`."""

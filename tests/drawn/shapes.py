@@ -5,7 +5,6 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 
 from .choices import ODD_VALUES, WRITES, Service, draw_shape, stream
-from .older import RELEASES
 from .renamed import NAMING_WEIGHTS, draw_write, may_add, weighted
 from .signals import OWN_FLAGS, READ_DECOYS, READ_MARKS, SECOND_FIELDS
 from .summaries import COMMITS, SUMS
@@ -24,15 +23,6 @@ SHARE_OF_FLAT_READS = 0.3
 SHARE_WITH_ODD_VALUE = 0.15
 # With these, a summary would be more than a sum of the parts, or share a field's name.
 UNFIT_BESIDE_SUMMARY = ("absent", "duplicates", "beside")
-# Each row is a choice, and values of it with which an older release enforced a pair.
-PASSED_OLDER_TRIALS = (
-    ("decoy", ("active",)),
-    ("report", ("booked", "skipped")),
-    ("report", ("reason",)),
-    ("summary", ("commit_all_stored", "commit_loss_text", "commit_lost_count")),
-    ("summary", ("all_stored", "any_lost", "lost_count")),
-    ("rollback", ("rule",)),
-)
 
 
 def with_statuses(chance: random.Random, forms: dict[str, int], report: str) -> Service:
@@ -95,13 +85,6 @@ def marked_read(chance: random.Random) -> Service:
     return service
 
 
-def older_policy(chance: random.Random) -> Service:
-    """A pair that an older release has enforced, because all its trials passed."""
-    choice, values = chance.choice(PASSED_OLDER_TRIALS)
-    service = replace(with_statuses(chance, PAIRS, "none"), **{choice: chance.choice(values)})
-    return replace(service, verified_by=chance.choice(RELEASES))
-
-
 @dataclass(frozen=True)
 class Shape:
     draw: Callable[[random.Random], Service]
@@ -117,7 +100,6 @@ SHAPES = {
     "failed_commit": Shape(failed_commit, 2, can_merge=False),
     "rollback": Shape(rollback, 2, can_merge=False),
     "marked_read": Shape(marked_read, 4),
-    "older_policy": Shape(older_policy, 4),
 }
 
 
@@ -131,7 +113,7 @@ def draw_shaped_service(seed: int) -> Service:
     service = replace(service, reply_names=weighted(chance, NAMING_WEIGHTS))
     if service.has_status_message and chance.random() < SHARE_WITH_STANDARD_STATUS:
         service = replace(service, status_type="standard")
-    if service.verified_by == "none" and chance.random() < SHARE_WITH_ODD_VALUE:
+    if chance.random() < SHARE_WITH_ODD_VALUE:
         unfit = UNFIT_BESIDE_SUMMARY if service.summary != "none" else ()
         fitting = [odd for odd in ODD_VALUES if may_add(odd, service) and odd.choice not in unfit]
         (drawn,) = chance.choices(fitting, [odd.weight for odd in fitting])

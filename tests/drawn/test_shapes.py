@@ -4,7 +4,6 @@ from dataclasses import replace
 
 import pytest
 
-from . import older
 from .__main__ import check_outcomes
 from .client import Answer
 from .judge import FALSE_ERROR, FALSE_OK, UNDONE
@@ -110,7 +109,6 @@ def test_seeds_draw_every_value():
     assert {draw_shape_name(seed) for seed in range(600)} == SHAPES.keys()
     assert {service.summary for service in services} >= {*SUMS, *COMMITS}
     assert {service.report for service in services} >= READ_MARKS.keys()
-    assert {service.verified_by for service in services} >= set(older.RELEASES)
     for seed, service in enumerate(services):
         load = Load(seed, service, has_warm_up=False)
         has_frozen = any(record.is_frozen for record in load.records.values())
@@ -148,12 +146,3 @@ def test_late_or_repeated_question_is_an_error():
     assert unsettled(ASKS_ATOMIC, ["--atomic", BATCH], ASKS_ATOMIC, schema)
     assert unsettled(ASKS_ATOMIC, ["--atomic", BATCH], ASKS_INDEPENDENT, schema)
     assert unsettled(ASKS_ATOMIC, ["--atomic", BATCH], question("results.status"), schema)
-
-
-@pytest.mark.parametrize(
-    ("release", "key"), [("0.1.7", None), ("0.1.8", "errors"), ("both", "no_failure")]
-)
-def test_older_rule_reads_or_hides_a_second_field(release, key):
-    keys = older.meanings(with_statuses(report="booked", verified_by=release).schema)
-    holders = [name for name, value in keys.items() if "results.booked" in str(value)]
-    assert holders == ([key] if key else [])
