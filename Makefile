@@ -174,38 +174,11 @@ test-real-quick: setup-build+clients+working+java debug-binary $(REAL)-working/.
 test-refusals: setup-proxies+working debug-binary $(REAL)-etcd/.done $(VENV)/.bench
 	FERRY_ENVOY="$(VENV)/bin/envoy" $(call real-test,etcd) tests/real/test_refusals.py
 
-# The first two commands test the judge: with planted faults, and with calls that are not merged.
-# The third forces merging, since batches under the default limit depend on timing.
-# RELEASE_SEEDS merge calls, and cover every kind of release. ADVICE_SEEDS cover every obstacle.
-# ROLLOUT_SEEDS mostly wait for a stop to end, so they all run at once.
-# The --legacy runs merge old calls, with both ways in which an old client sees a failure.
-# RENAMED_SEEDS cover every way in which a batch reports a refusal.
-# SHAPE_SEEDS cover every shape.
-# EXISTING_SEEDS cover every planted bug, change and start, with and without a create method.
-ROLLOUT_SEEDS := 9,17,19,20,62,69,71,126,151,185
-RELEASE_SEEDS := 0,4,7,19,26,27,47,58,66,71,82
-ADVICE_SEEDS := 0..5,6,7,8,10,14,15,16,37,61,129015
-RENAMED_SEEDS := 0,11,13,16,20,21,29,33,38,62,64,66,67
-SHAPE_SEEDS := 0,3,6,8,11,16,19,35,40,41,46,47,54,56
-EXISTING_SEEDS := 0,2,3,5,8,12,13,14,17,19,21,35,55,73,75,86,88
+# The first command tests the judge with planted faults. tests/drawn/suite.py lists the runs.
 .PHONY: test-drawn
 test-drawn: $(DRAWN_NEEDS)
 	$(call real-test,etcd) -q -p no:cacheprovider tests/drawn
-	$(DRAWN) --seeds 0..20 --check --policy direct,forward
-	$(DRAWN) --seeds 0..100 --limit permit,window --check
-	$(DRAWN) --seeds 0..30 --limit permit,window --check --policy verified
-	$(DRAWN) --seeds $(RELEASE_SEEDS) --limit permit,window --check --policy verified --release
-	$(DRAWN) --seeds $(ROLLOUT_SEEDS) --limit window --check --policy named --rollout --jobs 10 --no-shrink
-	$(DRAWN) --seeds $(ADVICE_SEEDS) --limit permit,window --check --policy advised
-	$(DRAWN) --seeds 0..12 --check --legacy --policy direct,forward
-	$(DRAWN) --seeds 0..24 --limit permit,window --check --legacy --policy named
-	$(DRAWN) --seeds 4,6,8,26,31 --limit permit,window --check --legacy --policy verified
-	$(DRAWN) --seeds 2,19,34 --limit permit,window --check --legacy --policy advised
-	$(DRAWN) --seeds 0..20 --check --renamed --policy direct,forward
-	$(DRAWN) --seeds $(RENAMED_SEEDS) --limit permit,window --check --renamed
-	$(DRAWN) --seeds 0..20 --check --shapes --policy direct,forward
-	$(DRAWN) --seeds $(SHAPE_SEEDS) --limit permit,window --check --shapes
-	$(DRAWN) --seeds $(EXISTING_SEEDS) --existing
+	$(DRAWN) --suite
 
 .PHONY: test-scoreboard
 test-scoreboard:

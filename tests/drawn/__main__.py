@@ -3,12 +3,13 @@
 import argparse
 import multiprocessing
 import os
+import shlex
 import sys
 import time
 from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
 
-from . import kinds, report
+from . import kinds, report, suite
 from .choices import draw_service
 from .existing import trial as existing
 from .legacy import draw_legacy_service
@@ -43,7 +44,7 @@ def names_from(allowed):
     return names
 
 
-def parse_arguments():
+def parse_arguments(words: list[str]) -> argparse.Namespace:
     parser = argparse.ArgumentParser(
         prog="python -m tests.drawn",
         description="Judges the answers of drawn services behind the ferry that FERRY names.",
@@ -68,7 +69,15 @@ def parse_arguments():
     add("--check", action="store_true", help="fail on a kind that known_faults.txt lacks")
     add("--write-known", action="store_true", help="rewrite known_faults.txt from this run")
     add("--compare", type=Path, nargs=2, metavar=("OLD", "NEW"), help="compare two --json files")
-    arguments = parser.parse_args()
+    add(
+        "--suite",
+        type=names_from(suite.RUNS),
+        nargs="?",
+        const=list(suite.RUNS),
+        metavar="RUNS",
+        help=f"make all runs of `make test-drawn`, or some: {','.join(suite.RUNS)}",
+    )
+    arguments = parser.parse_args(words)
     if arguments.existing:
         others = (
             "policy",
@@ -212,15 +221,32 @@ def run(arguments, pool):
     return not any(verdict.error for verdict in verdicts)
 
 
+def run_in_pool(arguments: argparse.Namespace) -> bool:
+    with ProcessPoolExecutor(arguments.jobs, multiprocessing.get_context("spawn")) as pool:
+        return run(arguments, pool)
+
+
+def run_suite(names: list[str]) -> bool:
+    """Makes each run, also after one has failed, and returns whether all pass."""
+    failed = []
+    for name in names:
+        print(f"\n##### {name}: {suite.RUNS[name]}", flush=True)
+        if not run_in_pool(parse_arguments(shlex.split(suite.RUNS[name]))):
+            failed.append(name)
+    if failed:
+        print(f"\nrepeat the failed runs: make drawn DRAWN_ARGS='--suite {','.join(failed)}'")
+    return not failed
+
+
 def main():
-    arguments = parse_arguments()
+    arguments = parse_arguments(sys.argv[1:])
     if arguments.compare:
         return 1 if report.compare(*arguments.compare) else 0
     # The workers start ferry while gRPC runs, and never use gRPC in a forked child.
     os.environ["GRPC_ENABLE_FORK_SUPPORT"] = "0"
     os.environ.setdefault("GRPC_VERBOSITY", "ERROR")
-    with ProcessPoolExecutor(arguments.jobs, multiprocessing.get_context("spawn")) as pool:
-        return 0 if run(arguments, pool) else 1
+    has_passed = run_suite(arguments.suite) if arguments.suite else run_in_pool(arguments)
+    return 0 if has_passed else 1
 
 
 if __name__ == "__main__":
