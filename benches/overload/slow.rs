@@ -76,7 +76,8 @@ impl Slow {
              - selector: meta.service.mqtt.MqttService/CreateSession\n    \
              batched_field: sessions\n    lift:\n      from: OldCreateSession\n      \
              fields: {{client_id: client_id, session: session}}\n    \
-             entry_key: [client_id]\n    require: [client_id, session]\n    \
+             entry_key: [client_id]\n    on_duplicate_key: keep\n    \
+             require: [client_id, session]\n    \
              window: {{max_entries: {full_batch}}}\n",
             self.address
         )

@@ -302,6 +302,7 @@ const LIFTED: &str = "methods:
       from: OldCreateSession
       fields: {client_id: client_id, session: session}
     entry_key: [client_id]
+    on_duplicate_key: keep
     require: [client_id, session]
 ";
 
@@ -312,6 +313,7 @@ const KEYED: &str = "descriptors: [echo.proto]
 methods:
   - selector: meta.service.mqtt.MqttService/CreateSession
     batched_field: sessions
+    on_duplicate_key: keep
     reply:
       subresponse_field: sessions
       match: {key: {client_id: client_id}}

@@ -20,7 +20,11 @@ message Words { repeated string words = 1; }
 POLICY = """
 descriptors: [bench.proto]
 upstream: {endpoints: ["http://127.0.0.1:1"]}
-methods: [{selector: bench.Sleeper/Echo, batched_field: words, reply: {subresponse_field: words}}]
+methods:
+  - selector: bench.Sleeper/Echo
+    batched_field: words
+    on_duplicate_key: keep
+    reply: {subresponse_field: words, match: position}
 """
 ONE_WORD = b"\x0a\x04word"
 CALLERS = 24

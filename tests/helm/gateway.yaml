@@ -11,7 +11,7 @@ policy: |
       batched_field: orders
       mode: off
       on_error: {retry: {on: [UNAVAILABLE], idempotent: true}}
-    - {selector: log.Log/Append, batched_field: lines}
+    - {selector: log.Log/Append, batched_field: lines, on_duplicate_key: keep}
 endpoints: ["http://orders-0:50051", "http://orders-1:50051"]
 descriptors:
   protos:

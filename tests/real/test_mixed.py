@@ -17,7 +17,7 @@ service S {
 }
 message Items { repeated string items = 1; }"""
 RULE = "batched_field: items, reply: {subresponse_field: items, match: position}"
-BISECTED = "on_error: {atomic: true, bisect: [INVALID_ARGUMENT]}"
+BISECTED = "on_duplicate_key: keep, on_error: {atomic: true, bisect: [INVALID_ARGUMENT]}"
 CALLERS = 24
 Code = grpc.StatusCode
 

@@ -37,6 +37,7 @@ RULE = {
     "selector": PUT,
     "call": "working.Items/BatchPutItems",
     "batched_field": "items",
+    "on_duplicate_key": "keep",
     "reply": {"subresponse_field": "results", "match": "position"},
     "window": {"close": "fixed", "linger": "5ms", "max_entries": BATCH_ENTRIES},
     # A slow machine must not make ferry shed, since the direct calls just wait.

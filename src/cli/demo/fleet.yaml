@@ -10,4 +10,5 @@ methods:
     lift:
       from: OldCreateSession
       fields: {client_id: client_id, session: session}
+    on_duplicate_key: keep
     require: [client_id, session]

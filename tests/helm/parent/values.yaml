@@ -6,7 +6,7 @@ ferry:
     upstream: {endpoints: ["http://orders:50051"]}
     descriptors: [orders.proto]
     methods:
-      - {selector: shop.Orders/Place, batched_field: ids}
+      - {selector: shop.Orders/Place, batched_field: ids, on_duplicate_key: keep}
   descriptors:
     protos:
       orders.proto: |
