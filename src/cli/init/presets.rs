@@ -4,8 +4,6 @@
 //! A *recipe* is a preset that has not been run against its server. It is always written in observe
 //! mode.
 
-use std::sync::LazyLock;
-
 use ferry_policy::Descriptors;
 
 const SELECTOR: &str = "  - selector: ";
@@ -76,16 +74,6 @@ const TESTED_WITH: [(&str, &str); 5] = [
     ("milvus", "Milvus Lite 3.2.2 and Milvus 2.3.5"),
 ];
 
-/// The Milvus preset of ferry 0.1.9, which users' policies still have. Its lists lack three items.
-static EARLIER_MILVUS: LazyLock<String> = LazyLock::new(|| {
-    const ADDED: [&str; 3] = ["uuid_id", "support empty text", "pieces of data"];
-    let lines = Preset::named("milvus")
-        .into_iter()
-        .flat_map(|preset| preset.text.lines());
-    let earlier = lines.filter(|line| !ADDED.iter().any(|added| line.contains(added)));
-    Vec::from_iter(earlier).join("\n")
-});
-
 /// Returns the texts of the presets whose rules `ferry verify` trusts where no trial can decide.
 /// [`OWN_STORE`] is included only if the upstream is that store.
 pub(in crate::cli) fn trusted_texts(is_own_store: bool) -> Vec<&'static str> {
@@ -93,10 +81,7 @@ pub(in crate::cli) fn trusted_texts(is_own_store: bool) -> Vec<&'static str> {
         .iter()
         .filter(|preset| is_own_store || preset.name != OWN_STORE)
         .filter(|preset| preset.tested_with().is_some() || preset.name == "otlp");
-    trusted_texts
-        .map(|preset| preset.text)
-        .chain([EARLIER_MILVUS.as_str()])
-        .collect()
+    trusted_texts.map(|preset| preset.text).collect()
 }
 
 pub(in crate::cli) fn texts() -> Vec<&'static str> {

@@ -47,18 +47,11 @@ pub(super) enum Doubt {
     ForOwner(String),
 }
 
-impl Doubt {
-    /// The suffix of a printed [`Self::Testable`].
-    pub(super) const TESTED_BY_VERIFY: &str = "(`ferry verify` compares both forms)";
-    /// The suffix of a printed [`Self::ForVerify`].
-    pub(super) const ASKED_BY_VERIFY: &str = "(`ferry verify` asks about that)";
-}
-
 impl fmt::Display for Doubt {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Testable(guess) => write!(f, "{guess} {}", Self::TESTED_BY_VERIFY),
-            Self::ForVerify(question) => write!(f, "{question} {}", Self::ASKED_BY_VERIFY),
+            Self::Testable(guess) => write!(f, "{guess} (`ferry verify` compares both forms)"),
+            Self::ForVerify(question) => write!(f, "{question} (`ferry verify` asks about that)"),
             Self::ForOwner(question) => f.write_str(question),
         }
     }

@@ -30,7 +30,6 @@ mod legacy;
 mod limits;
 mod print;
 mod reads;
-mod released;
 mod remarks;
 mod replies;
 mod roles;
@@ -56,7 +55,6 @@ pub use self::{
     effect::Effect,
     fields::{has_no_side_effects, is_output_only},
     print::Style,
-    released::{Inferred, draft_samples, draft_samples_with, infer, infer_some},
     remarks::without_stale_remarks,
     roles::Unaccounted,
     rule::{DraftedRule, Drafts},

@@ -43,18 +43,13 @@ impl Service {
 }
 
 #[test]
-fn the_released_functions_agree_with_the_drafts() {
+fn only_a_doubt_for_the_owner_holds_samples_back() {
     for (reply, is_held_back) in [("", false), ("int32 total = 1;", true)] {
         let service = Service::legacy(reply, "");
         let drafts = service.drafts();
-        let inferred = infer(&service.descriptors, true);
         let (_, policy) = service.policy(&drafts.rules[0].yaml(Style::Short));
         let samples = drafts.samples(&policy, &service.descriptors);
         assert_eq!(samples.contains("init doubts"), is_held_back, "{samples}");
-        assert_eq!(
-            samples,
-            draft_samples_with(&policy, &service.descriptors, &inferred)
-        );
     }
 }
 

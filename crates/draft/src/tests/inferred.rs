@@ -12,7 +12,7 @@ const TYPES: &str = "
 
 /// Infers the rules for a service with the given `methods`, whose messages are in `TYPES` and
 /// `types`. Panics if the inferred rules do not load.
-pub(super) fn inferred(methods: &str, types: &str, enforce: bool) -> Inferred {
+pub(super) fn inferred(methods: &str, types: &str, enforce: bool) -> Drafts {
     let home = tempfile::tempdir().unwrap();
     let file = home.path().join("s.proto");
     let proto = format!(
@@ -20,8 +20,8 @@ pub(super) fn inferred(methods: &str, types: &str, enforce: bool) -> Inferred {
          service S {{ {methods} }} {TYPES} {types}"
     );
     std::fs::write(&file, proto).unwrap();
-    let inferred = infer(&Descriptors::of(&[file], None).unwrap(), enforce);
-    let all = inferred.methods.concat();
+    let inferred = Drafts::of(&Descriptors::of(&[file], None).unwrap(), enforce, |_| true);
+    let all = items(&inferred.rules);
     let yaml = format!("version: 2\nupstream: db:1\ndescriptors: s.proto\nmethods:\n{all}");
     Policy::load(&yaml, &home.path().join("p.yaml")).unwrap_or_else(|it| panic!("{it}\n{yaml}"));
     inferred
@@ -36,7 +36,8 @@ pub(super) fn first(methods: &str, types: &str) -> Result<String, String> {
     if let Some((_, why)) = inferred.skipped.iter().find(|it| it.0 == selector) {
         return Err(why.clone());
     }
-    let lines = inferred.methods[0].lines().map(str::trim);
+    let rule = items(&inferred.rules[..1]);
+    let lines = rule.lines().map(str::trim);
     let keys: Vec<_> = lines.filter(|line| !line.starts_with(['#', '-'])).collect();
     Ok(keys.join(" "))
 }
@@ -188,8 +189,11 @@ fn what_could_change_an_answer_stays_in_observe_mode() {
         ),
     ] {
         let inferred = inferred(methods, types, true);
-        assert!(inferred.methods[0].contains("mode: observe"), "{methods}");
-        assert!(inferred.doubtful[0].1.contains(doubt), "{inferred:?}");
+        assert!(
+            items(&inferred.rules[..1]).contains("mode: observe"),
+            "{methods}"
+        );
+        assert!(inferred.doubtful()[0].1.contains(doubt), "{inferred:?}");
     }
 }
 
@@ -198,7 +202,7 @@ fn by_default_nothing_is_enforced_and_only_what_is_declared_is_idempotent() {
     let methods = "rpc Put(User) returns (None) { option idempotency_level = IDEMPOTENT; }
                    rpc PutAll(Users) returns (None);";
     let inferred = inferred(methods, "", false);
-    let text = inferred.methods.concat();
+    let text = items(&inferred.rules);
     let text: String = text.lines().filter(|line| !line.contains('#')).collect();
     assert_eq!(text.matches("mode: observe").count(), 2);
     assert!(
@@ -232,7 +236,8 @@ fn dependent_entries_are_not_enforced() {
     ] {
         let inferred = inferred(methods, types, true);
         assert!(
-            inferred.methods[0].contains("mode: observe") && inferred.doubtful[0].1.contains(why),
+            items(&inferred.rules[..1]).contains("mode: observe")
+                && inferred.doubtful()[0].1.contains(why),
             "{inferred:?}"
         );
     }
@@ -552,8 +557,8 @@ fn a_declared_read_without_a_batch_form_is_observed_for_equal_calls() {
         "rpc List(Id) returns (Users) {declared} rpc Watch(Id) returns (stream User) {declared} rpc Get(Id) returns (User);"
     );
     assert_eq!(
-        inferred(&methods, "", true).equal_reads,
-        ["  - selector: s.S/List\n    mode: observe\n    read: true\n"]
+        items(&inferred(&methods, "", true).equal_reads),
+        "  - selector: s.S/List\n    mode: observe\n    read: true\n"
     );
 }
 
@@ -604,13 +609,10 @@ fn a_method_that_may_replace_its_list_is_not_paired() {
         );
         let inferred = inferred(&methods, "", true);
         assert!(inferred.skipped[0].1.contains("may replace"), "{batch}");
-        assert!(
-            !inferred.methods.concat().contains("mode: enforce"),
-            "{batch}"
-        );
+        assert!(!items(&inferred.rules).contains("mode: enforce"), "{batch}");
         let rule =
             format!("  - selector: s.S/{single}\n    mode: observe\n    call: s.S/{batch}\n");
-        assert!(inferred.unpaired[0].1.contains(&rule), "{inferred:?}");
+        assert!(items(&inferred.unpaired).contains(&rule), "{inferred:?}");
     }
 }
 

@@ -1,7 +1,7 @@
 //! Tests which rule `ferry init` drafts for a request that has both a list and the fields of one
 //! entry.
 
-use super::inferred::inferred;
+use super::{inferred::inferred, items};
 
 const SEAT: &str = "message Seat { string seat_id = 1; int32 row = 2; string guest = 3; }";
 const SPREAD: &str =
@@ -11,9 +11,7 @@ const SPREAD: &str =
 /// `request` and `reply` declare the fields of the method's messages.
 fn drafted(method: &str, request: &str, reply: &str, enforce: bool) -> String {
     let types = format!("{SEAT} message In {{ {request} }} message Out {{ {reply} }}");
-    inferred(&format!("rpc {method}(In) returns (Out);"), &types, enforce)
-        .methods
-        .concat()
+    items(&inferred(&format!("rpc {method}(In) returns (Out);"), &types, enforce).rules)
 }
 
 #[test]

@@ -9,3 +9,8 @@ mod samples;
 use ferry_policy::*;
 
 use super::*;
+
+/// Returns `rules` as items of `methods`.
+fn items(rules: &[DraftedRule]) -> String {
+    String::from_iter(rules.iter().map(|rule| rule.yaml(Style::Explained)))
+}

@@ -1,7 +1,10 @@
 //! Tests the doubts that keep a rule of `ferry init` in observe mode, such as a field whose role is
 //! unknown. Also tests the keys and status fields that it infers.
 
-use super::inferred::{first, inferred};
+use super::{
+    inferred::{first, inferred},
+    *,
+};
 
 const LIST: &str = "rpc GetUsers(In) returns (Out);";
 const TWINS: &str = "rpc GetUser(Id) returns (User); rpc GetUsers(In) returns (Out);";
@@ -18,12 +21,12 @@ fn doubts(methods: &str, in_request: &str, in_reply: &str) -> String {
          message Result {{ int32 error_code = 1; string error_message = 2; }}"
     );
     let inferred = inferred(methods, &types, true);
-    let doubts = inferred
-        .doubtful
+    let doubtful = inferred.doubtful();
+    let doubts = doubtful
         .first()
-        .filter(|it| inferred.methods[0].contains(&format!("selector: {}\n", it.0)));
+        .filter(|it| items(&inferred.rules[..1]).contains(&format!("selector: {}\n", it.0)));
     assert_eq!(
-        inferred.methods[0].contains("mode: observe"),
+        items(&inferred.rules[..1]).contains("mode: observe"),
         doubts.is_some()
     );
     doubts.map(|it| it.1.clone()).unwrap_or_default()
@@ -269,15 +272,19 @@ fn an_id_goes_into_an_unrelated_list_only_if_a_key_can_refute_that() {
             "rpc GetUserMeeting(Id) returns (Meeting); rpc GetUserMeetings(In) returns (Out);";
         let drafted = inferred(methods, &types, true);
         assert!(
-            drafted.methods[0].contains(&format!("{{id: {list}}}")),
+            items(&drafted.rules[..1]).contains(&format!("{{id: {list}}}")),
             "{list}"
         );
         assert_eq!(
-            drafted.methods[0].contains("mode: observe"),
+            items(&drafted.rules[..1]).contains("mode: observe"),
             is_doubted,
             "{list}"
         );
-        assert_eq!(drafted.methods[0].contains("filter"), is_doubted, "{list}");
+        assert_eq!(
+            items(&drafted.rules[..1]).contains("filter"),
+            is_doubted,
+            "{list}"
+        );
     }
 }
 
@@ -312,8 +319,8 @@ fn a_default_that_differs_between_the_forms_is_a_doubt() {
              message Row {{ required string id = 1; }} message Rows {{ repeated Row rows = 1; }}"
         );
         std::fs::write(&file, proto).unwrap();
-        let drafted = crate::infer(&ferry_policy::Descriptors::of(&[file], None).unwrap(), true);
-        let rule = &drafted.methods[0];
+        let drafted = Drafts::of(&Descriptors::of(&[file], None).unwrap(), true, |_| true);
+        let rule = &items(&drafted.rules[..1]);
         assert!(rule.contains("call: s.S/BatchGetRows"), "{rule}");
         assert_eq!(rule.contains("mode: observe"), is_doubted, "{rule}");
         assert_eq!(rule.contains("another default"), is_doubted, "{rule}");
@@ -374,7 +381,7 @@ fn may_follow_list(methods: &str, in_entry: &str, in_part: &str) -> bool {
          message Visit {{ string note = 1; {in_entry} }} message Part {{ bool allowed = 1; {in_part} }}
          message In {{ repeated Visit visits = 1; }} message Out {{ repeated Part results = 1; }}"
     );
-    let rule = inferred(methods, &types, true).methods.remove(0);
+    let rule = items(&inferred(methods, &types, true).rules[..1]);
     let is_doubted = rule.contains("a part for each");
     assert_eq!(rule.contains("mode: observe"), is_doubted, "{rule}");
     is_doubted
@@ -447,7 +454,7 @@ fn init_observes_a_write_with_an_unread_field_but_no_read() {
             false,
         ),
     ] {
-        let rule = &inferred(methods, types, true).methods[0];
+        let rule = items(&inferred(methods, types, true).rules[..1]);
         assert_eq!(rule.contains("mode: observe"), is_observed, "{rule}");
         assert_eq!(rule.contains("parts.f1"), is_observed, "{rule}");
     }

@@ -27,11 +27,11 @@ fn drafted(methods: &[&str], types: &str) -> (Policy, Descriptors, String) {
     let methods = methods.concat();
     std::fs::write(&file, format!("{HEAD} service S {{ {methods} }} {types}")).unwrap();
     let descriptors = Descriptors::of(&[file], None).unwrap();
-    let inferred = infer(&descriptors, false);
-    let items = inferred.methods.concat() + &inferred.equal_reads.concat();
+    let inferred = crate::Drafts::of(&descriptors, false, |_| true);
+    let items = items(&inferred.rules) + &items(&inferred.equal_reads);
     let yaml = format!("version: 2\nupstream: db:1\ndescriptors: s.proto\nmethods:\n{items}");
     let policy = Policy::load(&yaml, &home.path().join("p.yaml")).unwrap();
-    let text = draft_samples_with(&policy, &descriptors, &inferred);
+    let text = inferred.samples(&policy, &descriptors);
     (policy, descriptors, text)
 }
 
@@ -296,7 +296,7 @@ fn a_read_has_the_whole_key_and_scope_of_its_write() {
 fn drafts_for_a_lift_have_only_the_legacy_form() {
     let file = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../policies/cluster.yaml");
     let policy = Policy::load(&std::fs::read_to_string(&file).unwrap(), &file).unwrap();
-    let text = draft_samples(&policy, &Descriptors::of(&[], None).unwrap());
+    let text = crate::Drafts::default().samples(&policy, &Descriptors::of(&[], None).unwrap());
     let drafts = Drafts(
         text.lines()
             .map(|line| serde_json::from_str(line).unwrap())

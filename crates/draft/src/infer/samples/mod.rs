@@ -51,7 +51,7 @@ impl Drafts {
 
 /// Drafts samples for the methods of `policy`. `doubtful` has selectors with their doubts, and
 /// `unpaired` has the selectors of the methods whose rules were withheld.
-pub(super) fn draft<'a>(
+fn draft<'a>(
     policy: &Policy,
     descriptors: &Descriptors,
     doubtful: &[(String, String)],
