@@ -14,7 +14,6 @@ mod tiers;
 
 use std::{
     collections::BTreeMap,
-    fs,
     path::{self, Path, PathBuf},
     process::ExitCode,
     sync::Arc,
@@ -104,7 +103,7 @@ pub(super) struct Init {
     #[arg(long, short = 'H', value_name = "NAME:VALUE", value_parser = service::header)]
     header: Vec<Header>,
     /// Write the reflected descriptors to this file, and have the policy use it instead of
-    /// reflection
+    /// reflection. An existing file is not overwritten
     #[arg(long, value_name = "FILE", conflicts_with = "descriptors")]
     save_descriptors: Option<PathBuf>,
     /// The CA of an https upstream, if the system does not trust it
@@ -165,7 +164,7 @@ impl Init {
             );
         }
         if let Some((file, set)) = self.save_descriptors.as_ref().zip(reflected.as_ref()) {
-            fs::write(file, set).with_context(|| format!("cannot write {}", file.display()))?;
+            output::save_descriptors(file, set)?;
         }
         let files = self.descriptors.iter().chain(&self.save_descriptors);
         let files = files

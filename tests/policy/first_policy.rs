@@ -52,6 +52,30 @@ async fn init_calls_only_reflection_and_writes_a_careful_policy_that_passes_chec
 }
 
 #[tokio::test]
+async fn saved_descriptors_replace_no_file() {
+    let (users, desk) = (Users::start(Reflection::V1).await, Desk::new());
+    let init = |file| {
+        format!(
+            "init --upstream {} --save-descriptors {file}",
+            users.address
+        )
+    };
+    desk.write("users.proto", "mine");
+    let refused = desk.run(&init("users.proto --write"), &[]).await;
+    assert!(
+        refused.code == 1 && refused.told.contains("is kept"),
+        "{}",
+        refused.told
+    );
+    assert_eq!(desk.read("users.proto"), "mine");
+    assert!(!desk.0.path().join("policy.yaml").exists());
+
+    // A second run finds the same descriptors, and has nothing to replace.
+    desk.succeeds(&init("set.binpb")).await;
+    desk.succeeds(&init("set.binpb")).await;
+}
+
+#[tokio::test]
 async fn init_reads_the_services_below_a_folder() {
     let desk = Desk::new();
     fs::create_dir_all(desk.0.path().join("protos/shop")).unwrap();

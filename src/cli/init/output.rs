@@ -1,7 +1,13 @@
 //! The output of `ferry init`: prints or writes the drafted policy, drafts its samples, and
 //! suggests the next command. It never overwrites a file.
 
-use std::{fs::File, io::Write as _, path::Path, process::ExitCode, sync::Arc};
+use std::{
+    fs::{self, File},
+    io::Write as _,
+    path::Path,
+    process::ExitCode,
+    sync::Arc,
+};
 
 use anyhow::{Context as _, Result, ensure};
 use ferry_draft::Drafts;
@@ -178,10 +184,23 @@ fn exists(file: &Path) -> bool {
     file.symlink_metadata().is_ok()
 }
 
-fn create(file: &Path, text: &str) -> Result<()> {
+fn create(file: &Path, content: impl AsRef<[u8]>) -> Result<()> {
     File::create_new(file)
-        .and_then(|mut new| new.write_all(text.as_bytes()))
+        .and_then(|mut new| new.write_all(content.as_ref()))
         .with_context(|| format!("cannot write {}", file.display()))
+}
+
+/// Writes the descriptor `set` to `file`. Fails if the file exists with any other content.
+pub(super) fn save_descriptors(file: &Path, set: &[u8]) -> Result<()> {
+    if !exists(file) {
+        return create(file, set);
+    }
+    ensure!(
+        file.is_file() && fs::read(file).is_ok_and(|saved| saved == set),
+        "--save-descriptors: {} exists, and is kept; remove it, or name another file",
+        file.display()
+    );
+    Ok(())
 }
 
 fn todos(samples: &str) -> usize {
