@@ -38,6 +38,9 @@ use super::{
 /// The upstream address that is used when `--upstream` is absent.
 const PLACEHOLDER: &str = "http://127.0.0.1:50051";
 
+/// The variable from which a policy reads the credentials of `--proxy`.
+const PROXY_VARIABLE: &str = "PROXY_CREDENTIALS";
+
 /// The flags that apply only to drafting a new policy. They conflict with `--gateway` and
 /// `--sidecar`, which start from an existing policy.
 const FOR_A_FIRST_POLICY: [&str; 13] = [
@@ -118,7 +121,8 @@ pub(super) struct Init {
     /// The name in the upstream's certificate, if it is not the URL's host
     #[arg(long, value_name = "NAME")]
     server_name: Option<String>,
-    /// An HTTP CONNECT proxy in front of the upstream: a URL, or `environment` for https_proxy
+    /// An HTTP CONNECT proxy in front of the upstream: a URL, or `environment` for https_proxy. The
+    /// policy reads the URL's user and password from an environment variable
     #[arg(long, value_name = "URL")]
     proxy: Option<String>,
 }
@@ -140,14 +144,13 @@ impl Init {
             self.descriptors.extend(files);
         }
         let mut upstream = self.tls()?;
-        upstream.extend(
-            self.proxy
-                .iter()
-                .map(|it| format!("  proxy: {}\n", quoted(it))),
-        );
-        let bare = service::policy_for(&endpoint, &upstream)?;
+        let proxy_line = |url: String| format!("  proxy: {url}\n");
+        let own_upstream = upstream.clone()
+            + &String::from_iter(self.proxy.as_deref().map(quoted).map(proxy_line));
+        let bare = service::policy_for(&endpoint, &own_upstream)?;
+        upstream.extend(self.proxy_in_policy().map(proxy_line));
         let reflected = match self.descriptors.is_empty() && self.preset.is_none() {
-            true => Some(self.reflect(&bare, &endpoint, &upstream).await?),
+            true => Some(self.reflect(&bare, &endpoint, &own_upstream).await?),
             false => None,
         };
         let (reflected, served) = reflected.unzip();
@@ -312,6 +315,28 @@ impl Init {
             true => String::new(),
             false => format!("  tls: {{{}}}\n", keys.join(", ")),
         })
+    }
+
+    /// Returns the URL of `--proxy` with its credentials, if it has any, replaced by `stand_in`. The
+    /// user's name is replaced too, since some proxies take a token in its place.
+    fn proxy_with(&self, stand_in: &str) -> Option<String> {
+        let url = self.proxy.as_deref()?;
+        Some(match url.rsplit_once('@') {
+            Some((_, address)) => format!("http://{stand_in}@{address}"),
+            None => url.to_owned(),
+        })
+    }
+
+    /// Returns the value of `upstream.proxy`. If the policy must read credentials from a variable,
+    /// prints a note that names it.
+    fn proxy_in_policy(&self) -> Option<String> {
+        let url = self.proxy_with(&format!("${{{PROXY_VARIABLE}:-}}"))?;
+        if url.contains('@') {
+            say(format_args!(
+                "note: set {PROXY_VARIABLE} to the proxy's USER:PASSWORD wherever the policy is used"
+            ));
+        }
+        Some(serde_json::Value::from(url).to_string())
     }
 
     /// Returns the `reflection_headers` lines for the `--header` flags. The values may be secret,

@@ -76,6 +76,21 @@ async fn saved_descriptors_replace_no_file() {
 }
 
 #[tokio::test]
+async fn init_writes_no_password_of_a_proxy() {
+    let (nobody, desk) = (Kept::port(), Desk::new());
+    for credentials in ["ann:s3cret", "s3cret", "ann:s3cret@home"] {
+        let proxy = format!("--proxy http://{credentials}@{}", nobody.address);
+        let flags = format!("--preset etcd --upstream {} {proxy}", nobody.address);
+        let ran = desk.init(&flags).await;
+        let all = format!("{}{}", ran.out, ran.told);
+        assert!(!all.contains("s3cret"), "{all}");
+        assert!(ran.out.contains("http://${PROXY_CREDENTIALS:-}@"), "{all}");
+        assert!(ran.told.contains("--proxy http://USER:PASSWORD@"), "{all}");
+        desk.succeeds("check policy.yaml").await;
+    }
+}
+
+#[tokio::test]
 async fn init_reads_the_services_below_a_folder() {
     let desk = Desk::new();
     fs::create_dir_all(desk.0.path().join("protos/shop")).unwrap();

@@ -25,7 +25,7 @@ impl Init {
         for (flag, value) in [
             ("--upstream", &self.upstream),
             ("--server-name", &self.server_name),
-            ("--proxy", &self.proxy),
+            ("--proxy", &self.proxy_with("USER:PASSWORD")),
         ] {
             if let Some(value) = value {
                 add_flag(&mut line, flag, value);
