@@ -91,6 +91,16 @@ async fn init_writes_no_password_of_a_proxy() {
 }
 
 #[tokio::test]
+async fn init_keeps_the_host_that_a_client_names() {
+    let own = format!("--descriptors {}", users::proto().display());
+    for flags in [&*own, "--preset etcd", "--preset otlp --enforce"] {
+        let text = Desk::new().init(flags).await.out;
+        let policy = ferry_policy::Policy::load(&text, "policy.yaml".as_ref()).unwrap();
+        assert!(policy.metadata.by_authority(), "{text}");
+    }
+}
+
+#[tokio::test]
 async fn init_reads_the_services_below_a_folder() {
     let desk = Desk::new();
     fs::create_dir_all(desk.0.path().join("protos/shop")).unwrap();

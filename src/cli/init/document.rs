@@ -3,12 +3,10 @@
 
 use ferry_draft::{DraftedRule, Drafts, Style};
 
-use super::{
-    Init,
-    presets::{AUTHORITY_COMMENT, OWN_AUTHORITY, PROXIES_COMMENT},
-};
+use super::{Init, presets::PROXIES_COMMENT};
 use crate::cli::service::quoted;
 
+const ANY_HOST: &str = "# metadata: {ignore: [\":authority\"]}  # if the server ignores the host that a client names\n";
 const EQUAL_READS: &str = "  # These declare that they change nothing, so equal calls can become one. Enforce those for which\n  \
     # the live page forecasts a saving, and remove the others.\n";
 
@@ -34,7 +32,7 @@ impl Init {
         if self.write {
             return format!(
                 "{origin}\nversion: 2\nlisten: 127.0.0.1:{port}\n\
-                 {upstream}{OWN_AUTHORITY}descriptors: {descriptors}\n{}",
+                 {upstream}{ANY_HOST}descriptors: {descriptors}\n{}",
                 methods_section(drafts, Style::Short)
             );
         }
@@ -51,7 +49,7 @@ impl Init {
              version: 2\n\n\
              # Point clients here.\n\
              listen:\n  - address: 127.0.0.1:{port}\n\
-             {upstream}{AUTHORITY_COMMENT}{OWN_AUTHORITY}descriptors: {descriptors}\n\n{}",
+             {upstream}{ANY_HOST}descriptors: {descriptors}\n\n{}",
             methods_section(drafts, Style::Explained)
         )
     }

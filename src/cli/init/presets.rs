@@ -7,12 +7,6 @@
 use ferry_policy::Descriptors;
 
 const SELECTOR: &str = "  - selector: ";
-/// The comment by which a preset suggests ignoring `:authority`. `ferry init` replaces it with the
-/// setting itself.
-const AUTHORITY_OFFER: &str =
-    "# Behind a proxy that routes by host, add \":authority\" to metadata.ignore.\n";
-pub(super) const AUTHORITY_COMMENT: &str =
-    "# Ignoring :authority makes the upstream see its own name, as it does in a direct call.\n";
 
 /// The name of the preset for ferry's own store. Its retries are safe only at that store, since no
 /// other server recognizes write ids.
@@ -21,32 +15,12 @@ pub(super) const OWN_STORE: &str = "cluster";
 /// that store.
 pub(in crate::cli) const OWN_STORE_SYMBOL: &str = "ferry.raft.v1.Raft";
 
-/// The `metadata` section that makes ferry send the endpoint's name as `:authority`, instead of the
-/// caller's value.
-pub(super) const OWN_AUTHORITY: &str = "metadata: {ignore: [\":authority\"]}\n";
-
 /// A commented-out `upstream.limit.proxies`. Only the service's owner can know the right value.
 pub(super) const PROXIES_COMMENT: &str =
     "  # limit: {proxies: 1}  # if no other proxy or heavy client calls this server\n";
 /// Replaces `PROXIES_COMMENT` in a preset that already has a `limit`.
 const ADD_PROXIES_COMMENT: &str =
     "  # Add `proxies: 1` to the limit if no other proxy or heavy client calls this server.\n";
-
-/// Returns the preset's `text` with `:authority` added to `metadata.ignore`. A preset that lacks
-/// `AUTHORITY_OFFER` is returned unchanged.
-fn with_own_authority(text: &str) -> String {
-    let Some((before, after)) = text.split_once(AUTHORITY_OFFER) else {
-        return text.to_owned();
-    };
-    let after = if after.starts_with("metadata: {") {
-        after.replacen('{', "{ignore: [\":authority\"], ", 1)
-    } else if after.starts_with("metadata:") {
-        after.replacen("\n  ignore: [", "\n  ignore: [\":authority\", ", 1)
-    } else {
-        return format!("{before}{AUTHORITY_COMMENT}{OWN_AUTHORITY}{after}");
-    };
-    format!("{before}{AUTHORITY_COMMENT}{after}")
-}
 
 /// A policy for a known service.
 #[derive(Debug)]
@@ -175,7 +149,7 @@ impl Preset {
             "observe"
         };
         let mut dropped = vec!["# yaml-language-server", "    mode:", "descriptors:"];
-        let mut text = with_own_authority(self.text);
+        let mut text = self.text.to_owned();
         if let Some(endpoint) = endpoint {
             dropped.push("    - http://");
             // An upstream on ferry's default port may be another ferry on this machine, so move
@@ -221,7 +195,7 @@ mod tests {
             );
             let policy = Policy::load(&text, "p.yaml".as_ref()).unwrap();
             assert!(text.contains("endpoints: [db:1]"));
-            assert!(!policy.metadata.by_authority(), "{}", preset.name);
+
             assert_eq!(
                 text.contains("mode: enforce"),
                 enforce && !preset.is_recipe()
