@@ -84,13 +84,13 @@ struct Output {
 }
 
 /// Returns the most rows that a batch of calls like `request` may have. `reply` is the server's
-/// reply to [`config_request`]. Returns `u32::MAX` if it holds no readable configuration.
+/// reply to [`config_request`]. Returns `None` if it gives no `max_batch_size` above 0.
 ///
 /// # Errors
 /// Returns the reason if the configuration shows that such calls cannot merge.
-pub fn max_rows(reply: &[u8], request: &[u8]) -> Result<u32, &'static str> {
+pub fn max_rows(reply: &[u8], request: &[u8]) -> Result<Option<u32>, &'static str> {
     let Some(config) = ConfigReply::decode(reply).ok().and_then(|it| it.config) else {
-        return Ok(u32::MAX);
+        return Ok(None);
     };
     let wanted: Vec<_> = values(request, OUTPUTS)
         .flat_map(|it| values(it, NAME))
@@ -99,14 +99,14 @@ pub fn max_rows(reply: &[u8], request: &[u8]) -> Result<u32, &'static str> {
         .outputs
         .iter()
         .filter(|it| wanted.is_empty() || wanted.contains(&&it.name[..]));
-    if config.max_batch_size == 0 {
-        Err("its configuration has no batch dimension")
-    } else if config.sequence_batching.is_some() {
+    if config.sequence_batching.is_some() {
         Err("its configuration has sequences")
+    } else if config.max_batch_size == 0 {
+        Ok(None)
     } else if outputs.any(|output| output.dims.contains(&-1)) {
         Err("its configuration has an output of variable shape")
     } else {
-        Ok(config.max_batch_size)
+        Ok(Some(config.max_batch_size))
     }
 }
 

@@ -19,7 +19,6 @@ use std::time::Duration;
 
 use self::ledger::Ledger;
 pub(crate) use self::{
-    backlog::Backlog,
     codes::Codes,
     event::{Admission, Answer, Event, Harm},
     evidence::{Evidence, Level, Scope},

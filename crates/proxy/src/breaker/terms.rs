@@ -37,8 +37,6 @@ pub(crate) enum Trigger {
     Bisection,
     /// An audit found that batched and unbatched reads get different answers.
     Audit,
-    /// Replies have not confirmed a guessed key.
-    Guess,
     /// A KServe model's calls cannot merge.
     Model,
     /// The rule is stopped, because it does not fit the upstream's descriptors. Only loading the
@@ -123,7 +121,6 @@ impl Trigger {
             Self::Cost          => ("cost",     Widening,  3, Brief,   Exit::None),
             Self::Bisection     => ("cost",     Widening,  3, Brief,   Exit::FewFailures),
             Self::Audit         => ("audit",    Spreading, 1, Lasting, Exit::None),
-            Self::Guess         => ("guess",    Method,    1, Brief,   Exit::None),
             Self::Model         => ("model",    Method,    1, Brief,   Exit::None),
             Self::Descriptors   => ("descriptors", Method, 1, Lasting, Exit::None),
         };

@@ -52,6 +52,12 @@ impl Topic {
         }
     }
 
+    /// Returns whether the error is one of the seven that an entry can cause. Unlike a server's
+    /// error, it does not follow a commit.
+    pub(crate) const fn blames_entry(self) -> bool {
+        matches!(self, Self::Record | Self::Request)
+    }
+
     /// Returns whether some entries of a batch may have caused the error.
     pub(crate) const fn may_blame_entries(self) -> bool {
         matches!(self, Self::Record | Self::Request | Self::Server)

@@ -47,6 +47,10 @@ pub(crate) enum Cause {
     /// An OK reply reports that some entries made the whole batch fail.
     #[error("the reply rejects the batch")]
     RejectedInReply,
+    /// An OK reply reports an error with this numeric code for a shared batch of writes, which may
+    /// not be resent.
+    #[error("the reply fails the batch")]
+    FailedInReply(i32),
     /// The method has no known descriptor, and its reply is a stream, or is so slow that it may be
     /// one.
     #[error("the reply is a stream")]

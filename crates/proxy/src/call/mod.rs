@@ -16,6 +16,7 @@ pub mod receipt;
 mod record;
 mod reply;
 pub(crate) mod rpc_status;
+pub(crate) mod shared_error;
 pub mod status;
 mod submit;
 pub(crate) mod tee;

@@ -1,5 +1,5 @@
-//! Remembers the calls of shared writes that failed with a *conflict*: ALREADY_EXISTS or NOT_FOUND,
-//! which concerns only one of the batch's records. When a client retries such a call, the
+//! Remembers the calls of shared writes that failed with a *conflict*: a status that one of the
+//! batch's entries may have caused. When a client retries such a call, the
 //! dispatcher finds it here and sends it unbatched, so that it gets its own answer.
 
 use std::{

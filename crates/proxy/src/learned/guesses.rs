@@ -1,6 +1,5 @@
-//! Describes how far a guess has been tested, in one form for both guessed keys (`keys.rs`) and a
-//! model's rows (`rows.rs`). `passage.rs` decides from it whether calls merge. Pure logic, with no
-//! clock or IO.
+//! Describes how far the rows of a model (`rows.rs`) have been tested. `passage.rs` decides from it
+//! whether calls merge. Pure logic, with no clock or IO.
 
 use crate::breaker::Evidence;
 
@@ -11,11 +10,11 @@ pub(super) struct GuessState {
     pub(super) max_entries: Option<u32>,
     /// Whether the guess needs no more tests.
     pub(super) is_proven: bool,
-    /// Whether a shared reply has seemed reordered, and tests have yet to decide.
-    pub(super) is_disputed: bool,
     /// The evidence against the guess, if a test has contradicted it.
     pub(super) objection: Option<Evidence>,
     pub(super) progress: Progress,
+    /// The advice for a model that cannot merge until the rule names it.
+    pub(super) lacks: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -29,8 +28,8 @@ impl GuessState {
     pub(super) const PROVEN: Self = Self {
         max_entries: Some(u32::MAX),
         is_proven: true,
-        is_disputed: false,
         objection: None,
+        lacks: None,
         progress: Progress {
             tests: 0,
             needed: 0,
@@ -44,6 +43,7 @@ impl GuessState {
         }
         let Progress { tests, needed } = self.progress;
         Some(match &self.objection {
+            _ if let Some(line) = &self.lacks => format!("{prefix}{line}"),
             Some(objection) => {
                 let evidence = objection.describe(false);
                 format!("{prefix}merging is suspended until single calls agree: {evidence}")

@@ -1,17 +1,14 @@
 //! Holds everything that ferry has learned about one method, or about one model of a method. The
 //! pipeline reports most events directly to the fields of [`Knowledge`].
 
-use std::{
-    sync::{Arc, atomic::AtomicBool},
-    time::Duration,
-};
+use std::sync::{Arc, atomic::AtomicBool};
 
 use ferry_layers::internal::now;
-use ferry_wire::{Doubt, Trust};
+use ferry_wire::Doubt;
 
 use super::{
     absences::Absences, audits::AuditSchedule, conflicts::Conflicts, guesses::GuessState,
-    keys::GuessedKeys, methods::Methods, resends::Resends, rows::ModelRows, subject::Subject,
+    methods::Methods, resends::Resends, rows::ModelRows, subject::Subject,
 };
 use crate::breaker::{Breaker, Event, Evidence, Notices, Scope, Trigger};
 
@@ -24,7 +21,6 @@ pub(crate) struct Knowledge {
     pub(crate) subject: Arc<Subject>,
     pub(crate) breaker: Arc<Breaker>,
     pub(crate) methods: Methods,
-    pub(crate) keys: Option<GuessedKeys>,
     pub(crate) rows: Option<ModelRows>,
     pub(crate) absences: Absences,
     pub(crate) resends: Resends,
@@ -39,8 +35,7 @@ impl Knowledge {
         let breaker = Arc::new(Breaker::new(Notices::new(&subject.path, model)));
         Self {
             methods: Methods::new(&subject, &breaker),
-            keys: GuessedKeys::new(&subject, &breaker),
-            rows: ModelRows::new(&subject, &breaker, model.is_some()),
+            rows: ModelRows::new(&subject, &breaker, model),
             absences: Absences::new(&subject),
             resends: Resends::new(&subject),
             conflicts: Conflicts::new(),
@@ -51,27 +46,14 @@ impl Knowledge {
         }
     }
 
-    /// Returns the standing of the method's guess, for a batch whose first call has waited for
-    /// `waited`.
-    pub(super) fn standing(&self, waited: Duration) -> GuessState {
-        match (&self.keys, &self.rows) {
-            (Some(keys), _) => keys.standing(waited),
-            (None, Some(rows)) => rows.standing(),
-            (None, None) => GuessState::PROVEN,
-        }
+    /// Returns how far the rows of the model have been tested. Other methods need no test.
+    pub(super) fn standing(&self) -> GuessState {
+        self.rows
+            .as_ref()
+            .map_or(GuessState::PROVEN, ModelRows::standing)
     }
 
-    /// Returns which guessed fields can be trusted as keys. If the method has no tests of its keys,
-    /// the fields' names decide.
-    pub(crate) fn trust(&self) -> Trust {
-        match &self.keys {
-            Some(keys) => keys.trust(),
-            None => Trust::by_names(self.subject.plan.shape()),
-        }
-    }
-
-    /// Handles a reply that is in `doubt` for `concerned` of its batch's `calls`. Depending on the
-    /// doubt, this disputes the guessed keys, reports to the breaker, or does nothing.
+    /// Handles a reply that is in `doubt` for `concerned` of its batch's `calls`.
     pub(crate) fn on_doubt(&self, scope: Scope, doubt: &Doubt, concerned: usize, calls: usize) {
         let evidence = |trigger| Evidence::new(trigger, doubt.to_string()).see(doubt.key());
         let report = |trigger| {
@@ -79,13 +61,11 @@ impl Knowledge {
             self.breaker.on(|| scope, &event);
         };
         let is_read = self.subject.plan.shape().read;
-        match (doubt, &self.keys) {
-            (Doubt::Reordered(fields), Some(keys))
-                if keys.dispute(*fields, &evidence(Trigger::Doubt)) => {}
-            // Unlike a read, a write cannot be resent to get the field that its caller missed.
-            (Doubt::UnknownField(_) | Doubt::UnknownList(_) | Doubt::Count { .. }, _)
-                if !is_read =>
-            {
+        match doubt {
+            // Unlike a read, a write cannot be resent, so every batch would fail its calls.
+            Doubt::UnknownField(_) if !is_read => report(Trigger::LostField),
+            // Without parts, no caller can be told apart from the one whose entry failed.
+            Doubt::Tally { .. } if !is_read && self.subject.plan.reply().split.is_none() => {
                 report(Trigger::LostField)
             }
             _ if is_read && concerned * FEW_IN_DOUBT < calls => {}
@@ -113,16 +93,13 @@ impl Knowledge {
 
     /// Returns whether at least some calls may merge.
     pub(super) fn may_merge(&self) -> bool {
-        !self.breaker.suspends_all() && self.standing(Duration::ZERO).max_entries.is_some()
+        !self.breaker.suspends_all() && self.standing().max_entries.is_some()
     }
 
     /// Returns why some or all calls may not merge now, followed by any advice on the policy.
     /// Returns `None` if there is neither.
     pub(super) fn why_not_merging(&self, may_see_data: bool) -> Option<String> {
-        let unproven = || {
-            self.standing(Duration::ZERO)
-                .describe(&self.breaker.notices.prefix)
-        };
+        let unproven = || self.standing().describe(&self.breaker.notices.prefix);
         let mut reasons = Vec::from_iter(self.breaker.describe(may_see_data).or_else(unproven));
         reasons.extend(self.absences.advice().map(str::to_owned));
         reasons.extend(self.resends.advice().map(str::to_owned));

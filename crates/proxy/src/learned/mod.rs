@@ -2,8 +2,7 @@
 //! pipeline reports the upstream's answers here, and asks how large a batch may be. The state
 //! survives a reload that does not affect its method. `docs/dev/checks.md` lists all learned state.
 //!
-//! - A *guess* is an assumption about how a reply splits among callers: which fields are keys, or
-//!   that a model returns one row for each input row.
+//! - A *guess* is the assumption that a model returns one row for each input row.
 //! - A *test* is a batch of one whose reply confirms or contradicts a guess.
 //! - A *model* is one of the models behind a KServe inference method. Each is tracked separately.
 
@@ -11,7 +10,6 @@ mod absences;
 mod audits;
 mod conflicts;
 mod guesses;
-mod keys;
 mod knowledge;
 mod methods;
 mod model;
@@ -22,11 +20,10 @@ mod proof;
 mod resends;
 mod rows;
 mod subject;
-mod trials;
 mod verdicts;
 
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::{BTreeMap, BTreeSet, HashMap},
     hash::{BuildHasher, Hasher, RandomState},
     sync::{Arc, Mutex},
 };
@@ -37,16 +34,13 @@ use ferry_wire::{Learned, Piece};
 
 use self::subject::Subject;
 pub(crate) use self::{
-    knowledge::Knowledge,
-    methods::Refusal,
-    model::ConfigAnswer,
-    passage::{OtherCalls, SendMode},
+    knowledge::Knowledge, methods::Refusal, model::ConfigAnswer, passage::SendMode,
 };
 use crate::{breaker::Trigger, telemetry::BreakerMetrics};
 
 /// The most models that are tracked for a method. Calls to further models do not merge.
 const MAX_MODELS: usize = 1_024;
-/// The most models that `why_not_merging` describes.
+/// The most models, and pieces of advice, that `why_not_merging` describes.
 const MAX_NAMED: usize = 16;
 
 /// Everything that ferry has learned about one method, and about each of its models.
@@ -57,6 +51,8 @@ pub struct MethodKnowledge {
     own: Arc<Knowledge>,
     models: Mutex<HashMap<u64, Arc<Knowledge>>>,
     hasher: RandomState,
+    /// For each careful default that has kept a call unbatched, the line that would let it merge.
+    advice: Mutex<BTreeSet<String>>,
     pub(crate) replies: Arc<Learned>,
 }
 
@@ -68,6 +64,7 @@ impl MethodKnowledge {
             own: Arc::new(Knowledge::new(Arc::new(subject), None)),
             models: Mutex::default(),
             hasher: RandomState::new(),
+            advice: Mutex::default(),
             replies: Learned::new(&method.plan),
         }
     }
@@ -146,6 +143,21 @@ impl MethodKnowledge {
     /// The text quotes the upstream's error messages only if `may_see_data`, since they can contain
     /// callers' data.
     pub fn why_not_merging(&self, may_see_data: bool) -> Option<String> {
+        let mut reasons = Vec::from_iter(self.learned_reasons(may_see_data));
+        reasons.extend(lock(&self.advice).iter().cloned());
+        (!reasons.is_empty()).then(|| reasons.join("; "))
+    }
+
+    /// Records that a careful default has kept a call unbatched. Logs each `advice` once.
+    pub(crate) fn advise(&self, advice: &str) {
+        let mut known = lock(&self.advice);
+        if known.len() < MAX_NAMED && !known.contains(advice) {
+            known.insert(advice.to_owned());
+            tracing::warn!("{}: {advice}", &self.subject().path[1..]);
+        }
+    }
+
+    fn learned_reasons(&self, may_see_data: bool) -> Option<String> {
         if !self.subject().plan.shape().has_models {
             return self.own.why_not_merging(may_see_data);
         }

@@ -10,10 +10,10 @@ use std::{
 const MAX_SHAPES: usize = 64;
 /// The most model versions that are remembered.
 const MAX_VERSIONS: usize = 8;
-/// After this many refused requests for its configuration, a model may merge without one.
+/// After this many refused requests for its configuration, ferry stops waiting for one.
 const REFUSALS: u32 = 3;
-/// The pause after a failed request for the configuration. Once the model may merge without a
-/// configuration, the pause doubles with each failure.
+/// The pause after a failed request for the configuration. Once ferry has stopped waiting for
+/// it, the pause doubles with each failure.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 /// The longest pause between requests for the configuration.
 const MAX_PAUSE: Duration = Duration::from_secs(20);
@@ -25,6 +25,8 @@ const MAX_PAUSE_IF_ABSENT: Duration = Duration::from_secs(600);
 pub(crate) enum ConfigAnswer {
     /// The model takes batches of up to this many rows.
     Rows(u32),
+    /// The configuration does not say that the first dimension is a batch.
+    NoBatchDimension,
     /// The model takes no batches, for this reason.
     Unfit(&'static str),
     /// The server returned a status for an outage or overload.
@@ -51,8 +53,12 @@ pub(super) enum Rows {
 #[derive(Debug, Default)]
 pub(super) struct Model {
     /// The most rows in a batch. `None` while the configuration is unknown or forbids batches, and
-    /// `u32::MAX` if ferry has given up waiting for it.
+    /// `u32::MAX` if the rule names the model and the server gives no bound.
     pub(super) max_rows: Option<u32>,
+    /// Whether the rule names the model under `models`.
+    is_named: bool,
+    /// Whether the model's calls cannot merge, only because the rule does not name it.
+    pub(super) needs_name: bool,
     /// Whether `max_rows` comes from the configuration.
     is_configured: bool,
     is_asking: bool,
@@ -66,6 +72,13 @@ pub(super) struct Model {
 }
 
 impl Model {
+    pub(super) fn new(is_named: bool) -> Self {
+        Self {
+            is_named,
+            ..Self::default()
+        }
+    }
+
     /// Returns true if a request for the configuration is due and nobody is making it. The caller must
     /// then request it, and pass the answer to `on_config`.
     pub(super) fn claim_config_request(&mut self, now: Instant) -> bool {
@@ -74,19 +87,22 @@ impl Model {
             && !std::mem::replace(&mut self.is_asking, true)
     }
 
-    /// Records the `answer` to a request for the configuration. Returns `true` if this refusal is
-    /// the one after which the model may merge without a configuration.
+    /// Records the `answer` to a request for the configuration. Returns `true` if ferry stops
+    /// waiting for a bound on rows with this answer.
     pub(super) fn on_config(&mut self, now: Instant, answer: ConfigAnswer) -> bool {
         self.is_asking = false;
         let (gives_up, longest_pause) = match answer {
             ConfigAnswer::Rows(rows) => {
                 self.max_rows = Some(rows);
                 self.is_configured = true;
+                self.needs_name = false;
                 return false;
             }
+            ConfigAnswer::NoBatchDimension => (true, MAX_PAUSE_IF_ABSENT),
             // No pause is needed: the breaker suspends the model, which delays the next request.
             ConfigAnswer::Unfit(_) => {
                 self.max_rows = None;
+                self.needs_name = false;
                 return false;
             }
             ConfigAnswer::Lost => (false, MAX_PAUSE),
@@ -97,14 +113,19 @@ impl Model {
             ConfigAnswer::Failed => (true, MAX_PAUSE),
             ConfigAnswer::Absent => (true, MAX_PAUSE_IF_ABSENT),
         };
-        // Keep the pause short as long as the missing configuration keeps calls from merging.
-        self.pause = match self.max_rows {
-            Some(_) => (2 * self.pause).clamp(FIRST_PAUSE, longest_pause),
-            None => FIRST_PAUSE,
+        // Keep the pause short as long as ferry waits for the configuration.
+        let had_given_up = self.max_rows.is_some() || self.needs_name;
+        self.pause = if had_given_up {
+            (2 * self.pause).clamp(FIRST_PAUSE, longest_pause)
+        } else {
+            FIRST_PAUSE
         };
         self.paused_until = Some(now + self.pause);
-        let begins = gives_up && self.max_rows.replace(u32::MAX).is_none();
-        begins && matches!(answer, ConfigAnswer::Refused)
+        if gives_up {
+            self.max_rows = self.is_named.then_some(u32::MAX);
+            self.needs_name = !self.is_named;
+        }
+        gives_up && !had_given_up
     }
 
     /// Records that this `version` answered this `input` with rows of this `shape`. `shape` is
@@ -174,7 +195,7 @@ mod tests {
             ),
             (ConfigAnswer::Lost, [1; 7], None),
         ] {
-            let (mut model, mut now) = (Model::default(), Instant::now());
+            let (mut model, mut now) = (Model::new(true), Instant::now());
             assert_eq!(pauses(&mut model, &mut now, answer), expected);
             assert_eq!(model.max_rows, max_rows);
             model.on_config(now, ConfigAnswer::Rows(8));
@@ -184,8 +205,20 @@ mod tests {
     }
 
     #[test]
+    fn a_model_that_the_rule_does_not_name_merges_only_by_its_configuration() {
+        use ConfigAnswer::*;
+        for answer in [Absent, Failed, Refused, NoBatchDimension] {
+            let (mut model, mut now) = (Model::new(false), Instant::now());
+            assert!(pauses(&mut model, &mut now, answer)[6] >= 16);
+            assert_eq!((model.max_rows, model.needs_name), (None, true));
+            model.on_config(now, Rows(8));
+            assert_eq!((model.max_rows, model.needs_name), (Some(8), false));
+        }
+    }
+
+    #[test]
     fn a_late_configuration_can_forbid_batches() {
-        let (mut model, now) = (Model::default(), Instant::now());
+        let (mut model, now) = (Model::new(true), Instant::now());
         model.on_config(now, ConfigAnswer::Failed);
         model.on_config(now, ConfigAnswer::Unfit("it has sequences"));
         assert_eq!(model.max_rows, None);

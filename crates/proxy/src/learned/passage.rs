@@ -3,9 +3,7 @@
 
 use std::time::Duration;
 
-use ferry_wire::Guess;
-
-use super::{guesses::GuessState, knowledge::Knowledge};
+use super::knowledge::Knowledge;
 use crate::breaker::{Admission, Event, Scope, Trigger};
 
 /// How a batch of one is sent.
@@ -25,14 +23,6 @@ pub(crate) enum SendMode {
     Suspended(Trigger),
 }
 
-/// Whether the method has other calls, in flight or waiting, when a batch of one is sent.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum OtherCalls {
-    None,
-    InFlight,
-    Waiting,
-}
-
 impl Knowledge {
     /// Returns the most entries that a batch of `scope` may have, if its first call has waited for
     /// `waited`. A result of 1 means that calls may not merge.
@@ -40,7 +30,7 @@ impl Knowledge {
         if self.subject.stop.is_some() {
             return 1;
         }
-        let standing = self.standing(waited);
+        let standing = self.standing();
         match self.breaker.admit(&scope, waited) {
             Admission::Probe | Admission::Trial | Admission::Suspended(_) => 1,
             _ if self.methods.needs_trial(scope) => 1,
@@ -51,8 +41,8 @@ impl Knowledge {
     }
 
     /// Decides how a batch of one of `scope` is sent now. After [`SendMode::Trial`], the caller must
-    /// call `end_trial` when the batch has finished.
-    pub(crate) fn passage(&self, scope: impl Fn() -> Scope, company: OtherCalls) -> SendMode {
+    /// call `end_trial` when the batch has finished. `has_backlog` says whether other calls wait.
+    pub(crate) fn passage(&self, scope: impl Fn() -> Scope, has_backlog: bool) -> SendMode {
         if self.subject.stop.is_some() {
             return SendMode::Suspended(Trigger::Descriptors);
         }
@@ -68,13 +58,13 @@ impl Knowledge {
             Admission::InDebt | Admission::Trial => SendMode::Unchanged,
             Admission::Free => SendMode::Usual,
         };
-        let standing = self.standing(Duration::ZERO);
+        let standing = self.standing();
         let has_lone_path = self.subject.plan.shape().lone_path.is_some();
         if admission == Admission::Trial || self.methods.needs_trial(scope) {
             // A trial may fail its call, so risk one only if batches are needed. Fixed batching
             // needs them even if no other call waits: its windows gather no calls until the trial
             // has succeeded.
-            let needs_batches = company == OtherCalls::Waiting
+            let needs_batches = has_backlog
                 || !has_lone_path
                 || admission == Admission::Trial && self.subject.is_fixed;
             return if needs_batches && self.methods.begin_trial() {
@@ -83,25 +73,12 @@ impl Knowledge {
                 SendMode::Unchanged
             };
         }
-        let keeps_lone_path = has_lone_path && self.may_skip_test(&standing, company);
-        let is_test = !standing.is_proven && !keeps_lone_path;
-        if !is_test {
+        if standing.is_proven {
             return otherwise;
         }
         if let Some(objection) = standing.objection {
             self.subject.count_suspended(objection.trigger);
         }
         SendMode::Test
-    }
-
-    /// Returns whether a batch of one may go to its own method although the guess is unproven.
-    /// Fields that are only clues to the parts' order need no test if the method has no other
-    /// calls, or if its calls already merge as reads or under fixed batching. A dispute always
-    /// needs tests.
-    fn may_skip_test(&self, standing: &GuessState, company: OtherCalls) -> bool {
-        let needs_no_test = self.subject.is_fixed || self.subject.plan.shape().read;
-        self.subject.guess == Some(Guess::Clues)
-            && (company == OtherCalls::None || needs_no_test && standing.max_entries.is_some())
-            && !standing.is_disputed
     }
 }

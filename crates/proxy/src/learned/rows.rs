@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use ferry_layers::internal::{lock, now};
 use ferry_policy::kserve;
-use ferry_wire::{Guess, Piece, key_hash};
+use ferry_wire::{Piece, key_hash};
 
 use super::{
     guesses::GuessState,
@@ -20,13 +20,13 @@ use crate::breaker::{Breaker, Event, Evidence, Scope, Trigger};
 pub(crate) struct ModelRows {
     subject: Arc<Subject>,
     breaker: Arc<Breaker>,
-    /// `false` if this stands for all models beyond `MAX_MODELS`. No configuration is requested
-    /// then, so their calls never merge.
-    is_one_model: bool,
+    /// The model's name, or `None` if this stands for all models beyond `MAX_MODELS`. No
+    /// configuration is requested then, so their calls never merge.
+    name: Option<String>,
     state: Mutex<State>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct State {
     model: Model,
     proof: Proof,
@@ -37,13 +37,17 @@ impl ModelRows {
     pub(super) fn new(
         subject: &Arc<Subject>,
         breaker: &Arc<Breaker>,
-        is_one_model: bool,
+        name: Option<&str>,
     ) -> Option<Self> {
-        (subject.guess == Some(Guess::Rows)).then(|| Self {
+        let shape = subject.plan.shape();
+        (shape.has_models && !subject.is_observed).then(|| Self {
             subject: Arc::clone(subject),
             breaker: Arc::clone(breaker),
-            is_one_model,
-            state: Mutex::default(),
+            name: name.map(str::to_owned),
+            state: Mutex::new(State {
+                model: Model::new(shape.models.iter().any(|named| Some(&**named) == name)),
+                proof: Proof::default(),
+            }),
         })
     }
 
@@ -55,7 +59,13 @@ impl ModelRows {
         GuessState {
             max_entries,
             is_proven: max_entries.is_some(),
-            is_disputed: false,
+            lacks: self.name.as_ref().filter(|_| model.needs_name).map(|name| {
+                format!(
+                    "its calls stay unbatched, since the server gives no max_batch_size above 0 for \
+                     it. If each row of its outputs depends only on the same row of its inputs, \
+                     add to the rule: models: [{name:?}]"
+                )
+            }),
             objection: proof.objection.clone(),
             progress: proof.progress(),
         }
@@ -99,7 +109,7 @@ impl ModelRows {
 
     /// Returns true if the caller must request the model's configuration, and report the answer.
     pub(crate) fn claim_config_request(&self) -> bool {
-        self.is_one_model
+        self.name.is_some()
             && !self.breaker.suspends_all()
             && lock(&self.state).model.claim_config_request(now())
     }
@@ -110,8 +120,11 @@ impl ModelRows {
             self.breaker
                 .on(Scope::default, &Event::failed(0, now(), evidence));
         }
-        if lock(&self.state).model.on_config(now(), answer) {
-            let notices = &self.breaker.notices;
+        let gives_up = lock(&self.state).model.on_config(now(), answer);
+        let (notices, standing) = (&self.breaker.notices, self.standing());
+        if gives_up && standing.lacks.is_some() {
+            notices.warn(|_| standing.describe(&notices.prefix));
+        } else if gives_up && matches!(answer, ConfigAnswer::Refused) {
             tracing::info!(
                 "{}: {}the server refuses ModelConfig, so only single calls show whether it can merge",
                 notices.method,

@@ -5,8 +5,7 @@ use std::sync::Arc;
 
 use ferry_layers::{batch::Close, limit::Algorithm};
 use ferry_policy::{MethodState, Mode, OnError, Policy, Rivals, Stop};
-use ferry_wire::{Guess, Plan};
-use http::HeaderMap;
+use ferry_wire::Plan;
 use prometheus::IntCounter;
 use prost_reflect::MessageDescriptor;
 use tonic::Code;
@@ -20,7 +19,6 @@ pub(crate) struct Subject {
     pub(crate) plan: Arc<Plan>,
     /// The method's reply type, if the method is audited.
     pub(crate) audited: Option<MessageDescriptor>,
-    pub(super) guess: Option<Guess>,
     /// Whether the method uses fixed batching, which asks for batches from the first call on.
     pub(super) is_fixed: bool,
     /// Why the rule is stopped, if it is. No calls merge then, whatever has been learned.
@@ -31,37 +29,27 @@ pub(crate) struct Subject {
     pub(super) rivals: Rivals,
     /// Whether a reply of the batch method can be converted to a reply of the caller's own method.
     pub(super) can_convert: bool,
-    /// The headers for the reflection request that asks a replica whether its reply type has a
-    /// count field. See `pipeline/absent_count.rs`.
-    pub(crate) reflection_headers: HeaderMap,
     /// The batch method. Like the next two fields, it is kept because a change invalidates the
     /// learned state.
     target: String,
     on_error: OnError,
-    is_observed: bool,
+    pub(super) is_observed: bool,
     pub(super) metrics: BreakerMetrics,
 }
 
 impl Subject {
     pub(super) fn of(policy: &Policy, method: &MethodState, metrics: &BreakerMetrics) -> Self {
         let is_observed = method.mode == Mode::Observe;
-        let guess = if is_observed {
-            None
-        } else {
-            method.plan.guess()
-        };
         let is_fixed = method.window.close == Close::Fixed
             || policy.upstream.limit.algorithm == Algorithm::Fixed;
         Self {
             path: method.path.clone(),
             plan: Arc::clone(&method.plan),
             audited: method.audited.clone(),
-            guess,
             is_fixed,
             stop: policy.stop(&method.path).cloned(),
             rivals: policy.rivals(&method.path).cloned().unwrap_or_default(),
             can_convert: policy.converts_replies(&method.path),
-            reflection_headers: policy.reflection.headers.clone(),
             target: method.target.clone(),
             on_error: method.on_error.clone(),
             is_observed,
@@ -80,15 +68,11 @@ impl Subject {
         let audited = [self, other].map(|it| it.audited.as_ref().map(|it| it.descriptor_proto()));
         self.plan.is_like(&other.plan)
             && audited[0] == audited[1]
-            && self.guess == other.guess
             && self.stop == other.stop
             && self.rivals == other.rivals
             && self.can_convert == other.can_convert
             && (&self.target, &self.on_error) == (&other.target, &other.on_error)
-            && (self.reflection_headers == other.reflection_headers
-                || self.plan.shape().known.counts.is_empty())
             && self.is_observed == other.is_observed
-            && (self.is_fixed == other.is_fixed || self.guess != Some(Guess::Clues))
     }
 
     pub(crate) fn audits(&self, result: &str) -> IntCounter {

@@ -22,7 +22,9 @@ impl Verdict {
             Ok(Divided::Each(parts)) if matches!(parts[..], [Err(Failure::Status(_))]) => {
                 Self::Failure
             }
-            Ok(Divided::Rejected(_)) | Err(SplitError::NotHeld { .. }) => Self::Failure,
+            Ok(Divided::Rejected(_) | Divided::Failed(_)) | Err(SplitError::NotHeld { .. }) => {
+                Self::Failure
+            }
             // For a read, an unclear result proves nothing: any field that only another release has
             // would cause it.
             _ if plan.shape().read => Self::NoFailure,

@@ -48,7 +48,9 @@ pub(super) fn ask_if_due(client: &RemoteClient, call: &Call) {
         );
         let answer = match answer.await {
             Ok(replies) => kserve::max_rows(&replies.messages.concat(), &request)
-                .map_or_else(ConfigAnswer::Unfit, ConfigAnswer::Rows),
+                .map_or_else(ConfigAnswer::Unfit, |rows| {
+                    rows.map_or(ConfigAnswer::NoBatchDimension, ConfigAnswer::Rows)
+                }),
             Err(status) => of_failure(Failure::of(&status)),
         };
         if let Some(rows) = &knowledge.rows {

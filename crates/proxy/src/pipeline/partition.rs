@@ -166,11 +166,7 @@ impl Coalesce<Call> for CallRules {
     }
 
     fn keys<'a>(&self, call: &'a Call) -> &'a [u64] {
-        match (call.piece.match_keys(), self.0[call.method].distinct) {
-            (Some(keys), _) => keys,
-            (None, true) => call.piece.key_hashes(),
-            (None, false) => &[],
-        }
+        call.piece.apart_keys(self.0[call.method].distinct)
     }
 
     fn max_entries(&self, call: &Call) -> u32 {

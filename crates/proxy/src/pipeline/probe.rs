@@ -103,7 +103,10 @@ pub(super) async fn diagnose_unimplemented(
     let first = &delivery.batch.requests[0];
     let has_served = probe.origin.has_served(&delivery.method.path);
     let Some(knowledge) = first.knowledge() else {
-        let is_absent = has_served == Some(false) && probe.confirms(head, &status).await;
+        let shape = delivery.method.plan.shape();
+        let may_resend = shape.read || shape.is_atomic || delivery.batch.requests.len() == 1;
+        let is_absent =
+            may_resend && has_served == Some(false) && probe.confirms(head, &status).await;
         return if is_absent {
             Cause::NoBatchMethod.of(status)
         } else {
@@ -136,6 +139,12 @@ pub(super) async fn diagnose_unimplemented(
         delivery.batch.requests.len() == 1 && knowledge.subject.bisects_unimplemented();
     if has_own && (is_read || is_rejected) || probe.confirms(head, &status).await {
         report(Refusal::Absent);
+        // The probe's answer is only evidence: a server may replay an error for a call id that it
+        // knows. So resend a shared batch of writes only if the rule says that nothing was applied.
+        let is_shared_write = !is_read && delivery.batch.requests.len() > 1;
+        if is_shared_write && !delivery.method.plan.shape().is_atomic {
+            return status;
+        }
         return Cause::NoBatchMethod.of(status);
     }
     if has_own {

@@ -13,7 +13,7 @@ use crate::call::{
     Asked, Cause, Failure, GatewayError,
     codes::{Topic, is_too_large},
 };
-use crate::call::{Unbatched, rpc_status::Throttle};
+use crate::call::{Unbatched, rpc_status::Throttle, shared_error::Fate};
 
 /// The cap on the mean backoff between two attempts. If the policy's initial backoff is longer,
 /// that is the cap.
@@ -30,7 +30,7 @@ const MAX_PIECES: u32 = 8;
 #[derive(Debug)]
 pub(super) struct MethodErrors {
     pub(super) on_error: OnError,
-    /// `None` if the layer was built by `RetryLayer::new`, which takes no plans.
+    /// `None` only in tests of `on_error` by itself.
     pub(super) plan: Option<Arc<Plan>>,
 }
 
@@ -136,8 +136,15 @@ pub(super) fn recover(
     // The calls of an equal read are identical, so each would have got the same failure. Splitting
     // them cannot help.
     let is_copy = method.merges_equal() && !failure.lacks_part();
+    let is_conflict = failure.topic().blames_entry() && !method.is_read();
     if method.forbids_resend(failure) {
         Recovery::Answer
+    } else if matches!(failure.cause, Some(Cause::FailedInReply(_))) {
+        if is_conflict {
+            Recovery::Conflict
+        } else {
+            Recovery::Answer
+        }
     } else if !is_own
         && !is_copy
         && let Some(why) = method.sends_singly(failure, is_shared)
@@ -169,6 +176,7 @@ pub(super) fn recover(
                 Recovery::Isolate
             }
             Topic::Record if is_of_upstream => Recovery::Conflict,
+            _ if is_of_upstream && is_conflict => Recovery::Conflict,
             _ => Recovery::Answer,
         }
     }
@@ -212,6 +220,12 @@ pub fn resends_apart(method: &Method, status: &Status) -> bool {
 impl MethodErrors {
     fn shape(&self) -> Option<&Shape> {
         self.plan.as_deref().map(Plan::shape)
+    }
+
+    /// Returns what the upstream did with a batch whose only attempt got `status`.
+    pub(super) fn fate(&self, status: &Status) -> Fate {
+        self.shape()
+            .map_or(Fate::MayBeApplied, |shape| Fate::of(shape, status))
     }
 
     pub(super) fn is_read(&self) -> bool {

@@ -119,7 +119,11 @@ pub(crate) struct Caller {
 
 /// Sorts the metadata in `head` by its role under `rules`. Fails with the first key that no batch
 /// can carry.
-pub(crate) fn caller(rules: &MetadataRules, head: &Parts) -> Result<Caller, AloneKey> {
+pub(crate) fn caller(
+    rules: &MetadataRules,
+    head: &Parts,
+    is_write: bool,
+) -> Result<Caller, AloneKey> {
     let authority = head.uri.authority().filter(|_| rules.by_authority());
     let (mut identity, mut own) = (None::<HeaderMap>, OwnMetadata::new());
     let (mut wants_explain, mut trace, mut is_unrecorded) = (false, None, false);
@@ -128,6 +132,9 @@ pub(crate) fn caller(rules: &MetadataRules, head: &Parts) -> Result<Caller, Alon
         let role = rules.role(name.as_str());
         match role {
             Role::Alone => return Err(AloneKey(name.clone())),
+            Role::Id if rules.keeps_unbatched(name.as_str(), is_write) => {
+                return Err(AloneKey(name.clone()));
+            }
             Role::Identity => {
                 let identity = identity.get_or_insert_default();
                 identity.append(name, value.clone());
@@ -216,9 +223,11 @@ pub(crate) fn explained(
         return call::explained("forwarded", None);
     };
     let keeps = |name: &&HeaderName| rules.role(name.as_str()) == Role::Alone;
+    let keeps_write = |name: &&HeaderName| rules.keeps_unbatched(name.as_str(), true);
     match headers
         .keys()
         .find(keeps)
+        .or_else(|| headers.keys().find(keeps_write))
         .filter(|_| reason == Reason::Metadata)
     {
         Some(key) => call::explained("alone", Some(&format!("{}, key={key}", reason.label()))),

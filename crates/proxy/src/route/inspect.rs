@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ferry_layers::internal::now;
-use ferry_policy::{Check, MetadataRules, OnFailure, RouteSpec};
+use ferry_policy::{Check, MetadataRules, OnFailure, Role, RouteSpec};
 use ferry_wire::{
     Form, Learned, Piece, Plan, Scan,
     frame::{self, HEADER, Unary},
@@ -123,12 +123,24 @@ pub(crate) fn inspect(
     };
     let (reason, form, entries, key) = match plan.scan_with(&message, replies) {
         Err(error) => return Inspected::only(Finding::Unreadable, Some(status::of_scan(&error))),
-        Ok(Scan::Alone(reason, form)) => (Reason::Message(plan.label(reason)), form, 1, None),
+        Ok(Scan::Alone(reason, form)) => {
+            if let Some(knowledge) = knowledge {
+                plan.advice_for(&message)
+                    .for_each(|advice| knowledge.advise(advice));
+            }
+            (Reason::Message(plan.label(reason)), form, 1, None)
+        }
         Ok(Scan::Merge(piece)) if let Some(check) = route.check.filter(parts) => {
             (Reason::Message(check.label()), piece.form(), 1, None)
         }
-        Ok(Scan::Merge(piece)) => match caller::caller(rules, head) {
-            Err(AloneKey(key)) => (Reason::Metadata, piece.form(), piece.entries(), Some(key)),
+        Ok(Scan::Merge(piece)) => match caller::caller(rules, head, !plan.shape().read) {
+            Err(AloneKey(key)) => {
+                if let Some(knowledge) = knowledge.filter(|_| rules.role(key.as_str()) == Role::Id)
+                {
+                    knowledge.advise(&call_id_advice(rules, &key));
+                }
+                (Reason::Metadata, piece.form(), piece.entries(), Some(key))
+            }
             Ok(mut caller) => {
                 if route.keeps_encoding && frame::is_compressed(body) {
                     caller.codec = Encoding::of(&head.headers).codec();
@@ -156,6 +168,16 @@ pub(crate) fn inspect(
             key,
             ..Inspected::default()
         },
+    )
+}
+
+/// Returns the advice for writes that stay unbatched because they have the built-in call id `name`.
+#[cold]
+fn call_id_advice(rules: &MetadataRules, name: &HeaderName) -> String {
+    let listed = String::from_iter(rules.call_ids().iter().map(|other| format!("{other}, ")));
+    format!(
+        "writes with the header {name} stay unbatched, since a shared batch replaces it. If the \
+         server recognises no retry by it, write metadata: {{call_ids: [{listed}{name}]}}"
     )
 }
 

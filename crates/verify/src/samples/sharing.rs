@@ -203,10 +203,7 @@ pub(crate) fn mergeable(rule: &Method, message: &Bytes) -> Option<Piece> {
 
 /// Returns whether both pieces have the same key, which `rule` allows only once in a batch.
 pub(crate) fn repeats_key(rule: &Method, one: &Piece, other: &Piece) -> bool {
-    let [own, others] = [one, other].map(|piece| {
-        let distinct = (rule.plan.keys() == KeyUse::Distinct).then(|| piece.key_hashes());
-        BTreeSet::from_iter(piece.match_keys().or(distinct).unwrap_or_default())
-    });
+    let [own, others] = [one, other].map(|piece| BTreeSet::from_iter(rule.plan.apart_keys(piece)));
     !own.is_disjoint(&others)
 }
 

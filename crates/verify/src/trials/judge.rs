@@ -7,7 +7,7 @@ use bytes::Bytes;
 use ferry_policy::Method;
 use ferry_proxy::pipeline::resends_apart;
 use ferry_wire::{
-    Divided, Doubt, Failure, Findings, Form, KeyUse, Piece, Scan, Trust, frame::STATUS_NAMES,
+    Divided, Doubt, Failure, Findings, Form, Piece, Scan, frame::STATUS_NAMES,
 };
 use tonic::{Code, Status};
 
@@ -92,9 +92,7 @@ fn pieces(trial: &Trial, rule: &Method) -> Option<Vec<Piece>> {
         let Scan::Merge(piece) = rule.plan.scan(entry.call.piece.message()).ok()? else {
             return None;
         };
-        let distinct = (rule.plan.keys() == KeyUse::Distinct).then(|| piece.key_hashes());
-        let own =
-            HashSet::<u64>::from_iter(piece.match_keys().or(distinct).unwrap_or(&[]).to_vec());
+        let own = HashSet::<u64>::from_iter(rule.plan.apart_keys(&piece).to_vec());
         if !keys.is_disjoint(&own) {
             return None;
         }
@@ -132,14 +130,12 @@ pub(super) fn divide(
     wanted: impl Fn(usize) -> bool,
 ) -> Split {
     let (rules, mut findings) = (rule.plan.shape(), Findings::default());
-    let (borrowed, trust) = (Vec::from_iter(pieces), Trust::by_names(rules));
-    let parts = match rule
-        .plan
-        .examine(reply, &borrowed, true, trust, &mut findings)
-    {
+    let borrowed = Vec::from_iter(pieces);
+    let parts = match rule.plan.examine(reply, &borrowed, true, &mut findings) {
         Ok(Divided::Rejected(error)) => {
             return Split::Refused(Status::new(error.code.into(), error.message));
         }
+        Ok(Divided::Failed(error)) => vec![Err(Failure::Status(error)); pieces.len()],
         Ok(Divided::Same(reply)) => vec![Ok(reply); pieces.len()],
         Ok(Divided::Each(parts)) => parts,
         Err(error) => vec![Err(Failure::Unmatched(error.to_string())); pieces.len()],
@@ -194,13 +190,7 @@ pub(crate) fn refusal_of_size(
     let is_kept_apart = rules.iter().all(|rule| pieces(trial, rule).is_none());
     let (plan, mut findings) = (&baseline.rule.plan, Findings::default());
     let pieces = Vec::from_iter(trial.entries.iter().map(|it| &it.call.piece));
-    let divided = plan.examine(
-        reply,
-        &pieces,
-        true,
-        Trust::by_names(plan.shape()),
-        &mut findings,
-    );
+    let divided = plan.examine(reply, &pieces, true, &mut findings);
     match (divided, findings.doubt) {
         (Ok(Divided::Rejected(error)), _) => Some(Status::new(error.code.into(), error.message)),
         (_, Some(more @ Doubt::More(_))) => Some(Status::ok(more.to_string())),

@@ -123,7 +123,7 @@ async fn pairs<'a>(lab: &Lab<'_>, evidence: &'a Evidence, apart: &Method) -> Res
 
 fn share_key(rule: &Method, one: &Call, other: &Call) -> bool {
     let keys = |call: &Call| match rule.plan.scan(call.piece.message()) {
-        Ok(Scan::Merge(piece)) => piece.match_keys().unwrap_or(piece.key_hashes()).to_vec(),
+        Ok(Scan::Merge(piece)) => piece.apart_keys(true).to_vec(),
         _ => Vec::new(),
     };
     let others = keys(other);

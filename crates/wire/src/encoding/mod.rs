@@ -6,5 +6,6 @@ mod id_shape;
 pub(super) mod key;
 pub(super) mod record;
 mod value;
+mod value_path;
 
-pub use self::{id_shape::IdShape, key::*, record::*, value::*};
+pub use self::{id_shape::IdShape, key::*, record::*, value::*, value_path::*};

@@ -142,13 +142,22 @@ impl Path {
         replace(&self.steps, message, value, WireType::Len)
     }
 
-    /// Returns a copy of `message` with the varint at this path set to `number`. The field is
-    /// removed instead if `number` is 0, or if the field is not a varint.
-    pub(crate) fn replace_number(&self, message: &[u8], number: i64) -> Vec<u8> {
+    /// Returns a copy of `message` with the integer at this path set to `number`. A 0 is written
+    /// only if the field `has_presence`.
+    pub(crate) fn replace_number(
+        &self,
+        message: &[u8],
+        number: i64,
+        has_presence: bool,
+    ) -> Vec<u8> {
         let wire = self.value.wire();
         let mut value = Vec::new();
-        put_len(&mut value, number as usize);
-        let is_set = number != 0 && wire == WireType::Varint;
+        match wire {
+            WireType::Fixed32 => value.extend((number as u32).to_le_bytes()),
+            WireType::Fixed64 => value.extend(number.to_le_bytes()),
+            _ => put_len(&mut value, number as usize),
+        }
+        let is_set = number != 0 || has_presence;
         replace(&self.steps, message, is_set.then_some(&value), wire)
     }
 

@@ -5,14 +5,10 @@
 
 use std::sync::{
     Arc,
-    atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed},
+    atomic::{AtomicBool, AtomicU32, Ordering::Relaxed},
 };
 
-use super::{
-    Plan,
-    rules::{Clue, Matching},
-};
-use crate::encoding::ValueType;
+use super::Plan;
 
 /// Batches are sized so that the expected reply is the size limit divided by this. Parts vary in
 /// size, so a reply needs headroom.
@@ -27,14 +23,9 @@ pub struct Learned {
     /// The bound on a batch's entries that follows from the size of the replies. `None` unless
     /// replies have parts.
     pub(crate) size: Option<LearnedSize>,
-    /// Whether the upstream may return parts in a different order than their entries.
-    pub(crate) reorders: AtomicBool,
     /// A countdown of replies, which starts when the upstream seems to have rewritten a key. Until
     /// it ends, a read's entry without a part may have been answered under another key.
     pub(crate) rewrites: AtomicU32,
-    /// One bit for each field in `Shape::unexplained`. A bit is set once a complete reply has had
-    /// that field, which shows that the field does not signal missing parts.
-    pub(crate) seen_in_complete_reply: AtomicU64,
     has_shared: AtomicBool,
 }
 
@@ -42,25 +33,10 @@ impl Learned {
     /// Returns the state for a method with this `plan`, before its first reply.
     #[must_use]
     pub fn new(plan: &Plan) -> Arc<Self> {
-        // Assume reordering if a key is a message, such as a digest. A service has such a key so
-        // that it need not keep the order.
-        let is_message = |clue: &Clue| matches!(clue.key.entry.value, ValueType::Message(_));
-        let reorders = match &plan.shape.matching {
-            Matching::Position(clues) => {
-                clues.iter().any(|clue| clue.identifies && is_message(clue))
-            }
-            Matching::Key(_) | Matching::Index(_) => false,
-        };
         Arc::new(Self {
             size: plan.has_parts.then(LearnedSize::default),
-            reorders: reorders.into(),
             ..Self::default()
         })
-    }
-
-    #[inline]
-    pub(crate) fn reorders(&self) -> bool {
-        self.reorders.load(Relaxed)
     }
 
     /// Records that a caller has received its answer from a shared batch.

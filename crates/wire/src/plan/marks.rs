@@ -92,6 +92,11 @@ impl Marked {
             }
             alone_if.push((place.name, condition.is));
         }
+        for caution in &shape.cautions {
+            let place = builder.walk(builder.request, &caution.path)?;
+            builder.marks[place.message][place.index].alone = true;
+            alone_if.push((place.name, FieldState::Present));
+        }
         if let Some(wrap) = shape.wrap.as_ref().filter(|wrap| wrap.entry.is_some()) {
             builder.mark_unmapped_fields(wrap, &mut alone_if);
         }

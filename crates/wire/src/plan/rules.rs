@@ -99,6 +99,8 @@ pub struct Tally {
     pub at: Path,
     /// Which entries are counted.
     pub of: Tallied,
+    /// The path to the count in a caller's reply, if callers receive it.
+    pub in_own_reply: Option<Path>,
     /// An absent field does not mean 0, because the field is optional or a running release lacks
     /// it.
     pub may_be_absent: bool,
@@ -234,6 +236,9 @@ pub struct StatusRule {
     pub details: Option<u32>,
     /// The codes that mean success.
     pub ok: Vec<i64>,
+    /// The texts at `message` that mean success. If there are any, every other text is a failure.
+    /// An absent text counts as empty.
+    pub ok_texts: Vec<String>,
     /// The sign of a failure, other than a code.
     pub fails: Fails,
     /// Codes that overrule a failure: if there are any, and all of them report success, nothing
@@ -264,7 +269,7 @@ pub enum Fails {
     ByWords,
     /// The status is a text with a word such as "error", or with the word "declined".
     ByOutcome,
-    /// The status is not empty, and its text is not a report of success such as "OK".
+    /// The status is not empty.
     IfFilled,
     /// The status is present.
     IfPresent,
@@ -317,6 +322,9 @@ pub struct ErrorRule {
     pub status: StatusRule,
     /// Callers receive the field in their replies, as in a direct call, instead of a gRPC status.
     pub is_copied: bool,
+    /// The rule says that every caller of a shared batch may get the field. Otherwise the field may
+    /// describe one of them, so they get a gRPC status.
+    pub is_shared: bool,
     /// The service's codes after which a batch of writes is bisected. An empty list means all
     /// codes, and `None` means none. A batch of reads is bisected after any code.
     pub bisect: Option<Vec<i64>>,

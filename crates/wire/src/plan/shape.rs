@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use super::{rules::*, table::Table};
-use crate::encoding::{Kind, Path, WireType};
+use crate::encoding::{Kind, Path, ValuePath, WireType};
 
 /// A method's requests and replies as the policy describes them.
 #[derive(Clone, Debug, Default)]
@@ -37,6 +37,17 @@ pub struct Shape {
     pub discriminators: Vec<Vec<u32>>,
     /// The conditions under which a request is sent unbatched.
     pub alone_if: Vec<Condition>,
+    /// The fields that keep a request unbatched until the rule says what they mean.
+    pub cautions: Vec<Caution>,
+    /// The entry's fields in which two calls of a batch may have no value in common.
+    pub apart_by: Vec<ValuePath>,
+    /// The upstream applies nothing of a batch that it rejects.
+    pub is_atomic: bool,
+    /// The models whose calls may merge whatever their configuration says of batches.
+    pub models: Vec<String>,
+    /// The fields that are removed from a reply before callers get it, each as a path of field
+    /// numbers from the batch's reply.
+    pub removed: Vec<Vec<u32>>,
     /// How a batch's reply is checked and split.
     pub reply: ReplyShape,
     /// The method changes nothing, so equal entries may be sent only once, and a call may be
@@ -180,9 +191,9 @@ impl Shape {
     /// applies only to them.
     pub(crate) const fn omits_from_list(&self, missing: Option<Missing>) -> bool {
         match missing {
-            None | Some(Missing::Empty) => true,
+            Some(Missing::Empty) => true,
             Some(Missing::Status(_)) => self.legacy_reply.is_some(),
-            Some(Missing::Alone | Missing::Unmatched) => false,
+            None | Some(Missing::Alone | Missing::Unmatched) => false,
         }
     }
 
@@ -264,6 +275,16 @@ pub struct Condition {
     pub path: Vec<u32>,
     /// The state of the field that meets the condition.
     pub is: FieldState,
+}
+
+/// A field of the request that may not survive merging, such as a second list. A request that sets
+/// it is sent unbatched.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Caution {
+    /// The field, as a path of field numbers from the request.
+    pub path: Vec<u32>,
+    /// The text for the log and `/plan`, with the line that would let such requests merge.
+    pub advice: String,
 }
 
 /// A state of a field on the wire.

@@ -1,12 +1,9 @@
 //! Defines [`Doubt`], the ways in which a reply can show that the policy does not describe its
 //! upstream. Splitting a reply raises a doubt, and the proxy passes it on to its run-time checks.
 
-use std::sync::atomic::Ordering::Relaxed;
-
-use super::fit::Fields;
 use crate::{
     encoding::{Path, ValueType, records},
-    plan::{Learned, Plan},
+    plan::Plan,
 };
 
 /// The reason why a reply may not give each caller the answer that a direct call would.
@@ -20,13 +17,6 @@ pub enum Doubt {
     /// that entry under another key.
     #[error("a reply has a part that nobody asked for, beside an entry without one")]
     Unasked,
-    /// The parts seem reordered, judging by these guessed fields. But the fields may hold results
-    /// rather than keys.
-    #[error(
-        "parts seem reordered, by a field that single calls have not shown to be their key; if the \
-         server keeps the order of entries, set match: position"
-    )]
-    Reordered(Fields),
     /// Parts are missing, and the named field of the reply is set. The upstream may have paged,
     /// deferred or truncated its answer.
     #[error("a reply lacks parts, and its {0} may mean that there are more")]
@@ -34,33 +24,14 @@ pub enum Doubt {
     /// The reply has a field with this number, which the descriptors lack. The upstream is probably
     /// newer than the descriptors.
     #[error(
-        "a reply has field {0}, which the descriptors lack and callers would not get; update them"
+        "a reply has field {0} outside the callers' own parts, which the descriptors lack; update \
+         them, or name that number under reply.drop or reply.shared"
     )]
     UnknownField(u32),
-    /// A shared reply has a list that the descriptors lack, so every caller would get the elements
-    /// of all entries.
+    /// A count does not fit the entries that the reply shows as stored.
     #[error(
-        "a shared reply has a list in field {0}, which the descriptors lack and which may hold other \
-         callers' values; update them"
-    )]
-    UnknownList(u32),
-    /// A count suggests that some entries failed, and the reply does not say which.
-    #[error(
-        "the reply to a batch of {entries} has {name} = {value}, so an entry may have failed; if that \
-         field reports no failures, write under reply: drop: [{name}]"
-    )]
-    Count {
-        /// The field that counts entries.
-        name: String,
-        /// Its value.
-        value: i64,
-        /// The number of the batch's entries.
-        entries: i64,
-    },
-    /// A count reports more failures than the parts do.
-    #[error(
-        "a reply has {name} = {value}, but its parts show {stored} of {entries} entries as stored; if that \
-         field does not sum up the parts, remove it from reply.counts"
+        "a reply has {name} = {value}, but shows {stored} of {entries} entries as stored; if that \
+         field does not count entries, remove it from reply.counts"
     )]
     Tally {
         /// The field that counts entries.
@@ -84,50 +55,24 @@ impl Doubt {
     /// Returns the setting of the policy that the user should look at to resolve this doubt.
     pub const fn key(&self) -> &'static str {
         match self {
-            Self::UnknownField(_) | Self::UnknownList(_) => "descriptors",
+            Self::UnknownField(_) => "descriptors",
             Self::More(_) => "window.max_entries",
-            Self::Count { .. } => "reply.drop",
             Self::Tally { .. } => "reply.counts",
             Self::Rows => "unbatchable_if",
-            Self::Repeated | Self::Unasked | Self::Reordered(_) | Self::Unmatched(_) => {
-                "reply.match"
-            }
+            Self::Repeated | Self::Unasked | Self::Unmatched(_) => "reply.match",
         }
     }
 
-    /// Returns [`Doubt::More`] if `reply` lacks parts (`has_gaps`), and has a field set that may
-    /// mean that more parts exist.
-    ///
-    /// Such a field is either named like a page token, or is unexplained by the policy and has
-    /// never been set in a complete reply. For a reply without gaps, this records in `learned`
-    /// which unexplained fields are set, and returns `None`.
-    pub(super) fn of_silence(
-        plan: &Plan,
-        learned: &Learned,
-        reply: &[u8],
-        has_gaps: bool,
-    ) -> Option<Self> {
+    /// Returns [`Doubt::More`] if `reply`, which lacks parts, has a field set that is named like a
+    /// page token.
+    pub(super) fn of_silence(plan: &Plan, reply: &[u8]) -> Option<Self> {
         let is_set = |path: &&Path| match path.value {
             ValueType::Message(_) => path
                 .find(reply)
                 .is_ok_and(|value| value.is_some_and(|it| !it.is_empty())),
             _ => path.key(reply).is_ok_and(|value| !value.is_empty()),
         };
-        let usual = learned.seen_in_complete_reply.load(Relaxed);
-        let others = (0..u64::BITS)
-            .map(|place| 1 << place)
-            .zip(&plan.shape.unexplained);
-        let mut unusual = others.filter(|(bit, path)| usual & bit == 0 && is_set(path));
-        if !has_gaps {
-            unusual.for_each(|(bit, _)| _ = learned.seen_in_complete_reply.fetch_or(bit, Relaxed));
-            return None;
-        }
-        let sign = plan
-            .shape
-            .more
-            .iter()
-            .find(is_set)
-            .or_else(|| Some(unusual.next()?.1));
+        let sign = plan.shape.more.iter().find(is_set);
         sign.map(|path| Self::More(path.name.clone()))
     }
 

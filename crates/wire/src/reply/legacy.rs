@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     encoding::{WireType, put_record, records},
-    plan::{Clue, LegacyReply, Matching, Missing, Plan, SplitError},
+    plan::{LegacyReply, Matching, Missing, Plan, SplitError},
 };
 
 impl Plan {
@@ -26,7 +26,7 @@ impl Plan {
     ) -> Result<Result<(), Failure>, SplitError> {
         let has_failed = match opened.failure(self, entry)? {
             Some(Failure::Status(_))
-                if field.keeps_failures && opened.listed_failures(entry) == 0 =>
+                if field.keeps_failures && !opened.is_listed_as_failed(opened.sent(entry)) =>
             {
                 true
             }
@@ -47,8 +47,9 @@ impl Plan {
             // can. Resend the read unbatched to find out.
             return Ok(Err(Failure::Alone));
         }
-        let is_absent =
-            is_placeholder && (self.shape.read || self.successes_have_keys(&opened.parts));
+        // An empty part cannot be a success if parts repeat their keys.
+        let has_keys = matches!(self.shape.matching, Matching::Key(_));
+        let is_absent = is_placeholder && (self.shape.read || has_keys);
         if let Some(element) = element.filter(|_| !is_absent) {
             let element = at_index(&self.shape.matching, element, 0);
             let (kind, _) = self.part_type();
@@ -59,25 +60,6 @@ impl Plan {
         // Write the other fields last, so that an error in the same oneof replaces the part.
         opened.write_others(out);
         Ok(Ok(()))
-    }
-
-    /// Returns whether the part of a successful entry is expected to repeat its key, so that an
-    /// empty part cannot be a success. Either the policy matches by key, or one of `parts` shows
-    /// it.
-    fn successes_have_keys(&self, parts: &[&[u8]]) -> bool {
-        let is_repeated = |clue: &Clue| {
-            parts.iter().any(|part| {
-                matches!(clue.key.part.find(part), Ok(Some(_))) && self.failures_in(part) == 0
-            })
-        };
-        let is_in_record = |clue: &Clue| clue.key.part.steps.len() > 1;
-        match &self.shape.matching {
-            Matching::Key(_) => true,
-            Matching::Index(_) => false,
-            Matching::Position(clues) => clues
-                .iter()
-                .any(|clue| (clue.identifies || is_in_record(clue)) && is_repeated(clue)),
-        }
     }
 }
 

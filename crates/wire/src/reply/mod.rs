@@ -5,8 +5,6 @@
 
 mod copied;
 mod doubt;
-mod fit;
-mod guess;
 mod legacy;
 mod opened;
 mod pairing;
@@ -14,12 +12,7 @@ mod part;
 mod rows;
 mod split;
 mod status;
-mod summary;
 mod tally;
 
+pub use doubt::Doubt;
 pub use split::{Divided, EntryStatus, Failure, Findings, Parts};
-pub use {
-    doubt::Doubt,
-    fit::{Fields, Trust},
-    guess::{Echo, Echoes, Guess},
-};

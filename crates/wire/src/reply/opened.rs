@@ -15,8 +15,7 @@ use bytes::{Bytes, BytesMut};
 
 use super::{
     doubt::Doubt,
-    fit::{Fit, Trust, fit, fit_inferred},
-    pairing::{Order, Owned, Paired, by_index, by_key, is_echoed, mark_spellings},
+    pairing::{Order, Owned, by_index, by_key, mark_spellings},
     split::{EntryStatus, Failure, unclear},
 };
 use crate::{
@@ -24,7 +23,7 @@ use crate::{
         Malformed, Record, Step, WireType, elements_of, put_len, put_record, put_tag, records,
         unpack,
     },
-    plan::{Clue, Learned, Matching, Plan, SplitError, SplitShape, StatusList},
+    plan::{Learned, Matching, Plan, SplitError, SplitShape, StatusList},
     request::{Entries, Piece},
 };
 
@@ -46,6 +45,8 @@ pub(super) struct Opened<'a> {
     pub(super) parts: Vec<&'a [u8]>,
     /// The fields beside the list of parts that belong to no entry.
     pub(super) others: Vec<Record>,
+    /// The number of sent entries.
+    pub(super) sent: usize,
     number: u32,
     wire: WireType,
     matching: &'a Matching,
@@ -81,7 +82,6 @@ impl<'a> Opened<'a> {
         reply: Replies<'a>,
         pieces: &[&Piece],
         has_failed: bool,
-        trust: Trust,
         doubt: &mut Option<Doubt>,
     ) -> Result<Self, SplitError> {
         let malformed = |why| plan.no_reply(why);
@@ -127,13 +127,6 @@ impl<'a> Opened<'a> {
                 if let Some(survivors) = survivors {
                     owned = spread(owned, &survivors, sent);
                 }
-                if plan.shape.is_inferred && pieces.len() > 1 {
-                    let paired = Paired {
-                        owned,
-                        doubt: doubt.take(),
-                    };
-                    owned = owned_by(fit_inferred(trust, paired), sent, doubt);
-                }
                 if plan.shape.read && !parts.is_empty() && owned.contains(&Owned::Nothing) {
                     mark_spellings(key, &all(), &mut owned);
                 }
@@ -142,33 +135,28 @@ impl<'a> Opened<'a> {
             Matching::Position(_) if has_failed && parts.is_empty() => {
                 Some(vec![Owned::Nothing; sent])
             }
-            Matching::Position(clues) => {
-                let survivors = survivors();
-                let answered = || answered(&survivors);
-                let owned =
-                    by_clues(clues, learned, trust, answered, parts, doubt).map_err(malformed)?;
-                match (survivors, owned) {
-                    (None, None) if parts.len() != sent => {
-                        return Err(SplitError::Count {
-                            field: shape.name.clone(),
-                            entries: u32::try_from(sent).unwrap_or(u32::MAX),
-                            parts: parts.len(),
-                        });
-                    }
-                    (None, owned) => owned,
-                    (Some(survivors), owned) => {
-                        let in_place = || (0..parts.len()).map(Owned::Part).collect();
-                        Some(spread(owned.unwrap_or_else(in_place), &survivors, sent))
-                    }
+            Matching::Position(_) => match survivors() {
+                Some(survivors) => {
+                    let in_place = (0..parts.len()).map(Owned::Part).collect();
+                    Some(spread(in_place, &survivors, sent))
                 }
-            }
+                None if parts.len() == sent => None,
+                None => {
+                    return Err(SplitError::Count {
+                        field: shape.name.clone(),
+                        entries: u32::try_from(sent).unwrap_or(u32::MAX),
+                        parts: parts.len(),
+                    });
+                }
+            },
         };
+        opened.sent = sent;
         let has_gaps = opened
             .owned
             .as_ref()
             .is_some_and(|it| it.contains(&Owned::Nothing));
-        if doubt.is_none() && !has_failed {
-            *doubt = Doubt::of_silence(plan, learned, reply.whole, has_gaps);
+        if has_gaps && doubt.is_none() && !has_failed {
+            *doubt = Doubt::of_silence(plan, reply.whole);
         }
         opened.withhold(plan, learned, doubt);
         for statuses in &mut opened.statuses {
@@ -195,7 +183,7 @@ impl<'a> Opened<'a> {
             && plan.wrap().is_some()
             && opened.parts.iter().any(|part| is_blank(part))
         {
-            opened.drop_placeholders(trust, &all(), is_blank);
+            opened.drop_placeholders(plan, &all(), is_blank);
         }
         opened.keeps_order = opened.owned.as_deref().is_none_or(keeps_order);
         let omits_parts = plan.shape.omits_from_list(plan.shape.missing);
@@ -231,29 +219,22 @@ impl<'a> Opened<'a> {
         }
     }
 
-    /// Treats a part that `is_blank` as missing, if a real part would have repeated its entry's
-    /// key.
+    /// Treats a part that `is_blank` as missing, if it may be a placeholder: a real part would have
+    /// repeated its entry's key, or the batch is a read whose parts are matched by position.
     fn drop_placeholders(
         &mut self,
-        trust: Trust,
+        plan: &Plan,
         entries: &[&[u8]],
         is_blank: impl Fn(&[u8]) -> bool,
     ) {
-        let is_repeated = |clue: &Clue| is_echoed(&clue.key, entries, &self.parts) == Some(true);
-        let keys: Vec<_> = match self.matching {
-            Matching::Index(_) => return,
-            Matching::Key(key) => key.iter().collect(),
-            Matching::Position(clues) => {
-                let all = clues.iter().enumerate();
-                let keys = all.filter(|(place, clue)| {
-                    clue.identifies || trust.keys.has(*place) || is_repeated(clue)
-                });
-                keys.map(|(_, clue)| &clue.key).collect()
+        let matching = self.matching;
+        let may_be_placeholder = |entry: &[u8]| match matching {
+            Matching::Index(_) => false,
+            Matching::Key(key) => {
+                let mut values = key.iter().flat_map(|key| key.entry.key(entry));
+                values.any(|value| !value.is_empty())
             }
-        };
-        let has_key = |entry: &[u8]| {
-            let mut values = keys.iter().flat_map(|key| key.entry.key(entry));
-            values.any(|value| !value.is_empty())
+            Matching::Position(_) => plan.shape.read,
         };
         let in_place = || (0..entries.len()).map(Owned::Part).collect();
         for (owned, entry) in self
@@ -262,41 +243,19 @@ impl<'a> Opened<'a> {
             .iter_mut()
             .zip(entries)
         {
-            if matches!(owned, Owned::Part(part) if is_blank(self.parts[*part])) && has_key(entry) {
+            if matches!(owned, Owned::Part(part) if is_blank(self.parts[*part]))
+                && may_be_placeholder(entry)
+            {
                 *owned = Owned::Nothing;
             }
         }
     }
 
-    /// Returns the parts of `reply`, and the number of failures in its lists of statuses, without
-    /// matching either with entries.
-    pub(super) fn unpaired(
-        plan: &'a Plan,
-        shape: &SplitShape,
-        reply: Replies<'a>,
-    ) -> Result<(Vec<&'a [u8]>, usize), SplitError> {
-        let mut opened = Self::lists(plan, shape, reply.within)?;
-        let mut failures = 0;
-        for statuses in &mut opened.statuses {
-            if let Some(holder) = &statuses.list.holder {
-                statuses.gather(plan, &holder.steps, reply.whole)?;
-            }
-            for element in &statuses.elements {
-                let failure = statuses.list.status.failure(element);
-                failures += usize::from(failure.map_err(|why| plan.no_reply(why))?.is_some());
-            }
-        }
-        Ok((opened.parts, failures))
-    }
-
-    /// Returns how many failures the lists of statuses report for the caller entry `entry`.
-    pub(super) fn listed_failures(&self, entry: usize) -> usize {
-        let count = |statuses: &Statuses<'_>| {
-            let own = statuses.owned[self.sent(entry)].parts().iter();
-            own.filter(|element| statuses.failures[**element].is_some())
-                .count()
-        };
-        self.statuses.iter().map(count).sum()
+    /// Returns whether a list of statuses reports a failure for the sent entry `sent`.
+    pub(super) fn is_listed_as_failed(&self, sent: usize) -> bool {
+        self.statuses
+            .iter()
+            .any(|list| list.failure(sent).is_some())
     }
 
     /// Marks as unclear each entry whose part may be wrong or wrongly missing. That applies if the
@@ -341,6 +300,7 @@ impl<'a> Opened<'a> {
         let mut opened = Self {
             reply,
             parts: Vec::new(),
+            sent: 0,
             others: Vec::new(),
             number: shape.subresponse,
             wire: plan.shape.part_wire(),
@@ -385,21 +345,27 @@ impl<'a> Opened<'a> {
         if self.statuses.is_empty() {
             return None;
         }
-        let has_failed = |entry| self.statuses.iter().any(|s| s.failure(entry).is_some());
-        let survivors: Vec<_> = (0..sent).filter(|entry| !has_failed(*entry)).collect();
+        let survivors: Vec<_> = (0..sent)
+            .filter(|entry| !self.is_listed_as_failed(*entry))
+            .collect();
         (survivors.len() < sent).then_some(survivors)
     }
 
     /// Maps a caller entry to its sent entry.
     #[inline]
-    fn sent(&self, entry: usize) -> usize {
+    pub(super) fn sent(&self, entry: usize) -> usize {
         self.places.as_ref().map_or(entry, |places| places[entry])
     }
 
     /// Returns the parts of the caller entry `entry`.
     #[inline]
     pub(super) fn owned(&self, entry: usize) -> Cow<'_, Owned> {
-        let sent = self.sent(entry);
+        self.owned_by_sent(self.sent(entry))
+    }
+
+    /// Returns the parts of the sent entry `sent`.
+    #[inline]
+    pub(super) fn owned_by_sent(&self, sent: usize) -> Cow<'_, Owned> {
         match &self.owned {
             None => Cow::Owned(Owned::Part(sent)),
             Some(owned) => Cow::Borrowed(&owned[sent]),
@@ -519,60 +485,6 @@ fn spread(owned: Vec<Owned>, survivors: &[usize], sent: usize) -> Vec<Owned> {
         all[*entry] = own;
     }
     all
-}
-
-/// Checks the order of `parts` by the guessed fields in `clues`. Returns the parts of each entry,
-/// or `None` if parts should be matched by position. `entries` is lazy, because rebuilding the
-/// entries is unnecessary if no part has a guessed field.
-fn by_clues<'a>(
-    clues: &[Clue],
-    learned: &Learned,
-    trust: Trust,
-    entries: impl FnOnce() -> Vec<&'a [u8]>,
-    parts: &[&[u8]],
-    doubt: &mut Option<Doubt>,
-) -> Result<Option<Vec<Owned>>, Malformed> {
-    if parts.is_empty() && clues.iter().any(|clue| clue.identifies) {
-        return Ok(Some(vec![Owned::Nothing; entries().len()]));
-    }
-    if !has_clue(clues, parts)? {
-        return Ok(None);
-    }
-    let entries = entries();
-    let fit = fit(clues, trust, learned.reorders(), &entries, parts)?;
-    match fit {
-        Fit::InPlace => return Ok(None),
-        Fit::ByKey(_) => learned.reorders.store(true, Relaxed),
-        Fit::Unclear(_) => {}
-    }
-    Ok(Some(owned_by(fit, entries.len(), doubt)))
-}
-
-fn has_clue(clues: &[Clue], parts: &[&[u8]]) -> Result<bool, Malformed> {
-    for part in parts {
-        for clue in clues {
-            if clue.key.part.find(part)?.is_some() {
-                return Ok(true);
-            }
-        }
-    }
-    Ok(false)
-}
-
-/// Converts `fit` into the parts of each entry, and sets `doubt` accordingly. `entries` is the
-/// number of entries.
-fn owned_by(fit: Fit, entries: usize, doubt: &mut Option<Doubt>) -> Vec<Owned> {
-    match fit {
-        Fit::InPlace => (0..entries).map(Owned::Part).collect(),
-        Fit::ByKey(paired) => {
-            *doubt = paired.doubt;
-            paired.owned
-        }
-        Fit::Unclear(fields) => {
-            *doubt = Some(Doubt::Reordered(fields));
-            vec![Owned::Unclear; entries]
-        }
-    }
 }
 
 impl<'r> Statuses<'r> {

@@ -1,9 +1,9 @@
-//! Decides which part of a reply belongs to which entry, by index or by key. `opened.rs` uses this
-//! for the keys that the policy names, and `fit.rs` for guessed keys that are trusted.
+//! Decides which part of a reply belongs to which entry, by index or by key, for `opened.rs`.
 //!
-//! Keys are compared exactly first. Text keys that remain are then compared more loosely, as
-//! [`Likeness`] describes. For example, the entries `a, B, c` and the parts `users/c, b, a` are
-//! paired in three rounds: `a` exactly, `B` ignoring case, and `c` by the last path segment.
+//! Keys are compared exactly. Only if the rule promises that parts are in order, text keys that
+//! remain are then compared more loosely, as [`Likeness`] describes. For example, the entries
+//! `a, B, c` and the parts `users/c, b, a` are then paired in three rounds: `a` exactly, `B`
+//! ignoring case, and `c` by the last path segment.
 //!
 //! If the keys do not determine an entry's part, the entry is [`Owned::Unclear`].
 
@@ -85,7 +85,7 @@ pub(super) fn by_key(
     doubt: &mut Option<Doubt>,
 ) -> Result<Vec<Owned>, Malformed> {
     let column = match key {
-        [pair] => Column::of(pair, entries, parts)?,
+        [pair] => Column::of(pair, entries, parts, order.of_all)?,
         pairs => {
             let of = |side: fn(&KeyPair) -> &Path, messages: &[&[u8]]| {
                 let key = |message| composite(pairs.iter().map(side), message).map(Cow::Owned);
@@ -94,7 +94,7 @@ pub(super) fn by_key(
             Column {
                 entries: of(|pair| &pair.entry, entries)?,
                 parts: of(|pair| &pair.part, parts)?,
-                value: &ValueType::Bytes,
+                is_loose: false,
             }
         }
     };
@@ -121,14 +121,13 @@ pub(super) fn by_key(
     let needs_keyless = may_fail || column.entries.iter().any(|key| key.is_empty());
     let parts_to_match = (0..parts.len()).filter(|part| needs_keyless || !keyless(part));
     let mut pairing = Pairing::new(entries, parts);
-    let all = (0..entries.len()).collect();
-    pairing.refine(all, parts_to_match.collect(), &[&column], false);
+    pairing.pair(&column, parts_to_match.collect(), order.of_all);
     if order.of_each_key {
         pairing.pair_ties_in_order(&column);
-        *doubt = pairing.doubt(&[&column]);
+        *doubt = pairing.doubt(&column);
         return Ok(pairing.owned);
     }
-    *doubt = pairing.doubt(&[&column]);
+    *doubt = pairing.doubt(&column);
     // Given two entries with the same key, an upstream may process only one, so both are unclear.
     // (`Plan::match_keys` keeps writes with equal match keys out of the same batch.)
     let mut first = HashMap::new();
@@ -138,33 +137,6 @@ pub(super) fn by_key(
         }
     }
     Ok(pairing.owned)
-}
-
-/// The parts of each entry, and the doubt that the keys raise, if any.
-pub(super) struct Paired {
-    pub(super) owned: Vec<Owned>,
-    pub(super) doubt: Option<Doubt>,
-}
-
-/// Pairs `entries` with `parts` by the first of `columns`. The other columns resolve what remains
-/// ambiguous.
-pub(super) fn pair(columns: &[&Column<'_>], entries: &[&[u8]], parts: &[&[u8]]) -> Paired {
-    let mut pairing = Pairing::new(entries, parts);
-    let all = |len| (0..len).collect();
-    pairing.refine(all(entries.len()), all(parts.len()), columns, false);
-    Paired {
-        doubt: pairing.doubt(columns),
-        owned: pairing.owned,
-    }
-}
-
-/// Returns whether every part that has `key` repeats the value of some entry. Returns `None` if no
-/// part has the key, if an entry lacks it, or if a message is malformed.
-pub(super) fn is_echoed(key: &KeyPair, entries: &[&[u8]], parts: &[&[u8]]) -> Option<bool> {
-    let column = Column::of(key, entries, parts).ok()?;
-    let matches = column.matches();
-    let has_keys = !matches.is_empty() && column.entries.iter().all(|key| !key.is_empty());
-    has_keys.then(|| matches.iter().all(|(_, matched)| *matched))
 }
 
 /// Marks as unclear each group of entries whose keys differ only in case or surrounding spaces, if
@@ -206,17 +178,19 @@ enum Likeness {
 
 /// The values of one key in all entries and in all parts. An empty value means that the message has
 /// no key.
-pub(super) struct Column<'a> {
+struct Column<'a> {
     entries: Vec<Key<'a>>,
     parts: Vec<Key<'a>>,
-    value: &'a ValueType,
+    /// Whether keys that differ in case, spaces or a prefix may still be equal.
+    is_loose: bool,
 }
 
 impl<'a> Column<'a> {
-    pub(super) fn of(
+    fn of(
         key: &'a KeyPair,
         entries: &[&'a [u8]],
         parts: &[&'a [u8]],
+        is_in_order: bool,
     ) -> Result<Self, Malformed> {
         // If the parts are bare numbers, 0 is an ordinary key and not a placeholder.
         let has_zero = key.part.steps.is_empty() && matches!(key.part.value, ValueType::Number(_));
@@ -236,7 +210,7 @@ impl<'a> Column<'a> {
         Ok(Self {
             entries: of(&key.entry, entries)?,
             parts: of(&key.part, parts)?,
-            value: &key.entry.value,
+            is_loose: is_in_order && matches!(key.entry.value, ValueType::Text),
         })
     }
 
@@ -245,9 +219,10 @@ impl<'a> Column<'a> {
     }
 
     fn likenesses(&self) -> &'static [Likeness] {
-        match self.value {
-            ValueType::Text => &[Likeness::Equal, Likeness::Normalised, Likeness::LastSegment],
-            _ => &[Likeness::Equal],
+        if self.is_loose {
+            &[Likeness::Equal, Likeness::Normalised, Likeness::LastSegment]
+        } else {
+            &[Likeness::Equal]
         }
     }
 
@@ -285,69 +260,13 @@ impl<'a> Column<'a> {
     }
 
     /// Returns whether at least one part's key resembles some entry's.
-    pub(super) fn has_one_match(&self) -> bool {
+    fn has_one_match(&self) -> bool {
         self.matches().iter().any(|(_, matched)| *matched)
     }
 
     fn is_distinct(&self) -> bool {
         let mut seen = HashSet::with_capacity(self.entries.len());
         self.entries.iter().all(|key| seen.insert(key))
-    }
-
-    /// Returns whether the entries have distinct keys, and the parts have exactly those keys, in
-    /// any order.
-    pub(super) fn is_permutation(&self) -> bool {
-        let count = self.entries.len();
-        count == self.parts.len()
-            && self.likenesses().iter().any(|&likeness| {
-                let mut keys: HashSet<_> = (0..count)
-                    .map(|entry| self.entry(entry, likeness))
-                    .collect();
-                (0..count).all(|part| keys.remove(&self.part(part, likeness)))
-            })
-    }
-
-    /// Returns whether two entries have the same non-empty key.
-    pub(super) fn has_ties(&self) -> bool {
-        let mut seen = HashSet::with_capacity(self.entries.len());
-        (self.entries.iter()).any(|key| !key.is_empty() && !seen.insert(key))
-    }
-
-    pub(super) const fn is_number(&self) -> bool {
-        matches!(self.value, ValueType::Number(_))
-    }
-
-    /// Returns whether the entries have distinct keys, and each part has the key of the entry at
-    /// its position.
-    pub(super) fn is_in_place(&self) -> bool {
-        self.entries == self.parts && self.is_distinct()
-    }
-
-    /// Returns whether the keys of some parts form a cycle: two parts are swapped, or more are
-    /// rotated.
-    pub(super) fn has_cycle(&self) -> bool {
-        let count = self.entries.len().min(self.parts.len());
-        self.likenesses().iter().any(|&likeness| {
-            // Maps each entry's key to the key of the part at the same position.
-            let steps = (0..count).map(|at| (self.entry(at, likeness), self.part(at, likeness)));
-            let mut steps: HashMap<_, _> = steps
-                .filter(|(from, to)| from != to && !from.is_empty())
-                .collect();
-            (0..count).any(|start| {
-                let (mut key, mut path) = (self.entry(start, likeness), HashSet::new());
-                while let Some(next) = steps.remove(&key) {
-                    path.insert(std::mem::replace(&mut key, next));
-                }
-                path.contains(&key)
-            })
-        })
-    }
-
-    /// Returns whether some keys form a cycle, and no part has the key of the entry at its
-    /// position.
-    pub(super) fn is_deranged(&self) -> bool {
-        let has_own = |part: usize| !self.parts[part].is_empty() && self.is_like_own(part);
-        self.has_cycle() && !(0..self.parts.len()).any(has_own)
     }
 
     /// Returns whether the key of `part` resembles that of the entry at the same position.
@@ -357,24 +276,8 @@ impl<'a> Column<'a> {
         part < self.entries.len() && self.likenesses().iter().any(is_like)
     }
 
-    /// Returns whether every non-empty value occurs at most as often in the parts as in the
-    /// entries.
-    pub(super) fn only_repeats(&self) -> bool {
-        self.likenesses().iter().any(|&likeness| {
-            let mut left: HashMap<_, usize> = HashMap::new();
-            for entry in 0..self.entries.len() {
-                *left.entry(self.entry(entry, likeness)).or_default() += 1;
-            }
-            let mut keyed = (0..self.parts.len()).filter(|part| !self.parts[*part].is_empty());
-            keyed.all(|part| {
-                let count = left.get_mut(&self.part(part, likeness)).filter(|n| **n > 0);
-                count.map(|count| *count -= 1).is_some()
-            })
-        })
-    }
-
     /// Returns whether some part has the key of an entry at another position.
-    pub(super) fn has_moved_part(&self) -> bool {
+    fn has_moved_part(&self) -> bool {
         let is_anothers = |(part, matched)| matched && !self.is_like_own(part);
         self.has_displaced_key() || self.matches().into_iter().any(is_anothers)
     }
@@ -387,19 +290,6 @@ impl<'a> Column<'a> {
         self.parts.iter().enumerate().any(|(part, key)| {
             !key.is_empty() && self.entries.get(part) != Some(key) && wanted.contains(key)
         })
-    }
-
-    /// Returns whether the upstream seems to have replaced a key with a number of its own: there
-    /// are more unmatched numbers than entries without a key. Such numbers may equal the keys of
-    /// other entries by chance.
-    pub(super) fn has_assigned_number(&self) -> bool {
-        let is_number = |part: usize| match self.value {
-            ValueType::Number(_) => true,
-            _ => self.parts[part].iter().all(u8::is_ascii_digit),
-        };
-        let matches = self.matches().into_iter();
-        let assigned = matches.filter(|(part, matched)| !matched && is_number(*part));
-        assigned.count() > self.entries.iter().filter(|key| key.is_empty()).count()
     }
 }
 
@@ -454,14 +344,12 @@ impl<'a> Pairing<'a> {
         }
     }
 
-    /// Returns a doubt if the keys in `columns` contradict the entries: an entry has several parts,
+    /// Returns a doubt if the keys in `column` contradict the entries: an entry has several parts,
     /// or a part matches no entry while an entry lacks a part. A part may then carry another
     /// entry's key.
-    fn doubt(&self, columns: &[&Column<'_>]) -> Option<Doubt> {
+    fn doubt(&self, column: &Column<'_>) -> Option<Doubt> {
         let is_exact = |(entry, owned): (usize, &Owned)| match owned {
-            Owned::Part(part) => columns
-                .iter()
-                .any(|it| it.entries[entry] == it.parts[*part]),
+            Owned::Part(part) => column.entries[entry] == column.parts[*part],
             _ => false,
         };
         if self.owned.iter().enumerate().all(is_exact) {
@@ -471,95 +359,102 @@ impl<'a> Pairing<'a> {
             return Some(Doubt::Repeated);
         }
         let mut is_asked: Vec<_> = self.parts.iter().map(|part| part.is_empty()).collect();
-        for (part, matched) in columns.iter().flat_map(|column| column.matches()) {
+        for (part, matched) in column.matches() {
             is_asked[part] |= matched;
         }
         let has_none = |entry: usize| !self.owned[entry].parts().iter().any(|part| is_asked[*part]);
         // The upstream may assign a key that an entry leaves empty.
-        let has_key = |entry: &usize| columns.iter().any(|it| !it.entries[*entry].is_empty());
+        let has_key = |entry: &usize| !column.entries[*entry].is_empty();
         let lacks = (0..self.entries.len()).filter(has_key).any(has_none);
         (lacks && is_asked.contains(&false)).then_some(Doubt::Unasked)
     }
 
-    /// Groups `entries` and `parts` by the first of `columns`, and recurses into each group with
-    /// the remaining columns. `share_key` says whether an earlier column has matched them as a
-    /// group.
-    fn refine(
-        &mut self,
-        mut entries: Vec<usize>,
-        mut parts: Vec<usize>,
-        columns: &[&Column<'_>],
-        share_key: bool,
-    ) {
+    /// Pairs all entries with the `parts` that have their keys in `column`. `is_in_order` says
+    /// whether the rule promises the order of the parts.
+    fn pair(&mut self, column: &Column<'_>, mut parts: Vec<usize>, is_in_order: bool) {
+        let mut entries = Vec::from_iter(0..self.entries.len());
+        for &likeness in column.likenesses() {
+            let mut groups: HashMap<_, (Vec<_>, Vec<_>)> = HashMap::new();
+            for entry in entries.drain(..) {
+                let key = column.entry(entry, likeness);
+                groups.entry(key).or_default().0.push(entry);
+            }
+            for part in parts.drain(..) {
+                let key = column.part(part, likeness);
+                groups.entry(key).or_default().1.push(part);
+            }
+            for (key, (own_entries, own_parts)) in groups {
+                if key.is_empty() || own_entries.is_empty() || own_parts.is_empty() {
+                    entries.extend(own_entries);
+                    parts.extend(own_parts);
+                } else {
+                    self.pair_group(own_entries, own_parts);
+                }
+            }
+            entries.sort_unstable();
+            parts.sort_unstable();
+        }
+        self.pair_rest(column, entries, &parts, is_in_order);
+    }
+
+    /// Pairs `entries` and `parts` that all have one key, as far as the result cannot be wrong.
+    fn pair_group(&mut self, entries: Vec<usize>, parts: Vec<usize>) {
         let are_equal =
             |all: &[&[u8]], some: &[usize]| some.iter().all(|i| all[*i] == all[some[0]]);
-        let one_each = entries.len() == parts.len();
-        match (&entries[..], &parts[..], columns) {
-            (_, [], _) => entries.iter().for_each(|e| self.owned[*e] = Owned::Nothing),
-            ([], ..) => {}
-            ([entry], [_, _, ..], _) if share_key => self.owned[*entry] = Owned::Parts(parts),
-            (_, [part], _) if share_key && are_equal(self.entries, &entries) => {
+        let are_entries_equal = are_equal(self.entries, &entries);
+        match (&entries[..], &parts[..]) {
+            ([entry], [_, _, ..]) => self.owned[*entry] = Owned::Parts(parts),
+            (_, [part]) if are_entries_equal => {
                 (entries.iter()).for_each(|entry| self.owned[*entry] = Owned::Part(*part));
             }
-            _ if share_key
-                && one_each
-                && (are_equal(self.entries, &entries) || are_equal(self.parts, &parts)) =>
+            _ if entries.len() == parts.len()
+                && (are_entries_equal || are_equal(self.parts, &parts)) =>
             {
                 for (entry, part) in entries.into_iter().zip(parts) {
                     self.owned[entry] = Owned::Part(part);
                 }
             }
-            // Pair the last entry and part by elimination, if the reply has as many parts as
-            // entries.
-            ([entry], [part], []) if self.entries.len() == self.parts.len() => {
-                self.owned[*entry] = Owned::Part(*part);
-            }
-            (_, _, []) => {}
-            (_, _, [column, rest @ ..]) => {
-                for &likeness in column.likenesses() {
-                    let mut groups: HashMap<_, (Vec<_>, Vec<_>)> = HashMap::new();
-                    for entry in entries.drain(..) {
-                        let key = column.entry(entry, likeness);
-                        groups.entry(key).or_default().0.push(entry);
-                    }
-                    for part in parts.drain(..) {
-                        let key = column.part(part, likeness);
-                        groups.entry(key).or_default().1.push(part);
-                    }
-                    for (key, (own_entries, own_parts)) in groups {
-                        if key.is_empty() || own_entries.is_empty() || own_parts.is_empty() {
-                            entries.extend(own_entries);
-                            parts.extend(own_parts);
-                        } else {
-                            self.refine(own_entries, own_parts, rest, true);
-                        }
-                    }
-                    entries.sort_unstable();
-                    parts.sort_unstable();
-                }
-                self.refine_rest(entries, parts, (column, rest), share_key);
-            }
+            _ => {}
         }
     }
 
-    /// Pairs the entries and parts that `column` left unmatched, because they have no key or one
-    /// that the other side lacks.
-    fn refine_rest(
+    /// Pairs the `entries` and `parts` that are left, because they have no key or one that the
+    /// other side lacks.
+    fn pair_rest(
         &mut self,
-        entries: Vec<usize>,
-        parts: Vec<usize>,
-        (column, rest): (&Column<'_>, &[&Column<'_>]),
-        share_key: bool,
+        column: &Column<'_>,
+        mut entries: Vec<usize>,
+        parts: &[usize],
+        is_in_order: bool,
     ) {
-        // A default key, such as 0, looks absent in both the entry and its part, so pair those two.
-        let (keyless, keyed): (Vec<_>, Vec<_>) =
-            entries.iter().partition(|e| column.entries[**e].is_empty());
-        if let ([entry], [part]) = (&keyless[..], &parts[..])
-            && column.parts[*part].is_empty()
-        {
-            self.owned[*entry] = Owned::Part(*part);
-            return self.refine(keyed, Vec::new(), rest, share_key);
+        let is_keyless = |entry: &usize| column.entries[*entry].is_empty();
+        if let [part] = *parts {
+            let has_key = !column.parts[part].is_empty();
+            let keyless = Vec::from_iter(entries.iter().copied().filter(is_keyless));
+            let has_one_each = self.entries.len() == self.parts.len();
+            let owner = match (&keyless[..], &entries[..]) {
+                // A default key, such as 0, looks absent in both the entry and its part.
+                ([entry], _) if !has_key => *entry,
+                // Pair the last entry and part by elimination, unless their keys differ: the part
+                // may then be a further record, and the entry may have none.
+                (_, [entry])
+                    if has_one_each
+                        && (!has_key
+                            || is_keyless(entry)
+                            || is_in_order
+                            || self.entries.len() == 1) =>
+                {
+                    *entry
+                }
+                _ => return,
+            };
+            self.owned[owner] = Owned::Part(part);
+            entries.retain(|entry| *entry != owner);
+        } else if !parts.is_empty() {
+            return;
         }
-        self.refine(entries, parts, rest, false);
+        for entry in entries {
+            self.owned[entry] = Owned::Nothing;
+        }
     }
 }

@@ -8,9 +8,9 @@ use super::{
     split::{Divided, Failure},
 };
 use crate::{
-    encoding::records,
+    encoding::{key_hash, records},
     plan::{
-        ErrorRule,
+        ErrorRule, Plan,
         table::{Layout, Role, Table},
     },
     request::{
@@ -18,6 +18,33 @@ use crate::{
         rows::{Node, read, rows_of, write},
     },
 };
+
+impl Plan {
+    /// Returns a hash of the shapes that one row has in the tensors of `reply`. Returns `None`
+    /// unless the reply has exactly `rows` rows.
+    pub fn row_shapes(&self, reply: &[u8], rows: u32) -> Option<u64> {
+        let (_, tree) = read::tree(
+            &self.shape.table.as_ref()?.reply,
+            reply,
+            Some(rows as usize),
+        )?;
+        Some(shapes(&tree))
+    }
+}
+
+/// Hashes the shapes in `tree`. The hashes are summed, because servers list their outputs in any
+/// order.
+fn shapes(tree: &[Node<'_>]) -> u64 {
+    let hashes = tree.iter().map(|node| match node {
+        Node::Shape(_, sizes) => {
+            let sizes: Vec<u8> = sizes.iter().flat_map(|it| it.to_le_bytes()).collect();
+            key_hash([&sizes[..]])
+        }
+        Node::Message(_, within) => shapes(within),
+        _ => 0,
+    });
+    hashes.fold(0, u64::wrapping_add)
+}
 
 impl Table {
     /// Gives each of `pieces` its own rows of `reply`.

@@ -13,10 +13,9 @@ use bytes::{Bytes, BytesMut};
 
 use super::{
     doubt::Doubt,
-    fit::Trust,
     opened::{Opened, Replies},
     pairing::Owned,
-    summary::Failed,
+    tally::Counted,
 };
 use crate::{
     encoding::{Kind, Malformed, Step, ValueType, WireType, put_record, records},
@@ -62,6 +61,9 @@ pub enum Divided {
     /// The reply reports an error that only some entries may have caused, so the batch should be
     /// bisected.
     Rejected(EntryStatus),
+    /// The reply reports an error for a shared batch of writes, which must not be resent. The error
+    /// may concern only one of the callers.
+    Failed(EntryStatus),
 }
 
 /// Why a caller gets no part.
@@ -91,6 +93,14 @@ pub struct Findings {
 /// A caller's reply as a range of the shared buffer, which is still being written, or its failure.
 pub(super) type Draft = Result<Range<usize>, Failure>;
 
+/// An error of the whole batch that a reply reports.
+struct Failed<'a> {
+    rule: &'a ErrorRule,
+    /// The service's own code.
+    code: i64,
+    status: EntryStatus,
+}
+
 impl Plan {
     /// Splits the `reply` to a batch that was merged from `pieces`.
     ///
@@ -113,7 +123,9 @@ impl Plan {
             Divided::Each(parts) => {
                 Parts::Each(parts.into_iter().map(|p| p.map_err(status)).collect())
             }
-            Divided::Rejected(status) => Parts::Each(vec![Err(status); pieces.len()]),
+            Divided::Rejected(status) | Divided::Failed(status) => {
+                Parts::Each(vec![Err(status); pieces.len()])
+            }
         })
     }
 
@@ -131,11 +143,10 @@ impl Plan {
         pieces: &[&Piece],
         is_whole: bool,
     ) -> Result<Divided, SplitError> {
-        let trust = Trust::by_names(&self.shape);
-        self.examine(reply, pieces, is_whole, trust, &mut Findings::default())
+        self.examine(reply, pieces, is_whole, &mut Findings::default())
     }
 
-    /// Splits `reply` like `divide`, with the given `trust` in guessed keys. Records its
+    /// Splits `reply` like `divide`, and records its
     /// observations about the reply in `findings`.
     ///
     /// # Errors
@@ -145,23 +156,9 @@ impl Plan {
         reply: &Bytes,
         pieces: &[&Piece],
         is_whole: bool,
-        trust: Trust,
         findings: &mut Findings,
     ) -> Result<Divided, SplitError> {
-        let divided = match self.without_unsafe_fields(reply, pieces) {
-            None => self.parts(reply, pieces, is_whole, trust, findings)?,
-            Some((rest, doubt)) => {
-                // Reads fail here, so that they are resent. A write cannot be resent, so its caller
-                // gets the reply without the unsafe fields.
-                let divided = if self.shape.read {
-                    Divided::Each(vec![Err(unclear()); pieces.len()])
-                } else {
-                    self.parts(&rest, pieces, is_whole, trust, findings)?
-                };
-                findings.doubt = Some(doubt);
-                divided
-            }
-        };
+        let divided = self.parts(reply, pieces, is_whole, findings)?;
         if !self.returns_call_id() {
             return Ok(divided);
         }
@@ -173,7 +170,7 @@ impl Plan {
             }
             Divided::Same(reply) => vec![Ok(reply); pieces.len()],
             Divided::Each(parts) => parts,
-            Divided::Rejected(_) => return Ok(divided),
+            Divided::Rejected(_) | Divided::Failed(_) => return Ok(divided),
         };
         let named = parts.into_iter().zip(pieces);
         Ok(Divided::Each(
@@ -183,27 +180,20 @@ impl Plan {
         ))
     }
 
-    /// Does the work of `examine`, apart from removing unsafe fields and restoring call ids.
+    /// Does the work of `examine`, apart from restoring call ids.
     fn parts(
         &self,
         reply: &Bytes,
         pieces: &[&Piece],
         is_whole: bool,
-        trust: Trust,
         Findings {
             doubt,
             errors,
             unanswered,
         }: &mut Findings,
     ) -> Result<Divided, SplitError> {
-        let failed = self.error_in(reply, pieces)?;
-        if let Some(Failed {
-            rule,
-            code,
-            status,
-            is_copied,
-        }) = &failed
-        {
+        let failed = self.error_in(reply)?;
+        if let Some(Failed { rule, code, status }) = &failed {
             let listed = |codes: &Vec<i64>| codes.is_empty() || codes.contains(code);
             if pieces.len() > 1 && (self.shape.read || rule.bisect.as_ref().is_some_and(listed)) {
                 return Ok(Divided::Rejected(status.clone()));
@@ -216,7 +206,10 @@ impl Plan {
             {
                 return Ok(Divided::Each(vec![Err(Failure::Alone); pieces.len()]));
             }
-            if !is_copied {
+            if pieces.len() > 1 && !(rule.is_copied && rule.is_shared) {
+                return Ok(Divided::Failed(status.clone()));
+            }
+            if !rule.is_copied {
                 let failure = match self.shape.read {
                     true => Failure::Alone,
                     false => Failure::Status(status.clone()),
@@ -227,20 +220,33 @@ impl Plan {
         for held in &self.shape.reply.require {
             self.check(held, reply)?;
         }
+        let mut unknown = self.unknown_copied_field(reply, pieces.len());
+        // Counts are read from the whole reply, since the rule may remove them.
+        let (whole, reply) = (reply, &self.without_removed_fields(reply)?);
+        if self.shape.reply.split.is_none()
+            && let Some(unknown) = unknown
+        {
+            return Ok(all_in_doubt(unknown, pieces, doubt));
+        }
         if let Some(table) = &self.shape.table {
             return Ok(table.split(reply, pieces, failed.map(|failed| failed.rule), doubt));
         }
         let Some(shape) = &self.shape.reply.split else {
-            // Check the counts only if the reply has no error, which would explain any count.
-            if failed.is_none()
-                && let Some(count) = self.wrong_count(reply, pieces)?
-            {
-                let failure =
-                    Failure::Unmatched(format!("the call may have taken effect: {count}"));
-                *doubt = Some(count);
-                return Ok(Divided::Each(vec![Err(failure); pieces.len()]));
+            // An error explains any count.
+            if failed.is_some() || self.shape.tallies.is_empty() {
+                return Ok(Divided::Same(reply.clone()));
             }
-            return Ok(Divided::Same(self.without_dropped_fields(reply)?));
+            let sent = self.entries(pieces).len();
+            if let Some(tally) = self.wrong_tally(whole, Counted::all_stored(sent), pieces.len())? {
+                return Ok(all_in_doubt(tally, pieces, doubt));
+            }
+            if !self.returns_tally() {
+                return Ok(Divided::Same(reply.clone()));
+            }
+            let mut parts = vec![Ok(reply.clone()); pieces.len()];
+            let count = |own: Range<usize>| Counted::all_stored(own.len());
+            self.keep_own_tallies(whole, (pieces, sent), count, &mut parts)?;
+            return Ok(Divided::Each(parts));
         };
         let mut out = BytesMut::with_capacity(2 * reply.len());
         let holder = self.shape.parts_holder.as_ref();
@@ -269,9 +275,11 @@ impl Plan {
             whole: reply,
             within: &within,
         };
-        let opened = Opened::of(self, shape, replies, pieces, failed.is_some(), trust, doubt)?;
-        let mut unknown = opened.others.iter().find_map(|it| {
-            Doubt::of_fields(&within[it.start..it.end], self.shape.known.reply.as_ref())
+        let opened = Opened::of(self, shape, replies, pieces, failed.is_some(), doubt)?;
+        unknown = unknown.or_else(|| {
+            opened.others.iter().find_map(|it| {
+                Doubt::of_fields(&within[it.start..it.end], self.shape.known.reply.as_ref())
+            })
         });
         unknown = unknown.or_else(|| Doubt::of_envelope(self, reply));
         let is_complete = is_whole && failed.is_none();
@@ -310,16 +318,20 @@ impl Plan {
             }
             drafts.push(written.map(|()| start..out.len()));
         }
-        if unknown.is_some() && self.shape.read {
-            drafts.fill(Err(unclear()));
+        let checks_counts = is_complete && !self.shape.tallies.is_empty();
+        let mut wrong = unknown;
+        if wrong.is_none() && checks_counts {
+            wrong = self.wrong_tally(whole, self.count(&opened, 0..opened.sent), pieces.len())?;
         }
-        *doubt = doubt.take().or(unknown);
-        if is_complete && let Some(tally) = self.wrong_tally(reply, &opened, pieces, &drafts)? {
-            let failure = Failure::Unmatched(format!("the call may have taken effect: {tally}"));
-            for draft in drafts.iter_mut().filter(|draft| draft.is_ok()) {
-                *draft = Err(failure.clone());
+        if let Some(wrong) = wrong {
+            // A writer whose entry has failed keeps that status. A read is resent in any case.
+            for draft in drafts
+                .iter_mut()
+                .filter(|draft| draft.is_ok() || self.shape.read)
+            {
+                *draft = Err(in_doubt(&wrong));
             }
-            doubt.get_or_insert(tally);
+            doubt.get_or_insert(wrong);
         }
         let out = out.freeze();
         let parts = drafts.into_iter().map(|draft| Ok(out.slice(draft?)));
@@ -339,25 +351,20 @@ impl Plan {
                 opened.keep_own_statuses(if is_legacy { 0..0 } else { own }, part);
             }
         }
-        self.keep_own_summaries(reply, &opened, pieces, &mut parts);
+        let count = |own: Range<usize>| self.count(&opened, own.map(|entry| opened.sent(entry)));
+        self.keep_own_tallies(whole, (pieces, opened.sent), count, &mut parts)?;
         Ok(Divided::Each(parts))
     }
 
-    /// Returns the error of the whole batch that `reply` reports, if any. A summary of failures
-    /// that the parts do not account for is such an error too.
-    fn error_in(&self, reply: &[u8], pieces: &[&Piece]) -> Result<Option<Failed<'_>>, SplitError> {
+    /// Returns the error of the whole batch that `reply` reports, if any.
+    fn error_in(&self, reply: &[u8]) -> Result<Option<Failed<'_>>, SplitError> {
         for rule in &self.shape.errors {
             let failure = rule.status.failure(reply);
             if let Some((code, status)) = failure.map_err(|why| self.no_reply(why))? {
-                return Ok(Some(Failed {
-                    rule,
-                    code,
-                    status,
-                    is_copied: rule.is_copied,
-                }));
+                return Ok(Some(Failed { rule, code, status }));
             }
         }
-        self.unexplained_summary(reply, pieces)
+        Ok(None)
     }
 
     /// Returns whether the error `code` of `entry` only means that the record is absent: its part
@@ -566,6 +573,18 @@ pub(super) fn unclear() -> Failure {
          taken effect; see reply.match in the policy"
             .into(),
     )
+}
+
+/// Returns the failure for a caller whose reply is in `doubt`.
+fn in_doubt(doubt: &Doubt) -> Failure {
+    Failure::Unmatched(format!("the call may have taken effect: {doubt}"))
+}
+
+/// Fails all `pieces` because of `why`, and records it as the reply's `doubt`.
+fn all_in_doubt(why: Doubt, pieces: &[&Piece], doubt: &mut Option<Doubt>) -> Divided {
+    let failure = in_doubt(&why);
+    *doubt = Some(why);
+    Divided::Each(vec![Err(failure); pieces.len()])
 }
 
 const fn plain(code: i32, message: String) -> EntryStatus {

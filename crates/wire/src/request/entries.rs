@@ -121,26 +121,18 @@ impl Plan {
     /// not contain such a key twice, because the reply could not distinguish the two entries.
     /// Returns `None` if the method allows repeated keys.
     pub(crate) fn match_keys(&self, piece: &Piece) -> Option<Keys> {
-        let (fields, is_guessed): (Vec<_>, _) = match &self.shape.matching {
-            Matching::Key(_) if self.shape.generated_id.is_some() || self.shape.is_sequential => {
-                return None;
-            }
-            Matching::Key(pairs) => (pairs.iter().map(|pair| &pair.entry).collect(), false),
-            Matching::Position(clues) if piece.learned.reorders() => {
-                let clues = clues.iter().filter(|clue| clue.identifies);
-                let clues = clues.filter(|clue| !clue.is_whole_entry);
-                (clues.map(|clue| &clue.key.entry).collect(), true)
-            }
-            Matching::Position(_) | Matching::Index(_) => return None,
+        let Matching::Key(pairs) = &self.shape.matching else {
+            return None;
         };
+        if self.shape.generated_id.is_some() || self.shape.is_sequential {
+            return None;
+        }
         let entries = self.entries(&[piece]);
         let mut keys = Keys::default();
         for entry in entries.iter() {
             // The scan has already validated the entry.
-            let key = composite(fields.iter().copied(), entry).unwrap_or_default();
-            if !(is_guessed && key.is_empty()) {
-                keys.push(key_hash([&key[..]]));
-            }
+            let key = composite(pairs.iter().map(|pair| &pair.entry), entry).unwrap_or_default();
+            keys.push(key_hash([&key[..]]));
         }
         Some(keys)
     }

@@ -3,6 +3,7 @@
 //! `scan.rs` validates each message and makes a [`Piece`] of it. `partition.rs` computes the bytes
 //! that decide which pieces may share a batch, and `merge.rs` writes those pieces as one message.
 
+mod apart;
 mod call_id;
 mod entries;
 mod merge;

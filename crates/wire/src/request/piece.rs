@@ -140,11 +140,16 @@ impl Piece {
         self.keys.as_slice()
     }
 
-    /// Returns the hashes of the keys that no other entry of the batch may have, because parts are
-    /// matched by key. If this is `None`, the plan may still require distinct `key_hashes`.
+    /// Returns the hashes that no other call of the batch may have. `has_distinct_keys` says whether
+    /// the plan's [`KeyUse`](crate::KeyUse) is `Distinct`.
+    #[inline]
     #[must_use]
-    pub fn match_keys(&self) -> Option<&[u64]> {
-        self.apart.as_deref().map(Keys::as_slice)
+    pub fn apart_keys(&self, has_distinct_keys: bool) -> &[u64] {
+        match &self.apart {
+            Some(keys) => keys.as_slice(),
+            None if has_distinct_keys => self.key_hashes(),
+            None => &[],
+        }
     }
 
     /// Returns the bound on batch size that was learned from the method's replies, or `None` if

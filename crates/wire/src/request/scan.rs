@@ -99,6 +99,23 @@ impl Plan {
         }
     }
 
+    /// Returns the advice of each [`Caution`](crate::Caution) whose field `message` sets.
+    pub fn advice_for<'a>(&'a self, message: &'a [u8]) -> impl Iterator<Item = &'a str> {
+        fn has(message: &[u8], path: &[u32]) -> bool {
+            let Some((number, further)) = path.split_first() else {
+                return true;
+            };
+            let mut fields = record::records(message).flatten();
+            fields.any(|field| field.number == *number && has(field.payload(message), further))
+        }
+        let met = self
+            .shape
+            .cautions
+            .iter()
+            .filter(|caution| has(message, &caution.path));
+        met.map(|caution| &*caution.advice)
+    }
+
     pub(super) fn scan_all(
         &self,
         message: &Bytes,
@@ -163,10 +180,17 @@ impl Plan {
             apart: None,
             learned: Arc::clone(learned),
         };
-        Ok(match self.has_parts {
-            false => Scan::Merge(piece),
-            true => self.with_parts(piece),
-        })
+        let mut scan = if self.has_parts {
+            self.with_parts(piece)
+        } else {
+            Scan::Merge(piece)
+        };
+        if !self.shape.apart_by.is_empty()
+            && let Scan::Merge(piece) = &mut scan
+        {
+            self.add_apart_values(piece);
+        }
+        Ok(scan)
     }
 
     /// Scans a request that has a top-level list of entries, or the single form.

@@ -403,6 +403,7 @@ pub(super) fn errors(
             name: error.field.value.clone(),
             numbers: fields::numbers(&steps),
             is_copied: envelope.gives(&place),
+            is_shared: false,
             status,
             bisect,
         };

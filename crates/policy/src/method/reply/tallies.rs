@@ -33,6 +33,7 @@ pub(super) fn classify(file: &MethodFile, reply: &Place, rows: &mut Rows) -> Vec
         let mut replies = releases.map(|reply| Place::root(Kind::Message(reply)));
         let is_optional = place.steps.last().is_some_and(|it| it.supports_presence());
         let tally = Tally {
+            in_own_reply: None,
             at: place.path(),
             of: *of,
             may_be_absent: is_optional || replies.any(|reply| locate(&reply, &path.value).is_err()),

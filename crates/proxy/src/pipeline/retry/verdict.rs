@@ -10,7 +10,12 @@ use tonic::Status;
 use super::{Below, Part, Recovering, attempt::Share};
 use crate::{
     breaker::{Codes, Event, Evidence, Harm, Trigger},
-    call::{BatchReply, Call, Cause, Failure, batch_span, cause, fingerprint},
+    call::{
+        BatchReply, Call, Cause, Failure, batch_span, cause,
+        codes::Topic,
+        fingerprint,
+        shared_error::{Fate, for_sharers},
+    },
 };
 
 impl<S: Below> Recovering<S> {
@@ -86,28 +91,43 @@ impl<S: Below> Recovering<S> {
         }
     }
 
-    /// Handles a shared write that failed with `status` because of one of its records. Remembers
-    /// the calls of `share`, so that their retries go unbatched, and reports the failure to the
-    /// breaker. Returns the status for the callers.
-    pub(super) fn report_conflict(&self, share: &Share, status: Status) -> Status {
+    /// Handles a shared write that failed with a `status` that one of its entries may have caused.
+    /// Remembers the calls of `share`, so that their retries go unbatched, and reports the failure
+    /// to the breaker.
+    pub(super) fn report_conflict(&self, share: &Share, status: &Status) {
         let calls = &self.batch.requests[share.places.clone()];
         let Some(knowledge) = calls[0].knowledge() else {
-            return status;
+            return;
         };
         let (scope, plan) = (calls[0].scope(), &knowledge.subject.plan);
         let of_call = |call: &Call| fingerprint(scope, plan, &call.piece);
         knowledge
             .conflicts
             .remember(&Vec::from_iter(calls.iter().map(of_call)));
+        let failure = Failure::of(status);
+        if failure.topic() != Topic::Record {
+            // The batch method may reject every batch in this way, as one does that lacks a
+            // permission.
+            return self.report_failure(failure, calls.len());
+        }
         let evidence = Evidence::new(Trigger::Conflict, "a shared batch failed");
-        let evidence = evidence.with_status(&status).see("on_error.bisect");
+        let evidence = evidence.with_status(status).see("on_error.atomic");
         self.report_event(&Event::failed(calls.len(), self.sent, evidence));
-        // Do not pass `status` on: each client would take it as an answer about its own record, and
-        // often as success.
-        Status::unknown(
-            "the upstream refused this call's batch because of one of its records, which may be \
-             another call's; whether this call took effect is unknown. Call again for an answer of its own",
-        )
+    }
+
+    /// Returns the status for the callers of `share`, whose last attempt had `calls` calls and
+    /// failed with `status`.
+    pub(super) fn for_callers(&self, share: &Share, calls: usize, status: Status) -> Status {
+        if calls == 1 || self.errors().merges_equal() {
+            return status;
+        }
+        let fate = match self.errors().fate(&status) {
+            Fate::NotApplied if share.unknown.is_some() => Fate::MayBeApplied,
+            fate => fate,
+        };
+        let _entered = batch_span(&self.batch.requests).entered();
+        tracing::debug!(code = ?status.code(), text = ?status.message(), "a shared batch failed");
+        for_sharers(status, fate)
     }
 
     /// Records whether an unbatched resend confirmed an error in a shared reply. The reply had
@@ -128,13 +148,7 @@ impl<S: Below> Recovering<S> {
         let own_code = match own.as_ref().map_err(Failure::of_part) {
             Ok(reply) if plan.is_direct(&[&call.piece]) => {
                 let mut findings = Findings::default();
-                _ = plan.examine(
-                    reply,
-                    &[&call.piece],
-                    true,
-                    knowledge.trust(),
-                    &mut findings,
-                );
+                _ = plan.examine(reply, &[&call.piece], true, &mut findings);
                 findings.errors.first().map(|(_, code)| *code)
             }
             Ok(_) => None,

@@ -32,7 +32,6 @@ use super::{
 use crate::{
     connected::Pinned,
     http2::{FrameFilter, Received, Unread, Windows},
-    upstream::omitted,
 };
 
 /// The initial flow-control window of a stream, which bounds the unread bytes of one reply.
@@ -72,8 +71,6 @@ pub(crate) struct Connection {
     pub(crate) served: Mutex<Vec<String>>,
     /// When ferry last requested descriptors on this connection.
     pub(crate) reflected: Mutex<Option<Instant>>,
-    /// What is known about the fields that replies on this connection omit.
-    pub(crate) omitted: omitted::Answers,
     /// Whether the connection was opened or has carried a call since the last `was_used`.
     used: AtomicBool,
     /// The number of open health checks.
@@ -283,7 +280,6 @@ impl Connection {
             state,
             served: Mutex::default(),
             reflected: Mutex::default(),
-            omitted: omitted::Answers::default(),
             used: AtomicBool::new(true),
             own_calls: AtomicUsize::new(0),
             made: Instant::now(),

@@ -1,0 +1,101 @@
+//! Replaces the error of a shared batch with one that each of its callers may get. The upstream's
+//! text, details and trailers may describe another caller's request.
+//!
+//! Recovery, the breaker and the limit read the original status, so this step comes last.
+
+use ferry_wire::{Shape, frame::STATUS_NAMES};
+use http::HeaderMap;
+use tonic::{Code, Status};
+
+use super::{Asked, Cause, GatewayFailure, ReplyMetadata, cause, codes::Topic, status::PUSHBACK};
+use crate::call::Failure;
+
+/// What the upstream did with a batch that it failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Fate {
+    /// The batch was a read.
+    Read,
+    /// The batch was a write, and the rule promises that the upstream applied nothing of it.
+    NotApplied,
+    /// The batch was a write, of which the upstream may have applied any part.
+    MayBeApplied,
+}
+
+impl Fate {
+    /// Returns the fate of a batch under a rule of this `shape`, whose only attempt got `status`.
+    pub(crate) fn of(shape: &Shape, status: &Status) -> Self {
+        let is_own_status = matches!(cause(status), Some(Cause::Upstream { .. }));
+        if shape.read {
+            Self::Read
+        } else if shape.is_atomic && is_own_status && Topic::of(status.code()).blames_entry() {
+            Self::NotApplied
+        } else {
+            Self::MayBeApplied
+        }
+    }
+}
+
+/// Returns the status for each caller of a shared batch that failed with `status`.
+///
+/// ferry's own statuses stay as they are. So do those that describe the server or the credentials,
+/// which all callers of a batch share; etcd's client renews its token by such a text. A writer gets
+/// UNKNOWN in place of a status that an entry can cause, which it would take for the answer about
+/// its own record.
+pub(crate) fn for_sharers(status: Status, fate: Fate) -> Status {
+    let (number, sent) = match cause(&status) {
+        Some(Cause::Upstream { code, sent, .. }) => (*code, sent.as_ref()),
+        Some(Cause::Gateway(GatewayFailure {
+            sent: Some(sent), ..
+        })) => (status.code() as i32, Some(sent)),
+        Some(Cause::FailedInReply(code)) => (*code, None),
+        _ => return status,
+    };
+    let topic = Failure::of(&status).topic();
+    let is_about_server = matches!(
+        topic,
+        Topic::Credentials | Topic::Feature | Topic::Outage | Topic::Overload
+    );
+    if is_about_server || status.code() == Code::DeadlineExceeded {
+        return status;
+    }
+    let name = usize::try_from(number)
+        .ok()
+        .and_then(|number| STATUS_NAMES.get(number));
+    let name = name.map_or_else(|| format!("status {number}"), |name| (*name).to_owned());
+    let outcome = match fate {
+        Fate::Read => "",
+        Fate::NotApplied => "; this call was not applied",
+        Fate::MayBeApplied => "; this call may have taken effect",
+    };
+    let is_conflict = fate != Fate::Read && topic.blames_entry();
+    let (code, remedy) = if is_conflict {
+        (Code::Unknown, ". Call again for an answer of its own")
+    } else {
+        (status.code(), "")
+    };
+    let mut own = Status::new(
+        code,
+        format!(
+            "the upstream failed this call's batch with {name}, which may concern another call{outcome}{remedy}"
+        ),
+    );
+    if let Some(pushback) = status.metadata().get(PUSHBACK) {
+        own.metadata_mut().insert(PUSHBACK, pushback.clone());
+    }
+    // Send headers if the upstream did, since a client's retry policy then does not repeat the call
+    // (gRFC A6).
+    let sent = sent.filter(|sent| sent.headers.is_some()).map(|_| {
+        let mut trailers = HeaderMap::new();
+        _ = own.add_header(&mut trailers);
+        ReplyMetadata {
+            headers: Some(HeaderMap::new()),
+            trailers,
+        }
+    });
+    Cause::Upstream {
+        code: code as i32,
+        sent,
+        form: Asked::Shared,
+    }
+    .of(own)
+}
