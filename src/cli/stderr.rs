@@ -22,6 +22,7 @@ use std::{
     time::Duration,
 };
 
+use ferry_base::printable::printable_lines;
 use ferry_layers::internal::lock;
 use tracing_subscriber::fmt::{
     format::Writer,
@@ -62,12 +63,14 @@ pub(super) fn use_json() {
     IN_JSON.store(true, Ordering::Relaxed);
 }
 
-/// Writes a plain message to stderr, in order with all earlier output. Write errors are ignored.
+/// Writes a plain message to stderr, with control characters escaped, in order with all earlier
+/// output. Write errors are ignored.
 pub(super) fn say(line: impl Display) {
     let line = match IN_JSON.load(Ordering::Relaxed) {
         true => format!("{}\n", in_json(&line.to_string())),
         false => format!("{line}\n"),
     };
+    let line = printable_lines(&line);
     let line = framed(line.as_bytes());
     match STDERR.get() {
         Some(queue) => queue.push(&line),

@@ -8,6 +8,7 @@ use std::{
     time::Duration,
 };
 
+use ferry_base::printable::printable;
 use ferry_layers::internal::lock;
 use http::HeaderMap;
 use prost::Message as _;
@@ -46,7 +47,7 @@ const FILE: u32 = 1;
 
 /// Why an upstream's descriptors could not be read.
 #[derive(Debug, thiserror::Error)]
-#[error("server reflection failed: {0}")]
+#[error("server reflection failed: {}", printable(.0))]
 pub struct ReflectionError(String);
 
 impl From<tonic::Status> for ReflectionError {
