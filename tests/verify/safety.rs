@@ -76,31 +76,6 @@ async fn an_enforced_rule_is_warned_of_and_widened_only_on_request() {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn a_guessed_atomic_is_incomplete_until_it_is_confirmed() {
-    let guess =
-        "# verify: Rejected batches stored nothing. Confirm that a batch is one transaction.";
-    let narrow = json!(["ALREADY_EXISTS", "INVALID_ARGUMENT"]);
-    for (comment, bisect, code) in [
-        (guess, &narrow, 1),
-        (guess, &entry_statuses(), 1),
-        ("# One transaction.", &narrow, 0),
-    ] {
-        let staging = Staging::with(Quirk::None).await;
-        set_samples(&staging, "");
-        staging.edit_create(&format!(
-            "    on_error:\n      {comment}\n      atomic: true\n      bisect: {bisect}\n"
-        ));
-        staging.edit("max_bytes: 1KiB", "max_entries: 8");
-        let complete = format!("{VERIFY} --complete");
-        let ran = staging.desk.run(&complete, &[]).await;
-        assert_eq!(ran.code, code, "{}", ran.out);
-        staging.write().await;
-        staging.desk.succeeds(&complete).await;
-    }
-}
-
-#[tokio::test]
-#[ignore = "slow"]
 async fn an_unset_field_stays_unbatched_until_its_trials_pass() {
     for (quirk, stays) in [(Quirk::None, false), (Quirk::DropsField, true)] {
         let staging = Staging::with(quirk).await;

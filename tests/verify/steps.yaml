@@ -215,12 +215,6 @@ scenarios:
     step: --atomic PutAll
     then: {flags: [["--write", "--write --atomic PutAll"]]}
   - given:
-      policy: [["mode: observe", "mode: observe\n    on_error:\n      # verify: Rejected batches stored nothing.\n      atomic: true"]]
-      flags: [[" --atomic PutAll", ""]]
-    reason: only guessed on_error.atomic
-    step: --atomic PutAll
-    then: {flags: [["--write", "--write --atomic PutAll"]]}
-  - given:
       policy: [["mode: observe", "mode: observe\n    on_error: {atomic: false}"]]
       flags: [[" --atomic PutAll", ""]]
     reason: a batch is not atomic

@@ -197,7 +197,6 @@ pub(crate) enum Unknown {
     ReplyField(String),
     RequestField(String),
     Independence,
-    GuessedAtomic,
     Forms {
         why: String,
     },

@@ -213,7 +213,7 @@ impl Unknown {
             Self::RequestField(field) => change(format!(
                 "add {{field: {field}, is: present}} to unbatchable_if"
             )),
-            Self::Independence | Self::GuessedAtomic => Step::Answer,
+            Self::Independence => Step::Answer,
             Self::Forms { .. } => change(COMPARABLE_FORMS),
         }
     }

@@ -177,9 +177,6 @@ impl fmt::Display for Unknown {
             Self::ReplyField(field) => write!(to, "whether each caller gets its own {field}"),
             Self::RequestField(field) => write!(to, "whether calls that set {field} affect each other"),
             Self::Independence => write!(to, "whether {INDEPENDENCE}"),
-            Self::GuessedAtomic => {
-                to.write_str("whether a batch is one transaction; ferry 0.1.4 only guessed on_error.atomic")
-            }
             Self::Forms { why } => write!(to, "whether the server treats both forms alike, since {why}"),
         }
     }

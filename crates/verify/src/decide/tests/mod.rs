@@ -83,13 +83,13 @@ fn a_promise_bisects_every_status_of_an_entry() {
 
 #[test]
 fn a_written_bisect_waits_for_a_new_promise() {
-    let inferred = "on_error:\n  # verify: Rejected batches stored nothing.\n  atomic: true";
-    for (rule, passes) in [(NARROW, true), (inferred, false)] {
-        let conclusion = Recorded { rule, ..refusing() }.conclusion();
-        assert_eq!(conclusion.writes("on_error.bisect"), None);
-        assert!(conclusion.asks.needs_atomicity() && conclusion.failure().is_none());
-        assert_eq!(conclusion.passes(), passes);
+    let conclusion = Recorded {
+        rule: NARROW,
+        ..refusing()
     }
+    .conclusion();
+    assert_eq!(conclusion.writes("on_error.bisect"), None);
+    assert!(conclusion.asks.needs_atomicity() && conclusion.passes());
 }
 
 #[test]
