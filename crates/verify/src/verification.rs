@@ -9,12 +9,13 @@ use std::{
 
 use anyhow::{Context as _, Result};
 use ferry_draft::Effect;
+use ferry_draft::edit::PolicyFile;
 use ferry_policy::{Descriptors, Policy, Source};
 use ferry_proxy::upstream::RemoteClient;
 use serde_json::{Value, json};
 
 use crate::{
-    edit::{draft::Draft, policy_file::PolicyFile},
+    edit::draft::Draft,
     host::Host,
     options::Options,
     owner::promises::Promises,

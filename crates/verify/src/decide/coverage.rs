@@ -4,12 +4,13 @@
 use std::collections::BTreeSet;
 
 use ferry_draft::Effect;
+use ferry_draft::edit::{Edit, Key};
 use ferry_wire::FieldState;
 use prost_reflect::{DynamicMessage, MessageDescriptor, Value};
 
-use super::conclusion::{Case, Inquiry, Need, setting};
+use super::conclusion::{Case, Inquiry, Need};
 use crate::{
-    edit::uncovered::CONDITIONS,
+    edit::uncovered::condition,
     samples::{
         oddity::{Change, Oddity, leaves},
         template::Needs,
@@ -171,11 +172,7 @@ impl Inquiry<'_, '_> {
             self.propose(
                 why,
                 need,
-                vec![setting(
-                    CONDITIONS,
-                    format!("{{field: {path}, is: empty}}"),
-                    "",
-                )],
+                vec![Edit::append(Key::UnbatchableIf, condition(path, "empty"))],
             );
         }
     }

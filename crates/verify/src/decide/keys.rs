@@ -7,6 +7,7 @@ use std::{
 };
 
 use ferry_draft::Effect;
+use ferry_draft::edit::{Key, PolicyFile};
 use ferry_policy::{
     compare::in_json,
     is_key_name,
@@ -15,10 +16,9 @@ use ferry_policy::{
     },
 };
 use prost_reflect::{Kind, MessageDescriptor, MethodDescriptor};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::{
-    edit::policy_file::PolicyFile,
     samples::{
         Sample,
         oddity::leaves,
@@ -105,7 +105,7 @@ impl Keys {
             &batch.input(),
         );
         let reply = in_json(reply, &batch.output());
-        let wrap = written("wrap").unwrap_or_default();
+        let wrap = written(Key::Wrap).unwrap_or_default();
         let reads = baseline
             .templates
             .iter()
@@ -130,18 +130,18 @@ impl Keys {
         scopes.retain(|(pointer, value)| second.and_then(|it| it.pointer(pointer)) == Some(*value));
         let mut address = BTreeSet::new();
         if first.effect == Effect::Store {
-            let fields = values_of(&request, written("batched_field"), &wrap).0;
+            let fields = values_of(&request, written(Key::BatchedField), &wrap).0;
             let reads = &baseline.templates[0].reads;
             address.extend(fields.into_keys().filter(|path| {
                 let takes = |read: &&Sample| read.method.input().get_field_by_name(path).is_some();
                 !reads.is_empty() && reads.iter().all(takes) && names.contains(&plain_name(path))
             }));
         }
-        let entries = distinct(&request, written("batched_field"), &wrap);
-        let parts = distinct(&reply, written("reply.subresponse_field"), "");
-        let all_fields = values_of(&request, written("batched_field"), &wrap).0;
-        let to_entry = [written("batched_field").unwrap_or_default(), wrap].join(".");
-        let to_part = written("reply.subresponse_field").unwrap_or_default();
+        let entries = distinct(&request, written(Key::BatchedField), &wrap);
+        let parts = distinct(&reply, written(Key::SubresponseField), "");
+        let all_fields = values_of(&request, written(Key::BatchedField), &wrap).0;
+        let to_entry = [written(Key::BatchedField).unwrap_or_default(), wrap].join(".");
+        let to_part = written(Key::SubresponseField).unwrap_or_default();
         let mut renewed = leaves(&first.request);
         renewed.retain(|(_, value)| !Needs::of(value).is_empty());
         let mut keys = Self {
@@ -278,11 +278,11 @@ impl Keys {
     }
 
     /// Returns candidate values for `reply.match`, the most likely first.
-    pub(crate) fn matches(&self) -> Vec<String> {
+    pub(crate) fn matches(&self) -> Vec<Value> {
         let mut matches = Vec::new();
         for entry in self.ranked() {
             let nearest = self.echo_of(entry);
-            matches.extend(nearest.map(|part| format!("{{key: {{{entry}: {part}}}}}")));
+            matches.extend(nearest.map(|part| json!({"key": {entry: part}})));
         }
         matches.truncate(MAX_MATCHES);
         matches
@@ -291,11 +291,11 @@ impl Keys {
     /// Returns a value for `reply.match` that matches by position, and checks the positions by a
     /// key. Calls with equal values of that field cannot share a batch, so the field must be one
     /// that identifies records.
-    pub(crate) fn in_order(&self) -> Option<String> {
+    pub(crate) fn in_order(&self) -> Option<Value> {
         let mut keys = self.ranked().into_iter().filter(|path| self.is_key(path));
         keys.find_map(|entry| {
             let part = self.echo_of(entry)?;
-            Some(format!("{{key: {{{entry}: {part}}}, in_order: true}}"))
+            Some(json!({"key": {entry: part}, "in_order": true}))
         })
     }
 
@@ -355,15 +355,15 @@ impl Keys {
             .or_else(|| self.ranked().into_iter().find(is_usable))
     }
 
-    /// Returns the fields to write under `entry_key`, joined by commas. A field that is not named
+    /// Returns the fields to write under `entry_key`. A field that is not named
     /// like a key may be as coarse as a topic, and would keep most calls apart. So the rest of the
     /// record's `address` is added to it.
-    pub(crate) fn whole_key(&self) -> Option<String> {
+    pub(crate) fn whole_key(&self) -> Option<Vec<String>> {
         let key = self.entry_key()?;
         if is_key_name(last_step(key)) || !self.address.contains(key) {
-            return Some(key.clone());
+            return Some(vec![key.clone()]);
         }
-        Some(Vec::from_iter(self.address.iter().cloned()).join(", "))
+        Some(Vec::from_iter(self.address.iter().cloned()))
     }
 
     /// Returns the fields that differed in all entries of the trial, except those that the server

@@ -2,25 +2,24 @@
 //! `reply.missing`, which says what a missing part means. `Case::conclude` runs this check.
 
 use ferry_draft::Effect;
+use ferry_draft::edit::{Edit, Key};
 use ferry_wire::{Matching, ValueType};
 
+use serde_json::{Map, Value, json};
+
 use super::{
-    conclusion::{Inquiry, Need, lines, setting},
+    conclusion::{Inquiry, Need},
     keys::Keys,
     reason::{Reason, Severity, Unknown},
 };
 use crate::{
-    edit::{draft::Draft, policy_file::Setting},
+    edit::draft::Draft,
     trials::judge::{self, Order},
 };
 
-pub(super) const MATCH: &str = "reply.match";
-const MISSING: &str = "reply.missing";
-const POSITION: &str = "position";
-
 /// A candidate for `reply.match`: its settings, and the draft that has them.
 pub(crate) struct Match<'a> {
-    settings: Vec<Setting>,
+    settings: Vec<Edit>,
     pub(crate) draft: Draft<'a>,
 }
 
@@ -34,34 +33,30 @@ pub(crate) fn matches<'a>(draft: &Draft<'a>, selector: &str, keys: &Keys) -> Vec
         return Vec::new();
     }
     let mut values = keys.matches();
-    if let Some(written) = draft.file.get(selector, MATCH)
+    if let Some(written) = draft.file.get(selector, Key::Match)
         && let Some(pairs) = written["key"].as_object()
     {
         let is_too_wide = !rule.plan.shape().read
             && pairs.len() > 1
             && !pairs.keys().all(|entry| keys.may_widen_key(entry));
-        let parts = Vec::from_iter(pairs.values().filter_map(|part| part.as_str()));
-        let pairs = pairs
-            .keys()
-            .zip(&parts)
-            .map(|(entry, part)| format!("{entry}: {part}"));
-        let value = format!("{{key: {{{}}}}}", Vec::from_iter(pairs).join(", "));
+        let value = json!({"key": pairs});
         values.retain(|other| *other != value);
         values.insert(if is_too_wide { values.len() } else { 0 }, value);
     }
-    let mut all = Vec::from_iter(values.into_iter().map(|value| setting(MATCH, value, "")));
-    let by_position = setting(MATCH, POSITION, "");
+    let mut all = Vec::from_iter(values.into_iter().map(|value| Edit::set(Key::Match, value)));
+
     all.insert(
         if rule.plan.shape().read { all.len() } else { 0 },
-        by_position,
+        by_position(),
     );
-    let loaded = |matching: Setting| {
+    let loaded = |matching: Edit| {
         let mut settings = vec![matching];
         let mut loaded = draft.with(selector, &settings);
-        if loaded.is_err() && draft.has(selector, "sort") && !draft.has(selector, "entry_key") {
-            let written = draft.file.get(selector, MATCH)?;
-            let key = Vec::from_iter(written["key"].as_object()?.keys().cloned()).join(", ");
-            settings.push(setting("entry_key", format!("[{key}]"), ""));
+        if loaded.is_err() && draft.has(selector, Key::Sort) && !draft.has(selector, Key::EntryKey)
+        {
+            let written = draft.file.get(selector, Key::Match)?;
+            let key = Vec::from_iter(written["key"].as_object()?.keys().cloned());
+            settings.push(Edit::set(Key::EntryKey, key));
             loaded = draft.with(selector, &settings);
         }
         Some(Match {
@@ -76,7 +71,7 @@ pub(crate) fn matches<'a>(draft: &Draft<'a>, selector: &str, keys: &Keys) -> Vec
 /// setting is missing or only inferred.
 pub(crate) fn is_match_open(draft: &Draft<'_>, selector: &str) -> bool {
     let rule = draft.rule(selector);
-    let is_written = draft.has(selector, MATCH) && !rule.plan.shape().is_inferred;
+    let is_written = draft.has(selector, Key::Match) && !rule.plan.shape().is_inferred;
     rule.plan.reply().split.is_some() && !is_written
 }
 
@@ -102,7 +97,7 @@ impl<'d> Inquiry<'_, 'd> {
                     Need::Required
                 };
                 let why = "with this, each caller gets its own part".to_owned();
-                let matching = lines(&settings[..1]);
+                let matching = Edit::lines(&settings[..1]);
                 self.propose(why, need, settings);
                 if is_open && self.fails_aliases() {
                     self.object(Reason::KeyAliases {
@@ -115,7 +110,7 @@ impl<'d> Inquiry<'_, 'd> {
                         },
                     });
                     // Do not write the key: a later run would take it for the user's choice.
-                    self.conclusion.settings.retain(|it| it.path != MATCH);
+                    self.conclusion.settings.retain(|it| it.key != Key::Match);
                 }
                 return;
             }
@@ -149,7 +144,7 @@ impl<'d> Inquiry<'_, 'd> {
             return;
         };
         self.doubt_key(Reason::SettingRefuted {
-            path: MATCH,
+            path: Key::Match,
             why: format!(
                 "it pairs {entry} with {part}, which only the samples give the same value"
             ),
@@ -161,10 +156,10 @@ impl<'d> Inquiry<'_, 'd> {
     fn may_go_by_position(&self) -> bool {
         let (case, selector) = (self.case, self.case.selector());
         let all = matches(&self.draft, selector, case.keys);
-        let mut by_position = all
+        let mut found = all
             .iter()
-            .filter(|found| found.settings[0].value == POSITION);
-        by_position.any(|Match { draft, .. }| {
+            .filter(|found| found.settings[0] == by_position());
+        found.any(|Match { draft, .. }| {
             case.judge(draft).divides_rightly()
                 && judge::order(case.baseline, &case.evidence.trials, draft.rule(selector))
                     == Order::Unknown
@@ -190,18 +185,18 @@ impl<'d> Inquiry<'_, 'd> {
 
     /// Returns the settings with which the candidate `found` gives each caller its own part, or
     /// `None` if it does not. They may include `reply.missing`.
-    fn fits(&self, found: Match<'d>) -> Option<Vec<Setting>> {
+    fn fits(&self, found: Match<'d>) -> Option<Vec<Edit>> {
         let (case, selector) = (self.case, self.case.selector());
         let mut settings = found.settings;
         let mut is_right = case.judge(&found.draft).divides_rightly();
-        if settings[0].value == POSITION {
+        if settings[0] == by_position() {
             let rule = found.draft.rule(selector);
             is_right = is_right
                 && judge::order(case.baseline, &case.evidence.trials, rule) == Order::Confirmed;
             if is_right && let Some(checked) = self.checked_position() {
                 return Some(vec![checked]);
             }
-        } else if !is_right && !self.has(MISSING) && self.has_single_calls() {
+        } else if !is_right && !self.has(Key::Missing) && self.has_single_calls() {
             let missing = [not_found()];
             if let Ok(draft) = found.draft.with(selector, &missing) {
                 is_right = case.judge(&draft).divides_rightly();
@@ -214,13 +209,13 @@ impl<'d> Inquiry<'_, 'd> {
     /// Returns a `reply.match` that checks the positions by a key, if one passes the trials. That
     /// is safer than plain `position`, since a server may sort the parts by a field that no sample
     /// sets.
-    fn checked_position(&self) -> Option<Setting> {
+    fn checked_position(&self) -> Option<Edit> {
         let values = self
             .composite_key()
             .into_iter()
             .chain(self.case.keys.in_order());
         values
-            .map(|value| setting(MATCH, value, ""))
+            .map(|value| Edit::set(Key::Match, value))
             .find(|checked| {
                 let draft = self
                     .draft
@@ -231,16 +226,14 @@ impl<'d> Inquiry<'_, 'd> {
 
     /// Returns a `reply.match` that checks the positions by those fields of the written key that
     /// may widen a key, if there are several.
-    fn composite_key(&self) -> Option<String> {
-        let written = self.draft.file.get(self.case.selector(), MATCH)?;
+    fn composite_key(&self) -> Option<Value> {
+        let written = self.draft.file.get(self.case.selector(), Key::Match)?;
         let pairs = written["key"]
             .as_object()?
             .iter()
             .filter(|(entry, _)| self.case.keys.may_widen_key(entry));
-        let pairs = Vec::from_iter(
-            pairs.filter_map(|(entry, part)| Some(format!("{entry}: {}", part.as_str()?))),
-        );
-        (pairs.len() > 1).then(|| format!("{{key: {{{}}}, in_order: true}}", pairs.join(", ")))
+        let pairs = Map::from_iter(pairs.map(|(entry, part)| (entry.clone(), part.clone())));
+        (pairs.len() > 1).then(|| json!({"key": pairs, "in_order": true}))
     }
 
     /// Returns whether each call has exactly one entry. Only then is `reply.missing` tried: a list
@@ -250,6 +243,10 @@ impl<'d> Inquiry<'_, 'd> {
     }
 }
 
-fn not_found() -> Setting {
-    setting(MISSING, "NOT_FOUND", "")
+fn not_found() -> Edit {
+    Edit::set(Key::Missing, "NOT_FOUND")
+}
+
+fn by_position() -> Edit {
+    Edit::set(Key::Match, "position")
 }

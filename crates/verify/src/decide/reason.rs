@@ -6,6 +6,7 @@
 pub(crate) mod step;
 pub(crate) mod words;
 
+use ferry_draft::edit::Key;
 use serde::{Serialize, Serializer};
 use tonic::Code;
 
@@ -106,7 +107,7 @@ pub(crate) enum Reason {
     },
     /// A trial refutes the value that the policy has at `path`.
     SettingRefuted {
-        path: &'static str,
+        path: Key,
         why: String,
         severity: Severity,
     },

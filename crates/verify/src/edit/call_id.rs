@@ -2,8 +2,9 @@
 //! call.
 
 use anyhow::{Context as _, Result, bail};
+use ferry_draft::edit::{Edit, Key};
 
-use super::{draft::Draft, policy_file::Setting, uncovered::CONDITIONS};
+use super::{draft::Draft, uncovered::condition};
 
 impl Draft<'_> {
     /// Returns a draft with the `call_id` that `flag` gives as `METHOD=FIELD`. Also removes the
@@ -21,19 +22,12 @@ impl Draft<'_> {
             bail!("must name exactly one method of the policy");
         };
         let selector = &rule.path[1..];
-        let condition = Setting {
-            path: CONDITIONS,
-            value: format!("{{field: {field}, is: present}}"),
-            evidence: self.file.evidence(selector, CONDITIONS),
-        };
-        let call_id = Setting {
-            path: "call_id",
-            value: field.to_owned(),
-            evidence: "Confirmed by you: this only names a call.".into(),
-        };
+        let unblocked = Edit::remove_item(Key::UnbatchableIf, condition(field, "present"));
+        let call_id =
+            Edit::set(Key::CallId, field).because("Confirmed by you: this only names a call.");
         self.with_file(
             self.file
-                .without_item(selector, &condition)?
+                .with(selector, &unblocked)?
                 .with(selector, &call_id)?,
         )
     }

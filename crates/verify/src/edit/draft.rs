@@ -4,36 +4,10 @@
 use std::rc::Rc;
 
 use anyhow::{Result, anyhow};
+use ferry_draft::edit::{Edit, Key, PolicyFile};
 use ferry_policy::{Method, Policy, Source};
 
-use super::{
-    policy_file::{PolicyFile, Setting},
-    uncovered::CONDITIONS,
-};
 use crate::host::Host;
-
-pub(crate) const REPLY_ERRORS: &str = "reply.errors";
-
-impl Setting {
-    /// Returns whether the value is an item to append to a list, instead of a replacement for the
-    /// key's value.
-    pub(crate) fn is_item(&self) -> bool {
-        [CONDITIONS, REPLY_ERRORS].contains(&self.path) && self.value.starts_with('{')
-    }
-
-    /// Creates a setting that removes the key at `path`.
-    pub(crate) const fn removal(path: &'static str) -> Self {
-        Self {
-            path,
-            value: String::new(),
-            evidence: String::new(),
-        }
-    }
-
-    pub(crate) const fn is_removal(&self) -> bool {
-        self.value.is_empty()
-    }
-}
 
 #[derive(Clone)]
 pub(crate) struct Draft<'a> {
@@ -51,28 +25,22 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Returns a copy of the draft with these `settings` applied to one method.
-    pub(crate) fn with(&self, selector: &str, settings: &[Setting]) -> Result<Self> {
+    /// Returns a copy of the draft with these `edits` applied to one method.
+    pub(crate) fn with(&self, selector: &str, edits: &[Edit]) -> Result<Self> {
         let mut file = self.file.clone();
-        for setting in settings.iter().filter(|setting| !setting.is_item()) {
-            if !setting.is_removal() {
-                file = file.with(selector, setting)?;
-            } else if file.get(selector, setting.path).is_some() {
-                file = file.without(selector, setting.path)?;
-            }
+        for edit in edits {
+            file = file.with(selector, edit)?;
         }
-        let mut draft = self.with_file(file)?;
-        for item in settings.iter().filter(|setting| setting.is_item()) {
-            let mut item = item.clone();
-            if item.evidence.is_empty() {
-                item.evidence = draft.file.evidence(selector, item.path);
-            }
-            let file = draft.file.with_item(selector, &item)?;
-            draft = draft
-                .with_file(file)?
-                .with_inheritance_of(&draft, selector)?;
+        let draft = self.with_file(file)?;
+        if edits.iter().any(|edit| edit.key == Key::UnbatchableIf) {
+            return draft.with_inheritance_of(self, selector);
         }
         Ok(draft)
+    }
+
+    /// Returns a copy of the draft with `edit` applied to the top level.
+    pub(crate) fn with_top(&self, edit: &Edit) -> Result<Self> {
+        self.with_file(self.file.with_top(edit)?)
     }
 
     /// Loads an edited `file` as a new draft. Fails with the loader's first error.
@@ -85,14 +53,17 @@ impl<'a> Draft<'a> {
         Ok(Self::new(self.source, file, policy))
     }
 
-    /// Adds a setting that only makes calls faster. If that fails, prints a warning and leaves the
-    /// draft unchanged.
-    pub(crate) fn add_optional(&mut self, host: &dyn Host, selector: &str, mut setting: Setting) {
+    /// Adds a setting that only makes calls faster, to the rule for `selector` or else to the top
+    /// level. If that fails, prints a warning and leaves the draft unchanged.
+    pub(crate) fn add_optional(&mut self, host: &dyn Host, selector: Option<&str>, mut edit: Edit) {
         // Omit the comment if the file already has the same text.
-        if self.file.text().contains(&setting.evidence) {
-            setting.evidence.clear();
-        }
-        match self.with(selector, &[setting]) {
+        edit.evidence
+            .take_if(|text| self.file.text().contains(&*text));
+        let changed = match selector {
+            Some(selector) => self.with(selector, &[edit]),
+            None => self.with_top(&edit),
+        };
+        match changed {
             Ok(changed) => *self = changed,
             Err(error) => host.say(format_args!("warning: {error:#}")),
         }
@@ -109,17 +80,12 @@ impl<'a> Draft<'a> {
         if !self.rule(selector).plan.shape().deduplicates() {
             return self.clone();
         }
-        let setting = Setting {
-            path: "deduplicate",
-            value: "false".into(),
-            evidence: String::new(),
-        };
-        self.with(selector, &[setting])
+        self.with(selector, &[Edit::set(Key::Deduplicate, false)])
             .unwrap_or_else(|_| self.clone())
     }
 
-    pub(crate) fn has(&self, selector: &str, path: &str) -> bool {
-        self.file.get(selector, path).is_some()
+    pub(crate) fn has(&self, selector: &str, key: Key) -> bool {
+        self.file.get(selector, key).is_some()
     }
 }
 

@@ -3,5 +3,4 @@
 
 mod call_id;
 pub(crate) mod draft;
-pub(crate) mod policy_file;
 pub(crate) mod uncovered;

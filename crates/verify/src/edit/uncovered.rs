@@ -6,20 +6,27 @@
 
 use anyhow::Result;
 
-use super::{
-    draft::{Draft, rule_of},
-    policy_file::Setting,
-};
+use ferry_draft::edit::{Edit, Key};
+use serde_json::{Value, json};
 
-pub(crate) const CONDITIONS: &str = "unbatchable_if";
+use super::draft::{Draft, rule_of};
+
 const INTRODUCTION: &str = "No passed trial had ";
+
+/// Returns the item of `unbatchable_if` that holds if `field` is in this `state`.
+pub(crate) fn condition(field: &str, state: &str) -> Value {
+    json!({"field": field, "is": state})
+}
 
 impl Draft<'_> {
     /// Returns the uncovered fields for which the rule has a condition.
     pub(crate) fn uncovered(&self, selector: &str) -> Vec<String> {
-        let evidence = self.file.evidence(selector, CONDITIONS);
+        let evidence = self.file.evidence(selector, Key::UnbatchableIf);
         let named = evidence.strip_prefix(INTRODUCTION).unwrap_or_default();
-        let written = self.file.get(selector, CONDITIONS).unwrap_or_default();
+        let written = self
+            .file
+            .get(selector, Key::UnbatchableIf)
+            .unwrap_or_default();
         let has_condition = |field: &&str| {
             written
                 .as_array()
@@ -42,20 +49,15 @@ impl Draft<'_> {
         } else {
             format!("{INTRODUCTION}{}.", fields.join(", "))
         };
-        let condition = |field: &String| Setting {
-            path: CONDITIONS,
-            value: format!("{{field: {field}, is: present}}"),
-            evidence: evidence.clone(),
-        };
         let present = self.uncovered(selector);
-        let mut file = self.file.clone();
-        for field in fields.iter().filter(|field| !present.contains(field)) {
-            file = file.with_item(selector, &condition(field))?;
-        }
-        for field in present.iter().filter(|field| !fields.contains(field)) {
-            file = file.without_item(selector, &condition(field))?;
-        }
-        self.with_file(file)?.with_inheritance_of(self, selector)
+        let added = fields.iter().filter(|field| !present.contains(field));
+        let added =
+            added.map(|field| Edit::append(Key::UnbatchableIf, condition(field, "present")));
+        let removed = present.iter().filter(|field| !fields.contains(field));
+        let removed =
+            removed.map(|field| Edit::remove_item(Key::UnbatchableIf, condition(field, "present")));
+        let edits = added.chain(removed).map(|edit| edit.because(&evidence));
+        self.with(selector, &Vec::from_iter(edits))
     }
 
     /// Preserves the `on_error` that the batch method's own rule inherited in the `former` draft.
@@ -70,24 +72,12 @@ impl Draft<'_> {
         if !inherits(former) || inherits(&self) {
             return Ok(self);
         }
-        let paths = [
-            "on_error.atomic",
-            "on_error.bisect",
-            "on_error.bisect_codes",
-            "on_error.unbatch_on",
-        ];
-        let copy = |path| {
-            let mut value = former.file.get(selector, path)?.to_string();
-            if path == "on_error.bisect" {
-                value = value.replace('"', "").replace(',', ", ");
-            }
-            Some(Setting {
-                path,
-                value,
-                evidence: former.file.evidence(selector, path),
-            })
+        let keys = [Key::Atomic, Key::Bisect, Key::BisectCodes, Key::UnbatchOn];
+        let copy = |key| {
+            let value = former.file.get(selector, key)?;
+            Some(Edit::set(key, value).because(former.file.evidence(selector, key)))
         };
-        self.with(batch, &Vec::from_iter(paths.into_iter().filter_map(copy)))
+        self.with(batch, &Vec::from_iter(keys.into_iter().filter_map(copy)))
     }
 
     /// Returns whether a method is listed under `limited`.
@@ -101,14 +91,10 @@ impl Draft<'_> {
     pub(crate) fn with_limited(&self, selector: &str) -> Result<Self> {
         // A policy with the embedded store rejects `limited`. Under `--upstream`, loading the draft
         // would not show that.
-        if self.is_limited(selector) || self.has("", "upstream.embedded") {
+        if self.is_limited(selector) || self.file.get_top(Key::Embedded).is_some() {
             return Ok(self.clone());
         }
-        let item = Setting {
-            path: "limited",
-            value: format!("{{selector: {selector}, while_enforced: true}}"),
-            evidence: String::new(),
-        };
-        self.with_file(self.file.with_item("", &item)?)
+        let item = json!({"selector": selector, "while_enforced": true});
+        self.with_top(&Edit::append(Key::Limited, item))
     }
 }

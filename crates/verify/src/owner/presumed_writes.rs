@@ -3,6 +3,7 @@
 //! anything.
 
 use ferry_draft::Effect;
+use ferry_draft::edit::Key;
 use ferry_policy::{Method, Mode};
 use prost_reflect::MethodDescriptor;
 
@@ -35,7 +36,7 @@ pub(crate) fn after_trials(baseline: &Baseline<'_>, draft: &Draft<'_>) -> bool {
 /// Returns whether the owner has said in the policy what the method does, by `read` or
 /// `on_error.atomic`.
 pub(crate) fn is_answered(draft: &Draft<'_>, selector: &str) -> bool {
-    draft.has(selector, "read") || draft.has(selector, "on_error.atomic")
+    draft.has(selector, Key::Read) || draft.has(selector, Key::Atomic)
 }
 
 fn is_drafted_write(rule: &Method) -> bool {

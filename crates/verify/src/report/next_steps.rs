@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Result, ensure};
 use ferry_draft::Effect;
+use ferry_draft::edit::Key;
 use ferry_policy::{Method, Mode, Policy};
 
 use crate::{
@@ -248,7 +249,7 @@ impl<'a> Steps<'a> {
                 continue;
             };
             let has_untested_lift = rule.path == rule.target
-                && self.draft.has(&found.method, "lift")
+                && self.draft.has(&found.method, Key::Lift)
                 && found.legacy.is_none();
             if !found.asks.lacks_only_read_back
                 || found.observed.is_none()

@@ -3,13 +3,12 @@
 
 use std::fmt;
 
+use ferry_draft::edit::{Edit, Key};
 use ferry_layers::internal::{Measured, Profile};
 use serde::Serialize;
+use serde_json::json;
 
-use crate::{decide::advice::Advice, edit::policy_file::Setting};
-
-pub(crate) const PROFILE: &str = "profile";
-pub(crate) const GROUP_COMMIT: &str = "upstream.group_commit";
+use crate::decide::advice::Advice;
 
 /// A profile is reported if its concurrency is off by at least this factor. A smaller error does
 /// little harm.
@@ -42,25 +41,19 @@ impl Capacity {
         self.group_commit || self.concurrency >= WIDE
     }
 
-    pub(crate) fn setting(&self) -> Setting {
+    pub(crate) fn setting(&self) -> Edit {
         let profile = self.profile;
-        let cost = if profile.has_entry_cost() {
-            format!(", entry_cost: {}", profile.entry_cost())
-        } else {
-            String::new()
-        };
-        let value = format!(
-            "{{concurrency: {}, latency: {:.2}ms{cost}, jitter: {:.2}}}",
-            self.concurrency,
-            (profile.latency().as_secs_f64() * 1e3).max(0.01),
-            profile.jitter(),
-        );
-        Setting {
-            path: PROFILE,
-            value,
-            evidence: "Measured. If production has more replicas or cores, multiply concurrency."
-                .into(),
+        let latency_ms = (profile.latency().as_secs_f64() * 1e3).max(0.01);
+        let mut value = json!({
+            "concurrency": self.concurrency,
+            "latency": format!("{latency_ms:.2}ms"),
+            "jitter": (profile.jitter() * 100.0).round() / 100.0,
+        });
+        if profile.has_entry_cost() {
+            value["entry_cost"] = profile.entry_cost().into();
         }
+        Edit::set(Key::Profile, value)
+            .because("Measured. If production has more replicas or cores, multiply concurrency.")
     }
 
     /// Returns advice to change the policy's `written` profile, if its concurrency is far from the
@@ -70,7 +63,7 @@ impl Capacity {
         let ratio = written.max(self.concurrency) / written.min(self.concurrency);
         let why =
             format!("profile.concurrency is {written}; change it, unless it describes production");
-        let lines = format!("{PROFILE}: {}", self.setting().value);
+        let lines = Edit::lines(&[self.setting()]);
         (ratio >= TOLERANCE).then(|| Advice::note(why, Some(lines)))
     }
 }

@@ -3,12 +3,11 @@
 
 use std::fmt;
 
+use ferry_draft::edit::{Edit, Key};
 use ferry_layers::internal::Measured;
 use serde::Serialize;
 
-use crate::{decide::advice::Advice, edit::policy_file::Setting};
-
-pub(crate) const CHEAP_ENTRIES: &str = "cheap_entries";
+use crate::decide::advice::Advice;
 
 /// `cheap_entries: true` is advised against if each entry adds more than this fraction of a single
 /// call's latency. That is far above the threshold for cheap entries, so that noise does not flip
@@ -46,12 +45,8 @@ impl Cost {
         self.entry_ms / self.call_ms
     }
 
-    pub(crate) fn setting(&self) -> Setting {
-        Setting {
-            path: CHEAP_ENTRIES,
-            value: self.is_cheap.to_string(),
-            evidence: String::new(),
-        }
+    pub(crate) fn setting(&self) -> Edit {
+        Edit::set(Key::CheapEntries, self.is_cheap)
     }
 
     /// Returns advice to change `cheap_entries`, if the measurement contradicts its present value,

@@ -1,14 +1,11 @@
 //! Reads and writes `reply.lacks`, which lists the fields of a single reply that batched callers do
 //! not get.
 
-use anyhow::Result;
 use ferry_draft::Unaccounted;
+use ferry_draft::edit::{Edit, Key};
 use ferry_policy::{Method, Policy};
 
-use crate::{
-    edit::{draft::Draft, policy_file::Setting},
-    steps::tried::Tried,
-};
+use crate::{edit::draft::Draft, steps::tried::Tried};
 
 /// Returns the fields under `reply.lacks` that the trials do not compare. A field whose name
 /// suggests that it is empty on success is still compared, since a trial may refute that.
@@ -52,7 +49,7 @@ pub(crate) fn write(
             lost.join(", ")
         ));
     }
-    match with_list(draft, selector, list) {
+    match draft.with(selector, &[Edit::set(Key::Lacks, accepted)]) {
         Ok(changed) => *draft = changed,
         Err(error) => return Some(format!("{error:#}")),
     }
@@ -62,21 +59,4 @@ pub(crate) fn write(
             added.join(", ")
         )
     })
-}
-
-fn with_list<'a>(draft: &Draft<'a>, selector: &str, list: String) -> Result<Draft<'a>> {
-    let mut setting = Setting {
-        path: "reply.lacks",
-        value: list,
-        evidence: String::new(),
-    };
-    if draft
-        .file
-        .get(selector, "reply")
-        .is_some_and(|reply| reply == "replicate")
-    {
-        setting.path = "reply";
-        setting.value = format!("{{replicate: true, lacks: {}}}", setting.value);
-    }
-    draft.with(selector, &[setting])
 }

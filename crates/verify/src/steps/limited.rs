@@ -35,7 +35,7 @@ pub(crate) async fn run(
         && session.flags.write
         && method.kind.profile.is_none()
     {
-        draft.add_optional(session.host(), selector, capacity.setting());
+        draft.add_optional(session.host(), Some(selector), capacity.setting());
     }
     Ok(Timing {
         method: selector.to_owned(),

@@ -3,15 +3,11 @@
 //! This runs after all verdicts, since the load may exhaust a quota or leave a queue at the server.
 
 use anyhow::Result;
+use ferry_draft::edit::{Edit, Key};
 
 use crate::{
-    edit::policy_file::Setting,
     report::verified::Verified,
-    speed::{
-        capacity::{Capacity, GROUP_COMMIT, PROFILE},
-        cost::{CHEAP_ENTRIES, Cost},
-        timing,
-    },
+    speed::{capacity::Capacity, cost::Cost, timing},
     steps::{session::Session, tried::Tried},
     trials::{compare::Allowed, lab::Lab},
 };
@@ -47,17 +43,17 @@ pub(crate) async fn measure(
     let cost = measured.as_ref().and_then(Cost::of);
     let capacity = measured.as_ref().and_then(Capacity::of);
     let draft = &mut outcome.draft;
-    if session.flags.write && !draft.has(selector, PROFILE) {
+    if session.flags.write && !draft.has(selector, Key::Profile) {
         // Write `cheap_entries: false` only if there is no profile to write. Either setting keeps a
         // later run from changing the answer because of noise.
         if let Some(cost) = &cost
             && (cost.is_cheap || capacity.is_none())
-            && !draft.has(selector, CHEAP_ENTRIES)
+            && !draft.has(selector, Key::CheapEntries)
         {
-            draft.add_optional(session.host(), selector, cost.setting());
+            draft.add_optional(session.host(), Some(selector), cost.setting());
         }
         if let Some(capacity) = capacity {
-            draft.add_optional(session.host(), selector, capacity.setting());
+            draft.add_optional(session.host(), Some(selector), capacity.setting());
         }
     }
     let mut states = draft.policy.resolve().methods.into_iter();
@@ -80,7 +76,7 @@ pub(crate) fn declare_group_commit(session: &Session<'_>, outcome: &mut Verified
     let timed = Vec::from_iter(batched.chain(limited));
     let capacity = |selector: &str| {
         let (_, capacity) = timed.iter().find(|(method, _)| *method == selector)?;
-        capacity.filter(|_| !original.has(selector, PROFILE))
+        capacity.filter(|_| !original.has(selector, Key::Profile))
     };
     let bears = |selector: &str| capacity(selector).is_some_and(Capacity::tolerates_group_commit);
     let policy = &original.policy;
@@ -88,13 +84,10 @@ pub(crate) fn declare_group_commit(session: &Session<'_>, outcome: &mut Verified
     if writes.any(|it| capacity(&it.path[1..]).is_some_and(|own| own.group_commit))
         && policy.methods.iter().all(|it| bears(&it.path[1..]))
         && policy.limited.iter().all(|it| bears(&it.path[1..]))
-        && !original.has("", GROUP_COMMIT)
+        && original.file.get_top(Key::GroupCommit).is_none()
     {
-        let setting = Setting {
-            path: GROUP_COMMIT,
-            value: "true".into(),
-            evidence: "Many concurrent writes waited no longer than a few.".into(),
-        };
-        outcome.draft.add_optional(session.host(), "", setting);
+        let edit = Edit::set(Key::GroupCommit, true)
+            .because("Many concurrent writes waited no longer than a few.");
+        outcome.draft.add_optional(session.host(), None, edit);
     }
 }

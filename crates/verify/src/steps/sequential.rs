@@ -3,21 +3,20 @@
 //! not refute it.
 
 use anyhow::Result;
+use ferry_draft::edit::{Edit, Key};
 use ferry_wire::Matching;
 
 use crate::{
     decide::{
         advice::Advice,
-        conclusion::{Conclusion, setting},
+        conclusion::Conclusion,
         reason::{Reason, Severity},
     },
-    edit::{draft::Draft, policy_file::Setting},
+    edit::draft::Draft,
     owner::sequential::separating_fields,
     steps::{session::Session, tried::Tried},
     trials::sequences::{self, Sequences},
 };
-
-const ON_DUPLICATE_KEY: &str = "on_duplicate_key";
 
 /// Runs the trials with a repeated key, and adds their result to `conclusion`. `draft` must already
 /// have the method's other settings. Returns the settings to write if a new promise has passed.
@@ -26,7 +25,7 @@ pub(crate) async fn settle(
     tried: &Tried<'_>,
     draft: &Draft<'_>,
     conclusion: &mut Conclusion,
-) -> Result<Vec<Setting>> {
+) -> Result<Vec<Edit>> {
     let selector = tried.lab.selector();
     let rule = draft.rule(selector);
     let (is_written, is_promised) = (
@@ -97,13 +96,13 @@ fn reorders(tried: &Tried<'_>, draft: &Draft<'_>) -> bool {
     matches!(rules.matching, Matching::Key(_))
         && rules.generated_id.is_none()
         && draft
-            .with(selector, &[setting("reply.match", "position", "")])
+            .with(selector, &[Edit::set(Key::Match, "position")])
             .is_ok_and(|by_position| !tried.case().judge(&by_position).divides_rightly())
 }
 
 fn refute(how: &str, conclusion: &mut Conclusion) {
     let reason = Reason::SettingRefuted {
-        path: ON_DUPLICATE_KEY,
+        path: Key::OnDuplicateKey,
         why: how.to_owned(),
         severity: Severity::Failure,
     };
@@ -112,25 +111,21 @@ fn refute(how: &str, conclusion: &mut Conclusion) {
         fails: true,
         is_required: true,
         is_unsafe: true,
-        ..Advice::of(reason, Some(format!("{ON_DUPLICATE_KEY}: next_batch")))
+        ..Advice::of(reason, Some("on_duplicate_key: next_batch".into()))
     });
 }
 
 /// Returns the settings for `on_duplicate_key` with this `value`. If the rule has no `entry_key`,
 /// they include one with the key of `reply.match`.
-fn settings(draft: &Draft<'_>, selector: &str, value: &str) -> Vec<Setting> {
+fn settings(draft: &Draft<'_>, selector: &str, value: &str) -> Vec<Edit> {
     let mut settings = Vec::new();
-    if !draft.has(selector, "entry_key")
-        && let Some(matching) = draft.file.get(selector, "reply.match")
+    if !draft.has(selector, Key::EntryKey)
+        && let Some(matching) = draft.file.get(selector, Key::Match)
         && let Some(pairs) = matching["key"].as_object()
     {
-        let fields = Vec::from_iter(pairs.keys().cloned()).join(", ");
-        settings.push(setting(
-            "entry_key",
-            format!("[{fields}]"),
-            "Copied from reply.match.",
-        ));
+        let fields = Vec::from_iter(pairs.keys().cloned());
+        settings.push(Edit::set(Key::EntryKey, fields).because("Copied from reply.match."));
     }
-    settings.push(setting(ON_DUPLICATE_KEY, value, ""));
+    settings.push(Edit::set(Key::OnDuplicateKey, value));
     settings
 }

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::Result;
+use ferry_draft::edit::{Edit, Key, PolicyFile};
 use ferry_policy::Mode;
 use ferry_wire::FieldState;
 
@@ -13,10 +14,7 @@ use crate::{
         conclusion::{Conclusion, sentence},
         reason::{Question, Reason, Severity},
     },
-    edit::{
-        draft::Draft,
-        policy_file::{PolicyFile, Setting},
-    },
+    edit::draft::Draft,
     report::{
         diagnosis::Diagnosis,
         findings::{Findings, Warning},
@@ -38,7 +36,7 @@ struct Subject<'a> {
     /// Why the method must not be enforced.
     obstacle: Option<Reason>,
     /// The settings that this run has added to the rule.
-    added: Vec<Setting>,
+    added: Vec<Edit>,
     /// The *uncovered* fields, which no passed trial had. A call that sets one stays unbatched.
     /// `None` leaves the rule's conditions as they are.
     uncovered: Option<Vec<String>>,
@@ -470,7 +468,7 @@ pub(crate) fn with_mode<'a>(
         None => (Mode::Enforce, "enforce", String::new()),
     };
     let is_same = draft.rule(selector).mode == mode;
-    let written = draft.file.get(selector, "mode");
+    let written = draft.file.get(selector, Key::Mode);
     if written.is_some_and(|it| it.to_string().contains("${")) {
         anyhow::ensure!(
             is_same,
@@ -480,13 +478,8 @@ pub(crate) fn with_mode<'a>(
     }
     // Keep the old comment if it gives the same cause. Which trial it names depends on chance.
     let cause = |evidence: &str| evidence.rsplit(": ").next().map(str::to_lowercase);
-    if is_same && cause(&draft.file.evidence(selector, "mode")) == cause(&evidence) {
+    if is_same && cause(&draft.file.evidence(selector, Key::Mode)) == cause(&evidence) {
         return Ok(draft.clone());
     }
-    let setting = Setting {
-        path: "mode",
-        value: value.into(),
-        evidence,
-    };
-    draft.with(selector, &[setting])
+    draft.with(selector, &[Edit::set(Key::Mode, value).because(evidence)])
 }

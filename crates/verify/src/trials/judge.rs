@@ -6,9 +6,7 @@ use std::collections::HashSet;
 use bytes::Bytes;
 use ferry_policy::Method;
 use ferry_proxy::pipeline::resends_apart;
-use ferry_wire::{
-    Divided, Doubt, Failure, Findings, Form, Piece, Scan, frame::STATUS_NAMES,
-};
+use ferry_wire::{Divided, Doubt, Failure, Findings, Form, Piece, Scan, frame::STATUS_NAMES};
 use tonic::{Code, Status};
 
 use super::{

@@ -26,9 +26,9 @@ pub(crate) const fn atomicity(has_statuses: bool) -> &'static str {
     }
 }
 
-pub(crate) fn status_names(codes: &[Code], separator: &str) -> String {
+pub(crate) fn status_names(codes: &[Code]) -> Vec<&'static str> {
     let names = BTreeSet::from_iter(codes.iter().map(|code| STATUS_NAMES[*code as usize]));
-    Vec::from_iter(names).join(separator)
+    Vec::from_iter(names)
 }
 
 fn about_refusals(fields: &[OpenField], is_read: bool) -> String {
@@ -90,7 +90,7 @@ impl fmt::Display for Reason {
             Self::FinalStatus(codes) => write!(
                 to,
                 "one invalid call fails its whole batch with {}, which may also follow a commit",
-                status_names(codes, " or ")
+                status_names(codes).join(" or ")
             ),
             Self::FormsUntested { why } => write!(to, "its two forms could not be compared, since {why}"),
             Self::FormsDiffer { how: why }

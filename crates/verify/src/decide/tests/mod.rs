@@ -12,11 +12,9 @@ const ALL: &str = "[ABORTED, ALREADY_EXISTS, FAILED_PRECONDITION, INVALID_ARGUME
 const NARROW: &str = "on_error: {atomic: true, bisect: [INVALID_ARGUMENT]}";
 
 impl Conclusion {
-    fn writes(&self, path: &str) -> Option<&str> {
-        self.settings
-            .iter()
-            .find(|setting| setting.path == path)
-            .map(|setting| &*setting.value)
+    fn writes(&self, key: Key) -> Option<String> {
+        let edit = self.settings.iter().find(|edit| edit.key == key)?;
+        edit.value().map(flow)
     }
 
     fn passes(&self) -> bool {
@@ -47,7 +45,7 @@ fn no_trial_proves_atomicity() {
         }
         .conclusion();
         assert!(conclusion.asks.needs_atomicity() && !conclusion.passes());
-        assert_eq!(conclusion.writes("on_error.atomic"), None);
+        assert_eq!(conclusion.writes(Key::Atomic).as_deref(), None);
         assert!(
             conclusion
                 .advice
@@ -77,7 +75,7 @@ fn a_promise_bisects_every_status_of_an_entry() {
             "{:?}",
             conclusion.reasons
         );
-        assert_eq!(conclusion.writes("on_error.bisect"), Some(ALL));
+        assert_eq!(conclusion.writes(Key::Bisect).as_deref(), Some(ALL));
     }
 }
 
@@ -88,7 +86,7 @@ fn a_written_bisect_waits_for_a_new_promise() {
         ..refusing()
     }
     .conclusion();
-    assert_eq!(conclusion.writes("on_error.bisect"), None);
+    assert_eq!(conclusion.writes(Key::Bisect).as_deref(), None);
     assert!(conclusion.asks.needs_atomicity() && conclusion.passes());
 }
 
@@ -110,7 +108,7 @@ fn a_retried_status_is_not_bisected() {
     }
     .conclusion();
     assert_eq!(
-        conclusion.writes("on_error.bisect"),
+        conclusion.writes(Key::Bisect).as_deref(),
         Some(&*ALL.replace("ABORTED, ", ""))
     );
 }
@@ -151,7 +149,7 @@ fn a_status_that_may_follow_a_commit_stays_shared() {
         }
         .conclusion();
         assert!(conclusion.shares_errors && !conclusion.passes());
-        assert_eq!(conclusion.writes("on_error.bisect"), Some(ALL));
+        assert_eq!(conclusion.writes(Key::Bisect).as_deref(), Some(ALL));
     }
 }
 
@@ -166,8 +164,8 @@ fn parts_are_matched_as_the_server_orders_them() {
             ..promised()
         }
         .conclusion();
-        assert_eq!(conclusion.writes("reply.match"), Some(matching));
-        assert_eq!(conclusion.writes("on_duplicate_key"), None);
+        assert_eq!(conclusion.writes(Key::Match).as_deref(), Some(matching));
+        assert_eq!(conclusion.writes(Key::OnDuplicateKey).as_deref(), None);
     }
 }
 
@@ -202,8 +200,11 @@ fn a_new_rule_keeps_one_key_apart_unless_it_says_otherwise() {
             ..promised()
         }
         .conclusion();
-        assert_eq!(conclusion.writes("on_duplicate_key"), written);
-        assert_eq!(conclusion.writes("entry_key"), written.and(Some("[id]")));
+        assert_eq!(conclusion.writes(Key::OnDuplicateKey).as_deref(), written);
+        assert_eq!(
+            conclusion.writes(Key::EntryKey).as_deref(),
+            written.and(Some("[id]"))
+        );
     }
 }
 
@@ -221,7 +222,7 @@ fn only_a_failed_trial_narrows_an_enforced_rule() {
         ..enforced
     }
     .conclusion();
-    assert_eq!(capped.writes("window.max_entries"), Some("12"));
+    assert_eq!(capped.writes(Key::MaxEntries).as_deref(), Some("12"));
 }
 
 #[test]

@@ -54,6 +54,11 @@ pub(super) fn write(
     Ok(text)
 }
 
+/// Formats one line of `text` as a comment.
+pub(super) fn comment(text: &str) -> String {
+    format!("# {}", text.replace(is_separator, " "))
+}
+
 /// The location of a key's evidence in the text.
 struct Place {
     /// The start of the line below the comments.
@@ -111,7 +116,7 @@ impl Place {
 }
 
 /// Breaks `text` into printable lines of at most `width` characters.
-fn wrap(text: &str, width: usize) -> Vec<String> {
+pub fn wrap(text: &str, width: usize) -> Vec<String> {
     let mut lines: Vec<String> = Vec::new();
     for word in text.split(is_separator) {
         let characters: Vec<char> = word.chars().collect();

@@ -1,49 +1,42 @@
-//! Edits one value of a policy file at a time, and keeps the file's comments and layout. `Draft`
-//! makes its edits through this module.
+//! Edits one setting of a policy file at a time, and keeps the file's comments and layout.
+//! `ferry init` and `ferry verify` make their changes through this module.
 //!
 //! An edit splices the text at the parser's spans. The result is parsed again, and the edit is
 //! rejected unless exactly that value changed. See docs/dev/decisions/0010-editing-yaml.md.
 //!
 //! A key's *evidence* is the `# verify:` comment above it, which says why the value was written.
 
+mod change;
 mod evidence;
+mod flow;
+mod key;
 mod list;
+mod save;
 mod splice;
 mod syntax;
 #[cfg(test)]
 mod tests;
 
-use std::{
-    fs,
-    io::{ErrorKind, Write},
-    os::unix::fs::{MetadataExt, fchown},
-    path::Path,
-};
-
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use serde_json::{Value, json};
 
 use self::syntax::Document;
+pub use self::{
+    change::{Change, Edit},
+    evidence::wrap,
+    flow::flow,
+    key::Key,
+};
 
 /// The top-level lists whose items are methods. A method that is in both is edited in the first.
-const LISTS: [&str; 2] = ["methods", "limited"];
+const LISTS: [&str; 2] = [Key::Methods.path(), Key::Limited.path()];
+/// Stands in for a selector, if a path starts at the top of the file.
+const TOP: &str = "";
 
 /// The text of a policy.
 #[derive(Clone, Debug)]
-pub(crate) struct PolicyFile {
+pub struct PolicyFile {
     text: String,
-}
-
-/// A value to write into the policy, with its evidence.
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Setting {
-    /// Keys joined by dots, from the method's item or from the top of the file.
-    pub(crate) path: &'static str,
-    /// One line of flow YAML.
-    pub(crate) value: String,
-    /// The text of the key's `# verify:` comment, which replaces the old one. An empty text removes
-    /// the comment.
-    pub(crate) evidence: String,
 }
 
 /// The location of a key in the policy.
@@ -57,32 +50,55 @@ struct Target<'a> {
 }
 
 impl PolicyFile {
-    pub(crate) fn new(text: String) -> Self {
+    /// Wraps the text of a policy, in YAML or JSON.
+    pub const fn new(text: String) -> Self {
         Self { text }
     }
 
-    pub(crate) fn text(&self) -> &str {
+    /// Returns the file's text.
+    pub fn text(&self) -> &str {
         &self.text
     }
 
-    /// Returns the value at a dotted `path` in a method's rule, or from the top of the file if
-    /// `selector` is empty.
+    /// Returns the file's text, as a `String`.
+    pub fn into_text(self) -> String {
+        self.text
+    }
+
+    /// Returns the value of `key` in the rule for `selector`.
     ///
     /// Aliases and merge keys are resolved, but variables are not. A key without a value counts as
     /// absent.
-    pub(crate) fn get(&self, selector: &str, path: &str) -> Option<Value> {
+    pub fn get(&self, selector: &str, key: Key) -> Option<Value> {
         let mut policy = parse_policy(&self.text).ok()?;
-        let target = Target::find(&policy, selector, path).ok()?;
+        let target = Target::find(&policy, selector, key).ok()?;
         let value = target.slot(&mut policy).ok()?.take();
         (!value.is_null()).then_some(value)
     }
 
+    /// Returns the value of `key`, whose path starts at the top of the file.
+    pub fn get_top(&self, key: Key) -> Option<Value> {
+        self.get(TOP, key)
+    }
+
+    /// Returns the items of the list under `key` in the rule for `selector`.
+    pub fn items(&self, selector: &str, key: Key) -> Vec<Value> {
+        list::items(&self.get(selector, key).unwrap_or_default())
+    }
+
+    /// Returns the selectors of the rules under `methods`, as they are written.
+    pub fn selectors(&self) -> Vec<String> {
+        let rules = self.items(TOP, Key::Methods);
+        let selector = |rule: &Value| Some(rule[Key::Selector.path()].as_str()?.to_owned());
+        rules.iter().filter_map(selector).collect()
+    }
+
     /// Returns whether the rule for `selector` has every setting of the same rule in the policy
     /// text `preset`, apart from `mode` and `window`.
-    pub(crate) fn has_rule_of(&self, preset: &str, selector: &str) -> bool {
+    pub fn has_rule_of(&self, preset: &str, selector: &str) -> bool {
         let rule = |text: &str| {
             let mut policy = parse_policy(text).ok()?;
-            let target = Target::find(&policy, selector, "").ok()?;
+            let target = Target::find(&policy, selector, Key::Selector).ok()?;
             Some(policy[LISTS[0]].get_mut(target.method?)?.take())
         };
         preset.contains(selector)
@@ -98,44 +114,84 @@ impl PolicyFile {
 
     /// Returns the text of the key's `# verify:` comment as one line. It is empty if there is no
     /// such comment.
-    pub(crate) fn evidence(&self, selector: &str, path: &str) -> String {
+    pub fn evidence(&self, selector: &str, key: Key) -> String {
         let search = || {
-            let target = Target::find(&parse_policy(&self.text)?, selector, path)?;
+            let target = Target::find(&parse_policy(&self.text)?, selector, key)?;
             evidence::read(&Document::parse(&self.text)?, &target)
         };
         search().unwrap_or_default()
     }
 
-    pub(crate) fn has_evidence(&self, selector: &str, path: &str) -> bool {
-        !self.evidence(selector, path).is_empty()
+    /// Returns whether the key has a `# verify:` comment.
+    pub fn has_evidence(&self, selector: &str, key: Key) -> bool {
+        !self.evidence(selector, key).is_empty()
     }
 
     fn is_json(&self) -> bool {
         serde_json::from_str::<Value>(self.text.trim_start_matches(BOM)).is_ok()
     }
 
-    /// Returns the file with the key added, or with its value replaced. A JSON file stays JSON, and
+    /// Returns the file with `edit` applied to the rule for `selector`. A JSON file stays JSON, and
     /// so gets no comment.
-    pub(crate) fn with(&self, selector: &str, setting: &Setting) -> Result<Self> {
-        self.edit(selector, setting).map_err(|why| {
-            let Setting { path, value, .. } = setting;
-            let (section, key) = path.rsplit_once('.').unwrap_or(("", path));
-            let place = match (section, selector) {
-                ("", "") => "at the top level".to_owned(),
-                ("", _) => format!("for {selector}"),
-                (_, "") => format!("under `{section}`"),
-                _ => format!("under `{section}` of {selector}"),
+    pub fn with(&self, selector: &str, edit: &Edit) -> Result<Self> {
+        let (key, evidence) = (edit.key, edit.evidence.as_deref());
+        let kept = || evidence.map_or_else(|| self.evidence(selector, key), str::to_owned);
+        match &edit.change {
+            Change::Set(value) => self.with_value(selector, key, value, evidence.unwrap_or("")),
+            Change::Remove if self.get(selector, key).is_none() => Ok(self.clone()),
+            Change::Remove => self.without(selector, key),
+            Change::Append(item) => self.with_item(selector, key, item, &kept()),
+            Change::RemoveItem(item) => self.without_item(selector, key, item, &kept()),
+            Change::Comment(text) => self.with_comment(selector, key, text, &kept()),
+        }
+    }
+
+    /// Returns the file with `edit` applied to a key whose path starts at the top of the file.
+    pub fn with_top(&self, edit: &Edit) -> Result<Self> {
+        self.with(TOP, edit)
+    }
+
+    fn with_comment(&self, selector: &str, key: Key, text: &str, evidence: &str) -> Result<Self> {
+        if self.is_json() {
+            return Ok(self.clone());
+        }
+        let mut expected = parse_policy(&self.text)?;
+        let target = Target::find(&expected, selector, key)?;
+        target.slot(&mut expected)?;
+        let comments = Vec::from_iter(text.lines().map(evidence::comment));
+        let text = evidence::write(&Document::parse(&self.text)?, &target, &comments, evidence)?;
+        list::checked(text, &expected, &target)
+    }
+
+    /// Returns the file with the key added, or with its value replaced. The error says what to
+    /// write by hand.
+    fn with_value(&self, selector: &str, key: Key, value: &Value, evidence: &str) -> Result<Self> {
+        // The shorthand `reply: replicate` must become a section before it can take settings.
+        if key.path().starts_with("reply.")
+            && self.get(selector, Key::Reply) == Some(Key::Replicate.name().into())
+        {
+            let section = json!({Key::Replicate.name(): true});
+            return self
+                .with_value(selector, Key::Reply, &section, "")?
+                .with_value(selector, key, value, evidence);
+        }
+        self.set(selector, key, value, evidence).map_err(|why| {
+            let place = match (key.section(), selector) {
+                (None, TOP) => "at the top level".to_owned(),
+                (None, _) => format!("for {selector}"),
+                (Some(section), TOP) => format!("under `{section}`"),
+                (Some(section), _) => format!("under `{section}` of {selector}"),
             };
-            anyhow!("cannot set {path}: {why:#}; write `{key}: {value}` {place} by hand")
+            let (name, value) = (key.name(), flow(value));
+            anyhow!("cannot set {key}: {why:#}; write `{name}: {value}` {place} by hand")
         })
     }
 
-    fn edit(&self, selector: &str, setting: &Setting) -> Result<Self> {
+    fn set(&self, selector: &str, key: Key, value: &Value, evidence: &str) -> Result<Self> {
         let mut expected = parse_policy(&self.text)?;
-        let target = Target::find(&expected, selector, setting.path)?;
-        let value = parse(&setting.value)?;
+        let target = Target::find(&expected, selector, key)?;
         let slot = target.slot(&mut expected)?;
-        let is_unchanged = *slot == value;
+        let is_unchanged = slot == value;
         *slot = value.clone();
 
         let is_json = self.is_json();
@@ -145,7 +201,7 @@ impl PolicyFile {
         } else if is_json {
             splice::set(&old, &target, &value.to_string(), splice::Keys::Quoted)?
         } else {
-            splice::set(&old, &target, &setting.value, splice::Keys::Plain)?
+            splice::set(&old, &target, &flow(value), splice::Keys::Plain)?
         };
         let actual = parse_policy(&edited.text);
         ensure!(
@@ -154,7 +210,7 @@ impl PolicyFile {
         );
         if !is_json {
             let new = Document::parse(&edited.text)?;
-            edited.text = evidence::write(&new, &target, &edited.displaced, &setting.evidence)?;
+            edited.text = evidence::write(&new, &target, &edited.displaced, evidence)?;
             ensure!(
                 parse_policy(&edited.text)? == expected,
                 "a comment above the key would change a value"
@@ -164,56 +220,17 @@ impl PolicyFile {
     }
 
     /// Returns a unified diff from this file to `new`. It is empty if they are equal.
-    pub(crate) fn difference(&self, new: &Self, name: &str) -> String {
+    pub fn difference(&self, new: &Self, name: &str) -> String {
         let diff = similar::TextDiff::from_lines(self.text(), new.text());
         diff.unified_diff().header(name, name).to_string()
-    }
-
-    /// Checks in advance, as far as possible, that [`Self::save`] can replace the file at `path`.
-    pub(crate) fn ensure_writable(path: &Path) -> Result<()> {
-        replacement_for(path)
-            .map(drop)
-            .with_context(|| format!("cannot write {}", path.display()))
-    }
-
-    /// Atomically replaces the file at `path`, which must still hold this text, with `new`.
-    pub(crate) fn save(&self, new: &Self, path: &Path) -> Result<()> {
-        self.replace_file(new, path)
-            .with_context(|| format!("cannot write {}", path.display()))
-    }
-
-    fn replace_file(&self, new: &Self, path: &Path) -> Result<()> {
-        let path = fs::canonicalize(path)?;
-        let metadata = fs::metadata(&path)?;
-        let directory = path.parent().context("it has no directory")?;
-
-        let mut temporary = replacement_for(&path)?;
-        temporary.write_all(new.text.as_bytes())?;
-        let file = temporary.as_file();
-        // Set the group separately: only root may change the owner, but any member of a group may
-        // set that group.
-        let _ = fchown(file, None, Some(metadata.gid()));
-        let _ = fchown(file, Some(metadata.uid()), None);
-        file.set_permissions(metadata.permissions())?;
-        file.sync_all()?;
-
-        // Checked after the slow fsync, to leave little time for another writer.
-        ensure!(
-            fs::read(&path)? == self.text.as_bytes(),
-            "it changed after ferry read it; run the command again"
-        );
-        temporary.persist(&path)?;
-        // The file is already replaced, and some file systems cannot sync a directory.
-        let _ = fs::File::open(directory).and_then(|directory| directory.sync_all());
-        Ok(())
     }
 }
 
 impl<'a> Target<'a> {
-    fn find(policy: &Value, selector: &'a str, path: &'a str) -> Result<Self> {
+    fn find(policy: &Value, selector: &'a str, key: Key) -> Result<Self> {
         let mut list = LISTS[0];
         let mut method = None;
-        if !selector.is_empty() {
+        if selector != TOP {
             let wanted = Some(ferry_policy::selector(selector));
             let index_in = |list: &str| {
                 let mut items = policy[list].as_array().into_iter().flatten();
@@ -229,7 +246,7 @@ impl<'a> Target<'a> {
             selector,
             list,
             method,
-            steps: path.split('.').collect(),
+            steps: key.path().split('.').collect(),
         })
     }
 
@@ -260,25 +277,10 @@ fn includes(whole: &Value, part: &Value) -> bool {
     }
 }
 
-/// Creates an empty temporary file that can be renamed to replace the one at `path`.
-fn replacement_for(path: &Path) -> Result<tempfile::NamedTempFile> {
-    let path = fs::canonicalize(path)?;
-    ensure!(path.is_file(), "it is not a regular file");
-    let directory = path.parent().context("it has no directory")?;
-    let temporary = tempfile::NamedTempFile::new_in(directory)?;
-    // Detect a mount point with a hard link, which fails across mounts just as the rename would.
-    let link = tempfile::Builder::new().make_in(directory, |link| fs::hard_link(&path, link));
-    ensure!(
-        !link.is_err_and(|error| error.kind() == ErrorKind::CrossesDevices),
-        "it is a mount point, which cannot be replaced; mount its directory instead"
-    );
-    Ok(temporary)
-}
-
 const BOM: char = '\u{feff}';
 
 /// Parses the first document that is not empty, as the policy loader would.
-fn parse(yaml: &str) -> Result<Value> {
+pub(crate) fn parse(yaml: &str) -> Result<Value> {
     let mut budget = serde_yaml::Budget::default();
     budget.enforce_alias_anchor_ratio = false;
     let options = serde_yaml::options! {

@@ -5,37 +5,43 @@ use anyhow::{Result, ensure};
 use serde_json::Value;
 
 use super::{
-    PolicyFile, Setting, Target, evidence, parse, parse_policy,
+    Key, PolicyFile, Target, evidence, flow, parse_policy,
     syntax::{Document, Kind},
 };
 
 impl PolicyFile {
-    /// Returns the file with the value of `setting` appended to the list at its path.
-    pub(crate) fn with_item(&self, selector: &str, setting: &Setting) -> Result<Self> {
+    /// Returns the file with `item` appended to the list under `key`.
+    pub(super) fn with_item(
+        &self,
+        selector: &str,
+        key: Key,
+        item: &Value,
+        evidence: &str,
+    ) -> Result<Self> {
+        if self
+            .get(selector, Key::Reply)
+            .is_some_and(|reply| reply.is_string())
+            && key.section() == Some(Key::Reply.path())
+        {
+            return self.with_value(selector, key, &vec![item.clone()].into(), evidence);
+        }
         let mut expected = parse_policy(&self.text)?;
-        let target = Target::find(&expected, selector, setting.path)?;
+        let target = Target::find(&expected, selector, key)?;
         let old = items(target.slot(&mut expected)?);
-        let new = [&old[..], &[parse(&setting.value)?]].concat();
-        let with_value = |value: String| {
-            self.with(
-                selector,
-                &Setting {
-                    value,
-                    ..setting.clone()
-                },
-            )
-        };
+        let new = [&old[..], std::slice::from_ref(item)].concat();
+        let with_value =
+            |items: Vec<Value>| self.with_value(selector, key, &items.into(), evidence);
         let is_list = Document::parse(&self.text)?
             .entry(&target)
             .is_ok_and(|(_, entry)| matches!(entry.value.kind, Kind::List(_)));
         if self.is_json() || !is_list && !old.is_empty() {
-            return with_value(Value::from(new).to_string());
+            return with_value(new);
         }
 
-        let file = with_value(Value::from(old).to_string())?;
+        let file = with_value(old)?;
         let document = Document::parse(&file.text)?;
         let (map, entry) = document.entry(&target)?;
-        let (list, item, newline) = (&entry.value, &setting.value, document.newline());
+        let (list, item, newline) = (&entry.value, flow(item), document.newline());
         let mut text = file.text.clone();
         match list.items().last() {
             Some(last) if list.is_flow => text.insert_str(last.span.end, &format!(", {item}")),
@@ -60,55 +66,62 @@ impl PolicyFile {
         checked(text, &expected, &target)
     }
 
-    /// Returns the file without a method's `key`. Comments between the previous key and this one
-    /// are removed too. For the first key of a map, the text up to the next key is removed instead.
-    pub(crate) fn without(&self, selector: &str, key: &str) -> Result<Self> {
+    /// Returns the file without `key` and its evidence. All other comments stay.
+    pub(super) fn without(&self, selector: &str, key: Key) -> Result<Self> {
         let mut expected = parse_policy(&self.text)?;
         let target = Target::find(&expected, selector, key)?;
         *target.slot(&mut expected)? = Value::Null;
-        let document = Document::parse(&self.text)?;
+        let mut text = evidence::write(&Document::parse(&self.text)?, &target, &[], "")?;
+        let uncommented = text.clone();
+        let document = Document::parse(&uncommented)?;
         let (map, entry) = document.entry(&target)?;
         let (start, end) = (entry.key.span.start, entry.value.span.end);
-        let previous = map
-            .entries()
-            .iter()
-            .rfind(|other| other.key.span.start < start);
-        let range = match previous.map(|previous| previous.value.span.end) {
-            Some(behind) if map.is_flow => behind..end,
-            Some(behind) => document.line_end(behind)..document.line_end(end),
-            None => start..map.entries().get(1).map_or(end, |next| next.key.span.start),
+        let entries = map.entries().iter();
+        let previous = entries.clone().rfind(|other| other.key.span.start < start);
+        let next = entries.clone().find(|other| other.key.span.start > start);
+        let newline = document.newline();
+        let range = if !map.is_flow && document.starts_line(start) {
+            let rest = &uncommented[document.line_end(end)..];
+            let rest = rest.strip_prefix(newline).unwrap_or(rest);
+            document.line_start(start)..uncommented.len() - rest.len()
+        } else if let Some(previous) = previous {
+            previous.value.span.end..end
+        } else {
+            start..next.map_or(end, |next| next.key.span.start)
         };
-        let mut text = self.text.clone();
-        text.replace_range(range, "");
+        text.replace_range(range.clone(), "");
+
+        // Put the comments that were beside or inside the value on lines of their own.
+        let indentation = document.indentation(range.start);
+        let comments = document.comments_in(range.clone());
+        let lines =
+            comments.map(|span| format!("{indentation}{}{newline}", &uncommented[span.clone()]));
+        text.insert_str(document.line_start(range.start), &String::from_iter(lines));
         checked(text, &expected, &target)
     }
 
-    /// Returns the file with the value of `setting` removed from the list at its path. A block list
-    /// that becomes empty is removed together with its key.
-    pub(crate) fn without_item(&self, selector: &str, setting: &Setting) -> Result<Self> {
+    /// Returns the file with `item` removed from the list under `key`. A block list that becomes
+    /// empty is removed together with its key.
+    pub(super) fn without_item(
+        &self,
+        selector: &str,
+        key: Key,
+        item: &Value,
+        evidence: &str,
+    ) -> Result<Self> {
         let mut expected = parse_policy(&self.text)?;
-        let target = Target::find(&expected, selector, setting.path)?;
+        let target = Target::find(&expected, selector, key)?;
         let mut kept = items(target.slot(&mut expected)?);
-        let unwanted = parse(&setting.value)?;
-        let Some(place) = kept.iter().position(|item| *item == unwanted) else {
+        let Some(place) = kept.iter().position(|own| own == item) else {
             return Ok(self.clone());
         };
         kept.remove(place);
 
-        let commented = evidence::write(
-            &Document::parse(&self.text)?,
-            &target,
-            &[],
-            &setting.evidence,
-        )?;
+        let commented = evidence::write(&Document::parse(&self.text)?, &target, &[], evidence)?;
         let document = Document::parse(&commented)?;
         let (_, entry) = document.entry(&target)?;
         let all = entry.value.items();
-        ensure!(
-            place < all.len(),
-            "{} is not written as a list",
-            setting.path
-        );
+        ensure!(place < all.len(), "{key} is not written as a list");
         let own = all[place].span.clone();
         let mut value = Value::from(kept);
         let range = if !entry.value.is_flow {
@@ -133,7 +146,7 @@ impl PolicyFile {
 }
 
 /// Returns the items of a list. The policy may write a list of one as just that item.
-fn items(value: &Value) -> Vec<Value> {
+pub(super) fn items(value: &Value) -> Vec<Value> {
     match value {
         Value::Null => Vec::new(),
         Value::Array(all) => all.clone(),
@@ -142,7 +155,7 @@ fn items(value: &Value) -> Vec<Value> {
 }
 
 /// Returns `text` as a file, or fails if it does not parse as `expected`.
-fn checked(text: String, expected: &Value, target: &Target) -> Result<PolicyFile> {
+pub(super) fn checked(text: String, expected: &Value, target: &Target) -> Result<PolicyFile> {
     let is_expected = parse_policy(&text)
         .is_ok_and(|mut actual| target.slot(&mut actual).is_ok() && actual == *expected);
     ensure!(

@@ -1,5 +1,5 @@
 //! Adds a key to a policy's text or replaces its value, in the style of the surrounding map.
-//! `PolicyFile::with` calls this, and checks the result.
+//! `PolicyFile` calls this, and checks the result.
 
 use std::ops::Range;
 

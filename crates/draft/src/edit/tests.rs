@@ -1,26 +1,29 @@
 //! Tests edits of policy files in the YAML and JSON layouts that people write.
 
-use std::os::unix::fs::{PermissionsExt, symlink};
+use std::{
+    fs,
+    os::unix::fs::{PermissionsExt, symlink},
+};
 
 use super::*;
 
 const GET: &str = "a.B/Get";
 
-fn setting(path: &'static str, value: &str, evidence: &str) -> Setting {
-    Setting {
-        path,
-        value: value.into(),
-        evidence: evidence.into(),
-    }
+fn key(path: &str) -> Key {
+    Key::at(path).unwrap()
+}
+
+fn setting(path: &str, value: &str, evidence: &str) -> Edit {
+    Edit::set(key(path), parse(value).unwrap()).because(evidence)
 }
 
 /// Applies `setting`, and checks that it reads back and that applying it again changes nothing.
 #[track_caller]
-fn edit(text: &str, selector: &str, setting: &Setting) -> PolicyFile {
+fn edit(text: &str, selector: &str, setting: &Edit) -> PolicyFile {
     let file = PolicyFile::new(text.into()).with(selector, setting);
     let file = file.unwrap();
     assert_eq!(file.with(selector, setting).unwrap().text(), file.text());
-    assert_eq!(file.get(selector, setting.path), parse(&setting.value).ok());
+    assert_eq!(file.get(selector, setting.key).as_ref(), setting.value());
     file
 }
 
@@ -39,7 +42,7 @@ fn check(selector: &str, path: &'static str, value: &str, old: &str, new: &str) 
         assert_eq!(file.text(), variant(new));
         let file = edit(&variant(old), selector, &setting(path, value, "seen"));
         let is_json = serde_json::from_str::<Value>(old).is_ok();
-        assert_eq!(file.has_evidence(selector, path), !is_json);
+        assert_eq!(file.has_evidence(selector, key(path)), !is_json);
         let file = edit(file.text(), selector, &setting(path, value, ""));
         assert_eq!(file.text(), variant(new));
     }
@@ -183,7 +186,7 @@ fn evidence_replaces_only_its_predecessor() {
     let old = "methods:\n  # verify: old\n  # Mine.\n  - mode: off\n    selector: a.B/Get\n";
     let file = edit(old, GET, &setting("mode", "off", "new"));
     assert_eq!(file.text(), old.replace("old", "new"));
-    assert!(!file.has_evidence(GET, "selector"));
+    assert!(!file.has_evidence(GET, Key::Selector));
 }
 
 #[test]
@@ -195,12 +198,12 @@ fn keys_on_one_line_have_their_own_evidence() {
     let new = "methods:\n# verify: mode: three\n# verify: reply.match: two\n\
                - {selector: a.B/Get, mode: enforce, read: true, reply: {match: position}}\n";
     assert_eq!(file.text(), new);
-    assert!(!file.has_evidence(GET, "read"));
+    assert!(!file.has_evidence(GET, Key::Read));
 
     let old = "methods: [{selector: a.B/Get}, {selector: a.B/Put, mode: off}]";
     let file = edit(old, GET, &setting("mode", "off", "one"));
-    assert!(file.has_evidence(GET, "mode"));
-    assert!(!file.has_evidence("a.B/Put", "mode"));
+    assert!(file.has_evidence(GET, Key::Mode));
+    assert!(!file.has_evidence("a.B/Put", Key::Mode));
 }
 
 #[test]
@@ -223,17 +226,17 @@ methods:
 - selector: a.B/Put
   reply: *reply
 - selector: a.B/Ping
-  reply: replicate
+  reply: other
 ";
 
 #[test]
 fn get_resolves_aliases_and_merge_keys() {
     let file = PolicyFile::new(SHARED.into());
-    assert_eq!(file.get(GET, "mode"), Some(json!("observe")));
-    let missing = file.get("a.B/Put", "reply.missing");
+    assert_eq!(file.get(GET, Key::Mode), Some(json!("observe")));
+    let missing = file.get("a.B/Put", Key::Missing);
     assert_eq!(missing, Some(json!("${MISSING}")));
-    assert_eq!(file.get("a.B/Ping", "reply.missing"), None);
-    assert_eq!(file.get("a.B/Other", "mode"), None);
+    assert_eq!(file.get("a.B/Ping", Key::Missing), None);
+    assert_eq!(file.get("a.B/Other", Key::Mode), None);
 }
 
 #[test]
@@ -251,7 +254,7 @@ fn refusals_name_the_line_to_write() {
         (GET, "reply.match", "anchor"),
         (GET, "window.max_entries", "merge key"),
         ("a.B/Put", "reply.match", "`reply` is an alias"),
-        ("a.B/Ping", "reply.match", "\"replicate\", not a section"),
+        ("a.B/Ping", "reply.match", "\"other\", not a section"),
         ("a.B/Other", "reply.match", "no item"),
     ] {
         let result = PolicyFile::new(SHARED.into()).with(selector, &setting(path, "1", ""));
@@ -296,22 +299,26 @@ fn save_keeps_links_permissions_and_newer_edits() {
 fn an_item_is_added_and_removed_in_the_style_of_its_list() {
     let head = "methods:\n  - selector: a.B/Get\n";
     for (before, after) in [
-        ("", "    when:\n      - {a: 1}\n"),
-        ("    when: [x]  # mine\n", "    when: [x, {a: 1}]  # mine\n"),
+        ("", "    unbatchable_if:\n      - {a: 1}\n"),
         (
-            "    when:\n    - b: 2  # mine\n      c: 3\n    read: true\n",
-            "    when:\n    - b: 2  # mine\n      c: 3\n    - {a: 1}\n    read: true\n",
+            "    unbatchable_if: [x]  # mine\n",
+            "    unbatchable_if: [x, {a: 1}]  # mine\n",
+        ),
+        (
+            "    unbatchable_if:\n    - b: 2  # mine\n      c: 3\n    read: true\n",
+            "    unbatchable_if:\n    - b: 2  # mine\n      c: 3\n    - {a: 1}\n    read: true\n",
         ),
     ] {
         for newline in ["\n", "\r\n"] {
             let [before, after] =
                 [before, after].map(|text| [head, text].concat().replace('\n', newline));
-            let item = setting("when", "{a: 1}", "");
+            let item = json!({"a": 1});
             let added = PolicyFile::new(before.clone())
-                .with_item(GET, &item)
+                .with(GET, &Edit::append(Key::UnbatchableIf, item.clone()))
                 .unwrap();
             assert_eq!(added.text(), after);
-            assert_eq!(added.without_item(GET, &item).unwrap().text(), before);
+            let removal = Edit::remove_item(Key::UnbatchableIf, item);
+            assert_eq!(added.with(GET, &removal).unwrap().text(), before);
         }
     }
 }
@@ -323,11 +330,76 @@ fn an_item_joins_a_shorthand_or_json() {
         "limited: [a.B/Put]\n",
         r#"{"limited": ["a.B/Put"]}"#,
     ] {
-        let item = setting("limited", "{selector: a.B/Get}", "");
-        let file = PolicyFile::new(text.into()).with_item("", &item).unwrap();
+        let item = Edit::append(Key::Limited, json!({"selector": GET}));
+        let file = PolicyFile::new(text.into()).with_top(&item).unwrap();
         assert_eq!(
-            file.get("", "limited").unwrap(),
+            file.get_top(Key::Limited).unwrap(),
             json!([{"selector": "a.B/Put"}, {"selector": GET}])
         );
+    }
+}
+
+#[test]
+fn a_removed_key_leaves_the_users_comments() {
+    let head = "methods:\n- selector: a.B/Get\n";
+    for (key, old, new) in [
+        (
+            Key::Sort,
+            "  read: true\n  # Mine.\n  # verify: Seen.\n  sort: true\n  # Next.\n  mode: off\n",
+            "  read: true\n  # Mine.\n  # Next.\n  mode: off\n",
+        ),
+        (Key::Sort, "  sort: true # Mine.\n", "  # Mine.\n"),
+        (
+            Key::Match,
+            "  reply:\n    match:\n      # Inner.\n      index: i\n    # Next.\n    missing: alone\n",
+            "  reply:\n    # Inner.\n    # Next.\n    missing: alone\n",
+        ),
+        (
+            Key::Missing,
+            "  reply: {match: position, # Mine.\n    missing: alone}\n",
+            "  # Mine.\n  reply: {match: position}\n",
+        ),
+    ] {
+        let file = PolicyFile::new([head, old].concat());
+        let file = file.with(GET, &Edit::remove(key)).unwrap();
+        assert_eq!(file.text(), [head, new].concat());
+    }
+    let file = PolicyFile::new("methods:\n- sort: true\n  # Mine.\n  selector: a.B/Get\n".into());
+    let file = file.with(GET, &Edit::remove(Key::Sort)).unwrap();
+    assert_eq!(file.text(), "methods:\n# Mine.\n- selector: a.B/Get\n");
+}
+
+#[test]
+fn the_shorthand_for_replicate_becomes_a_section() {
+    let new = "  reply: {replicate: true, lacks: [a]}";
+    check_keys("reply.lacks", "[a]", "  reply: replicate", new);
+}
+
+#[test]
+fn a_comment_goes_above_its_key() {
+    let file = PolicyFile::new("upstream:\n  endpoints: a:1\n".into());
+    let file = file.with_top(&Edit::comment(Key::Endpoints, "One.\nTwo."));
+    let new = "upstream:\n  # One.\n  # Two.\n  endpoints: a:1\n";
+    assert_eq!(file.unwrap().text(), new);
+}
+
+#[test]
+fn a_text_stays_that_text() {
+    for text in [
+        ".",
+        "a.b",
+        "http://a:1",
+        "true",
+        "null",
+        "7",
+        "1e3",
+        ".inf",
+        "a:",
+        "a: b",
+        "a,b",
+        "",
+    ] {
+        let value = json!({text: [text]});
+        assert_eq!(parse(&flow(&value)).unwrap(), value, "{text}");
     }
 }

@@ -1,1 +1,0 @@
-//! Edits the text of a policy, and keeps its comments and layout.
