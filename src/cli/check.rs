@@ -134,14 +134,19 @@ fn read(path: &Path) -> Result<Read, Faults> {
             warnings: Vec::new(),
         });
     }
-    let load = |reflected| {
-        let source = Source::new(path.to_owned(), AddressOverrides::default());
-        let source = source.with_reflected(reflected);
+    let source = Source::new(path.to_owned(), AddressOverrides::default());
+    let load = |source: Source| {
         piped
             .as_ref()
             .map_or_else(|| source.read(), |yaml| source.load(yaml))
     };
-    let mut policy: Policy = load(None)?;
+    // With reflection, report the gaps only once the descriptors are known, so that all are listed
+    // at once. Any other error is reported together with the gaps that the files show.
+    let lenient = load(source.clone().with_incomplete_rules());
+    let mut policy: Policy = match lenient {
+        Ok(policy) if policy.reflection.is_used => policy,
+        _ => load(source.clone())?,
+    };
     if !cfg!(feature = "store") && policy.upstream.is_embedded() {
         return Err(one(StackError::NoGroup.to_string()));
     }
@@ -152,8 +157,9 @@ fn read(path: &Path) -> Result<Read, Faults> {
     let mut is_checked = true;
     if policy.reflection.is_used {
         match service::block_on(service::reflect(&policy, &[])) {
-            Ok(set) => policy = load(Some(set))?,
+            Ok(set) => policy = load(source.with_reflected(Some(set)))?,
             Err(error) => {
+                policy = load(source)?;
                 is_checked = false;
                 warnings.push(format!("the methods were not checked: {error}"));
             }

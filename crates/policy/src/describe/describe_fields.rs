@@ -1,5 +1,5 @@
-//! Describes the role that ferry assigns to each field of a batch's reply, and marks the roles that
-//! are guesses. `describe_method` includes these lines in a method's plan.
+//! Describes the role that ferry assigns to each field of a batch's reply, and that role's
+//! source. `describe_method` includes these lines in a method's plan.
 
 use crate::sections::{FieldRole, ReplyField, RoleSource};
 
@@ -52,9 +52,8 @@ fn role(field: &ReplyField) -> String {
         FieldRole::NoFailure => "reports no failure",
         FieldRole::Required => "required",
         FieldRole::Key => "key",
-        FieldRole::Summary => "sums up failures",
+        FieldRole::Shared => "the same for all callers",
         FieldRole::Count => "count of entries",
-        FieldRole::Suspect => "may report failures",
         FieldRole::ShownError => "error for callers",
         FieldRole::OldAnswer => "answer to old clients",
         FieldRole::More => "may announce more parts",
@@ -65,9 +64,9 @@ fn role(field: &ReplyField) -> String {
 const fn source(source: RoleSource) -> &'static str {
     match source {
         RoleSource::Policy => "by the policy",
-        RoleSource::PolicyAndName => "by the policy; its values are a GUESS from names",
+        RoleSource::PolicyAndName => "by the policy, which lacks its ok values",
         RoleSource::StandardType => "by its standard type",
-        RoleSource::Name => "a GUESS from its name",
+        RoleSource::Name => "by its name, as a precaution",
         RoleSource::Descriptors => "",
     }
 }

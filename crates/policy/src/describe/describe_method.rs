@@ -10,8 +10,7 @@ use tonic::Code;
 
 use super::{describe_fields, describe_reply};
 use crate::{
-    sections::{Destination, Method, Mode, OnError, Policy, name},
-    vocabulary::may_name_call,
+    sections::{Destination, ENTRY_STATUSES, GapKind, Method, Mode, OnError, Policy, name},
     yaml::{show_duration, show_size},
 };
 
@@ -40,6 +39,8 @@ pub fn plan(policy: &Policy, method: &Method) -> Vec<(&'static str, String)> {
     parts.extend(mode_warnings(policy, method));
     text.push(("mode", parts.join("; ")));
     text.push(("route", super::describe_route::route(policy, &state.route)));
+    let gaps = policy.gaps(&method.path).iter();
+    text.extend(gaps.map(|gap| ("to enforce", gap.in_one_line())));
     if method.target != method.path {
         text.push(("calls", format!("{} with each batch", &method.target[1..])));
     }
@@ -57,9 +58,15 @@ pub fn plan(policy: &Policy, method: &Method) -> Vec<(&'static str, String)> {
             format!("{} must be equal within a batch", others.join(", ")),
         ));
     }
-    if !has_rows {
-        lists(text, &method.plan);
+    for caution in policy.cautions(&method.path) {
+        let topic = if caution.kind == GapKind::SecondList {
+            "list"
+        } else {
+            "one call"
+        };
+        text.push((topic, caution.in_one_line()));
     }
+    apart(text, &method.plan);
     keys(text, &method.plan);
     if let fields @ [_, ..] = &method.plan.shape().sort_by[..] {
         let names: Vec<_> = fields
@@ -96,25 +103,8 @@ pub fn plan(policy: &Policy, method: &Method) -> Vec<(&'static str, String)> {
     text.push(("reply", replies));
     text.extend(describe_fields::lines(policy.reply_fields(&method.path)));
     text.extend(describe_reply::lines(method));
-    if let unread @ [_, ..] = &method.plan.reply().unread[..] {
-        let what = "no caller gets this; if it reports failures, name it under reply.status_field \
-                    or reply.errors";
-        text.push(("unread", format!("{}: {what}", unread.join(", "))));
-    }
-    let known = &method.plan.shape().known;
-    if !known.copied.is_empty() {
-        let withheld = if known.is_copy_retyped {
-            "fields"
-        } else {
-            "lists"
-        };
-        text.push((
-            "withheld",
-            format!("{withheld} of the reply that the descriptors lack"),
-        ));
-    }
-    if let Some(accepted) = policy.accepted_fields(&method.path) {
-        let other = match accepted {
+    if !method.plan.shape().merges_equal {
+        let other = match policy.accepted_fields(&method.path).unwrap_or_default() {
             [] => String::new(),
             fields => format!(" other than {}", fields.join(", ")),
         };
@@ -293,20 +283,22 @@ fn on_error(rules: &OnError, plan: &Plan) -> String {
             unbatched += &format!("; {:?} lowers {key}", rule.message);
         }
     }
-    let conflicts = [Code::AlreadyExists, Code::NotFound].into_iter();
-    let unbisected =
-        Vec::from_iter(conflicts.filter(|code| !plan.shape().read && !rules.bisect.contains(code)));
-    let masked = match unbisected[..] {
+    let masked = ENTRY_STATUSES
+        .into_iter()
+        .filter(|code| !plan.shape().read && !rules.bisect.contains(code));
+    let masked = match &Vec::from_iter(masked)[..] {
         [] => String::new(),
-        [code] => format!(", except that {} becomes UNKNOWN", name(code)),
-        _ => ", except that ALREADY_EXISTS and NOT_FOUND become UNKNOWN".to_owned(),
+        codes => format!(
+            ", except that writers who share a batch get UNKNOWN for {}",
+            names(codes)
+        ),
     };
     let inherited = match &plan.shape().inherited_from[..] {
         [] => String::new(),
         rules => format!(" (inherited from {})", rules.join(", ")),
     };
     format!(
-        "{bisected}{inherited}, {retried}{unbatched}; any other status is copied to every caller{masked}"
+        "{bisected}{inherited}, {retried}{unbatched}; any other status goes to every caller{masked}"
     )
 }
 
@@ -438,35 +430,15 @@ fn refused(method: &Method) -> String {
     rules.join("; ")
 }
 
-/// Appends warnings about two kinds of field that a batch holds only once:
-///
-/// - A list beside the entries may have one value for each entry. A batch of several calls would
-///   then have too few values.
-/// - A field such as `request_id` is equal in a call and its retry. A client may retry while the
-///   original still waits, and both would then be applied in one batch.
-fn lists(text: &mut Lines, plan: &Plan) {
-    let alone = |name: &str| {
-        let mut rules = plan.alone_if().iter();
-        rules.any(|(field, is)| field == name && *is == FieldState::Present)
+/// Appends the line that describes `apart_by`.
+fn apart(text: &mut Lines, plan: &Plan) {
+    let names = Vec::from_iter(plan.shape().apart_by.iter().map(|path| &*path.name));
+    let what = match names[..] {
+        [] => return,
+        ["."] => "an equal entry".to_owned(),
+        _ => format!("a value in common in {}", names.join(", ")),
     };
-    let others = plan.other_fields().zip(plan.shared_names());
-    let lists = others.filter(|(field, _)| field.repeated && !field.map);
-    for (_, name) in lists.filter(|(_, name)| !alone(name)) {
-        let what = format!(
-            "{name} is a list and is written once for the whole batch; if it has a value for \
-             each entry, add unbatchable_if: [{{field: {name}, is: present}}]"
-        );
-        text.push(("list", what));
-    }
-    let names_a_call = |name: &String| may_name_call(name) && !alone(name);
-    for name in plan.shared_names().filter(names_a_call) {
-        let what = format!(
-            "{name} seems to name a single call; a retry could share a batch with the original, \
-             and both would be applied: add unbatchable_if: \
-             [{{field: {name}, is: present}}]"
-        );
-        text.push(("one call", what));
-    }
+    text.push(("apart", format!("calls with {what} never share a batch")));
 }
 
 /// Appends the line that describes how ferry handles two entries with the same key.
@@ -481,14 +453,20 @@ fn keys(text: &mut Lines, plan: &Plan) {
         _ if rules.deduplicates() || rules.generated_id.is_some() || rules.is_sequential => {
             Vec::new()
         }
-        Matching::Key(pairs) => pairs.iter().map(|pair| &*pair.entry.name).collect(),
+        Matching::Key(pairs) => pairs
+            .iter()
+            .map(|pair| in_entry(plan, &pair.entry.name))
+            .collect(),
         Matching::Position(_) | Matching::Index(_) => Vec::new(),
     };
-    let is_in_key = |field: &&str| keys.iter().any(|key| key == field);
+    let is_in_key = |field: &&str| keys.iter().any(|key| in_entry(plan, key) == *field);
+    let mut apart = rules.apart_by.iter();
     let waits = "the second of two entries with the same key waits for the next batch";
     let shares = "two entries with the same key may share a batch, in order";
     let equal = if plan.keys() == KeyUse::Distinct {
         waits.to_owned()
+    } else if apart.any(|path| is_in_key(&&*path.name)) {
+        "apart_by keeps calls with the same key apart".to_owned()
     } else if matched.is_empty() {
         shares.to_owned()
     } else if matched.iter().all(is_in_key) {
@@ -497,6 +475,22 @@ fn keys(text: &mut Lines, plan: &Plan) {
         format!("{shares}, if they differ in {}", matched.join(" or "))
     };
     text.push(("key", format!("{}; {equal}", keys.join(", "))));
+}
+
+/// Returns the `path` of a field from the entry, without the field that wraps or lists the entry.
+fn in_entry<'p>(plan: &Plan, path: &'p str) -> &'p str {
+    let wrap = plan.wrap();
+    let outer = match wrap.and_then(|wrap| wrap.field.as_ref()) {
+        Some((_, field)) => field,
+        None if wrap.is_some_and(|wrap| matches!(wrap.entry, Some(Made::Value(_)))) => {
+            plan.batched_name()
+        }
+        None => "",
+    };
+    match path.strip_prefix(outer).unwrap_or(path) {
+        "" | "." => ".",
+        rest => rest.strip_prefix('.').unwrap_or(path),
+    }
 }
 
 /// Describes the conditions under which a call is sent unbatched and unchanged.

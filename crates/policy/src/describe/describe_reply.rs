@@ -39,8 +39,8 @@ pub(super) fn lines(method: &Method) -> Vec<(&'static str, String)> {
         let then = match (&error.bisect, rules.read, error.is_copied) {
             (Some(codes), false, _) if !codes.is_empty() => format!("bisected on {codes:?}"),
             (Some(_), ..) | (_, true, _) => "bisected".into(),
-            (None, _, true) => "copied to every caller".into(),
-            (None, _, false) => "every caller gets it as a status".into(),
+            (None, _, true) if error.is_shared => "copied to every caller".into(),
+            (None, ..) => "every caller gets it as a status".into(),
         };
         let means = if error.status.fails == Fails::IfPresent {
             "must be absent"
@@ -50,28 +50,13 @@ pub(super) fn lines(method: &Method) -> Vec<(&'static str, String)> {
         let what = format!("{} {means}; {then}{}", error.name, reading(&error.status));
         lines.push(("errors", what));
     }
-    for summary in rules.summaries.iter().filter(|summary| summary.fails_calls) {
-        let what = format!(
-            "{} sums up the entries' failures; the whole batch fails if no part accounts for it",
-            summary.error.name
-        );
-        lines.push(("errors", what));
-    }
-    for count in &rules.known.counts {
-        let expected = if count.is_of_failures {
-            "0"
-        } else {
-            "the number of entries"
-        };
-        let what = format!(
-            "no caller gets {}; the reply is in doubt unless it is {expected}",
-            count.at.name
-        );
-        lines.push(("count", what));
-    }
     for tally in &rules.tallies {
+        let own = tally
+            .in_own_reply
+            .as_ref()
+            .map_or("", |_| "; each caller gets the count of its own entries");
         let what = format!(
-            "{} sums up the parts; no caller gets OK if it reports more failures than they do",
+            "{} counts entries; no caller gets OK if it reports a failure that no part does{own}",
             tally.at.name
         );
         lines.push(("count", what));
@@ -126,9 +111,6 @@ fn status_rows(statuses: &[StatusRule]) -> Vec<String> {
         if let Some(code) = status.otherwise {
             text += &format!(" with {}", name(code.into()));
         }
-        if !status.overruled_by.is_empty() {
-            text += ", unless the code overrules it";
-        }
         match rows.last_mut() {
             Some(row) => *row += &format!("; {text}"),
             None => rows.push(text),
@@ -159,13 +141,8 @@ fn matched(plan: &Plan) -> String {
     if rules.is_in_order {
         how += ", and by position if a key comes back in another form";
     }
-    if rules.is_inferred {
-        how += "; the key is a guess, which single calls have to confirm";
-    }
     let missing: &str = match (rules.missing, plan.wrap()) {
-        _ if matches!(&rules.matching, Matching::Position(clues) if clues.is_empty())
-            && rules.missing.is_none() =>
-        {
+        _ if matches!(rules.matching, Matching::Position(_)) && rules.missing.is_none() => {
             return how;
         }
         (Some(Missing::Status(code)), _) if rules.legacy_reply.is_some() => &format!(
@@ -191,14 +168,7 @@ fn by(matching: &Matching) -> String {
     match matching {
         Matching::Index(index) => format!("by the position in {}", named(index, "element")),
         Matching::Key(pairs) => format!("by key: {}", keys(pairs)),
-        Matching::Position(clues) if clues.is_empty() => "by position".into(),
-        Matching::Position(clues) => {
-            let pairs: Vec<_> = clues.iter().map(|clue| clue.key.clone()).collect();
-            format!(
-                "by position, or by key if that shows another order: {}",
-                keys(&pairs)
-            )
-        }
+        Matching::Position(_) => "by position".into(),
     }
 }
 
@@ -221,6 +191,9 @@ fn reading(status: &StatusRule) -> String {
     if !status.codes.is_empty() {
         let codes = Vec::from_iter(status.codes.iter().map(|code| named(code, "status")));
         text += &format!("; {} must be one of {:?}", codes.join(" and "), status.ok);
+    }
+    if !status.ok_texts.is_empty() {
+        text += &format!("; it must be one of {:?}", status.ok_texts);
     }
     for (own, code) in &status.mapped {
         text += &format!("; {own} becomes {}", name((*code).into()));

@@ -1,7 +1,7 @@
 //! Builds the messages about rules that do not fit the upstream's descriptors. The log,
 //! `ferry check` and the admin server's `/plan` show them.
 
-use crate::sections::Policy;
+use crate::{method::gaps, sections::Policy};
 
 /// Returns a line for each enforced rule that is stopped, or may stop after a restart.
 pub(crate) fn notices(policy: &Policy) -> Vec<String> {
@@ -16,7 +16,7 @@ pub(crate) fn notices(policy: &Policy) -> Vec<String> {
 /// upstream has renamed fields. The text omits the rule's name.
 pub fn notice(policy: &Policy, path: &str) -> Option<String> {
     let standing = policy.standings.get(path)?;
-    let text = match &standing.stop {
+    let text = match policy.stop(path) {
         Some(stop) => format!("merging is stopped: {stop}"),
         None if standing.renames.is_empty() => return None,
         None => format!(
@@ -37,4 +37,16 @@ pub(crate) fn errors(policy: &Policy) -> Vec<String> {
         lines.extend(errors.map(|error| policy.redact(&format!("{}: {error}", &path[1..]))));
     }
     lines
+}
+
+impl Policy {
+    /// Returns why the rule of the method at `path` may not be enforced, if it is incomplete.
+    pub fn incompleteness(&self, path: &str) -> Option<String> {
+        let standing = self
+            .standings
+            .get(path)
+            .filter(|standing| !standing.gaps.is_empty())?;
+        let converts = standing.roots.legacy_form.is_some();
+        Some(self.redact(&gaps::refusal(&path[1..], converts, &standing.gaps)))
+    }
 }

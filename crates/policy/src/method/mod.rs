@@ -8,6 +8,7 @@ mod descriptors;
 mod duplicates;
 mod embedded;
 mod equal;
+pub(crate) mod gaps;
 mod inherit;
 pub(crate) mod limited;
 mod reply;
@@ -23,13 +24,13 @@ use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor, Metho
 use self::{
     descriptors::{Place, Types, field, fields, kind},
     request::{
-        barrier, call_id, columns,
+        apart, barrier, call_id, cautions, columns,
         form::{self, Form},
         lift, retired, sort,
     },
 };
 use crate::{
-    sections::{Method, MethodFile, ReplyField},
+    sections::{Gap, Method, MethodFile, ReplyField},
     yaml::{At, Found},
 };
 pub use descriptors::Descriptors;
@@ -38,11 +39,22 @@ pub use reply::is_rpc_status_type;
 pub use reply::reported::ReplyErrors;
 pub(crate) use standing::{Judge, Running};
 
-/// A compiled rule, with the types of its key and the roles of its reply's fields.
+/// A compiled rule, with the types of its key.
 struct Checked {
     method: Method,
     key_types: Vec<Kind>,
+    notes: Notes,
+}
+
+/// What compiling a rule shows, apart from its plan.
+#[derive(Default)]
+struct Notes {
     reply_fields: Vec<ReplyField>,
+    gaps: Vec<Gap>,
+    cautions: Vec<Gap>,
+    /// Whether the absence of a count means success from one running release, and failure from
+    /// another.
+    has_ambiguous_count: bool,
 }
 
 /// Checks every rule, and returns the compiled methods of those without an error.
@@ -103,7 +115,7 @@ fn check(
         return Some(Checked {
             method: equal::check(file, descriptors, embedded, found)?,
             key_types: Vec::new(),
-            reply_fields: Vec::new(),
+            notes: Notes::default(),
         });
     }
     let method = match descriptors.method(&selector.value) {
@@ -141,7 +153,7 @@ fn check(
         let what = "the embedded group answers only the batch form; leave the key out";
         return name.fault(format_args!("{}.reply.legacy", file.path), what, found);
     }
-    let (plan, reply_fields) = plan(&file, &method, &form, (descriptors, write), warnings, found)?;
+    let (plan, notes) = plan(&file, &method, &form, (descriptors, write), warnings, found)?;
     let key_types = barrier::key_types(&file, &form);
     let is_split = file.form.reply.is_passed_whole
         || plan.reply().split.is_some()
@@ -168,12 +180,12 @@ fn check(
     Some(Checked {
         method,
         key_types,
-        reply_fields,
+        notes,
     })
 }
 
-/// Compiles the rule `file` into the plan for `method`, and also returns the roles of the reply's
-/// fields. `write` is the store's command for the method, if the upstream is the embedded store.
+/// Compiles the rule `file` into the plan for `method`, and also returns its notes.
+/// `write` is the store's command for the method, if the upstream is the embedded store.
 fn plan(
     file: &MethodFile,
     method: &MethodDescriptor,
@@ -181,7 +193,7 @@ fn plan(
     (descriptors, write): (&Descriptors, Option<Write>),
     warnings: Vec<String>,
     found: &mut Found,
-) -> Option<(Plan, Vec<ReplyField>)> {
+) -> Option<(Plan, Notes)> {
     let whole = form.whole();
     let (request, entry) = (method.input(), whole.as_ref().unwrap_or(&form.entry));
     embedded::check_list(write, file, form, found)?;
@@ -234,6 +246,7 @@ fn plan(
         .map_or(file.selector.at, |call| call.at);
     let reply = reply::check(file, at, method, form, found);
     let use_of_keys = duplicates::key_use(file, found);
+    let apart_by = apart::paths(file, form, found);
     let bounds = max_field_bytes(file, entry, found);
     let (keys, required) = (scalar(keys?, file, found)?, required?);
     for (field, name) in required.iter().zip(&file.require) {
@@ -291,7 +304,23 @@ fn plan(
         shape: mut reply,
         mut rules,
         fields: reply_fields,
+        findings,
     } = reply?;
+    let mut notes = Notes {
+        reply_fields,
+        has_ambiguous_count: findings.has_ambiguous_count,
+        ..Notes::default()
+    };
+    // ferry knows what its own store does with a batch.
+    if write.is_none() && gaps::merges_entries(file) {
+        let described = gaps::Described {
+            entry: Some(apart::entry(form)),
+            reply: findings,
+        };
+        notes.gaps = gaps::of(file, described);
+        notes.cautions = cautions::of(file, &request, form, &rules);
+        rules.cautions = notes.cautions.iter().map(cautions::compile).collect();
+    }
     rules.warnings.extend(warnings);
     rules.entry_numbers = Place::root(form.batched.kind()).number_wire();
     rules.lifts_element = lifts_element;
@@ -328,13 +357,14 @@ fn plan(
         wrap,
         entry_key,
         keys: use_of_keys?,
+        apart_by: apart_by?,
         discriminators,
         alone_if,
         reply,
         ..rules
     };
     match Plan::new(shape) {
-        Ok(plan) => Some((plan, reply_fields)),
+        Ok(plan) => Some((plan, notes)),
         Err(why) => {
             let (key, name) = form::blame(file, &why);
             found.add(name.at, format!("{}.{key}: {why}", file.path))

@@ -3,7 +3,8 @@
 //!
 //! An error in a rule usually rejects the whole policy. In a running proxy with reflection,
 //! however, a new release of the service may have caused the error. Keeping the old plan would then
-//! give wrong answers, so the policy loads, and only that rule is stopped.
+//! give wrong answers, so the policy loads, and only that rule is stopped. The same holds for the
+//! gaps of an enforced rule: they reject the policy, unless only reflection shows them.
 
 mod rivals;
 
@@ -12,10 +13,10 @@ use std::collections::{BTreeMap, HashMap};
 use ferry_wire::Plan;
 use prost_reflect::{DescriptorPool, Kind, MessageDescriptor, MethodDescriptor};
 
-use super::{Checked, Descriptors, check, descriptors::Renames, request::retired};
+use super::{Checked, Descriptors, check, descriptors::Renames, gaps, request::retired};
 use crate::{
-    sections::{Limited, MethodFile, Mode, Rivals, Roots, Standing, StatusFile, Stop},
-    yaml::Found,
+    sections::{Gap, Limited, MethodFile, Mode, Rivals, Roots, Standing, StatusFile, Stop},
+    yaml::{At, Found},
 };
 
 /// The state of a running proxy with reflection, against which the rules are checked.
@@ -97,6 +98,8 @@ pub(crate) struct Judge<'a> {
     pub(crate) running: Option<Running<'a>>,
     /// The rules in force, if this is a reload.
     pub(crate) in_force: Option<&'a BTreeMap<String, Standing>>,
+    /// Whether an enforced rule may have gaps, and lose reply fields without `reply.lacks`.
+    pub(crate) accepts_incomplete: bool,
     /// The standings of the rules checked so far, by method path.
     pub(crate) standings: BTreeMap<String, Standing>,
     /// The enforced rules for which no plan could be built. Their calls still wait for the limit.
@@ -119,15 +122,18 @@ impl Judge<'_> {
             .and_then(|running| running.standings.get(&path));
         let mut standing = Standing {
             is_enforced: file.mode == Mode::Enforce,
-            declared_lacks: file.form.reply.lacks.clone(),
+            declared_lacks: declared_lacks(&file),
             passes_reply_whole: false,
             roots: roots(&file),
             rivals: Rivals::default(),
             retired: Vec::new(),
+            gaps: Vec::new(),
             ..before.cloned().unwrap_or_default()
         };
         let checked = if let Some(running) = &self.running {
-            let checked = Rule::new(&file, running, &standing).judge(&mut standing, found);
+            self.refuse_without_reflection(&file, running.files, found);
+            let rule = Rule::new(&file, running, &standing, self.accepts_incomplete);
+            let checked = rule.judge(&mut standing, found);
             if checked.is_none()
                 && standing.is_enforced
                 && descriptors.may_be_unary(&path[1..]).is_ok()
@@ -144,16 +150,46 @@ impl Judge<'_> {
             if let Some(what) = self.harmful_retirement(&path, &standing) {
                 return found.add(file.selector.at, format!("{}: {what}", file.path));
             }
-            let checked = check(file, descriptors, embedded, found)?;
-            standing.stop = unaccepted(&checked, standing.declared_lacks.as_deref());
+            let checked = check(file.clone(), descriptors, embedded, found)?;
+            self.refuse(&file, &checked.notes.gaps, found);
+            standing.stop = objection(&checked, &file, self.accepts_incomplete);
             Some(checked)
         };
-        standing.reply_fields = checked
-            .iter()
-            .flat_map(|checked| checked.reply_fields.clone())
-            .collect();
+        let notes = checked.as_ref().map(|checked| &checked.notes);
+        standing.reply_fields = notes.map_or_else(Vec::new, |notes| notes.reply_fields.clone());
+        standing.cautions = notes.map_or_else(Vec::new, |notes| notes.cautions.clone());
+        if standing.gaps.is_empty() {
+            standing.gaps = notes.map_or_else(Vec::new, |notes| notes.gaps.clone());
+        }
         self.standings.insert(path, standing);
         checked
+    }
+
+    /// Rejects an enforced rule if its text, or the descriptors from `files`, show gaps.
+    pub(crate) fn refuse_without_reflection(
+        &self,
+        file: &MethodFile,
+        files: &Descriptors,
+        found: &mut Found,
+    ) {
+        // Reflection takes precedence over the built-in descriptors, so those show nothing.
+        let service = file.selector.value.split('/').next();
+        let own = files.own_services();
+        let is_described = own.iter().any(|own| Some(own.full_name()) == service);
+        let checked =
+            is_described.then(|| check(file.clone(), files, false, &mut Found::default()));
+        let gaps = match checked.flatten() {
+            Some(checked) => checked.notes.gaps,
+            None => gaps::of(file, gaps::Described::default()),
+        };
+        self.refuse(file, &gaps, found);
+    }
+
+    fn refuse(&self, file: &MethodFile, gaps: &[Gap], found: &mut Found) {
+        if file.mode == Mode::Enforce && !gaps.is_empty() && !self.accepts_incomplete {
+            let what = gaps::refusal(&file.selector.value, file.converts_legacy_calls(), gaps);
+            found.add::<()>(file.selector.at, format!("{}: {what}", file.path));
+        }
     }
 
     /// Returns the warning about a retired field that ferry must not remove from the rule
@@ -178,21 +214,31 @@ fn roots(file: &MethodFile) -> Roots {
     }
 }
 
-/// Returns a stop if callers would lose reply fields other than the `accepted` ones. If `accepted`
-/// is `None`, any loss is accepted.
-fn unaccepted(Checked { method, .. }: &Checked, accepted: Option<&[String]>) -> Option<Stop> {
-    let accepted = accepted?;
-    let lacks = &method.plan.reply().lacks;
-    let fields = Vec::from_iter(
-        lacks
-            .iter()
-            .filter(|name| !accepted.contains(name))
-            .cloned(),
-    );
-    (!fields.is_empty()).then(|| Stop {
+fn declared_lacks(file: &MethodFile) -> Option<Vec<String>> {
+    let names = file.form.reply.lacks.as_ref()?;
+    Some(names.iter().map(|name| name.value.clone()).collect())
+}
+
+/// Returns a stop if the rule `file` compiles, but has gaps or loses reply fields that it does not
+/// list under `reply.lacks`.
+fn objection(checked: &Checked, file: &MethodFile, accepts_incomplete: bool) -> Option<Stop> {
+    let (plan, accepted) = (&checked.method.plan, declared_lacks(file));
+    if accepts_incomplete && accepted.is_none() {
+        return None;
+    }
+    let accepted = accepted.unwrap_or_default();
+    let mut fields = plan.reply().lacks.clone();
+    fields.retain(|name| !accepted.contains(name));
+    let gaps = if accepts_incomplete {
+        Vec::new()
+    } else {
+        checked.notes.gaps.clone()
+    };
+    (!fields.is_empty() || !gaps.is_empty()).then(|| Stop {
         fields,
-        lacks: lacks.clone(),
-        fillable: method.plan.shape().fillable.clone(),
+        gaps,
+        lacks: plan.reply().lacks.clone(),
+        fillable: plan.shape().fillable.clone(),
         ..Stop::default()
     })
 }
@@ -203,6 +249,8 @@ struct Fit {
     /// The release's descriptors, with retired fields restored and renames undone.
     pool: DescriptorPool,
     renames: Vec<String>,
+    /// Why the rule may still not merge calls, if it may not.
+    objection: Option<Stop>,
 }
 
 /// One rule of a running proxy, with the descriptors against which it is checked.
@@ -215,31 +263,24 @@ struct Rule<'a> {
     /// The first descriptors that the rule fitted. They supply the message under `lift.from` once
     /// the service has removed it.
     with_legacy_form: Option<DescriptorPool>,
-    /// The reply fields that callers may lose. `None` accepts any loss, as at the first load of a
-    /// rule without `reply.lacks`.
-    accepted: Option<Vec<String>>,
+    accepts_incomplete: bool,
 }
 
 impl<'a> Rule<'a> {
-    fn new(file: &'a MethodFile, running: &'a Running<'a>, standing: &Standing) -> Self {
-        let mut rule = Self {
+    fn new(
+        file: &'a MethodFile,
+        running: &'a Running<'a>,
+        standing: &Standing,
+        accepts_incomplete: bool,
+    ) -> Self {
+        Self {
             file,
             running,
             newest: running.newest_for(file),
             earlier: standing.fitted.clone(),
             with_legacy_form: standing.with_legacy_form.clone(),
-            accepted: standing.declared_lacks.clone(),
-        };
-        if rule.accepted.is_none() && rule.earlier.is_some() {
-            // Also accept the fields that the rule loses under the earlier descriptors. An edit has
-            // caused such a loss, so it is the owner's choice.
-            let by_edit = rule
-                .as_earlier()
-                .map(|checked| checked.method.plan.reply().lacks.clone());
-            rule.accepted =
-                Some([standing.lacks_so_far.clone(), by_edit.unwrap_or_default()].concat());
+            accepts_incomplete,
         }
-        rule
     }
 
     /// Checks the rule against all releases, and updates its `standing`. If the rule does not fit
@@ -253,55 +294,45 @@ impl<'a> Rule<'a> {
                 return check(self.file.clone(), &descriptors, false, found);
             }
             Err(stop) => {
-                if let Some(name) = self.misspelt_field(&stop, standing) {
-                    let what = format!(
-                        "{}.reply.lacks: {name}: callers lose no such field; they lose {}",
-                        self.file.path,
-                        stop.lacks.join(", ")
-                    );
-                    return found.add(self.file.selector.at, what);
-                }
                 standing.stop = Some(stop);
                 let checked = self.for_single_calls(standing)?;
                 standing.rivals = self.rivals(&checked.method.plan, self.running.releases.iter());
                 return Some(checked);
             }
         };
+        if let Some(stop) = &fit.objection
+            && let Some(name) = self.misspelt_field(stop, standing)
+        {
+            let what = format!(
+                "callers lose no such field; they lose {}",
+                stop.lacks.join(", ")
+            );
+            return name.fault(format_args!("{}.reply.lacks", self.file.path), what, found);
+        }
         // An edit may have just updated the rule to the newest release's field names. Use this fit
         // as the baseline for finding renames in the other releases.
-        self.earlier = Some(fit.pool.clone());
-        let mut others = self
-            .running
-            .releases
-            .iter()
-            .filter(|pool| *pool != self.newest);
+        if fit.objection.is_none() || self.earlier.is_none() {
+            self.earlier = Some(fit.pool.clone());
+        }
+        let others = self.running.releases.iter();
+        let others = others.filter(|pool| *pool != self.newest);
         standing.rivals = self.rivals(&fit.checked.method.plan, others.clone());
-        standing.stop = others.find_map(|pool| self.fit(pool).err());
+        let mut of_others =
+            others.map(|pool| self.fit(pool).map_or_else(Some, |fit| fit.objection));
+        standing.stop = fit.objection.or_else(|| of_others.find_map(|stop| stop));
+        standing.gaps = Vec::from_iter(standing.stop.iter().flat_map(|stop| stop.gaps.clone()));
         let is_disputed = !standing.rivals.plans.is_empty()
-            || self.running.share_connections
-                && rivals::disagree_on_absence(&fit.checked.method.plan);
+            || self.running.share_connections && fit.checked.notes.has_ambiguous_count;
         if standing.stop.is_none() && is_disputed {
             standing.stop = Some(Stop {
                 is_disputed: true,
                 ..Stop::default()
             });
         }
-        if self
-            .file
-            .lift
-            .as_ref()
-            .is_some_and(|lift| lift.from.is_some())
-        {
-            standing
-                .with_legacy_form
-                .get_or_insert_with(|| fit.pool.clone());
+        if self.file.converts_legacy_calls() {
+            standing.with_legacy_form.get_or_insert(fit.pool);
         }
-        standing
-            .lacks_so_far
-            .extend_from_slice(&fit.checked.method.plan.reply().lacks);
-        standing.lacks_so_far.sort_unstable();
-        standing.lacks_so_far.dedup();
-        standing.fitted = Some(fit.pool);
+        standing.fitted = self.earlier;
         standing.renames = fit.renames;
         Some(fit.checked)
     }
@@ -317,12 +348,12 @@ impl<'a> Rule<'a> {
 
     /// Returns a name under `reply.lacks` that is probably misspelt: callers lose no such field,
     /// and the edit would stop a rule that was merging.
-    fn misspelt_field(&self, stop: &Stop, before: &Standing) -> Option<&String> {
-        if !self.running.is_edited || stop.is_refuted() || before.stop.is_some() {
+    fn misspelt_field(&self, stop: &Stop, before: &Standing) -> Option<&At<String>> {
+        if !self.running.is_edited || stop.fields.is_empty() || before.stop.is_some() {
             return None;
         }
         let mut written = self.file.form.reply.lacks.iter().flatten();
-        written.find(|name| !stop.lacks.contains(name))
+        written.find(|name| !stop.lacks.contains(&name.value))
     }
 
     /// Fits the rule to the release `pool`, restoring retired fields and undoing renames if
@@ -332,12 +363,10 @@ impl<'a> Rule<'a> {
             retired::restore(self.file, &self.running.files.with(earlier.clone()), pool)
         });
         let pool = with_retired.as_ref().unwrap_or(pool);
-        let stop = match self.fit_exactly(pool) {
-            Ok(fit) => return Ok(fit),
-            Err(stop) => stop,
-        };
-        let Some(earlier) = &self.earlier else {
-            return Err(stop);
+        let exact = self.fit_exactly(pool);
+        let is_settled = exact.as_ref().is_ok_and(|fit| fit.objection.is_none());
+        let Some(earlier) = self.earlier.as_ref().filter(|_| !is_settled) else {
+            return exact;
         };
         let present = self.running.files.with(pool.clone());
         if present.method(&self.file.selector.value).is_err() {
@@ -348,21 +377,21 @@ impl<'a> Rule<'a> {
         }
         let renames = self.renames(&self.running.files.with(earlier.clone()), &present);
         let Some(restored) = renames.undo(pool) else {
-            return Err(stop);
+            return exact;
         };
-        let fit = self.fit_exactly(&restored).map_err(|_| stop)?;
-        Ok(Fit {
-            renames: renames.describe(),
-            ..fit
-        })
+        match self.fit_exactly(&restored) {
+            Ok(fit) if fit.objection.is_none() || exact.is_err() => Ok(Fit {
+                renames: renames.describe(),
+                ..fit
+            }),
+            _ => exact,
+        }
     }
 
     fn fit_exactly(&self, pool: &DescriptorPool) -> Result<Fit, Stop> {
         let checked = self.compile(self.file.clone(), pool)?;
-        if let Some(stop) = unaccepted(&checked, self.accepted.as_deref()) {
-            return Err(stop);
-        }
         Ok(Fit {
+            objection: objection(&checked, self.file, self.accepts_incomplete),
             checked,
             pool: pool.clone(),
             renames: Vec::new(),
@@ -376,12 +405,8 @@ impl<'a> Rule<'a> {
         }
         let batch_reply = |release: &DescriptorPool| {
             let descriptors = self.running.files.with(release.clone());
-            Some(
-                descriptors
-                    .method(&self.file.form.call.as_ref()?.value)
-                    .ok()?
-                    .output(),
-            )
+            let target = self.file.form.call.as_ref().unwrap_or(&self.file.selector);
+            Some(descriptors.method(&target.value).ok()?.output())
         };
         file.form.reply.in_releases = self
             .running
@@ -447,9 +472,9 @@ impl<'a> Rule<'a> {
     /// does not fit that release, tries reduced versions of the rule.
     fn reader_of(&self, pool: &DescriptorPool) -> Option<rivals::Reader> {
         let plan_of = |file: &MethodFile| {
-            let lenient = Rule {
+            let reduced = Rule {
                 file,
-                accepted: None,
+                accepts_incomplete: self.accepts_incomplete,
                 running: self.running,
                 newest: self.newest,
                 earlier: self.earlier.clone(),
@@ -459,7 +484,7 @@ impl<'a> Rule<'a> {
                 checked: Checked { method, .. },
                 pool,
                 ..
-            } = lenient.fit(pool).ok()?;
+            } = reduced.fit(pool).ok()?;
             let target = self
                 .running
                 .files

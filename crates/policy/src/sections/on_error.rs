@@ -16,12 +16,15 @@ pub(super) static ON_ERROR: Keys = Keys::new(&[
     key("atomic", Flag)
         .default("false")
         .example("true")
-        .help("Declares that the upstream applies nothing of a batch that it rejects."),
+        .help("Declares that the upstream applies nothing of a batch that it rejects, so that ferry may bisect it."),
     key("bisect", SomeOf(STATUSES))
-        .example("[INVALID_ARGUMENT]")
+        .unset("with atomic, the statuses that an entry can cause")
+        .example("[INTERNAL]")
         .help(
-            "Statuses with which the upstream definitely rejects a batch. ferry bisects such a \
-             batch until it isolates the failing entry.",
+            "Further statuses with which the upstream definitely rejects a batch, beside \
+             INVALID_ARGUMENT, NOT_FOUND, ALREADY_EXISTS, FAILED_PRECONDITION, PERMISSION_DENIED, \
+             OUT_OF_RANGE and ABORTED. ferry bisects such a batch until it isolates the failing \
+             entry. [] turns that off for all statuses.",
         ),
     key("bisect_codes", Codes)
         .example("[2000, 2017]")
@@ -93,6 +96,18 @@ const NO_REJECTION: [Code; 5] = [
     Code::Unavailable,
 ];
 
+/// The statuses that a single entry can cause. UNKNOWN and INTERNAL are not among them, since they
+/// may follow a commit.
+pub const ENTRY_STATUSES: [Code; 7] = [
+    Code::InvalidArgument,
+    Code::NotFound,
+    Code::AlreadyExists,
+    Code::FailedPrecondition,
+    Code::PermissionDenied,
+    Code::OutOfRange,
+    Code::Aborted,
+];
+
 /// The checked `on_error` section.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OnError {
@@ -162,7 +177,7 @@ pub(super) fn read(
         let (path, name) = (on_error.path_of("bisect"), name(code.value));
         found.add::<()>(code.at, format!("{path}: {name}: {what}"));
     }
-    let bisect: Vec<_> = bisect.iter().map(|code| code.value).collect();
+    let mut bisect: Vec<_> = bisect.iter().map(|code| code.value).collect();
     let retry = on_error.section("retry", found);
     let retry = retry.and_then(|section| self::retry(&section, &bisect, batch_timeout, found));
     let own = on_error.codes("bisect_codes", found).into_iter().flatten();
@@ -187,6 +202,12 @@ pub(super) fn read(
         never_resend: never_resend(method, &on_error, &resent, found),
         is_retried: retry.is_some(),
     };
+    if atomic && !on_error.is_empty("bisect") {
+        // A status that the rule lists anywhere keeps the handling that it has there.
+        let is_listed =
+            |code: &Code| resent.contains(code) || rejections.never_resend.contains(code);
+        bisect.extend(ENTRY_STATUSES.into_iter().filter(|code| !is_listed(code)));
+    }
     (OnError { bisect, retry }, rejections)
 }
 

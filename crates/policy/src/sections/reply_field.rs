@@ -1,6 +1,5 @@
 //! The role that the loader assigns to each field of a batch's reply, and its reason.
-//! `ferry check -v` prints them, and `ferry verify` uses them to find the fields whose role is a
-//! guess.
+//! `ferry check -v` prints them, and `ferry verify` reads them.
 
 /// One field of a batch's reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -18,9 +17,6 @@ pub struct ReplyField {
     /// Whether the policy or a standard type defines the meaning of all its values, and of all
     /// fields inside it.
     pub is_accounted_for: bool,
-    /// Whether the field is in a write's reply, is read by neither ferry nor a caller, and is not
-    /// accounted for.
-    pub is_overlooked: bool,
     /// The path of a status, if this field's value decides whether that status is a failure.
     pub decides: Option<String>,
 }
@@ -49,16 +45,14 @@ pub enum FieldRole {
     LegacyPart,
     /// A field that, according to the policy, reports no failure.
     NoFailure,
-    /// A flag or a count that sums up the failures of entries.
-    Summary,
+    /// A field outside the parts that, according to the policy, every caller may get.
+    Shared,
     /// A count of entries, which must show that all have succeeded, or agree with the parts.
     Count,
     /// A code or a text that belongs to the status of an entry.
     StatusDetail,
     /// Another member of the oneof that holds the caller's reply.
     Alternative,
-    /// A field that looks like a status, but that ferry does not read.
-    Suspect,
     /// An error that callers read themselves.
     ShownError,
     /// A field in which legacy clients seem to expect their answer.
@@ -77,11 +71,11 @@ pub enum FieldRole {
 pub enum RoleSource {
     /// A setting names the field, and defines what its values mean.
     Policy,
-    /// A setting names the field, and ferry guesses from names what its values mean.
+    /// A setting names the field, but not the values that mean success.
     PolicyAndName,
     /// The field's type has a standard meaning, as `google.rpc.Status` does.
     StandardType,
-    /// ferry guesses the role from a name.
+    /// A name suggests the role. That only makes ferry more careful.
     Name,
     /// The role follows from which fields the caller's reply has.
     Descriptors,

@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, fmt, sync::Arc};
 use ferry_wire::Plan;
 use prost_reflect::DescriptorPool;
 
-use super::{Mode, Policy};
+use super::{Gap, Mode, Policy};
 
 /// The reason why a rule is stopped: it does not fit the upstream's descriptors. Each load of the
 /// policy decides that anew.
@@ -17,6 +17,8 @@ pub struct Stop {
     pub fields: Vec<String>,
     /// The errors from compiling the rule against the descriptors, if there are any.
     pub errors: Vec<String>,
+    /// What the rule lacks under the upstream's descriptors.
+    pub gaps: Vec<Gap>,
     /// All fields that a batch cannot supply, including the accepted ones.
     pub(crate) lacks: Vec<String>,
     /// The pairs with which `reply.fill` could supply some of those fields: a field of the batch's
@@ -39,7 +41,7 @@ impl fmt::Display for Stop {
         if self.is_disputed {
             return f.write_str(
                 "the upstream's running releases disagree on what shows a failure in the batch's reply. \
-                 Finish the rollout, or roll it back. If they differ only in a harmless count, list it under reply.drop",
+                 Finish the rollout, or roll it back. If they differ only in a harmless count, move it to reply.drop",
             );
         }
         if self.is_refuted() {
@@ -49,6 +51,16 @@ impl fmt::Display for Stop {
                  with `ferry verify`",
                 self.errors.join("; ")
             );
+        }
+        if !self.gaps.is_empty() {
+            f.write_str("the rule is incomplete. Answer each question, or run `ferry verify`.")?;
+            for gap in &self.gaps {
+                write!(f, " {}", gap.in_one_line())?;
+            }
+            if self.fields.is_empty() {
+                return Ok(());
+            }
+            f.write_str(" Also, ")?;
         }
         write!(
             f,
@@ -118,9 +130,10 @@ pub(crate) struct Standing {
     pub(crate) passes_reply_whole: bool,
     /// The fields that the policy lists in `reply.lacks`.
     pub(crate) declared_lacks: Option<Vec<String>>,
-    /// The reply fields that batches have lacked so far. If the rule has no `reply.lacks`, their
-    /// loss is accepted.
-    pub(crate) lacks_so_far: Vec<String>,
+    /// What the rule lacks, whatever its mode.
+    pub(crate) gaps: Vec<Gap>,
+    /// The questions whose answers would let more calls merge.
+    pub(crate) cautions: Vec<Gap>,
     /// The latest reflected descriptors that the rule fitted. Renamed fields have the names that
     /// the rule uses.
     pub(crate) fitted: Option<DescriptorPool>,
@@ -137,9 +150,31 @@ pub(crate) struct Standing {
 }
 
 impl Policy {
-    /// Returns why the rule of the method at `path` is stopped, if it is, whatever its mode.
+    /// Returns why the rule of the method at `path` is stopped, if it is. A rule that is not
+    /// enforced may be a draft, so it is stopped only if it does not fit the upstream.
     pub fn stop(&self, path: &str) -> Option<&Stop> {
-        self.standings.get(path)?.stop.as_ref()
+        let standing = self.standings.get(path)?;
+        let stop = standing.stop.as_ref()?;
+        (stop.is_refuted() || stop.is_disputed || self.is_enforced(path, standing)).then_some(stop)
+    }
+
+    /// Returns what the rule of the method at `path` lacks, whatever its mode. A rule may be
+    /// enforced only if it lacks nothing.
+    pub fn gaps(&self, path: &str) -> &[Gap] {
+        let standing = self.standings.get(path);
+        standing.map_or(&[], |standing| &standing.gaps)
+    }
+
+    /// Returns a question for each field that keeps calls of the method at `path` unbatched, until
+    /// its rule explains the field.
+    pub fn cautions(&self, path: &str) -> &[Gap] {
+        let standing = self.standings.get(path);
+        standing.map_or(&[], |standing| &standing.cautions)
+    }
+
+    fn is_enforced(&self, path: &str, standing: &Standing) -> bool {
+        let method = self.methods.iter().find(|method| method.path == path);
+        method.map_or(standing.is_enforced, |method| method.mode == Mode::Enforce)
     }
 
     /// Returns how the running releases differ from the plan of the method at `path`.
@@ -168,9 +203,7 @@ impl Policy {
     /// Returns the path of each enforced rule, with the reason if it is stopped.
     pub fn enforced_rules(&self) -> impl Iterator<Item = (&str, Option<&Stop>)> {
         self.standings.iter().filter_map(|(path, standing)| {
-            let method = self.methods.iter().find(|method| method.path == *path);
-            let is_enforced =
-                method.map_or(standing.is_enforced, |method| method.mode == Mode::Enforce);
+            let is_enforced = self.is_enforced(path, standing);
             is_enforced.then_some((&**path, standing.stop.as_ref()))
         })
     }
@@ -184,7 +217,7 @@ impl Policy {
 
     /// Returns the path of each stopped rule, with the reason.
     pub(crate) fn stops(&self) -> impl Iterator<Item = (&str, &Stop)> {
-        let all = self.standings.iter();
-        all.filter_map(|(path, standing)| Some((&**path, standing.stop.as_ref()?)))
+        let paths = self.standings.keys();
+        paths.filter_map(|path| Some((&**path, self.stop(path)?)))
     }
 }

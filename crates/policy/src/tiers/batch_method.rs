@@ -5,11 +5,11 @@
 //! describe, such as a conditional transaction. The derived rule therefore merges only requests
 //! that a sidecar could have built.
 
-use ferry_wire::{Made, Missing, Wrap};
+use ferry_wire::{Made, Matching, Missing, Wrap};
 use prost_reflect::{Cardinality, MessageDescriptor, MethodDescriptor};
 
 use crate::{
-    Method,
+    FieldRole, Method, ReplyField,
     yaml::{Node, Value},
 };
 
@@ -25,6 +25,8 @@ fn is_kept(key: &str) -> Option<bool> {
         | "lone_call"
         | "columns"
         | "tensors"
+        | "models"
+        | "apart_by"
         | "audit"
         | "wrap"
         | "share"
@@ -40,27 +42,23 @@ fn is_kept(key: &str) -> Option<bool> {
 }
 
 /// Builds the gateway's rule for the batch method `target` from `item`, the YAML of the rule for
-/// `method`. Returns the reason as an error if the sidecars' batches cannot be merged.
+/// `method`, whose reply has these `fields`. Returns the reason as an error if the sidecars' batches cannot be merged.
 pub(super) fn rule(
     method: &Method,
     item: &Node,
-    target: &MethodDescriptor,
+    (target, fields): (&MethodDescriptor, &[ReplyField]),
 ) -> Result<Node, String> {
     if method.plan.shape().generated_id.is_some() {
         return Err("every sidecar generates the same ids for reply.match".to_owned());
     }
     let rules = method.plan.shape();
-    let counts = rules.known.counts.iter().map(|count| &count.at);
-    if let Some(count) = counts.chain(rules.tallies.iter().map(|it| &it.at)).next() {
+    if let Some(count) = rules.tallies.first() {
         return Err(format!(
             "every sidecar needs the {} of its own batch",
-            count.name
+            count.at.name
         ));
     }
-    let layout = Layout {
-        wrap: method.plan.wrap().ok_or("it has no call")?,
-        lifted: item.get("lift").and_then(|lift| lift.get("fields")),
-    };
+    let layout = Layout::of(method, item).ok_or("it has no call")?;
     let mut rule = item.clone();
     rule.retain(|key| is_kept(key) != Some(false));
     *rule.entry("selector") = Node::of_text(&method.target[1..]);
@@ -72,6 +70,14 @@ pub(super) fn rule(
     }
     for path in item.texts("entry_key") {
         rule.push("entry_key", Node::of_text(layout.in_element(path)));
+    }
+    add_apart_by(&mut rule, method, item);
+    // A shared list is about the whole call.
+    for shared in &layout.wrap.share {
+        let field = target.input().get_field_by_name(&shared.to_name);
+        if field.is_some_and(|field| field.is_list()) {
+            rule.push("discriminator_fields", Node::of_text(&shared.to_name));
+        }
     }
     for path in item
         .texts("discriminator_fields")
@@ -108,6 +114,7 @@ pub(super) fn rule(
 
     if let Some(reply) = rule.get_mut("reply") {
         keep_parts_whole(reply, method, &target.output());
+        pass_on_envelope(reply, method, fields);
         if let Some(keys) = reply
             .get_mut("match")
             .and_then(|matching| matching.get_mut("key"))
@@ -126,9 +133,12 @@ pub(super) fn rule(
 /// Removes from `reply` the settings that convert a part into a single call's reply, since the
 /// sidecar does that conversion. `message` is the batch method's reply type.
 fn keep_parts_whole(reply: &mut Node, method: &Method, message: &MessageDescriptor) {
-    reply.remove(&["unwrap", "wrap", "fill", "lacks", "drop"]);
+    reply.remove(&["unwrap", "wrap", "fill", "lacks"]);
     if method.plan.shape().missing != Some(Missing::Alone) {
         reply.remove(&["missing"]);
+        if !matches!(method.plan.shape().matching, Matching::Position(_)) {
+            *reply.entry("missing") = Node::of_text("empty");
+        }
     }
     // Keep the status settings only if the statuses are a list beside the parts. The gateway must
     // split that list together with the parts.
@@ -140,6 +150,63 @@ fn keep_parts_whole(reply: &mut Node, method: &Method, message: &MessageDescript
     }
 }
 
+/// Says in `reply` what becomes of the batch reply's `fields` outside the parts. The sidecars get
+/// those that they give to callers or read themselves, and no others.
+fn pass_on_envelope(reply: &mut Node, method: &Method, fields: &[ReplyField]) {
+    let parts = fields.iter().find(|field| field.role == FieldRole::Parts);
+    let is_outside = |path: &str| {
+        parts.is_none_or(|parts| {
+            !parts.path.is_empty() && !path.starts_with(&format!("{}.", parts.path))
+        })
+    };
+    let mut dropped = reply.items("drop").to_vec();
+    dropped.retain(|item| item.as_text().is_none_or(is_outside));
+    reply.remove(&["drop"]);
+    for field in fields.iter().filter(|field| is_outside(&field.path)) {
+        let is_read = fields.iter().any(|other| {
+            let is_inside =
+                other.path == field.path || other.path.starts_with(&format!("{}.", field.path));
+            is_inside && other.role < FieldRole::NoFailure
+        });
+        let is_listed = |item: &Node| item.as_text() == Some(&field.path);
+        let is_named = reply.items("no_failure").iter().any(is_listed)
+            || method.plan.reply().lacks.contains(&field.path);
+        if is_named && !field.is_passed_on && !is_read && !dropped.iter().any(is_listed) {
+            dropped.push(Node::of_text(&field.path));
+        }
+    }
+    for item in dropped {
+        reply.push("drop", item);
+    }
+    let shape = method.plan.shape();
+    let holder = shape
+        .parts_holder
+        .as_ref()
+        .map_or_else(String::new, |holder| format!("{}.", holder.name));
+    for fill in shape.reply.split.iter().flat_map(|split| &split.fill) {
+        reply.push(
+            "shared",
+            Node::of_text(format!("{holder}{}", fill.from_name)),
+        );
+    }
+}
+
+/// Adds the paths under `apart_by` in `item`, the YAML of the rule for `method`, to the `rule` for
+/// its batch method.
+pub(super) fn add_apart_by(rule: &mut Node, method: &Method, item: &Node) {
+    let Some(layout) = Layout::of(method, item).filter(|_| item.get("apart_by").is_some()) else {
+        return;
+    };
+    if rule.get("apart_by").is_none() {
+        rule.entry("apart_by").value = Value::List(Vec::new());
+    }
+    for path in item.texts("apart_by").map(|path| layout.in_element(path)) {
+        if rule.texts("apart_by").all(|own| own != path) {
+            rule.push("apart_by", Node::of_text(path));
+        }
+    }
+}
+
 /// Maps the fields of a single request to their paths in the batch request.
 struct Layout<'a> {
     wrap: &'a Wrap,
@@ -147,7 +214,15 @@ struct Layout<'a> {
     lifted: Option<&'a Node>,
 }
 
-impl Layout<'_> {
+impl<'a> Layout<'a> {
+    /// Returns the layout of `method`, whose rule is `item`, or `None` if it has no `call`.
+    fn of(method: &'a Method, item: &'a Node) -> Option<Self> {
+        Some(Self {
+            wrap: method.plan.wrap()?,
+            lifted: item.get("lift").and_then(|lift| lift.get("fields")),
+        })
+    }
+
     /// Converts `path`, which is relative to the entry, into a path relative to an element of the
     /// batch's list. The two differ if the element wraps the entry in a field.
     fn in_element(&self, path: &str) -> String {

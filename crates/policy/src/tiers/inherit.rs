@@ -9,10 +9,13 @@ use crate::{
     yaml::{Node, Value},
 };
 
-/// Copies the error handling of the `single` method to the `batch` method, and lowers the latter's
+/// Copies the error handling and `apart_by` of the `single` method to the `batch` method, and lowers the latter's
 /// window bounds if they are higher. `item` is the YAML of `single`, and `rule` is the YAML of
 /// `batch`.
 pub(super) fn inherit(rule: &mut Node, batch: &Method, item: &Node, single: &Method) {
+    if !item.items("apart_by").is_empty() {
+        super::batch_method::add_apart_by(rule, single, item);
+    }
     if let Some(on_error) = item.get("on_error") {
         // Only the sidecar retries.
         for (key, _) in on_error

@@ -10,6 +10,7 @@ mod batch_method;
 mod inherit;
 
 use ferry_layers::limit::Algorithm;
+use ferry_wire::Missing;
 
 use crate::{
     Descriptors, Faults, Method, Mode, Policy, Source,
@@ -18,6 +19,7 @@ use crate::{
 };
 
 const AUTHORITY: &str = ":authority";
+const BATCH_ID: &str = "x-request-id";
 
 /// The gateway's policy and the sidecars' policy, which together replace one policy.
 #[derive(Debug)]
@@ -121,7 +123,11 @@ impl Tiers {
         if written.any(|other| other.texts("selector").eq([target])) {
             return Err(format!("it merges {target} for another method"));
         }
-        batch_method::rule(method, item, &descriptors.method(target)?).map(Some)
+        let reply = (
+            &descriptors.method(target)?,
+            policy.reply_fields(&method.path),
+        );
+        batch_method::rule(method, item, reply).map(Some)
     }
 
     /// Returns `rule` if it loads as the only method of the policy `root`, and otherwise the
@@ -151,6 +157,7 @@ impl Tiers {
         // The profile was measured against the service, but a sidecar's upstream is the gateway.
         at_sidecar.remove(&["profile"]);
         let mut at_gateway = vec![at_gateway];
+        pass_on_missing_parts(&mut at_gateway[0], method);
         if method.path == method.target && method.window.max_bytes > method.max_message_bytes {
             // A sidecar's whole batch reaches the gateway as one message, which must be allowed to
             // merge.
@@ -199,6 +206,14 @@ impl Tiers {
         if !is_named("identity") && !is_named("ignore") {
             metadata.push("ignore", Node::of_text(AUTHORITY));
         }
+        // A sidecar gives each batch an id of its own.
+        let lists = ["identity", "ignore", "call_ids"];
+        if lists
+            .iter()
+            .all(|list| metadata.texts(list).all(|key| key != BATCH_ID))
+        {
+            metadata.push("call_ids", Node::of_text(BATCH_ID));
+        }
         self.written(&root)
     }
 
@@ -229,6 +244,17 @@ impl Tiers {
         let yaml = root.to_yaml();
         self.source.load(&yaml)?;
         Ok(yaml)
+    }
+}
+
+/// Makes the gateway's `rule` for `method` leave a missing part out, rather than fail the whole
+/// batch of a sidecar. The sidecar then fails only that entry's call. A rule with `call` or `lift`
+/// also answers single calls, so it keeps its status.
+fn pass_on_missing_parts(rule: &mut Node, method: &Method) {
+    let shape = method.plan.shape();
+    let fails = matches!(shape.missing, Some(Missing::Status(_) | Missing::Unmatched));
+    if fails && method.path == method.target && method.plan.lift().is_none() {
+        *rule.entry("reply").entry("missing") = Node::of_text("empty");
     }
 }
 

@@ -32,6 +32,26 @@ impl Node {
         }
     }
 
+    /// Returns the dotted path of the innermost key in this node whose name or value begins at the
+    /// position `at`.
+    pub(crate) fn setting_at(&self, at: Position) -> Option<String> {
+        if let Value::List(items) = &self.value {
+            let in_item = |item: &Self| {
+                item.setting_at(at)
+                    .or_else(|| (item.at == at).then(String::new))
+            };
+            return items.iter().find_map(in_item);
+        }
+        self.pairs()
+            .iter()
+            .find_map(|(key, node)| match node.setting_at(at) {
+                Some(inner) if !inner.is_empty() => Some(format!("{}.{inner}", key.value)),
+                inner => {
+                    (inner.is_some() || key.at == at || node.at == at).then(|| key.value.clone())
+                }
+            })
+    }
+
     /// Returns the keys and values of this map, or an empty slice if the node is not a map.
     pub(crate) fn pairs(&self) -> &[(At<String>, Self)] {
         match &self.value {

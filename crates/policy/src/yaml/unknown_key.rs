@@ -7,6 +7,14 @@ use super::{Keys, Takes, fault};
 /// are timeouts that fail calls.
 const LINGER_SYNONYMS: [&str; 2] = ["max_wait", "batch_timeout"];
 
+/// Keys that ferry no longer has: each key, another key of its section, and what to write instead.
+const REMOVED: [(&str, &str, &str); 1] = [(
+    "inferred",
+    "in_order",
+    "ferry no longer tests a guessed key; if every part repeats the key exactly, remove this line. \
+     Otherwise set mode: observe, and run `ferry verify`",
+)];
+
 pub(super) struct UnknownKey {
     pub(super) what: String,
     /// The valid key that the unknown key probably misspells.
@@ -17,6 +25,16 @@ impl UnknownKey {
     /// Builds the error for the key `name` in a section whose valid keys are `keys`. `top` holds
     /// the file's top-level keys, under which other sections are searched for `name`.
     pub(super) fn of(name: &str, keys: &Keys, top: Option<&Keys>) -> Self {
+        let has = |key: &str| keys.names().any(|known| known == key);
+        if let Some((.., what)) = REMOVED
+            .iter()
+            .find(|(key, beside, _)| *key == name && has(beside))
+        {
+            return Self {
+                what: (*what).to_owned(),
+                meant: None,
+            };
+        }
         // If a nested section has a key of this name, the key is more likely misplaced than
         // misspelt.
         let is_inner = !paths_of_key(name, keys, "").is_empty();
@@ -30,7 +48,6 @@ impl UnknownKey {
             .map(|top| paths_of_key(name, top, ""))
             .unwrap_or_default();
         let paths_of_key = paths_of_key.join(" or ");
-        let has = |key: &str| keys.names().any(|known| known == key);
         let may_mean_linger = LINGER_SYNONYMS.contains(&name);
         let hint = match meant {
             Some("on") => "; did you mean \"on\"? keep it in quotes".to_owned(),

@@ -5,7 +5,10 @@ use ferry_wire::{Path, Step, ValueType};
 use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor};
 
 use super::{fields, scalar_kind};
-use crate::yaml::{At, Found};
+use crate::{
+    sections::FieldPath,
+    yaml::{At, Found},
+};
 
 /// The deepest nesting of messages in a key. This also stops the recursion of types that contain
 /// themselves.
@@ -46,18 +49,12 @@ impl Place {
         fields.filter(single).map(|f| self.child(&f)).collect()
     }
 
-    /// Returns the places of the other singular fields in the message that holds this value.
-    pub(crate) fn siblings(&self) -> Vec<Self> {
-        let Some((field, around)) = self.steps.split_last() else {
-            return Vec::new();
-        };
-        let holder = Self {
-            steps: around.to_vec(),
-            kind: Kind::Message(field.parent_message().clone()),
-        };
-        let mut siblings = holder.children();
-        siblings.retain(|other| other != self);
-        siblings
+    /// Returns this place relative to the value that its first `steps` lead to.
+    pub(crate) fn without_first(&self, steps: usize) -> Self {
+        Self {
+            steps: self.steps[steps..].to_vec(),
+            kind: self.kind.clone(),
+        }
     }
 
     /// Returns whether this place is `outer`, or lies inside it.
@@ -85,6 +82,11 @@ impl Place {
             return name.fault(at, what, found);
         }
         Some(steps.iter().fold(self.clone(), |to, step| to.child(step)))
+    }
+
+    pub(crate) fn field_path(&self) -> FieldPath {
+        let steps = self.steps.clone();
+        FieldPath { steps }
     }
 
     /// Returns the `wire` path to this value. For a message, the path does not list its fields;

@@ -1,17 +1,15 @@
 //! Builds the [`Table`] of a batch's reply, which gives each field its role. A role comes from the
 //! policy, from a standard type, or from the field's name. The parent module lists the steps.
 
-use ferry_wire::{Expected, Missing, ReplyCheck, Stream};
+use ferry_wire::{Expected, Missing, ReplyCheck};
 use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 
 use super::{
-    dropped,
-    envelope::Envelope,
+    field_named,
     fit::Fit,
-    lists::reject_copied_lists,
-    named, no_failure, none_of,
+    named, none_of,
     parts::{Parts, Splitting},
-    silence, statuses, summary,
+    silence, statuses, suspects,
     table::{Layout, Role, Rows, Split, Table},
     tallies,
 };
@@ -44,47 +42,42 @@ impl Subject<'_> {
     }
 
     pub(super) fn classify(&self, found: &mut Found) -> Option<Table> {
-        let (path, file) = (&*self.whole.path, self.file());
-        let (reply, is_same) = (self.form.target.output(), self.form.wrap.is_none());
+        let (file, own) = (self.file(), self.method.output());
+        let reply = self.form.target.output();
+        let is_copied = self.form.wrap.is_none() || file.subresponse.is_none();
         let mut rows = Rows::default();
         let required = self.required(&mut rows, found);
         let mut layout = Layout {
-            unknown_fields: no_failure::classify(self.whole, &self.root(), &mut rows),
             reply: self.root(),
             name: reply.full_name().into(),
-            is_copied: is_same || file.subresponse.is_none(),
-            is_retyped: false,
+            is_copied,
+            is_retyped: is_copied && reply.full_name() != own.full_name(),
             missing: missing(self.whole, found)?,
             columns: columns::table(self.whole, self.form, found)?,
             split: None,
             lacks: Vec::new(),
-            levels: Vec::new(),
             removed: Vec::new(),
+            numbered: Vec::new(),
+            opened: Vec::new(),
+            unknown_fields: Vec::new(),
         };
-        let unknown = tallies::classify(self.whole, &self.root(), &mut rows);
-        layout.unknown_fields.extend(unknown);
-        layout.is_retyped = layout.is_copied && layout.name != self.method.output().full_name();
-        if !is_same && file.subresponse.is_none() && layout.columns.is_none() {
-            layout.removed = dropped::classify(file, self.method, self.form, &mut rows);
-        } else if let Some(name) = file.drop.first() {
-            let what =
-                "is for a rule with call whose reply has no parts or rows; leave the key out";
-            return found.add(name.at, format!("{path}.reply.drop: {what}"));
-        }
-        match &file.subresponse {
+        named::add_harmless(self.whole, &mut layout, &mut rows);
+        named::add_removed(self.whole, &own, &mut layout, &mut rows)?;
+        let lacks = match &file.subresponse {
             Some(name) => {
                 let (split, lacks) = self.split(name, &mut rows, found)?;
                 layout.split = Some(split);
-                layout.lacks = lacks;
+                lacks
             }
-            None => layout.lacks = self.copy(&layout, found)?,
-        }
+            None => self.copy(found)?,
+        };
+        layout.lacks.extend(lacks);
         self.check_lacks(&layout.lacks, found)?;
         required?;
-        self.outside_parts(&mut layout, &mut rows, found)?;
-        let table = Table { layout, rows };
-        no_failure::check(self.whole, &table, found)?;
-        tallies::check(self.whole, &table, found)?;
+        let mut table = Table { layout, rows };
+        self.outside_parts(&mut table, found)?;
+        named::check(self.whole, &table, found)?;
+        suspects::add_shown(&mut table, self.whole);
         Some(table)
     }
 
@@ -134,7 +127,7 @@ impl Subject<'_> {
 
     /// Checks that every caller can get a copy of a reply without parts. Returns the fields of the
     /// callers' reply that such a copy lacks.
-    fn copy(&self, layout: &Layout, found: &mut Found) -> Option<Vec<String>> {
+    fn copy(&self, found: &mut Found) -> Option<Vec<String>> {
         let (path, file) = (&*self.whole.path, self.file());
         let keys = [
             "unwrap",
@@ -152,70 +145,10 @@ impl Subject<'_> {
             let what = "the reply is streamed: name its parts with subresponse_field";
             return found.add(self.at, format!("{path}.reply: {what}"));
         }
-        let (reply, own) = (self.form.target.output(), self.method.output());
-        let Some(lacks) = Fit::lacks_of_copy(&reply, &own, &layout.removed) else {
-            return found.add(self.at, self.unsplit(layout));
-        };
-        // A copy that has none of the callers' fields probably means a mistake in the rule.
-        if !lacks.is_empty() && lacks.len() == own.fields().len() && file.lacks.is_none() {
-            let what = format!(
-                "{}. If callers need no field, write under reply: lacks: [{}]",
-                self.unsplit(layout),
-                lacks.join(", ")
-            );
-            return found.add(self.at, what);
-        }
-        if self.whole.form.tensors.is_none() && file.columns.is_none() {
-            let remedy = "name the field of its parts with reply.subresponse_field, or write reply: \
-                          {replicate: true} if that is right";
-            reject_copied_lists(
-                (path, self.at),
-                file,
-                &reply,
-                &layout.removed,
-                remedy,
-                found,
-            )?;
-        }
-        Some(lacks)
-    }
-
-    /// Returns the error message, with advice, for a reply that callers cannot get a copy of.
-    fn unsplit(&self, layout: &Layout) -> String {
-        let (method, target) = (self.method, &self.form.target);
-        let has_list = target
-            .output()
-            .fields()
-            .any(|field| field.is_list() || field.is_map());
-        let remedy = if has_list {
-            "name the field of its parts with reply.subresponse_field"
-        } else {
-            "it has no part for each entry"
-        };
-        let misfits = Fit::misfits(&target.output(), &method.output(), &layout.removed);
-        let mut differing = misfits.first().map_or_else(String::new, |field| {
-            format!(
-                "; to be copied, the callers' reply would need {} as field {}",
-                field.name(),
-                field.number()
-            )
-        });
-        if !misfits.is_empty() && layout.columns.is_none() {
-            let written = self.file().drop.iter().map(|name| &*name.value);
-            let names = Vec::from_iter(written.chain(misfits.iter().map(FieldDescriptor::name)));
-            differing += &format!(
-                ". To discard what reports no failure, write under reply: drop: [{}]",
-                names.join(", ")
-            );
-        }
-        format!(
-            "{}.reply: {} answers {}, and callers of {} get {}: {remedy}{differing}",
-            self.whole.path,
-            target.name(),
-            target.output().full_name(),
-            method.name(),
-            method.output().full_name()
-        )
+        Some(Fit::lacks_of_copy(
+            &self.form.target.output(),
+            &self.method.output(),
+        ))
     }
 
     /// Reports an error if one of the fields that callers would lack is required.
@@ -234,54 +167,43 @@ impl Subject<'_> {
 
     /// Adds rows for the fields outside the parts: those of the reply, and of the messages around
     /// the list.
-    fn outside_parts(&self, layout: &mut Layout, rows: &mut Rows, found: &mut Found) -> Option<()> {
-        let (root, file, split) = (self.root(), self.file(), layout.split.as_ref());
-        let refusals = split.map(summary::refusals).unwrap_or_default();
-        // Callers of another method get only their parts, and the fields under `reply.fill`.
-        let envelope = Envelope {
-            reply: &root,
-            holder: split.map_or(&root, |split| &split.parts.holder),
-            is_read: self.whole.form.read.is_some(),
-            is_copied: layout.is_copied,
-            copies_lists: self.form.wrap.is_some() || file.replicate.is_some(),
-            removed: &layout.removed,
-            refusals: &refusals,
-            filled: split.map_or(&[], |split| &split.conversion.fill),
-        };
-        statuses::errors(
-            self.whole,
-            &envelope,
-            split.map(|split| &split.parts),
-            rows,
-            found,
-        )?;
-        let mut fields = match split.map(|split| &split.parts) {
-            Some(parts) if parts.stream == Some(Stream::Parts) => Vec::new(),
-            parts => envelope.fields(parts.map(|parts| parts.number)),
-        };
+    fn outside_parts(&self, table: &mut Table, found: &mut Found) -> Option<()> {
+        let mut fields = table.layout.envelope();
+        let Table { layout, rows } = table;
         fields.retain(|field| !rows.has_at(field, |role| matches!(role, Role::LegacyPart(_))));
-        for field in fields {
-            if split.is_some() {
-                envelope.guess(&field, rows);
-                silence::add_signs(&field, envelope.is_read, rows);
+        for field in &fields {
+            let mut tables = layout.columns.iter();
+            if tables.any(|table| {
+                columns::describes(&table.reply, &field.steps)
+                    || columns::encloses(&table.reply, &field.steps)
+            }) {
+                rows.add(field.clone(), Role::Columns, RoleSource::Descriptors);
+            } else if !rows.has_at(field, |role| matches!(role, Role::Dropped)) {
+                rows.add_delivery(field.clone(), layout.gives(field), RoleSource::Descriptors);
             }
-            let number = field.steps[0].number();
-            let mut columns = layout.columns.iter().flat_map(|table| &table.reply);
-            let call_id = self.whole.form.call_id.as_ref();
-            if call_id.is_some_and(|name| name.value == field.path().name) {
-                rows.add(field.clone(), Role::CallId, RoleSource::Policy);
+            if layout.fill_of(field).is_some() {
+                rows.add(field.clone(), Role::Filled, RoleSource::Policy);
             }
-            if columns.any(|(own, _)| *own == number) {
-                rows.add(field, Role::Columns, RoleSource::Policy);
-            } else if !layout.removed.contains(&number) {
-                let is_passed_on = envelope.gives(&field);
-                rows.add_delivery(field, is_passed_on, RoleSource::Descriptors);
+            if field.name() == "partial_success" {
+                rows.add(field.clone(), Role::PartialSuccess, RoleSource::Name);
             }
         }
-        if let Some(field) = root.message()?.get_field_by_name("partial_success") {
-            rows.add(root.child(&field), Role::PartialSuccess, RoleSource::Name);
+        let call_id = self.whole.form.call_id.iter();
+        for place in call_id.filter_map(|name| named::locate(&layout.reply, &name.value).ok()) {
+            if matches!(place.kind, Kind::String | Kind::Bytes)
+                && fields.iter().any(|field| place.is_within(field))
+            {
+                rows.add(place, Role::CallId, RoleSource::Policy);
+            }
         }
-        layout.levels = envelope.known_fields();
+        statuses::errors(self.whole, table, found)?;
+        tallies::classify(self.whole, table, found)?;
+        statuses::add_standard(self.whole, table);
+        if table.layout.split.is_some() {
+            for field in &fields {
+                silence::add_signs(field, &mut table.rows);
+            }
+        }
         Some(())
     }
 }
@@ -308,7 +230,7 @@ fn held(
     found: &mut Found,
 ) -> Option<(FieldDescriptor, ReplyCheck)> {
     let path = format!("{path}.field");
-    let one = named(reply, &file.field, &path, found)?;
+    let one = field_named(reply, &file.field, &path, found)?;
     if matches!(file.is, Expected::Flag(_)) && (one.kind() != Kind::Bool || one.is_list()) {
         let what = format!("is {}: must be bool to be true or false", kind(&one));
         return file.field.fault(path, what, found);

@@ -1,13 +1,13 @@
 //! Converts the [`Table`] of a reply into the [`Shape`] and the [`ReplyShape`] by which `wire`
 //! splits that reply and finds its errors.
 
-use ferry_wire::{KnownFields, Missing, OldReply, ReplyShape, Shape, SplitShape};
+use ferry_wire::{KnownFields, Matching, Missing, OldReply, ReplyShape, Shape, SplitShape};
 
 use super::{
-    envelope::is_list,
+    envelope::fields_of,
     table::{Role, Row, Split, Table},
 };
-use crate::sections::MethodFile;
+use crate::{method::descriptors::Place, sections::MethodFile};
 
 pub(super) fn rules(table: &Table, file: &MethodFile) -> Shape {
     let mut rules = Shape {
@@ -15,6 +15,9 @@ pub(super) fn rules(table: &Table, file: &MethodFile) -> Shape {
         keeps_equal: !file.form.deduplicates,
         audit: file.form.audit.clone(),
         has_models: file.form.tensors.is_some(),
+        models: file.form.models.clone(),
+        is_atomic: file.rejections.is_atomic,
+        removed: table.layout.removed.clone(),
         bisect_codes: file.rejections.bisect_codes.clone(),
         unbatch_on: file.rejections.unbatch_on.clone(),
         never_resend: Vec::from_iter(file.rejections.never_resend.iter().map(|code| *code as i32)),
@@ -28,10 +31,17 @@ pub(super) fn rules(table: &Table, file: &MethodFile) -> Shape {
         ..Shape::default()
     };
     if let Some(split) = &table.layout.split {
-        add_split(split, &mut rules);
+        add_split(table, split, &mut rules);
+        // Only `reply.missing: empty` lets a list lack a part. A key already requires the setting.
+        if file.form.call.is_none()
+            && matches!(rules.matching, Matching::Index(_))
+            && file.form.reply.status.iter().all(|name| name.value != ".")
+        {
+            rules.missing.get_or_insert(Missing::Unmatched);
+        }
     }
     for row in table.rows.iter() {
-        add_row(table, row, &mut rules);
+        add_row(row, &mut rules);
     }
     if rules.stream.is_some() {
         ignore_oneofs(&mut rules);
@@ -39,7 +49,7 @@ pub(super) fn rules(table: &Table, file: &MethodFile) -> Shape {
     rules
 }
 
-fn add_split(split: &Split, rules: &mut Shape) {
+fn add_split(table: &Table, split: &Split, rules: &mut Shape) {
     let Split {
         parts,
         pairing,
@@ -51,41 +61,46 @@ fn add_split(split: &Split, rules: &mut Shape) {
     rules.part_numbers = parts.part.number_wire();
     rules.parts_holder = (!parts.holder.steps.is_empty()).then(|| parts.holder.path());
     rules.matching = pairing.matching.clone();
-    rules.is_inferred = pairing.is_inferred;
     rules.is_in_order = pairing.is_in_order;
     rules.generated_id = pairing.generated_id;
     rules.part_field.clone_from(&conversion.wrap);
     rules.own_reply_is_part = conversion.is_part_own_reply;
     rules.fillable.clone_from(&conversion.fillable);
-    rules.known.reply.clone_from(&conversion.known_holder);
-    rules.known.element.clone_from(&conversion.known_element);
-    rules.known.part.clone_from(&conversion.known_part);
-    if split.needs_part {
-        rules.missing.get_or_insert(Missing::Unmatched);
-    }
+    let known = |declared: &Option<Vec<u32>>, message: &Place| {
+        Some([declared.clone()?, numbered_in(table, message)].concat())
+    };
+    rules.known.reply = known(&conversion.known_holder, &parts.holder);
+    rules.known.element = known(&conversion.known_element, &parts.locate(&parts.part));
+    rules.known.part = known(&conversion.known_part, &parts.locate(&split.given()));
 }
 
-fn add_row(table: &Table, row: &Row, rules: &mut Shape) {
+/// Returns the numbers that the rule names in `message`, although the descriptors lack them.
+fn numbered_in(table: &Table, message: &Place) -> Vec<u32> {
+    let own = table
+        .layout
+        .numbered
+        .iter()
+        .filter(|field| field.holder == *message);
+    own.map(|field| field.number).collect()
+}
+
+fn add_row(row: &Row, rules: &mut Shape) {
     match &row.role {
-        Role::Status(rule) | Role::ErrorText(rule) | Role::Refusal(rule) => {
-            rules.statuses.push(rule.clone())
-        }
+        Role::Status(rule) => rules.statuses.push(rule.clone()),
         Role::StatusList(list) => rules.status_lists.push(list.clone()),
         Role::ShownError(rule) => rules.part_errors.push(rule.clone()),
         Role::PassedError(rule) => rules.passed_statuses.push(rule.clone()),
         Role::BatchError(error) => rules.errors.push(error.clone()),
-        Role::Summary { summary, .. } => rules.summaries.push(summary.clone()),
-        Role::Count(count) => rules.known.counts.push(count.clone()),
         Role::Tally(tally) => rules.tallies.push(tally.clone()),
         Role::LegacyPart(field) => rules.legacy_reply = Some(field.clone()),
-        Role::Suspect => rules.unread_errors.push(table.label(&row.place)),
         Role::More(path) => rules.more.push(path.clone()),
-        Role::Unexplained(path) => rules.unexplained.push(path.clone()),
         Role::Parts
         | Role::Columns
         | Role::PassedOn
         | Role::Dropped
         | Role::NoFailure
+        | Role::Shared
+        | Role::Filled
         | Role::Key
         | Role::CallId
         | Role::OldAnswer { .. }
@@ -98,25 +113,36 @@ fn add_row(table: &Table, row: &Row, rules: &mut Shape) {
 
 /// Returns the known field numbers of the messages outside the parts, by which `wire` detects
 /// unknown fields there.
-fn known_fields(Table { layout, .. }: &Table, file: &MethodFile) -> KnownFields {
+fn known_fields(table: &Table, file: &MethodFile) -> KnownFields {
+    let layout = &table.layout;
     let mut known = KnownFields {
-        dropped: layout.removed.clone(),
         is_copy_retyped: layout.is_retyped,
         ..KnownFields::default()
     };
-    let mut levels = layout.levels.clone();
-    levels[0].1.extend(&layout.removed);
-    // The messages of a stream are concatenated, so any field may repeat and would look like a
-    // list.
-    let is_streamed = layout
+    let mut messages = layout.levels();
+    if !layout.is_copied {
+        // `known.reply` has the holder's fields.
+        messages.pop();
+    }
+    messages.extend_from_slice(&layout.opened);
+    let of_message = |message: &Place| {
+        let declared = fields_of(message)
+            .into_iter()
+            .filter_map(|field| Some(field.steps.last()?.number()));
+        (
+            message.path(),
+            declared.chain(numbered_in(table, message)).collect(),
+        )
+    };
+    let messages = messages.iter().map(of_message).collect();
+    let has_only_parts = layout
         .split
         .iter()
-        .any(|split| split.parts.stream.is_some());
+        .any(|split| split.parts.stream == Some(ferry_wire::Stream::Parts));
     if !layout.is_copied {
-        levels.pop();
-        known.around = levels;
-    } else if layout.is_retyped || file.form.reply.replicate.is_none() && !is_streamed {
-        known.copied = levels;
+        known.around = messages;
+    } else if !has_only_parts && (file.form.call.is_some() || file.form.reply.replicate.is_none()) {
+        known.copied = messages;
     }
     known
 }
@@ -148,32 +174,20 @@ pub(super) fn shape(table: &Table) -> ReplyShape {
         renumber: split.conversion.renumber.clone(),
         fill: split.conversion.fill.clone(),
     });
-    let mut unread = Vec::from_iter(table.unread());
-    unread.sort_by_key(|row| {
-        (
-            table.is_in_part(&row.place),
-            !table.is_in_part(&row.place) && !is_list(&row.place),
-        )
-    });
     ReplyShape {
         name: layout.name.clone(),
         for_all: table.shared().map(|row| row.place.path().name).collect(),
-        unread: unread.iter().map(|row| table.label(&row.place)).collect(),
         require: required.collect(),
         split,
         lacks: layout.lacks.clone(),
+        ..ReplyShape::default()
     }
 }
 
 /// Makes the paths of a streamed reply ignore oneofs. The messages of a stream are concatenated,
 /// and a later member of a oneof must not hide earlier parts or errors.
 fn ignore_oneofs(rules: &mut Shape) {
-    let summaries = rules.summaries.iter_mut().map(|summary| &mut summary.error);
-    let statuses = rules
-        .errors
-        .iter_mut()
-        .chain(summaries)
-        .map(|error| &mut error.status);
+    let statuses = rules.errors.iter_mut().map(|error| &mut error.status);
     let errors = statuses.flat_map(|status| status.codes.iter_mut().chain([&mut status.at]));
     for path in errors.chain(&mut rules.parts_holder).chain(&mut rules.more) {
         path.steps.iter_mut().for_each(|step| step.rivals.clear());

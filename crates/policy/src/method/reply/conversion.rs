@@ -5,16 +5,15 @@ use ferry_wire::{Fill, Stream};
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 
 use super::{
+    field_named,
     fit::Fit,
-    named,
     parts::{NO_PARTS, Splitting},
-    statuses,
     table::{Conversion, Role, Rows},
 };
 use crate::{
-    method::descriptors::{alike, fields, kind, single, type_name},
+    method::descriptors::{alike, fields, kind, same, single, type_name},
     sections::RoleSource,
-    vocabulary::Name,
+    vocabulary::loader,
     yaml::{At, Found},
 };
 
@@ -122,43 +121,52 @@ impl Splitting<'_> {
         own: &MessageDescriptor,
         rows: &mut Rows,
     ) -> Vec<u32> {
-        let (file, parts) = (self.file(), &self.parts);
+        let parts = &self.parts;
         let is_given = |field: &FieldDescriptor| match unwrapped {
             Some(unwrapped) => field == unwrapped,
             None => Fit::number(field, own).is_some(),
         };
-        let is_beside_status = |field: &FieldDescriptor| {
-            is_given(field) && !rows.has_written_status(&parts.field(field))
-        };
-        // A part may have extra fields if it is unwrapped, or if it is matched by a key that a
-        // direct call does not return.
-        let may_have_more = unwrapped.is_some()
-            || file.matching.is_some() && parts.fields().iter().any(is_beside_status);
+        let may_have_more = unwrapped.is_some() || !self.needs_conversion(own, rows);
         let choice = unwrapped.and_then(FieldDescriptor::containing_oneof);
         let mut spared = Vec::new();
         for field in parts.fields() {
             let place = parts.field(&field);
-            let is_extra = may_have_more && !is_given(&field);
-            if is_extra
-                && !rows.reads_in_part(&place)
-                && !statuses::guess_in_part(parts, &field, rows)
+            let is_read = rows.reads_in_part(&place);
+            if !is_given(&field)
+                && !is_read
+                && choice.is_some()
+                && field.containing_oneof() == choice
             {
-                if choice.is_some() && field.containing_oneof() == choice {
-                    rows.add(place.clone(), Role::Alternative, RoleSource::Descriptors);
-                } else if file.status.is_none() {
-                    statuses::suspect_within(&place, rows);
-                }
+                rows.add(place.clone(), Role::Alternative, RoleSource::Descriptors);
             }
             // Under `unwrap`, no field is listed in `spared`: only the unwrapped message must fit
             // the callers' reply, and the part's other fields lie outside that message.
-            if unwrapped.is_none()
-                && (is_extra || rows.reads_in_part(&place) || rows.reports_no_failure(&place))
+            if unwrapped.is_none() && (may_have_more || is_read || rows.reports_no_failure(&place))
             {
                 spared.push(field.number());
             }
             rows.add_delivery(place, is_given(&field), RoleSource::Descriptors);
         }
         spared
+    }
+
+    /// Returns whether a part seems to need `reply.unwrap` or `reply.wrap`, or to be unrelated to
+    /// the callers' `own` reply. Its other fields are then errors rather than gaps.
+    fn needs_conversion(&self, own: &MessageDescriptor, rows: &Rows) -> bool {
+        let (parts, fields) = (&self.parts, self.parts.fields());
+        let holds_reply = fields.iter().any(|field| {
+            let is_reply = field
+                .kind()
+                .as_message()
+                .is_some_and(|held| same(held, own));
+            is_reply && single(field) && Fit::number(field, own).is_none()
+        });
+        let is_answer = |field: &FieldDescriptor| {
+            Fit::number(field, own).is_some() && !rows.has_at(&parts.field(field), Role::is_status)
+        };
+        let may_be_failures = loader::is_failure_name(parts.list.name());
+        let has_answer = fields.iter().any(is_answer) || own.fields().len() == 0 || may_be_failures;
+        holds_reply || !has_answer
     }
 
     /// Suggests pairs of names for `reply.fill`, which could supply the fields that the callers'
@@ -174,7 +182,7 @@ impl Splitting<'_> {
             let is_related = |outer: &FieldDescriptor| match inner.kind() {
                 Kind::Message(_) | Kind::Enum(_) => true,
                 Kind::Bool => outer.name() == name,
-                _ => Name::of(outer.name()).shares_word_with(&Name::of(name)),
+                _ => loader::share_word(outer.name(), name),
             };
             let sources = self
                 .reply
@@ -197,7 +205,7 @@ impl Splitting<'_> {
         found: &mut Found,
     ) -> Option<Vec<String>> {
         let path = format!("{}.reply.wrap", self.whole.path);
-        let field = named(reply, name, &path, found)?;
+        let field = field_named(reply, name, &path, found)?;
         if !single(&field) || type_name(&field.kind()) != type_name(part) {
             let what = format!("is {}: must be one {}", kind(&field), type_name(part));
             return name.fault(path, what, found);
@@ -216,7 +224,7 @@ impl Splitting<'_> {
     ) -> Option<FieldDescriptor> {
         let path = format!("{}.reply.unwrap", self.whole.path);
         let meant = || fields::meant(element, &name.value).filter(single);
-        let inner = named(element, name, &path, found).or_else(meant)?;
+        let inner = field_named(element, name, &path, found).or_else(meant)?;
         if !single(&inner) || inner.kind().as_message().is_none() {
             let what = "must be a single message and not a list, since it is one caller's reply";
             return name.fault(path, what, found);
@@ -235,8 +243,8 @@ impl Splitting<'_> {
     ) -> Option<Fill> {
         let path = format!("{}.reply.fill.{}", self.whole.path, from.value);
         let (outer, inner) = (
-            named(self.reply, from, &path, found),
-            named(part, to, &path, found),
+            field_named(self.reply, from, &path, found),
+            field_named(part, to, &path, found),
         );
         let (outer, inner) = (outer?, inner?);
         if !single(&outer) || !single(&inner) || !alike(&outer, &inner) {

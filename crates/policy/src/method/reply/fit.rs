@@ -57,35 +57,30 @@ impl Fit {
         })
     }
 
-    /// Returns the fields of the `batch` reply that prevent copying it as `reply`, ignoring the
-    /// `dropped` ones. A copy is not renumbered, so the numbers must agree too.
+    /// Returns the fields of the `batch` reply that a copy cannot keep if it is read as `reply`. A
+    /// copy is not renumbered, so the numbers must agree too.
     pub(super) fn misfits(
         batch: &MessageDescriptor,
         reply: &MessageDescriptor,
-        dropped: &[u32],
     ) -> Vec<FieldDescriptor> {
-        let fits = |field: &FieldDescriptor| {
-            dropped.contains(&field.number()) || Self::number(field, reply) == Some(field.number())
-        };
+        if same(batch, reply) {
+            return Vec::new();
+        }
+        let fits = |field: &FieldDescriptor| Self::number(field, reply) == Some(field.number());
         batch.fields().filter(|field| !fits(field)).collect()
     }
 
-    /// Returns the fields of `reply` that a copy of the `batch` reply lacks, or `None` if such a
-    /// copy does not fit.
+    /// Returns the fields of `reply` that a copy of the `batch` reply lacks.
     pub(super) fn lacks_of_copy(
         batch: &MessageDescriptor,
         reply: &MessageDescriptor,
-        dropped: &[u32],
-    ) -> Option<Vec<String>> {
-        if same(batch, reply) {
-            return Some(Vec::new());
-        }
+    ) -> Vec<String> {
+        let misfits = Self::misfits(batch, reply);
         let lacks = reply.fields().filter(|field| {
-            dropped.contains(&field.number()) || batch.get_field(field.number()).is_none()
+            let copied = batch.get_field(field.number());
+            copied.is_none_or(|copied| misfits.contains(&copied))
         });
-        Self::misfits(batch, reply, dropped)
-            .is_empty()
-            .then(|| lacks.map(|field| field.name().to_owned()).collect())
+        lacks.map(|field| field.name().to_owned()).collect()
     }
 
     /// Returns the number of the field in the callers' `reply` that corresponds to `field`, if
@@ -117,18 +112,12 @@ impl Fit {
                     .as_message()
                     .is_some_and(|held| same(held, part))
         };
-        let has_common_field = part
-            .fields()
-            .any(|field| Self::number(&field, reply).is_some());
-        let may_be_bare_key = reply.fields().len() == 0;
         if file.unwrap.is_none() && fields.any(|field| holds(field.kind())) {
             "name the field that holds it with unwrap".into()
         } else if let Some(field) = reply.fields().find(takes_part) {
             format!("{why}; add under reply: wrap: {}", field.name())
         } else if file.unwrap.is_some() {
             format!("{why}; unwrap must name a message whose fields callers know")
-        } else if file.matching.is_none() && (has_common_field || may_be_bare_key) {
-            format!("{why}; if parts repeat fields of their entries, name those under reply.match")
         } else {
             format!("{why}; no policy can give callers that field")
         }

@@ -5,14 +5,14 @@ use ferry_wire::LegacyReply;
 use prost_reflect::FieldDescriptor;
 
 use super::{
-    named,
+    field_named,
     parts::Splitting,
     table::{Role, Rows},
 };
 use crate::{
     method::descriptors::{Place, alike, kind, single, type_name},
     sections::RoleSource,
-    vocabulary::{Likeness, Name, loader},
+    vocabulary::loader,
     yaml::{At, Found},
 };
 
@@ -30,7 +30,7 @@ impl Splitting<'_> {
         if let Some(why) = self.has_no_legacy_callers() {
             return name.fault(path, why, found);
         }
-        let field = named(self.reply, name, &path, found)?;
+        let field = field_named(self.reply, name, &path, found)?;
         if !self.takes_part(&field) {
             let what = format!(
                 "is {}: must be one {}, as a part is; ferry cannot map other old replies",
@@ -51,22 +51,15 @@ impl Splitting<'_> {
                         or a list of statuses";
             return found.add(at, format!("{}.reply.status.else: {what}", self.whole.path));
         }
-        let is_status = loader::is_status(field.name()) || loader::is_failure_name(field.name());
         let legacy = LegacyReply {
             number: field.number(),
             name: field.name().into(),
-            keeps_failures: file.keeps_failures.is_some()
-                || is_status && !rows.has_entry_statuses(),
-        };
-        let source = if legacy.keeps_failures && file.keeps_failures.is_none() {
-            RoleSource::PolicyAndName
-        } else {
-            RoleSource::Policy
+            keeps_failures: file.keeps_failures.is_some(),
         };
         rows.add(
             self.parts.holder.child(&field),
             Role::LegacyPart(legacy),
-            source,
+            RoleSource::Policy,
         );
         Some(())
     }
@@ -117,7 +110,7 @@ impl Splitting<'_> {
         });
         let is_evident = old.iter().any(|field| self.seems_old(field));
         old.retain(|field| !is_evident || self.seems_old(field));
-        let is_converted = self.whole.lift.iter().any(|lift| lift.from.is_some());
+        let is_converted = self.whole.converts_legacy_calls();
         let is_mappable = matches!(&old[..], [field] if self.takes_part(field))
             && !rows.has(is_legacy_part)
             && !is_converted;
@@ -137,7 +130,7 @@ impl Splitting<'_> {
     /// list of parts, or it duplicates something in a part.
     fn seems_old(&self, field: &FieldDescriptor) -> bool {
         let list = self.parts.name.value.rsplit('.').next().unwrap_or_default();
-        let is_singular = Name::of(field.name()).likeness(&Name::of(list)) == Likeness::Same;
+        let is_singular = loader::is_plural_of(list, field.name());
         let part = &self.parts.part;
         let is_in_part = |own: &Place| {
             own.kind == field.kind() && (own.message().is_some() || own.name() == field.name())

@@ -4,12 +4,14 @@
 use std::collections::BTreeMap;
 
 use super::{
-    accounts::{accounted_by, deciding, overlooked, text},
+    accounts::{deciding, text},
+    status_type::is_rpc_status,
     table::{Role, Row, Table},
+    unnamed::Unnamed,
 };
 use crate::{
     method::descriptors::{Place, fields},
-    sections::{FieldRole, MethodFile, ReplyField, RoleSource},
+    sections::{FieldRole, ReplyField, RoleSource},
 };
 
 /// The lines collected so far, ordered by their paths of field numbers.
@@ -31,7 +33,6 @@ impl Lines<'_> {
                 source,
                 is_passed_on: self.table.is_passed_on(place),
                 is_accounted_for: false,
-                is_overlooked: false,
                 decides: None,
             });
         if role < line.role {
@@ -42,7 +43,7 @@ impl Lines<'_> {
     }
 }
 
-pub(super) fn of(table: &Table, file: &MethodFile) -> Vec<ReplyField> {
+pub(super) fn of(table: &Table, unnamed: &[Unnamed]) -> Vec<ReplyField> {
     let mut lines = Lines {
         table,
         by_numbers: BTreeMap::new(),
@@ -51,37 +52,49 @@ pub(super) fn of(table: &Table, file: &MethodFile) -> Vec<ReplyField> {
         lines.with_role(&row.place, role_of(row), row.source);
     }
     for row in table.rows.iter() {
-        let accounted = accounted_by(table, row);
-        // If a status is accounted for as a whole, its fields need no lines of their own.
-        let is_inner = |place: &Place| {
-            accounted
-                .iter()
-                .any(|outer| outer != place && place.is_within(outer))
-        };
-        let detail = |place: &Place| {
+        // The fields of a standard status need no lines of their own.
+        let is_listed = |place: &&Place| **place == row.place || !is_rpc_status(&row.place);
+        let role = |place: &Place| {
             if *place == row.place {
                 role_of(row)
             } else {
                 FieldRole::StatusDetail
             }
         };
-        for place in deciding(table, row).iter().filter(|place| !is_inner(place)) {
-            let line = lines.with_role(place, detail(place), row.source);
+        let is_stated = row.names_field() && row.source != RoleSource::PolicyAndName;
+        let is_covered =
+            |place: &Place| is_stated && unnamed.iter().all(|field| !place.is_within(&field.place));
+        for place in deciding(table, row).iter().filter(is_listed) {
+            let line = lines.with_role(place, role(place), row.source);
             line.decides.get_or_insert_with(|| row.place.path().name);
+            line.is_accounted_for |= is_covered(place);
         }
-        for place in text(table, row).iter().filter(|place| !is_inner(place)) {
-            lines.with_role(place, detail(place), row.source);
-        }
-        for place in accounted.iter().filter(|place| !is_inner(place)) {
+        for place in text(table, row).iter().filter(is_listed) {
             lines
-                .with_role(place, detail(place), row.source)
-                .is_accounted_for = true;
+                .with_role(place, role(place), row.source)
+                .is_accounted_for |= is_covered(place);
+        }
+        // A status of the service's own type accounts only for its code and its text.
+        let is_whole = !row.role.is_status() || is_rpc_status(&row.place);
+        if is_whole
+            && !matches!(
+                row.role,
+                Role::Key | Role::Shared | Role::Filled | Role::LegacyPart(_)
+            )
+        {
+            lines
+                .with_role(&row.place, role_of(row), row.source)
+                .is_accounted_for |= is_stated;
         }
     }
-    for place in overlooked(table, file) {
-        lines
-            .with_role(&place, FieldRole::Dropped, RoleSource::Descriptors)
-            .is_overlooked = true;
+    for field in unnamed {
+        let is_passed_on = table.is_passed_on(&field.place);
+        let role = if is_passed_on {
+            FieldRole::PassedOn
+        } else {
+            FieldRole::Dropped
+        };
+        lines.with_role(&field.place, role, RoleSource::Descriptors);
     }
     lines.by_numbers.into_values().collect()
 }
@@ -97,16 +110,15 @@ const fn role_of(row: &Row) -> FieldRole {
         Role::CallId => FieldRole::CallId,
         Role::LegacyPart(_) => FieldRole::LegacyPart,
         Role::OldAnswer { .. } => FieldRole::OldAnswer,
-        Role::Status(_) | Role::ErrorText(_) | Role::Refusal(_) => FieldRole::Status,
+        Role::Status(_) => FieldRole::Status,
         Role::StatusDetail => FieldRole::StatusDetail,
         Role::StatusList(_) => FieldRole::StatusList,
         Role::Alternative => FieldRole::Alternative,
         Role::ShownError(_) | Role::PassedError(_) | Role::PartialSuccess => FieldRole::ShownError,
         Role::BatchError(_) => FieldRole::BatchError,
-        Role::Summary { .. } => FieldRole::Summary,
+        Role::Shared | Role::Filled => FieldRole::Shared,
         Role::Required(_) => FieldRole::Required,
-        Role::Count(_) | Role::Tally(_) => FieldRole::Count,
-        Role::Suspect => FieldRole::Suspect,
-        Role::More(_) | Role::Unexplained(_) => FieldRole::More,
+        Role::Tally(_) => FieldRole::Count,
+        Role::More(_) => FieldRole::More,
     }
 }

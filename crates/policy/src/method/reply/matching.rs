@@ -1,10 +1,9 @@
 //! Resolves `reply.match`, which says how a reply's parts are matched with entries, for `parts.rs`.
 //!
-//! Without that setting, parts in a list are matched by position. This module then finds the
-//! *clues*: fields that entries and parts have in common, by which the positions are verified at
-//! run time.
+//! A rule without that setting is incomplete. Its plan matches a list by position, and a map by the
+//! likeliest key, which is enough to convert single calls.
 
-use ferry_wire::{Clue, KeyPair, Matching, WireType};
+use ferry_wire::{KeyPair, Matching, WireType};
 use prost_reflect::Kind;
 
 use super::{
@@ -17,23 +16,20 @@ use crate::{
         request::form::Form,
     },
     sections::{MatchFile, MethodFile, RoleSource},
-    vocabulary::loader::is_key_name,
+    vocabulary::loader::{is_index, is_key_name},
     yaml::{At, Found},
 };
 
-/// The most clues that are compared in each reply.
-const MAX_CLUES: usize = 8;
+/// The error for an index that names the value of a map.
+pub(super) const NO_POSITION: &str =
+    "is the value of a map, and only its key can name an entry; name the key";
 
 /// How parts are matched with entries.
 #[derive(Default)]
 pub(super) struct Pairing {
     pub(super) matching: Matching,
-    pub(super) is_inferred: bool,
     pub(super) is_in_order: bool,
     pub(super) generated_id: Option<(u32, WireType)>,
-    /// Whether parts are matched by position, although neither the policy nor a common id supports
-    /// that.
-    pub(super) is_unverified: bool,
 }
 
 /// The two sides of a match: a method's entries, and the parts of its replies.
@@ -72,24 +68,20 @@ impl<'a> Sides<'a> {
         let mut keys = Vec::new();
         pairing.matching = match written.map(|written| (&written.value, written.at)) {
             Some((MatchFile::Position, place)) if self.parts.is_map() => {
-                let what = "position: a map has no order; leave match out, or name its key";
+                let what =
+                    "position: a map has no order; write {key: {FIELD: key}} or {index: key}";
                 return found.add(place, format!("{at}: {what}"));
             }
-            Some((MatchFile::Position, _)) => Matching::Position(Vec::new()),
+            Some((MatchFile::Position, _)) => Matching::default(),
             Some((MatchFile::Index(name), _)) => {
                 let index = self.in_part(name, &format!("{at}.index"), found)?;
+                if self.parts.is_map() && index == self.parts.part {
+                    return name.fault(format_args!("{at}.index"), NO_POSITION, found);
+                }
                 keys.push(index.clone());
                 Matching::Index(index_of(&index, name, &format!("{at}.index"), found)?)
             }
-            Some((
-                MatchFile::Key {
-                    pairs,
-                    is_inferred,
-                    is_in_order,
-                },
-                _,
-            )) => {
-                pairing.is_inferred = *is_inferred;
+            Some((MatchFile::Key { pairs, is_in_order }, _)) => {
                 pairing.is_in_order = *is_in_order;
                 let at = format!("{at}.key");
                 let pairs = pairs.iter().map(|(entry, part)| {
@@ -109,24 +101,12 @@ impl<'a> Sides<'a> {
                 pairing.generated_id = Some(id);
                 Matching::Key(vec![key_pair((&one, entry), (&other, part), &at, found)?])
             }
-            None if self.parts.is_map() => {
-                pairing.is_inferred = true;
-                keys.extend(self.parts.element.children().into_iter().next());
-                Matching::Key(vec![self.map_key(&at, found)?])
-            }
-            None => {
-                let clues = self.clues();
-                pairing.is_unverified = !clues.iter().any(|clue| clue.identifies);
-                Matching::Position(clues)
-            }
-        };
-        let source = if pairing.is_inferred {
-            RoleSource::Name
-        } else {
-            RoleSource::Policy
+            None => self
+                .map_key()
+                .map_or_else(Matching::default, |key| Matching::Key(vec![key])),
         };
         for key in keys {
-            rows.add(self.parts.locate(&key), Role::Key, source);
+            rows.add(self.parts.locate(&key), Role::Key, RoleSource::Policy);
         }
         Some(pairing)
     }
@@ -181,29 +161,13 @@ impl<'a> Sides<'a> {
         Some((id, (number, wire)))
     }
 
-    /// Infers which value of an entry is the key of the reply's map. The candidates are a scalar
-    /// entry itself, else the `entry_key`, else the entry's fields. Exactly one must have the key's
-    /// type and, if there are several candidates, a name like a key's.
-    fn map_key(&self, at: &str, found: &mut Found) -> Option<KeyPair> {
-        let key = self.parts.element.children().into_iter().next()?;
-        let mut candidates = match (&self.file.entry_key[..], self.is_scalar()) {
-            (_, true) => vec![self.entry.clone()],
-            ([], _) => self.entry.children(),
-            _ => self.written_keys(),
-        };
-        let has_one = candidates.len() == 1;
-        candidates.retain(|one| one.is_like(&key) && (has_one || is_key_name(one.name())));
-        match &candidates[..] {
-            [entry] if self.file.entry_key.len() < 2 => Some(KeyPair {
-                entry: entry.key()?,
-                part: key.key()?,
-            }),
-            _ => {
-                let what = "is missing; say what the keys of the map are: {key: {FIELD: key}}, \
-                            {index: key} or {id: {FIELD: key}}";
-                found.add(self.parts.name.at, format!("{at}: {what}"))
-            }
-        }
+    /// Returns the likeliest key, if the parts are a map.
+    fn map_key(&self) -> Option<KeyPair> {
+        let (entry, part) = self.likely_pair().filter(|_| self.parts.is_map())?;
+        Some(KeyPair {
+            entry: entry.key()?,
+            part: part.key()?,
+        })
     }
 
     /// Returns the fields under `entry_key`. Errors in that setting are reported elsewhere.
@@ -213,109 +177,69 @@ impl<'a> Sides<'a> {
             .collect()
     }
 
-    /// Returns the clues, with the ids first.
-    fn clues(&self) -> Vec<Clue> {
-        let part = &self.parts.part;
-        let unwrap = self.file.form.reply.unwrap.as_ref().map(|name| &name.value);
-        let is_of =
-            |place: &Place, other: &Place| place.message().is_some() && place.is_like(other);
-        // Compare a part's own fields, and those of a record or request that it holds.
-        let (held, others): (Vec<_>, Vec<_>) = part.children().into_iter().partition(|field| {
-            unwrap.is_some_and(|name| name == field.name())
-                || is_of(field, &self.entry)
-                || self.entry.children().iter().any(|own| is_of(field, own))
-        });
-        let records: Vec<_> = std::iter::once(part).chain(&held).collect();
-        let near: Vec<_> = records.iter().flat_map(|one| one.children()).collect();
-        let far = others.iter().flat_map(Place::children);
-        let far: Vec<_> = far.filter(|field| is_key_name(field.name())).collect();
-        let written = self.written_keys();
-        let mut own = written.clone();
-        for field in self.entry.children() {
-            if records.iter().any(|record| is_of(&field, record)) {
-                own.extend(field.children());
-            }
-            own.push(field);
-        }
-        let mut pairs: Vec<(&Place, &Place, bool)> = Vec::new();
-        for entry in &own {
-            let is_written = written.contains(entry);
-            let identifies = is_written || is_key_name(entry.name());
-            let same = |part: &&Place| part.name() == entry.name();
-            pairs.extend(near.iter().filter(same).map(|p| (entry, p, identifies)));
-            pairs.extend(far.iter().filter(same).map(|p| (entry, p, false)));
-            // An entry's `book_id` may come back as a book's `id`, or as the end of its `name`.
-            let is_own_id = |part: &&Place| {
-                let of = part
-                    .steps
-                    .last()
-                    .map(|f| f.parent_message().name().to_lowercase());
-                let id = entry
-                    .name()
-                    .strip_suffix("_id")
-                    .map(|of| of.replace('_', ""));
-                id == of && matches!(part.name(), "id" | "name")
-            };
-            pairs.extend(
-                near.iter()
-                    .filter(is_own_id)
-                    .map(|p| (entry, p, is_written)),
-            );
-        }
-        if self.is_scalar() {
-            let lifted = self.file.lift.iter().flat_map(|lift| &lift.fields);
-            let list = self.form.batched.name();
-            let mut names = vec![list, list.strip_suffix('s').unwrap_or(list)];
-            names.extend(lifted.map(|(from, _)| &*from.value));
-            // Compare a whole part with the entry, unless the part is a number: a count may equal
-            // another entry's id by chance.
-            pairs.extend(
-                part.number_wire()
-                    .is_none()
-                    .then_some((&self.entry, part, false)),
-            );
-            for part in near.iter().chain(&far) {
-                let is_named = names.contains(&part.name());
-                if is_named || is_key_name(part.name()) {
-                    let identifies = is_named && near.contains(part) && is_key_name(part.name());
-                    pairs.push((&self.entry, part, identifies));
-                }
-            }
-        }
-        let mut clues: Vec<Clue> = Vec::new();
-        for (place, (entry, part, identifies)) in pairs.iter().enumerate() {
-            let is_again = pairs[..place]
-                .iter()
-                .any(|(e, p, _)| e == entry && p == part);
-            if let Some((key, other)) = entry.key().zip(part.key())
-                && entry.is_like(part)
-                && can_identify(&entry.kind)
-                && !is_again
-            {
-                clues.push(Clue {
-                    key: KeyPair {
-                        entry: key,
-                        part: other,
-                    },
-                    identifies: *identifies,
-                    is_whole_entry: self.is_scalar()
-                        || self.entry.message().is_some_and(|m| m.fields().len() == 1),
-                });
-            }
-        }
-        clues.sort_by_key(|clue| !clue.identifies);
-        clues.truncate(MAX_CLUES);
-        clues
+    /// Suggests the paths in an entry and in a part for `reply.match.key`.
+    pub(super) fn likely_key(&self) -> Option<(String, String)> {
+        let (entry, part) = self.likely_pair()?;
+        let path = |place: Place| {
+            Some(place.path().name)
+                .filter(|name| !name.is_empty())
+                .unwrap_or_else(|| ".".into())
+        };
+        Some((
+            path(entry.without_first(self.entry.steps.len())),
+            path(part),
+        ))
     }
-}
 
-/// Returns whether a value of `kind` can identify an entry. Flags, states, measurements and times
-/// cannot, because they repeat by chance.
-fn can_identify(kind: &Kind) -> bool {
-    match kind {
-        Kind::Bool | Kind::Enum(_) | Kind::Float | Kind::Double => false,
-        Kind::Message(message) => message.package_name() != "google.protobuf",
-        _ => true,
+    /// Returns a value of an entry and a value of a list element that have the same type, and whose
+    /// names suggest the same key.
+    fn likely_pair(&self) -> Option<(Place, Place)> {
+        let with_inner = |outer: &Place| {
+            let near = outer.children();
+            let far = Vec::from_iter(near.iter().flat_map(Place::children));
+            [near, far].concat()
+        };
+        let mut own = self.written_keys();
+        if self.is_scalar() {
+            own.push(self.entry.clone());
+        }
+        own.extend(
+            with_inner(&self.entry)
+                .into_iter()
+                .filter(|field| is_key_name(field.name())),
+        );
+        let mut in_part = with_inner(&self.parts.element);
+        if self.parts.is_map() {
+            in_part.truncate(1);
+        }
+        let lifted = self.file.lift.iter().flat_map(|lift| &lift.fields);
+        let mut names = Vec::from_iter(lifted.map(|(from, _)| &*from.value));
+        names.push(self.form.batched.name().trim_end_matches('s'));
+        let rank = |entry: &Place, part: &Place| {
+            if !entry.is_like(part) || entry.key().is_none() {
+                None
+            } else if self.parts.is_map()
+                || entry.name() == part.name()
+                || self.is_scalar() && names.contains(&part.name())
+            {
+                Some(0)
+            } else {
+                (self.is_scalar() && is_key_name(part.name())).then_some(1)
+            }
+        };
+        let pairs = own
+            .iter()
+            .flat_map(|entry| in_part.iter().map(move |part| (entry, part)));
+        let ranked = pairs.filter_map(|(entry, part)| Some((rank(entry, part)?, entry, part)));
+        let (_, entry, part) = ranked.min_by_key(|(rank, ..)| *rank)?;
+        Some((entry.clone(), part.clone()))
+    }
+
+    /// Suggests the field for `reply.match.index`.
+    pub(super) fn likely_index(&self) -> Option<String> {
+        let mut fields = self.parts.element.children().into_iter();
+        let index = fields.find(|field| field.is_integer() && is_index(field.name()))?;
+        Some(index.name().to_owned())
     }
 }
 

@@ -1,44 +1,43 @@
 //! Compiles a rule's `reply` setting from names to field numbers: how a batch's reply is split
 //! among its callers, and where it reports failures.
 //!
-//! `classify` gives each field of the reply its role in a `table`, and is the only step that
-//! interprets names. Three modules derive their results from that table: `compile` the rules for
-//! `wire`, `warnings` the warnings of `ferry check`, and `listing` the lines of `ferry check -v`.
+//! `classify` gives each field of the reply its role in a `table`, in this order:
 //!
-//! Rows are added in this order, and a later step may read the rows of an earlier one:
+//! 1. `named` adds the fields that the policy lists, and those that are removed.
+//! 2. `parts` adds the list of parts. It runs `matching`, `statuses`, `legacy` and `conversion`.
+//! 3. `statuses`, `tallies` and `silence` add the fields outside the parts.
 //!
-//! 1. `classify`, `no_failure` and `tallies` add the fields that the policy lists.
-//! 2. `dropped` adds the fields that are removed from a reply without parts.
-//! 3. `parts` adds the list of parts. It runs `matching`, the `statuses` that the policy names,
-//!    `legacy`, then `conversion` or the guessed statuses, and last `summary`.
-//! 4. `statuses` adds the errors outside the parts that the policy names.
-//! 5. `envelope` and `silence` add the guesses about the remaining fields outside the parts.
+//! `unnamed` then finds the fields that the rule must still name, and `questions` words their gaps.
+//! `suspects` is the only step that gives a role by a field's name. Three modules derive their
+//! results from the table: `compile` the shape for `wire`, `warnings` the warnings of `ferry check`,
+//! and `listing` the lines of `ferry check -v`.
 
 mod accounts;
 mod classify;
 mod compile;
 mod conversion;
-mod dropped;
 mod envelope;
 mod fit;
 mod legacy;
 mod listing;
-mod lists;
 mod matching;
-mod no_failure;
+mod named;
 mod parts;
+mod questions;
 pub(super) mod reported;
 mod silence;
 mod status_type;
 mod statuses;
-mod summary;
+mod suspects;
 mod table;
 mod tallies;
+mod unnamed;
 mod warnings;
 
 use ferry_wire::{ReplyShape, Shape};
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 
+pub(super) use self::questions::Findings;
 use super::{
     descriptors::{Place, field},
     request::form::Form,
@@ -54,6 +53,7 @@ pub(super) struct Reply {
     pub(super) shape: ReplyShape,
     pub(super) rules: Shape,
     pub(super) fields: Vec<ReplyField>,
+    pub(super) findings: Findings,
 }
 
 /// Compiles the `reply` setting of the rule `whole` for `method`, whose batches have this `form`.
@@ -77,13 +77,19 @@ pub(super) fn check(
             ..Reply::default()
         });
     }
-    let table = classify::Subject {
+    let mut table = classify::Subject {
         whole,
         at,
         method,
         form,
     }
     .classify(found)?;
+    let unnamed::Search {
+        unnamed, opened, ..
+    } = unnamed::Search::of(&table, whole);
+    table.layout.opened = opened;
+    let findings = questions::of(&table, whole, form, &unnamed);
+    suspects::add_provisional(&mut table, whole, &unnamed);
     let rules = Shape {
         warnings: warnings::of(&table, whole),
         ..compile::rules(&table, whole)
@@ -91,7 +97,8 @@ pub(super) fn check(
     Some(Reply {
         shape: compile::shape(&table),
         rules,
-        fields: listing::of(&table, whole),
+        fields: listing::of(&table, &unnamed),
+        findings,
     })
 }
 
@@ -127,7 +134,7 @@ fn none_of(
 }
 
 /// Returns the field `name` of `message`, or reports an error under the setting `path`.
-fn named(
+fn field_named(
     message: &MessageDescriptor,
     name: &At<String>,
     path: &str,

@@ -5,9 +5,9 @@ use ferry_wire::Stream;
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 
 use super::{
-    lists::reject_copied_lists,
+    field_named,
     matching::Sides,
-    named, none_of, statuses, summary,
+    none_of, statuses,
     table::{Conversion, Role, Rows, Split},
 };
 use crate::{
@@ -67,7 +67,7 @@ impl Parts {
             return name.fault(path, NO_PARTS, found);
         };
         let meant = || fields::meant(within, &own.value).filter(FieldDescriptor::is_list);
-        let list = named(within, &own, &path, found).or_else(meant)?;
+        let list = field_named(within, &own, &path, found).or_else(meant)?;
         let element = Place::root(list.kind());
         if single(&list) || list.is_group() {
             return name.fault(path, NO_PARTS, found);
@@ -106,8 +106,10 @@ impl Parts {
 
     /// Returns the rest of the dotted `path` from the reply, if it leads to a field inside a part.
     pub(super) fn within<'p>(&self, path: &'p str) -> Option<&'p str> {
-        path.strip_prefix(&self.locate(&self.part).path().name)?
-            .strip_prefix('.')
+        match &*self.locate(&self.part).path().name {
+            "" => Some(path),
+            part => path.strip_prefix(part)?.strip_prefix('.'),
+        }
     }
 
     /// Returns the place of a part's `field`, relative to the reply.
@@ -144,19 +146,18 @@ impl Splitting<'_> {
         let has_own_fields = parts.stream != Some(Stream::Parts);
         if !has_own_fields {
             let what = "is about fields beside the parts, and this stream has only parts";
-            none_of(&["fill", "require", "errors"], (path, file), what, found)?;
+            none_of(&["fill", "require"], (path, file), what, found)?;
         }
         rows.add(parts.list.clone(), Role::Parts, RoleSource::Policy);
         let sides = Sides::of(self.whole, self.form, parts);
         let pairing = sides.resolve(rows, found);
         let reply = Some(self.reply).filter(|_| has_own_fields);
-        let listing = statuses::written(self.whole, (reply, parts), &sides, rows, found)?;
+        statuses::written(self.whole, (reply, parts), &sides, rows, found)?;
         let pairing = pairing?;
         statuses::errors_in_part(self.whole, parts, rows, found)?;
         if let Some(name) = &file.legacy {
             self.add_legacy_part(name, rows, found)?;
         }
-        let mut needs_part = false;
         let (conversion, lacks) = if self.form.wrap.is_some() {
             self.convert(method, rows, found)?
         } else {
@@ -164,25 +165,15 @@ impl Splitting<'_> {
                         the reply with its own sub-responses; leave it out";
             none_of(&["unwrap", "wrap", "fill"], (path, file), what, found)?;
             self.add_old_answers(rows);
-            self.no_other_lists(rows, found)?;
-            let has_statuses = rows.has_entry_statuses()
-                || parts
-                    .fields()
-                    .iter()
-                    .any(|field| statuses::looks_like_status(parts, field, rows));
-            needs_part = has_statuses && file.matching.is_none() && !parts.is_map();
-            self.guess_statuses(rows);
             self.pass_on_all(rows);
             (Conversion::default(), Vec::new())
         };
         let split = Split {
             parts: self.parts,
             pairing,
-            needs_part,
-            listing,
             conversion,
         };
-        summary::add_shown_errors(&split, rows);
+        statuses::add_standard_in_part(&split, &self.whole.form.reply, rows);
         Some((split, lacks))
     }
 
@@ -191,74 +182,6 @@ impl Splitting<'_> {
         let parts = &self.parts;
         for field in parts.fields() {
             rows.add(parts.field(&field), Role::PassedOn, RoleSource::Descriptors);
-        }
-    }
-
-    /// Reports any other list that would be copied whole to each caller of the batch method itself.
-    fn no_other_lists(&self, rows: &Rows, found: &mut Found) -> Option<()> {
-        let (file, parts) = (self.file(), &self.parts);
-        let at = (&*self.whole.path, parts.name.at);
-        let mut remedy = "write replicate: true beside subresponse_field if that is right; else \
-                          ferry cannot split this reply"
-            .to_owned();
-        let mut divided = vec![parts.number];
-        for row in rows.iter() {
-            match &row.role {
-                Role::StatusList(list) if list.holder.is_none() => divided.push(list.number),
-                Role::LegacyPart(field) => divided.push(field.number),
-                Role::OldAnswer {
-                    is_mappable: true, ..
-                } if self.whole.lift.is_some() => {
-                    remedy = format!(
-                        "if old clients read their answer in {0}, add under reply: legacy: {0}",
-                        row.place.name()
-                    );
-                }
-                _ => {}
-            }
-        }
-        reject_copied_lists(at, file, self.reply, &divided, &remedy, found)?;
-        for step in &parts.holder.steps {
-            // Skip the other members of the step's oneof, which no caller gets.
-            let rivals = Place::root(step.kind())
-                .child(step)
-                .path()
-                .steps
-                .remove(0)
-                .rivals;
-            let own = [&rivals[..], &[step.number()]].concat();
-            reject_copied_lists(at, file, step.parent_message(), &own, &remedy, found)?;
-        }
-        Some(())
-    }
-
-    /// Adds rows for a part's fields that look like statuses, for a rule without `call`.
-    fn guess_statuses(&self, rows: &mut Rows) {
-        let parts = &self.parts;
-        let has_status = self.file().status.is_some();
-        let mut fields = parts.fields();
-        fields.retain(|field| !rows.has_written_status(&parts.field(field)));
-        // A legacy client does not look for a status in the parts, so ferry has to fail its call.
-        let has_old_field = rows.has(|role| matches!(role, Role::LegacyPart(_)));
-        let is_older = self.whole.lift.iter().any(|lift| lift.from.is_some())
-            || rows.has(|role| matches!(role, Role::LegacyPart(field) if !field.keeps_failures));
-        if is_older {
-            for field in &fields {
-                // Guess flags even beside a named status: a server may clear `success` and leave
-                // the code unset.
-                if !has_status || has_old_field && field.kind() == Kind::Bool {
-                    statuses::guess_in_part(parts, field, rows);
-                }
-            }
-        }
-        let is_write = self.whole.form.read.is_none();
-        if is_older && has_old_field && is_write && !rows.has_part_statuses() {
-            summary::add_refused_writes(parts, rows);
-        }
-        if !rows.has_part_statuses() {
-            for field in &fields {
-                statuses::add_passed(parts, field, rows);
-            }
         }
     }
 }

@@ -4,8 +4,8 @@
 use ferry_wire::{ErrorRule, Fails};
 use prost_reflect::{Kind, MethodDescriptor};
 
-use super::statuses::{guess_error, in_field};
-use crate::{method::descriptors::Place, sections::Method};
+use super::statuses::guess_clear_error;
+use crate::{method::descriptors::Place, sections::Method, vocabulary::loader};
 
 /// The fields in which the replies of one method report an error.
 #[derive(Debug)]
@@ -27,9 +27,11 @@ impl ReplyErrors {
         // batch's reply, and is no error in a single call's.
         certain.retain(|error| error.status.message.is_some() || !error.status.codes.is_empty());
         let guess = |place: &Place| {
-            let mut error = guess_error(place)?;
-            if error.status.fails == Fails::ByCode {
-                error.status = in_field(place).cautious_guess()?;
+            let mut error = guess_clear_error(place)?;
+            // Some servers fill an error's text with a word such as "OK".
+            if error.status.fails == Fails::IfFilled && place.kind == Kind::String {
+                error.status.fails = Fails::ByCode;
+                error.status.ok_texts = loader::success_texts();
             }
             error.status.message.is_some().then_some(error)
         };

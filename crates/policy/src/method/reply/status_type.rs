@@ -1,11 +1,12 @@
-//! Builds the [`StatusRule`] that reads a status of the service's own type. The policy's settings
-//! come first, and the rest is guessed from the names of the status's fields and enum values.
-//! `statuses` decides which fields to treat as statuses.
+//! Builds the [`StatusRule`] that reads a status of the service's own type. `statuses` decides
+//! which fields to treat as statuses.
+//!
+//! The policy says which values mean success. If it does not, the rule is incomplete, and names
+//! give a provisional reading, as `suspects` describes.
 
-use ferry_wire::{Fails, Path, StatusRule, SuccessCode, ValueType, frame::STATUS_NAMES};
+use ferry_wire::{Fails, Path, StatusRule, ValueType, frame::STATUS_NAMES};
 use prost_reflect::{EnumDescriptor, FieldDescriptor, Kind};
 
-use super::accounts::follow;
 use crate::{
     method::descriptors::Place,
     sections::{StatusFile, codes},
@@ -17,7 +18,6 @@ use crate::{
 const UNKNOWN: i32 = 2;
 /// The codes that mean success in gRPC (0) or in HTTP.
 const OK_NUMBERS: [i64; 5] = [0, 200, 201, 202, 204];
-const HTTP_OK: i64 = 200;
 
 /// A value that may be a status.
 pub(super) struct Candidate<'a> {
@@ -47,52 +47,6 @@ impl Candidate<'_> {
         };
         let unwritten = StatusFile::default();
         looks_like_one.then(|| self.rule(&unwritten, &mut Found::default()))?
-    }
-
-    /// Guesses the rule for an error of the whole batch. Unlike in `guess`, a code of 0 may also
-    /// overrule the error's text.
-    pub(super) fn guess_of_batch(&self) -> Option<StatusRule> {
-        let mut rule = self.guess()?;
-        if rule.fails == Fails::IfFilled {
-            rule.overruled_by = self.success_codes(true);
-        }
-        Some(rule)
-    }
-
-    /// Returns the codes, inside this error or beside it, that overrule its text when they report
-    /// success. A code of 0 may just be unset, so it means success only if `trusts_zero` is set.
-    fn success_codes(&self, trusts_zero: bool) -> Vec<SuccessCode> {
-        let others = match self.place.message() {
-            Some(_) => self.place.children(),
-            None if loader::mentions_code(self.name) => Vec::new(),
-            None => self.place.siblings(),
-        };
-        let success_code = |code: &Place| {
-            let name = loader::snake_case(code.name());
-            if !loader::is_code_field(&name) {
-                return None;
-            }
-            // In a field such as `status`, 0 may mean anything.
-            let is_zero_ok = trusts_zero && loader::is_zero_on_success(&name);
-            let ok = match &code.kind {
-                Kind::Bool if loader::is_success_flag(&name) => vec![1],
-                Kind::String if name != "result" => Vec::new(),
-                Kind::Enum(codes) => {
-                    let named = codes.values().filter(|value| {
-                        let name = short_name(codes, value.name());
-                        loader::is_success(&name) || is_zero_ok && loader::is_none(&name)
-                    });
-                    named.map(|value| value.number().into()).collect()
-                }
-                _ if code.is_integer() => OK_NUMBERS[usize::from(!is_zero_ok)..].to_vec(),
-                _ => return None,
-            };
-            Some(SuccessCode {
-                at: code.path(),
-                ok,
-            })
-        };
-        others.iter().filter_map(success_code).collect()
     }
 
     /// Guesses a rule under which only the values that clearly mean failure fail a call. Returns
@@ -144,12 +98,20 @@ impl Candidate<'_> {
         let code = self.codes(file, at, found)?;
         let message = self.message(file, at, found)?;
         let is_standard = is_standard(self.place);
+        let texts = file.ok.iter().flatten().map(|text| text.value.clone());
+        let reads_text = is_text(self.place) && code.is_empty();
         let mut rule = StatusRule {
             at: holder.path(),
             details: (is_standard && has_details(self.place)).then_some(3),
             ok: match &file.ok {
+                Some(_) if reads_text => Vec::new(),
+                Some(ok) if code.is_empty() && !ok.is_empty() => {
+                    let what = "needs a code: name the field that has these values with code";
+                    return found.add(ok[0].at, format!("{at}.ok: {what}"));
+                }
                 Some(ok) => numbers(ok, &code, file, &format!("{at}.ok"), found)?,
-                None if is_standard => vec![0],
+                None if is_rpc_status(self.place) => vec![0],
+                None if is_standard => OK_NUMBERS[..2].to_vec(),
                 None => code.first().map_or_else(Vec::new, |c| self.successes(c)),
             },
             otherwise: match &file.otherwise {
@@ -159,6 +121,7 @@ impl Candidate<'_> {
             },
             codes: code.iter().map(Place::path).collect(),
             message: message.as_ref().map(Place::path),
+            ok_texts: texts.filter(|_| reads_text).collect(),
             ..StatusRule::default()
         };
         for (own, name) in &file.codes {
@@ -174,17 +137,12 @@ impl Candidate<'_> {
             return (!is_scalar && file.place.is_some()).then(|| filled(rule));
         };
         rule.fails = fails;
-        let names_codes = !file.code.is_empty() || !file.codes.is_empty() || file.ok.is_some();
-        if rule.fails == Fails::IfFilled && !names_codes {
-            rule.overruled_by = self.success_codes(false);
-        } else if is_standard && !names_codes && !self.only_if_failed {
-            // Services also put HTTP codes into a message with `code` and `message`, so accept 200.
-            let codes = self.place.children().into_iter();
-            let codes = codes.filter(|code| code.name() == "code");
-            rule.overruled_by = Vec::from_iter(codes.map(|code| SuccessCode {
-                at: code.path(),
-                ok: vec![HTTP_OK],
-            }));
+        if reads_text && fails == Fails::ByCode {
+            // Compare the status itself, even if the policy names another text as its message.
+            rule.message = Some(self.within_holder().path());
+            if file.ok.is_none() {
+                rule.ok_texts = loader::success_texts();
+            }
         }
         if is_scalar && rule.fails != Fails::ByCode {
             // The rule tests whether the scalar itself is present or filled, so point it at the
@@ -262,7 +220,7 @@ impl Candidate<'_> {
     /// | is a standard status, or has a known value for success | by its code |
     /// | is there only after a failure, or is a oneof member that is named like an error | if it is present |
     /// | is a number, an enum or a bool | by its code |
-    /// | is a text that is named like a status, and not like an error | by its words |
+    /// | is a text that is named like a status, and not like an error | unless it is a usual word for success |
     /// | is any other text, or a message that is named like an error | if it is filled |
     /// | is a message with a code | by its code |
     /// | is any other | `None`: it cannot show a failure |
@@ -294,7 +252,7 @@ impl Candidate<'_> {
         } else if is_scalar && has_code {
             Some(Fails::ByCode)
         } else if is_plain_text && !self.is_error() && self.name.contains("status") {
-            Some(Fails::ByWords)
+            Some(Fails::ByCode)
         } else if is_plain_text || !is_scalar && self.is_error() {
             Some(Fails::IfFilled)
         } else {
@@ -312,28 +270,26 @@ impl Candidate<'_> {
         }
     }
 
-    /// Returns whether `rule` rests on a doubtful guess of which enum values mean success. This
-    /// needs an enum without a value that is named like a success, and a policy without `ok`. The
-    /// guess is doubtful if the rule either:
-    ///
-    /// - accepts every value that is not named like a failure, or
-    /// - accepts only 0, although another value is named like a completed write, such as CREATED.
-    pub(super) fn guesses_successes(&self, file: &StatusFile, rule: &StatusRule) -> bool {
-        let (_, within) = self.holder();
-        let Some(code) = rule.codes.first().and_then(|path| follow(&within, path)) else {
-            return false;
-        };
-        let Kind::Enum(codes) = &code.kind else {
-            return false;
-        };
-        if file.ok.is_some() || rule.fails != Fails::ByCode || success_of(codes).is_some() {
-            return false;
-        }
-        let accepts_only_zero = self.only_if_failed || self.is_error_code(&code);
-        !accepts_only_zero
-            || codes.values().any(|value| {
-                value.number() != 0 && loader::is_done(&short_name(codes, value.name()))
-            })
+    /// Returns whether the policy or a standard type says all that `rule` needs. `ok` may be left
+    /// out for an error that fails whenever it is set, since no value could be a success.
+    pub(super) fn is_stated(&self, file: &StatusFile, rule: &StatusRule) -> bool {
+        let fails_if_set = rule.fails == Fails::IfPresent
+            || rule.fails == Fails::IfFilled && rule.codes.is_empty();
+        let is_rpc_code = self
+            .place
+            .kind
+            .as_enum()
+            .is_some_and(|codes| codes.full_name() == RPC_CODE);
+        file.ok.is_some()
+            || is_rpc_status(self.place)
+            || is_rpc_code
+            || fails_if_set && self.is_error()
+    }
+
+    /// Returns the field that holds the status's code, unless the policy names another.
+    pub(super) fn likely_code(&self) -> Option<Place> {
+        let codes = self.codes(&StatusFile::default(), "", &mut Found::default())?;
+        codes.into_iter().next()
     }
 
     fn is_error_code(&self, code: &Place) -> bool {
@@ -343,7 +299,7 @@ impl Candidate<'_> {
     /// Returns the message that holds the status's code and text: the status itself, or for a
     /// scalar the enclosing message. The first result is that message's place, and the second is
     /// the same message as the root of new paths.
-    fn holder(&self) -> (Place, Place) {
+    pub(super) fn holder(&self) -> (Place, Place) {
         let mut holder = self.place.clone();
         if holder.message().is_none()
             && let Some(field) = holder.steps.pop()
@@ -440,7 +396,7 @@ fn is_standard(place: &Place) -> bool {
     };
     let kind = |name| own.get_field_by_name(name).map(|field| field.kind());
     let has_code = kind("code").is_some_and(|code| match code {
-        Kind::Enum(codes) => codes.full_name() == "google.rpc.Code",
+        Kind::Enum(codes) => codes.full_name() == RPC_CODE,
         kind => kind == Kind::Int32,
     });
     has_code && kind("message") == Some(Kind::String)
@@ -464,6 +420,7 @@ fn has_details(place: &Place) -> bool {
         && details.is_some_and(is_any)
 }
 
+const RPC_CODE: &str = "google.rpc.Code";
 const ANY: &str = "google.protobuf.Any";
 
 /// Returns the name of an enum's `value` in lower snake case, without the enum's name as a prefix.
@@ -475,26 +432,13 @@ fn short_name(of: &EnumDescriptor, value: &str) -> String {
     name.strip_prefix(&prefix).unwrap_or(&name).to_owned()
 }
 
-/// Returns the enum's values whose names say that only some entries failed.
-pub(super) fn partial_codes(codes: &EnumDescriptor) -> Vec<i64> {
-    let partial = codes
-        .values()
-        .filter(|value| loader::is_partial_code(&short_name(codes, value.name())));
-    partial.map(|value| value.number().into()).collect()
-}
-
-/// Returns whether the enum's value 0 is named like a completed write, such as CREATED.
-pub(super) fn is_zero_done(codes: &EnumDescriptor) -> bool {
-    let name = codes
-        .get_value(0)
-        .map(|zero| short_name(codes, zero.name()));
-    name.is_some_and(|name| loader::is_done(&name) || loader::is_applied_flag(&name))
-}
-
-/// Returns whether the enum's value 0 is named like a placeholder for an unset field.
-pub(super) fn is_zero_unset(codes: &EnumDescriptor) -> bool {
-    let zero = codes.get_value(0);
-    zero.is_some_and(|zero| loader::is_unset(&short_name(codes, zero.name())))
+/// Returns the names of the enum's values that are named like a success or a completed write.
+pub(super) fn named_successes(codes: &EnumDescriptor) -> Vec<String> {
+    let named = codes.values().filter(|value| {
+        let name = short_name(codes, value.name());
+        loader::is_success(&name) || loader::is_done(&name)
+    });
+    named.map(|value| value.name().to_owned()).collect()
 }
 
 /// Returns the enum's first value that is named like a success.

@@ -1,52 +1,45 @@
-//! Finds the fields in which a reply reports failures, and adds their rows to the reply's table. It
-//! resolves `reply.status_field` and `reply.errors`, and guesses rules for other fields that look
-//! like statuses. `status_type` builds the rule for each status.
+//! Finds the fields in which a reply reports failures, and adds their rows to the reply's table.
+//! These are the fields under `reply.status_field` and `reply.errors`, a lone `google.rpc.Status`,
+//! and the other arms of the oneof under `reply.unwrap`. `status_type` builds the rule for each.
 
 use ferry_wire::{ErrorRule, Fails, Matching, Missing, StatusList, StatusRule, ValueType};
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 
 use super::{
-    envelope::{Envelope, is_list, with_descendants},
-    matching::{Sides, index_of, key_pair},
+    envelope::{fields_of, is_list},
+    matching::{NO_POSITION, Sides, index_of, key_pair},
     parts::Parts,
-    status_type::{Candidate, is_rpc_status, is_zero_done, is_zero_unset, numbers_of},
-    table::{Role, Rows},
+    status_type::{Candidate, is_rpc_status, numbers_of},
+    table::{Role, Rows, Split, Table},
 };
 use crate::{
     method::descriptors::{Place, fields, single},
-    sections::{MatchFile, MethodFile, RoleSource, StatusFile},
+    sections::{Line, MatchFile, Meaning, MethodFile, ReplyFile, RoleSource, StatusFile},
     vocabulary::loader,
     yaml::{At, Found},
 };
 
 const NO_STATUS: &str = "has no code or text by which a failure shows; describe it under status";
 
-/// Whether the policy makes clear if the reply has a part for every entry, or only for failed ones.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Listing {
-    Clear,
-    /// ferry treats every part as a failure, although a part with code 0 could be a success.
-    AssumedFailures,
-    /// ferry judges each part by its code, although the list could hold only failures.
-    AssumedResults,
-}
-
-/// Returns the [`RoleSource`] of the status at `place`, which the policy does not name.
-pub(super) fn guessed(place: &Place) -> RoleSource {
-    if is_rpc_status(place) {
-        RoleSource::StandardType
-    } else {
-        RoleSource::Name
-    }
-}
-
-/// Returns the [`RoleSource`] of the status at `place`, which the policy names and describes in
-/// `file`.
-fn written_source(place: &Place, file: &StatusFile) -> RoleSource {
-    if file.ok.is_some() || is_rpc_status(place) {
+/// Returns the [`RoleSource`] of a status that the policy names.
+const fn written_source(is_stated: bool) -> RoleSource {
+    if is_stated {
         RoleSource::Policy
     } else {
         RoleSource::PolicyAndName
+    }
+}
+
+/// Adds a row for each field beside the scalar `status` that `file` names as its code or its text.
+fn add_details(status: &Place, file: &StatusFile, rows: &mut Rows) {
+    let (holder, _) = in_field(status).holder();
+    for name in file.code.iter().chain(&file.message) {
+        if let Some(place) = holder
+            .resolve(name, "", &mut Found::default())
+            .filter(|_| status.message().is_none())
+        {
+            rows.add(place, Role::StatusDetail, RoleSource::Policy);
+        }
     }
 }
 
@@ -58,7 +51,7 @@ pub(super) fn written(
     sides: &Sides<'_>,
     rows: &mut Rows,
     found: &mut Found,
-) -> Option<Listing> {
+) -> Option<()> {
     let (at, status) = (
         format!("{}.reply.status_field", file.path),
         &file.form.reply.status_type,
@@ -69,7 +62,7 @@ pub(super) fn written(
             Some(place) if file.form.reply.keeps_failures.is_none() => {
                 found.add(place.at, format!("{}: {what}", place.value))
             }
-            _ => Some(Listing::Clear),
+            _ => Some(()),
         };
     };
     let first = name.value.split('.').next().unwrap_or_default();
@@ -81,19 +74,19 @@ pub(super) fn written(
     if let (None, Some(list)) = (in_part, list) {
         let listed = Listed::of(&list, &parts.holder)?;
         let matching = listed.matching(status, sides, found)?;
-        let candidate = listed.candidate(&matching);
+        let candidate = listed.candidate(!matches!(matching, Matching::Position(_)));
         let rule = candidate.rule(status, found);
         let rule = rule.or_else(|| name.fault(&at, NO_STATUS, found))?;
-        if candidate.guesses_successes(status, &rule) {
-            rows.guessed_successes.push(list.clone());
+        if listed.needs_locator() && status.index.is_none() && status.key.is_none() {
+            rows.unlocated.push(list.clone());
         }
-        let source = written_source(&listed.status, status);
+        let source = written_source(candidate.is_stated(status, &rule));
         rows.add(
             list.clone(),
             Role::StatusList(listed.with(matching, rule)),
             source,
         );
-        return Some(Listing::Clear);
+        return Some(());
     }
     if let Some(key) = status.index.as_ref().or(status.key.as_ref()) {
         let what = "is for a list of statuses beside the parts; for the parts, use match";
@@ -110,164 +103,93 @@ fn written_in_part(
     parts: &Parts,
     rows: &mut Rows,
     found: &mut Found,
-) -> Option<Listing> {
+) -> Option<()> {
     let status = &file.form.reply.status_type;
     let place = parts.part.resolve(name, at, found)?;
-    let mut listing = Listing::Clear;
     let is_part = place == parts.part;
-    let is_text = place.kind == Kind::String;
     let candidate = Candidate {
         place: &place,
-        name: match status.code.first() {
-            _ if is_part => &parts.name.value,
-            Some(code) if is_text && status.has_grpc_codes() => &code.value,
-            _ => place.name(),
+        name: if is_part {
+            &parts.name.value
+        } else {
+            place.name()
         },
         only_if_failed: is_part,
     };
     let rule = candidate.rule(status, found);
     let mut rule = rule.or_else(|| name.fault(at, NO_STATUS, found))?;
-    // If `status_field` names a code rather than a text, the code alone decides.
-    let mut reads_text = is_text;
-    let mut needs_empty_text = false;
-    if is_part
-        && rule.fails == Fails::IfPresent
-        && status.ok.is_none()
-        && let Some(code) = status.code.first()
-    {
-        let code = place.resolve(code, at, found)?;
-        let is_zero_mapped = rule.mapped.iter().any(|(own, _)| *own == 0);
-        let may_be_reason = may_be_reason(&code, status);
-        let may_fail_with_zero =
-            is_zero_mapped || may_be_reason && !is_named_for_results(file, parts);
-        if !lists_only_failures(file, &candidate, may_fail_with_zero) {
-            rule.fails = Fails::ByCode;
-            reads_text = true;
-            // The enum has no value that is named like a success, or the rule would have been
-            // `ByCode` already. So only 0 can mean success.
-            if let Kind::Enum(codes) = &code.kind {
-                rule.ok.retain(|code| *code == 0);
-                // If 0 has a name such as OVER_QUOTA, only the list's name suggests that it means
-                // success. A success must then have an empty text as well.
-                needs_empty_text =
-                    !is_zero_unset(codes) && lists_only_failures(file, &candidate, may_be_reason);
-            }
+    let mut is_stated = candidate.is_stated(status, &rule);
+    if is_part && rule.fails == Fails::IfPresent && status.ok.is_none() {
+        let mut missing = file.form.reply.missing.iter();
+        let omits_parts = missing.any(|missing| missing.value == Missing::Empty);
+        if status.code.is_empty() || lists_only_failures(file, parts, &candidate) {
+            // Every part is a failure, so each code is a reason that `codes` may map.
+            rule.ok.clear();
+            is_stated |= omits_parts;
         } else {
-            // Every part is a failure, so each value of an enum is a reason that `codes` may map.
-            if code.kind.as_enum().is_some() {
-                rule.ok.clear();
-            }
-            if file.form.reply.missing.is_none() && !candidate.is_error() && !is_zero_mapped {
-                listing = Listing::AssumedFailures;
-            }
+            rule.fails = Fails::ByCode;
+            rule.ok.retain(|code| *code == 0);
+            is_stated = false;
         }
     }
-    let may_omit_successes =
-        file.form.reply.missing.is_none() && accepts_missing_parts(file) && !is_by_position(file);
-    if is_part && rule.fails != Fails::IfPresent && may_omit_successes {
-        listing = Listing::AssumedResults;
+    let source = written_source(is_stated);
+    let located = parts.locate(&place);
+    rows.add(located.clone(), Role::Status(rule.clone()), source);
+    add_details(&located, status, rows);
+    let read = Vec::from_iter(
+        rule.codes
+            .iter()
+            .chain(&rule.message)
+            .filter_map(|path| path.steps.first()),
+    );
+    if is_part {
+        // The fields of a failure only describe it. A part that may be a success can have others.
+        let is_failure = rule.fails != Fails::ByCode || is_rpc_status(&place);
+        let mut details = parts.fields();
+        details.retain(|field| is_failure || read.iter().any(|step| step.number == field.number()));
+        for field in details {
+            rows.add(parts.field(&field), Role::StatusDetail, source);
+        }
     }
-    if candidate.guesses_successes(status, &rule) {
-        rows.guessed_successes.push(parts.locate(&place));
+    // A server may set an error's text, but leave its code at 0.
+    if !is_stated && rule.fails == Fails::ByCode {
+        let (holder, _) = candidate.holder();
+        let text = rule
+            .message
+            .as_ref()
+            .and_then(|text| super::accounts::follow(&holder, text));
+        if let Some(text) =
+            text.filter(|text| in_field(text).is_error() && (is_part || *text == place))
+        {
+            rows.add_guess(
+                &parts.locate(&text),
+                in_field(&text).guess().map(Role::Status),
+            );
+        }
     }
-    let is_beside_fields = rule.at.steps.len() == parts.part.steps.len();
-    let mut details = parts.fields();
-    if !is_part {
-        let codes = if is_text { &rule.codes[..] } else { &[] };
-        let steps = Vec::from_iter(
-            rule.message
-                .iter()
-                .chain(codes)
-                .filter_map(|path| path.steps.first()),
-        );
-        details.retain(|field| {
-            is_beside_fields && steps.iter().any(|step| step.number == field.number())
-        });
-    }
-    let may_lack_code = is_beside_fields && rule.fails == Fails::ByCode && status.ok.is_none();
-    let source = written_source(&place, status);
-    rows.add(parts.locate(&place), Role::Status(rule.clone()), source);
-    if reads_text
-        && may_lack_code
-        && let Some((text, by_text)) = by_error_text(parts, &rule, needs_empty_text)
-        && !rows.reports_no_failure(&parts.field(&text))
-    {
-        rows.add(
-            parts.field(&text),
-            Role::ErrorText(by_text),
-            RoleSource::Name,
-        );
-    }
-    for field in details {
-        rows.add(parts.field(&field), Role::StatusDetail, source);
-    }
-    Some(listing)
-}
-
-/// Returns a part's text field, and a rule that fails the entry if that text is filled. The rule
-/// catches a server that sets an error text but leaves the code at 0. The field must be named like
-/// an error, unless `needs_empty_text` is set.
-fn by_error_text(
-    parts: &Parts,
-    by_code: &StatusRule,
-    needs_empty_text: bool,
-) -> Option<(FieldDescriptor, StatusRule)> {
-    let text = by_code.message.as_ref()?.steps.first()?;
-    let field = parts.part.message()?.get_field(text.number)?;
-    let place = parts.part.child(&field);
-    let rule = if needs_empty_text {
-        let mut rule = in_field(&place).rule(&StatusFile::default(), &mut Found::default())?;
-        rule.otherwise = by_code.otherwise.or(rule.otherwise);
-        rule
-    } else {
-        in_field(&place).guess_of_batch()?
-    };
-    (rule.fails == Fails::IfFilled).then_some((field, rule))
-}
-
-/// Returns whether the name of the list of `parts` suggests that every entry has a part.
-fn is_named_for_results(file: &MethodFile, parts: &Parts) -> bool {
-    let [list, method, entries] = [&parts.name, &file.selector, &file.batched_field]
-        .map(|path| path.value.rsplit(['.', '/']).next().unwrap_or_default());
-    loader::lists_results(list, &[method, entries])
+    Some(())
 }
 
 /// Returns whether only failed entries have a `part`, so that every part is a failure whatever its
-/// code. `may_fail_with_zero` says that code 0 may also mean failure. It matters only if the policy
-/// has no `reply.missing`.
-fn lists_only_failures(file: &MethodFile, part: &Candidate<'_>, may_fail_with_zero: bool) -> bool {
+/// code. Without `reply.missing`, the list's name gives a provisional answer.
+fn lists_only_failures(file: &MethodFile, parts: &Parts, part: &Candidate<'_>) -> bool {
     let reply = &file.form.reply;
-    let is_by_position = is_by_position(file);
+    let mut matching = reply.matching.iter();
+    let is_by_position = matching.any(|by| matches!(by.value, MatchFile::Position));
     let holds_answer = reply.unwrap.is_some() || reply.wrap.is_some();
+    let [method, entries] = [&file.selector, &file.batched_field]
+        .map(|path| path.value.rsplit(['.', '/']).next().unwrap_or_default());
     let may_be_omitted = match &reply.missing {
         Some(missing) => missing.value == Missing::Empty,
-        None => accepts_missing_parts(file) && may_fail_with_zero,
+        None => {
+            file.converts_legacy_calls()
+                && !loader::lists_results(parts.list.name(), &[method, entries])
+        }
     };
     if may_be_omitted {
         part.is_error() || !(holds_answer || is_by_position)
     } else {
         part.is_error() && !is_by_position
-    }
-}
-
-/// Returns whether some callers get OK if the reply has no part for them, without `reply.missing`.
-/// That holds for legacy clients whose calls are lifted.
-fn accepts_missing_parts(file: &MethodFile) -> bool {
-    file.lift.iter().any(|lift| lift.from.is_some()) && file.form.call.is_none()
-}
-
-fn is_by_position(file: &MethodFile) -> bool {
-    let mut matching = file.form.reply.matching.iter();
-    matching.any(|by| matches!(by.value, MatchFile::Position))
-}
-
-/// Returns whether the value 0 of `code` may stand for a failure. It cannot in a flag, in a gRPC
-/// code, or in an enum whose 0 is named like a completed write.
-fn may_be_reason(code: &Place, status: &StatusFile) -> bool {
-    match &code.kind {
-        Kind::Bool => false,
-        Kind::Enum(codes) => !is_zero_done(codes),
-        _ => !status.has_grpc_codes(),
     }
 }
 
@@ -331,58 +253,45 @@ pub(super) fn errors_in_part(
             in_field(&place).rule(&error.status, found)
         };
         let rule = rule.or_else(|| error.field.fault(&at, NO_STATUS, found))?;
-        if in_field(&place).guesses_successes(&error.status, &rule) {
-            rows.guessed_successes.push(parts.locate(&place));
-        }
-        rows.add(
-            parts.locate(&place),
-            Role::Status(rule),
-            written_source(&place, &error.status),
-        );
+        let source = written_source(in_field(&place).is_stated(&error.status, &rule));
+        rows.add(parts.locate(&place), Role::Status(rule), source);
+        add_details(&parts.locate(&place), &error.status, rows);
     }
     Some(())
 }
 
 /// Adds the rows for the fields under `reply.errors` that lie outside the `parts`. Each of them is
 /// an error of the whole batch.
-pub(super) fn errors(
-    file: &MethodFile,
-    envelope: &Envelope<'_>,
-    parts: Option<&Parts>,
-    rows: &mut Rows,
-    found: &mut Found,
-) -> Option<()> {
+pub(super) fn errors(file: &MethodFile, table: &mut Table, found: &mut Found) -> Option<()> {
+    let (reply, is_read) = (table.layout.reply.clone(), file.form.read.is_some());
     for (i, error) in file.form.reply.errors.iter().enumerate() {
         let at = format!("{}.reply.errors[{i}]", file.path);
-        if parts.is_some_and(|parts| parts.within(&error.field.value).is_some()) {
+        let mut splits = table.layout.split.iter();
+        if splits.any(|split| split.parts.within(&error.field.value).is_some()) {
             continue;
         }
         let key = format!("{at}.field");
-        let steps = fields::path(envelope.reply.message()?, &error.field, &key, found)?;
-        let must_be_absent = error.status.must_be_absent() && envelope.is_read;
+        let steps = fields::path(reply.message()?, &error.field, &key, found)?;
+        let must_be_absent = error.status.must_be_absent();
         if !steps
             .iter()
             .rev()
             .skip(usize::from(must_be_absent))
             .all(single)
         {
-            let what = "must be a single value; a list belongs under status_field";
+            let what = "must be a single value, or a list with ok: []; a list of statuses belongs under status_field";
             return error.field.fault(key, what, found);
         }
-        let place = steps
-            .iter()
-            .fold(envelope.reply.clone(), |to, step| to.child(step));
-        let status = if must_be_absent {
+        let place = steps.iter().fold(reply.clone(), |to, step| to.child(step));
+        let status = if must_be_absent && (is_read || is_list(&place)) {
             Some(if_present(&place))
         } else {
             in_field(&place).rule(&error.status, found)
         };
         let status = status.or_else(|| error.field.fault(&at, NO_STATUS, found))?;
-        if in_field(&place).guesses_successes(&error.status, &status) {
-            rows.guessed_successes.push(place.clone());
-        }
+        let source = written_source(in_field(&place).is_stated(&error.status, &status));
         let bisect = match &error.bisect {
-            Some(bisect) if !file.rejections.is_atomic && !envelope.is_read => {
+            Some(bisect) if !file.rejections.is_atomic && !is_read => {
                 let what = "must have on_error.atomic: true, which confirms that the upstream \
                             applies nothing of such a batch";
                 return found.add(bisect.at, format!("{at}.bisect: {what}"));
@@ -400,17 +309,112 @@ pub(super) fn errors(
             None => None,
         };
         let rule = ErrorRule {
-            name: error.field.value.clone(),
-            numbers: fields::numbers(&steps),
-            is_copied: envelope.gives(&place),
-            is_shared: false,
-            status,
             bisect,
+            ..of_batch(file, table, &place, status)
         };
-        let source = written_source(&place, &error.status);
-        rows.add(place, Role::BatchError(rule), source);
+        add_details(&place, &error.status, &mut table.rows);
+        table.rows.add(place, Role::BatchError(rule), source);
     }
     Some(())
+}
+
+/// Returns the rule by which the `status` at `place` fails a whole batch.
+fn of_batch(file: &MethodFile, table: &Table, place: &Place, status: StatusRule) -> ErrorRule {
+    let mut rows = table.rows.iter().filter(|row| place.is_within(&row.place));
+    let is_shared = file.form.reply.replicate.is_some()
+        || rows.any(|row| matches!(row.role, Role::Shared | Role::Filled));
+    ErrorRule {
+        name: place.path().name,
+        numbers: fields::numbers(&place.steps),
+        // A list of errors may be about other callers' entries.
+        is_copied: table.layout.gives(place) && (is_shared || !is_list(place)),
+        is_shared,
+        status,
+        bisect: None,
+    }
+}
+
+/// Returns the only `google.rpc.Status` among `fields`, unless a setting says what it is.
+fn lone_standard(fields: Vec<Place>, rows: &Rows) -> Option<Place> {
+    let mut all = fields
+        .into_iter()
+        .filter(|field| is_rpc_status(field) && !is_list(field));
+    let status = all.next().filter(|_| all.next().is_none())?;
+    let mut related = rows
+        .iter()
+        .filter(|row| status.is_within(&row.place) || row.place.is_within(&status));
+    let is_named = related.any(|row| {
+        row.source.is_written()
+            && !matches!(
+                row.role,
+                Role::Parts | Role::Shared | Role::Filled | Role::Required(_)
+            )
+    });
+    (!is_named).then_some(status)
+}
+
+/// Adds the row for a lone `google.rpc.Status` outside the parts, which is the batch's.
+pub(super) fn add_standard(file: &MethodFile, table: &mut Table) {
+    if let Some(place) = lone_standard(table.layout.envelope(), &table.rows)
+        && let Some(status) = in_field(&place).guess()
+    {
+        let rule = of_batch(file, table, &place, status);
+        table
+            .rows
+            .add(place, Role::BatchError(rule), RoleSource::StandardType);
+    }
+}
+
+/// Adds the rows for the statuses in a part's wrapper that need no setting: a lone
+/// `google.rpc.Status`, and the other arms of the oneof under `reply.unwrap`.
+pub(super) fn add_standard_in_part(split: &Split, file: &ReplyFile, rows: &mut Rows) {
+    let parts = &split.parts;
+    let mut wrapper = fields_of(&parts.locate(&parts.part));
+    wrapper.retain(|field| rows.has_at(field, |role| matches!(role, Role::Dropped)));
+    let standard = lone_standard(wrapper.clone(), rows);
+    let omits_parts = file
+        .missing
+        .iter()
+        .any(|missing| missing.value == Missing::Empty);
+    for field in wrapper {
+        let own = field.without_first(parts.list.steps.len());
+        let is_arm = rows.has_at(&field, |role| matches!(role, Role::Alternative))
+            && !rows.reports_no_failure(&field);
+        let guess = in_field(&own).guess();
+        if !is_arm {
+            if let Some(rule) = guess.filter(|_| standard.as_ref() == Some(&field)) {
+                rows.add(field, Role::Status(rule), RoleSource::StandardType);
+            }
+        } else if is_rpc_status(&field)
+            && let Some(rule) = guess
+        {
+            let fails = Fails::IfPresent;
+            rows.add(
+                field,
+                Role::Status(StatusRule { fails, ..rule }),
+                RoleSource::StandardType,
+            );
+        } else if guess.is_some() || omits_parts {
+            // Any other arm counts as a missing part, which is an error already.
+            let text = guess
+                .and_then(|rule| rule.message)
+                .filter(|_| own.message().is_some());
+            let itself = (own.kind == Kind::String).then(|| Place::root(Kind::String).path());
+            let rule = StatusRule {
+                message: text.or(itself),
+                ..if_present(&own)
+            };
+            rows.add(field, Role::Status(rule), RoleSource::Descriptors);
+        }
+    }
+}
+
+/// Returns whether the error at `place` fails a batch whenever it is set.
+pub(super) fn fails_if_set(table: &Table, place: &Place) -> bool {
+    table.rows.has_at(
+        place,
+        |role| matches!(role, Role::BatchError(error) if error.status.fails != Fails::ByCode),
+    )
 }
 
 /// Returns a rule under which any value at `place` is an error.
@@ -426,64 +430,6 @@ fn if_present(place: &Place) -> StatusRule {
     }
 }
 
-/// Returns whether a part's `field` looks like a status, and the policy does not explain it.
-pub(super) fn looks_like_status(parts: &Parts, field: &FieldDescriptor, rows: &Rows) -> bool {
-    !rows.is_explained(&parts.field(field)) && guess_in_part(parts, field, &mut Rows::default())
-}
-
-/// Adds a [`Role::PassedError`] row for a part's `field` that callers receive, if it looks like an
-/// error. A scalar must be named like an error, since one such as `status` may just hold a record's
-/// state.
-pub(super) fn add_passed(parts: &Parts, field: &FieldDescriptor, rows: &mut Rows) {
-    let place = parts.part.child(field);
-    let candidate = in_field(&place);
-    let is_error = place.message().is_some() || single(field) && candidate.is_error();
-    if is_error
-        && !field.is_group()
-        && !rows.is_explained(&parts.field(field))
-        && let Some(rule) = candidate.guess()
-    {
-        rows.add(parts.field(field), Role::PassedError(rule), guessed(&place));
-    }
-}
-
-/// Adds a [`Role::Status`] row for a part's `field` if it looks like a status, and the policy does
-/// not explain it. Returns whether it added the row.
-pub(super) fn guess_in_part(parts: &Parts, field: &FieldDescriptor, rows: &mut Rows) -> bool {
-    // A list of errors is read like one error: on the wire, its elements look like the pieces of a
-    // single message.
-    let place = parts.part.child(field);
-    let is_readable = !field.is_group() && (single(field) || place.message().is_some());
-    if !is_readable || rows.is_explained(&parts.field(field)) {
-        return false;
-    }
-    let Some(rule) = in_field(&place).guess() else {
-        return false;
-    };
-    rows.add(parts.field(field), Role::Status(rule), guessed(&place));
-    true
-}
-
-/// Adds a [`Role::Suspect`] row for the first unexplained value within `outer` that looks like a
-/// status. `outer` is a part's field that no caller receives.
-pub(super) fn suspect_within(outer: &Place, rows: &mut Rows) {
-    let Some(field) = outer.steps.last() else {
-        return;
-    };
-    let in_part = Place::root(Kind::Message(field.parent_message().clone())).child(field);
-    let suspects = with_descendants(&in_part)
-        .into_iter()
-        .filter(|inner| guess_error(inner).is_some());
-    let mut suspects = suspects.map(|inner| {
-        inner.steps[1..]
-            .iter()
-            .fold(outer.clone(), |to, step| to.child(step))
-    });
-    if let Some(place) = suspects.find(|place| !rows.is_explained(place)) {
-        rows.add(place, Role::Suspect, RoleSource::Name);
-    }
-}
-
 /// Returns the rule that reads `place` as an error of the whole batch, if it is a singular value
 /// that looks like a status.
 pub(super) fn guess_error(place: &Place) -> Option<ErrorRule> {
@@ -491,10 +437,18 @@ pub(super) fn guess_error(place: &Place) -> Option<ErrorRule> {
         return None;
     }
     Some(ErrorRule {
-        status: in_field(place).guess_of_batch()?,
+        status: in_field(place).guess()?,
         name: place.path().name,
         numbers: fields::numbers(&place.steps),
         ..ErrorRule::default()
+    })
+}
+
+/// Returns a rule like [`guess_error`], under which only the values that clearly mean failure count.
+pub(super) fn guess_clear_error(place: &Place) -> Option<ErrorRule> {
+    Some(ErrorRule {
+        status: in_field(place).cautious_guess()?,
+        ..guess_error(place)?
     })
 }
 
@@ -502,21 +456,11 @@ pub(super) fn guess_error(place: &Place) -> Option<ErrorRule> {
 pub(super) fn guess_list(place: &Place, parts_holder: &Place) -> Option<StatusList> {
     let listed = Listed::of(place, parts_holder).filter(|listed| !listed.list.is_group())?;
     let index = listed.index();
+    let rule = listed
+        .candidate(index.is_some() || listed.list.is_map())
+        .guess()?;
     let matching = index.map_or_else(Matching::default, |index| Matching::Index(index.path()));
-    let rule = listed.candidate(&matching).guess()?;
     Some(listed.with(matching, rule))
-}
-
-/// Returns a rule for the elements of the guessed `list` at `place`, under which only the values
-/// that clearly mean failure fail a call.
-pub(super) fn cautious_list(
-    list: &StatusList,
-    place: &Place,
-    parts_holder: &Place,
-) -> Option<StatusRule> {
-    Listed::of(place, parts_holder)?
-        .candidate(&list.matching)
-        .cautious_guess()
 }
 
 /// Returns the field at `place` as a possible status, under the field's own name.
@@ -529,7 +473,7 @@ pub(super) fn in_field(place: &Place) -> Candidate<'_> {
 }
 
 /// A list or a map of the reply that holds statuses.
-struct Listed<'a> {
+pub(super) struct Listed<'a> {
     list: &'a FieldDescriptor,
     place: &'a Place,
     /// The message that holds the list. `None` if that message also holds the parts.
@@ -541,7 +485,7 @@ struct Listed<'a> {
 }
 
 impl<'a> Listed<'a> {
-    fn of(place: &'a Place, parts_holder: &Place) -> Option<Self> {
+    pub(super) fn of(place: &'a Place, parts_holder: &Place) -> Option<Self> {
         let (list, around) = place.steps.split_last()?;
         let element = Place::root(list.kind());
         let mut held = element.children().into_iter().filter(|field| {
@@ -560,16 +504,57 @@ impl<'a> Listed<'a> {
         })
     }
 
-    /// Guesses which field of an element holds the position of its entry. In a map, that is the key
-    /// if it is an integer, and otherwise an integer value.
+    /// Returns the field of an element that seems to hold the position of its entry. A map's value
+    /// never does.
     fn index(&self) -> Option<Place> {
         // In a list such as `failed_indexes`, the element itself is the position.
         if self.element.is_integer() && self.list.name().contains("ind") {
             return Some(self.element.clone());
         }
-        self.element.children().into_iter().find(|field| {
-            field.is_integer() && (self.list.is_map() || loader::is_index(field.name()))
+        let mut fields = self
+            .element
+            .children()
+            .into_iter()
+            .filter(Place::is_integer);
+        fields.find(|field| {
+            self.list.is_map() && field.name() == "key" || loader::is_index(field.name())
         })
+    }
+
+    /// Returns whether the elements may not be in the order of the entries, so that the rule must
+    /// say how they name them.
+    pub(super) fn needs_locator(&self) -> bool {
+        self.list.is_map() || self.index().is_some() || self.key().is_some()
+    }
+
+    /// Returns the field of an element that seems to hold the key of its entry.
+    fn key(&self) -> Option<Place> {
+        let mut fields = self.element.children().into_iter();
+        fields.find(|field| {
+            loader::is_key_name(field.name())
+                && (self.list.is_map() || loader::is_failure_name(self.list.name()))
+        })
+    }
+
+    /// Returns the lines by which an element may name its entry, the likeliest first.
+    pub(super) fn locators(&self) -> Vec<(Meaning, Line)> {
+        let name = |place: Place| {
+            if place.steps.is_empty() {
+                ".".to_owned()
+            } else {
+                place.name().to_owned()
+            }
+        };
+        let index = self.index().map(|index| {
+            (
+                Meaning::ByIndex,
+                Line::set("reply.status.index", name(index)),
+            )
+        });
+        let key = self
+            .key()
+            .map(|key| (Meaning::ByKey, Line::set("reply.status.key", name(key))));
+        index.into_iter().chain(key).collect()
     }
 
     fn matching(
@@ -582,6 +567,9 @@ impl<'a> Listed<'a> {
         let resolve = |name: &At<String>, found: &mut Found| self.element.resolve(name, at, found);
         match (&file.index, &file.key) {
             (Some(_), Some(key)) => key.fault(at, "keep one of index and key", found),
+            (Some(name), None) if self.list.is_map() && name.value == "value" => {
+                name.fault(at, NO_POSITION, found)
+            }
             (Some(name), None) => Some(Matching::Index(index_of(
                 &resolve(name, found)?,
                 name,
@@ -602,8 +590,8 @@ impl<'a> Listed<'a> {
         }
     }
 
-    fn candidate(&self, matching: &Matching) -> Candidate<'_> {
-        let is_located = !matches!(matching, Matching::Position(_));
+    /// Returns an element's status. `is_located` says that an element names its entry.
+    pub(super) fn candidate(&self, is_located: bool) -> Candidate<'_> {
         Candidate {
             place: &self.status,
             name: self.list.name(),

@@ -5,19 +5,15 @@
 //! Each field of the reply and of a part has one row that says whether callers get it. A field, or
 //! a value nested in it, has one more row for each way in which ferry reads it.
 
-use ferry_wire as rules;
 use ferry_wire::{
-    Count, ErrorRule, Fill, LegacyReply, Missing, Path, ReplyCheck, StatusList, StatusRule,
-    Summary, Tally,
+    ErrorRule, Fill, LegacyReply, Missing, Path, ReplyCheck, StatusList, StatusRule, Tally,
 };
-
-use prost_reflect::FieldDescriptor;
 
 use super::{
     envelope::{fields_of, is_list},
     matching::Pairing,
+    named::Numbered,
     parts::Parts,
-    statuses::Listing,
 };
 use crate::{method::descriptors::Place, sections::RoleSource};
 
@@ -36,6 +32,25 @@ impl Table {
             .any(|split| place.is_within(&split.parts.list))
     }
 
+    /// Returns whether `place` is a whole part, rather than a field of one.
+    pub(super) fn is_whole_part(&self, place: &Place) -> bool {
+        let mut splits = self.layout.split.iter();
+        splits.any(|split| split.parts.locate(&split.parts.part) == *place)
+    }
+
+    /// Converts a `place` in the list of parts to a place relative to an element of that list.
+    pub(super) fn in_element(&self, place: &Place) -> Place {
+        let split = self.layout.split.as_ref();
+        place.without_first(split.map_or(0, |split| split.parts.list.steps.len()))
+    }
+
+    /// Converts a `place` in the list of parts to a place relative to a part.
+    pub(super) fn in_part(&self, place: &Place) -> Place {
+        let split = self.layout.split.as_ref();
+        self.in_element(place)
+            .without_first(split.map_or(0, |split| split.parts.part.steps.len()))
+    }
+
     /// Returns whether callers get the field at `place`.
     pub(super) fn is_passed_on(&self, place: &Place) -> bool {
         !self
@@ -48,12 +63,7 @@ impl Table {
     pub(super) fn label(&self, place: &Place) -> String {
         match &self.layout.split {
             Some(Split { parts, .. }) if self.is_in_part(place) => {
-                let inner = place
-                    .steps
-                    .iter()
-                    .skip(parts.locate(&parts.part).steps.len());
-                let names = Vec::from_iter(inner.map(FieldDescriptor::name));
-                format!("{}[].{}", parts.name.value, names.join("."))
+                format!("{}[].{}", parts.name.value, self.in_part(place).path().name)
             }
             _ => place.path().name,
         }
@@ -68,19 +78,9 @@ impl Table {
                 && self.layout.is_copied
                 && !self.is_in_part(&row.place)
                 && !is_divided
-        })
-    }
-
-    /// Returns the rows of the fields that neither a caller nor ferry reads.
-    pub(super) fn unread(&self) -> impl Iterator<Item = &Row> {
-        let is_checked = |role: &Role| {
-            role.is_outer_status() || matches!(role, Role::Required(_) | Role::Count(_))
-        };
-        self.rows.iter().filter(move |row| {
-            matches!(row.role, Role::Dropped)
-                && !self.rows.has_at(&row.place, is_checked)
-                && !self.rows.reads_in_part(&row.place)
-                && !self.rows.reports_no_failure(&row.place)
+                && !self
+                    .rows
+                    .has_at(&row.place, |role| matches!(role, Role::Tally(_)))
         })
     }
 }
@@ -95,30 +95,35 @@ pub(super) struct Layout {
     /// Whether callers decode that copy as another message type.
     pub(super) is_retyped: bool,
     pub(super) split: Option<Split>,
-    pub(super) columns: Option<rules::Table>,
+    pub(super) columns: Option<ferry_wire::Table>,
     /// The fields of the caller's reply that a batch does not supply.
     pub(super) lacks: Vec<String>,
     pub(super) missing: Option<Missing>,
-    /// The path and the field numbers of each message, from the reply down to the holder of the
-    /// parts.
-    pub(super) levels: Vec<(Path, Vec<u32>)>,
-    /// The numbers of the top-level fields that are removed from the copy. `reply.drop` may list
-    /// some that the descriptors lack.
-    pub(super) removed: Vec<u32>,
-    /// A warning for each path under `reply.no_failure` or `reply.counts` that the descriptors
-    /// lack.
-    pub(super) unknown_fields: Vec<String>,
+    /// The paths of field numbers that are removed from the copy. `reply.drop` may list some that
+    /// the descriptors lack.
+    pub(super) removed: Vec<Vec<u32>>,
+    pub(super) numbered: Vec<Numbered>,
+    /// The envelope's messages of which the rule names single fields.
+    pub(super) opened: Vec<Place>,
+    /// The paths that the descriptors lack, each with its setting and a description.
+    pub(super) unknown_fields: Vec<(&'static str, String)>,
 }
 
 /// How a reply is split into parts.
 pub(super) struct Split {
     pub(super) parts: Parts,
     pub(super) pairing: Pairing,
-    /// Whether a missing part is an error by default. Each part has a status, so a caller would
-    /// mistake a missing part for a success.
-    pub(super) needs_part: bool,
-    pub(super) listing: Listing,
     pub(super) conversion: Conversion,
+}
+
+impl Split {
+    /// Returns the value that callers get of a part, relative to an element of the list: the field
+    /// under `reply.unwrap`, or else the whole part.
+    pub(super) fn given(&self) -> Place {
+        let (part, unwrap) = (&self.parts.part, self.conversion.unwrap.as_ref());
+        let inner = unwrap.and_then(|(number, _)| part.message()?.get_field(*number));
+        inner.map_or_else(|| part.clone(), |field| part.child(&field))
+    }
 }
 
 /// How a part is converted into the reply of the callers' own method, if batches go to another
@@ -149,6 +154,17 @@ pub(super) struct Row {
     pub(super) source: RoleSource,
 }
 
+impl Row {
+    /// Returns whether the row says what its field is, by a setting or a standard type.
+    pub(super) fn names_field(&self) -> bool {
+        match self.role {
+            Role::Alternative => true,
+            Role::Parts | Role::PassedOn => false,
+            _ => !matches!(self.source, RoleSource::Name | RoleSource::Descriptors),
+        }
+    }
+}
+
 /// The meaning of a field, or the way in which ferry uses it.
 pub(super) enum Role {
     /// The list of parts.
@@ -162,6 +178,10 @@ pub(super) enum Role {
     /// Listed under `reply.no_failure`: nothing in the field reports a failure, unless another
     /// setting says so.
     NoFailure,
+    /// Listed under `reply.shared`: every caller may get the field.
+    Shared,
+    /// Listed under `reply.fill`: every caller gets the field, unless its part has one.
+    Filled,
     /// The field by which parts are matched with entries.
     Key,
     /// The field that echoes the request's `call_id`. Each caller gets its own id back.
@@ -179,17 +199,13 @@ pub(super) enum Role {
     Status(StatusRule),
     /// A code or a text that belongs to an entry's status.
     StatusDetail,
-    /// The text of a status. If it is filled, the entry fails even if its code is 0.
-    ErrorText(StatusRule),
-    /// A value that shows that a legacy client's write was refused.
-    Refusal(StatusRule),
     /// A list of statuses beside the parts.
     StatusList(StatusList),
     /// Another member of the oneof from which a part is unwrapped. A part in which it is set is an
     /// error.
     Alternative,
-    /// An error that a caller reads in its own part. It fails no call, but is counted when a
-    /// summary is checked.
+    /// An error that a caller reads in its own part. It fails no call, but is counted when
+    /// `reply.counts` is checked.
     ShownError(StatusRule),
     /// A field of a part that looks like an error, and that ferry passes on unchanged. In a shared
     /// batch of reads, ferry first resends the call to confirm the error, unless its code has
@@ -197,45 +213,32 @@ pub(super) enum Role {
     PassedError(StatusRule),
     /// An error of the whole batch.
     BatchError(ErrorRule),
-    /// A flag, a count or a text that summarizes the failures of individual entries.
-    Summary {
-        summary: Summary,
-        /// Whether callers have no other way to learn of a failure. ferry then warns, so that the
-        /// service's owner confirms the guess.
-        is_only_sign: bool,
-    },
     /// OTLP's report of rejected items.
     PartialSuccess,
     /// Listed under `reply.require`: the field must have a certain value.
     Required(ReplyCheck),
-    /// A count of entries, which must show that all of them succeeded.
-    Count(Count),
-    /// A count of entries, which must agree with the parts. It reports no failure of its own.
+    /// A count of entries, which must report no more failures than the parts do.
     Tally(Tally),
-    /// A field that looks like a status, but is too ambiguous for ferry to fail calls by it.
-    Suspect,
     /// A field whose name suggests that the reply is incomplete, such as the token of a next page.
     More(Path),
-    /// A field of a read's reply that has no known purpose, and so might also mean that the reply
-    /// is incomplete.
-    Unexplained(Path),
 }
 
 impl Role {
     /// Returns the rule that reads an entry's failure from its part, if this role has one.
     pub(super) const fn entry_status(&self) -> Option<&StatusRule> {
         match self {
-            Self::Status(rule) | Self::ErrorText(rule) | Self::Refusal(rule) => Some(rule),
+            Self::Status(rule) => Some(rule),
             _ => None,
         }
     }
 
-    /// Returns whether this is an error, a summary or a list of statuses outside the parts.
+    /// Returns whether this is an error or a list of statuses outside the parts.
     pub(super) const fn is_outer_status(&self) -> bool {
-        matches!(
-            self,
-            Self::BatchError(_) | Self::Summary { .. } | Self::StatusList(_)
-        )
+        matches!(self, Self::BatchError(_) | Self::StatusList(_))
+    }
+
+    pub(super) const fn is_status(&self) -> bool {
+        self.is_outer_status() || self.entry_status().is_some()
     }
 }
 
@@ -243,12 +246,9 @@ impl Role {
 #[derive(Default)]
 pub(super) struct Rows {
     all: Vec<Row>,
-    /// Whether the policy has `reply.no_failure`. Without it, ferry guesses further statuses even
-    /// in a field whose status the policy describes.
-    pub(super) has_no_failure: bool,
-    /// The statuses that the policy names, but for which ferry had to guess the enum values that
-    /// mean success.
-    pub(super) guessed_successes: Vec<Place>,
+    /// The lists under `reply.status_field` for which the rule does not say how their elements name
+    /// their entries.
+    pub(super) unlocated: Vec<Place>,
 }
 
 impl Rows {
@@ -258,6 +258,13 @@ impl Rows {
             role,
             source,
         });
+    }
+
+    /// Adds the `role`, if there is one, that the name of the field at `place` suggests.
+    pub(super) fn add_guess(&mut self, place: &Place, role: Option<Role>) {
+        if let Some(role) = role {
+            self.add(place.clone(), role, RoleSource::Name);
+        }
     }
 
     /// Adds the row that says whether callers get the field at `place`.
@@ -284,24 +291,12 @@ impl Rows {
             .any(|row| row.place == *place && is_it(&row.role))
     }
 
-    /// Returns whether the policy explains the field at `place`, so that ferry need not guess
-    /// whether it is a status.
-    pub(super) fn is_explained(&self, place: &Place) -> bool {
-        self.has_no_failure
-            && self.iter().any(|row| {
-                let is_status = row.role.entry_status().is_some() || row.role.is_outer_status();
-                let is_described = is_status && row.source == RoleSource::Policy;
-                is_described && row.place.is_within(place)
-            })
-            || self.reports_no_failure(place)
-    }
-
-    /// Returns whether `reply.no_failure` or `reply.counts` lists the field at `place`, a message
+    /// Returns whether `reply.no_failure` lists the field at `place`, a message
     /// that encloses it, or all fields inside it.
     pub(super) fn reports_no_failure(&self, place: &Place) -> bool {
         let listed = || {
             self.iter()
-                .filter(|row| matches!(row.role, Role::NoFailure | Role::Tally(_)))
+                .filter(|row| matches!(row.role, Role::NoFailure))
         };
         listed().any(|row| place.is_within(&row.place))
             || listed().any(|row| row.place.is_within(place))
@@ -317,19 +312,6 @@ impl Rows {
     /// Returns whether ferry reads a status for each entry, in its part or in a separate list.
     pub(super) fn has_entry_statuses(&self) -> bool {
         self.has_part_statuses() || self.has(|role| matches!(role, Role::StatusList(_)))
-    }
-
-    pub(super) fn has_shown_errors(&self) -> bool {
-        self.has(|role| matches!(role, Role::ShownError(_)))
-    }
-
-    /// Returns whether the part's field at `place` is, or contains, a piece of a status that the
-    /// policy names.
-    pub(super) fn has_written_status(&self, place: &Place) -> bool {
-        self.iter().any(|row| {
-            let is_written = matches!(row.role, Role::Status(_)) && row.source.is_written();
-            (is_written || matches!(row.role, Role::StatusDetail)) && row.place.is_within(place)
-        })
     }
 
     /// Returns whether ferry reads the part's field at `place`, or a value inside it, to match the

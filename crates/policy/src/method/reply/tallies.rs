@@ -1,13 +1,12 @@
-//! Resolves `reply.counts`: the counts in a write's reply that sum up its parts.
+//! Resolves `reply.counts`: the numbers outside a reply's parts that count its entries.
 //! `classify` uses this.
 
-use ferry_wire::Tally;
+use ferry_wire::{Tallied, Tally};
 use prost_reflect::Kind;
 
 use super::{
-    dropped::can_count,
-    no_failure::locate,
-    table::{Role, Rows, Table},
+    named::locate,
+    table::{Layout, Role, Table},
 };
 use crate::{
     method::descriptors::{Place, single},
@@ -15,52 +14,89 @@ use crate::{
     yaml::Found,
 };
 
-/// Adds a [`Role::Tally`] row for each path under `reply.counts`. Returns a warning for each path
-/// that `reply` lacks. That is not an error, since one policy must fit the releases with and
-/// without the field.
-pub(super) fn classify(file: &MethodFile, reply: &Place, rows: &mut Rows) -> Vec<String> {
-    let keys = &file.form.reply;
-    let mut unknown = Vec::new();
-    for (path, of) in &keys.counts {
-        let place = match locate(reply, &path.value) {
+/// Adds a [`Role::Tally`] row for each path under `reply.counts`. A path that the reply lacks is no
+/// error, since one policy must fit the releases with and without the field.
+pub(super) fn classify(file: &MethodFile, table: &mut Table, found: &mut Found) -> Option<()> {
+    for (path, of) in &file.form.reply.counts {
+        let place = match locate(&table.layout.reply, &path.value) {
             Ok(place) => place,
             Err(why) => {
-                unknown.push(format!("reply.counts: {}: {why}", path.value));
+                let unknown = &mut table.layout.unknown_fields;
+                unknown.push(("reply.counts", format!("{}: {why}", path.value)));
                 continue;
             }
         };
-        let releases = keys.in_releases.iter().cloned();
-        let mut replies = releases.map(|reply| Place::root(Kind::Message(reply)));
-        let is_optional = place.steps.last().is_some_and(|it| it.supports_presence());
-        let tally = Tally {
-            in_own_reply: None,
-            at: place.path(),
-            of: *of,
-            may_be_absent: is_optional || replies.any(|reply| locate(&reply, &path.value).is_err()),
-        };
-        rows.add(place, Role::Tally(tally), RoleSource::Policy);
-    }
-    unknown
-}
-
-/// Rejects a count that ferry cannot compare with the parts, or that callers receive.
-pub(super) fn check(file: &MethodFile, table: &Table, found: &mut Found) -> Option<()> {
-    for (path, _) in &file.form.reply.counts {
-        let Ok(place) = locate(&table.layout.reply, &path.value) else {
-            continue;
-        };
-        let is_single_call = |stream: Option<_>| stream.is_none() && file.form.read.is_none();
-        let mut splits = table.layout.split.iter();
-        let what = if !splits.any(|split| is_single_call(split.parts.stream)) {
-            "is for a write whose reply is one message with parts; leave the key out"
-        } else if !can_count(&place.kind) || !place.steps.iter().all(single) {
-            "must be a single integer beside the parts, of a type other than sint32 and sint64"
-        } else if table.is_passed_on(&place) {
-            "is for fields that no caller gets; leave this one out"
-        } else {
-            continue;
-        };
-        return path.fault(format_args!("{}.reply.counts", file.path), what, found);
+        if let Some(what) = why_no_count(table, &place) {
+            return path.fault(format_args!("{}.reply.counts", file.path), what, found);
+        }
+        let tally = tally(file, &table.layout, &place, *of);
+        table
+            .rows
+            .add(place, Role::Tally(tally), RoleSource::Policy);
     }
     Some(())
+}
+
+/// Returns why ferry cannot read the field at `place` as a count, or `None` if it can.
+pub(super) fn why_no_count(table: &Table, place: &Place) -> Option<&'static str> {
+    let mut splits = table.layout.split.iter();
+    if splits.any(|split| split.parts.stream.is_some()) {
+        Some("is for a reply that is one message; leave the key out")
+    } else if table.layout.columns.is_some() {
+        Some("is for entries in a list; name a count of rows under reply.columns.count")
+    } else if !can_count(place) {
+        Some("must be a single integer outside the parts, of a type other than sint32 and sint64")
+    } else {
+        None
+    }
+}
+
+/// Returns whether a plan can read `place` as a count: one integer that is not zigzag-encoded.
+pub(super) fn can_count(place: &Place) -> bool {
+    let is_fixed = matches!(
+        place.kind,
+        Kind::Fixed32 | Kind::Fixed64 | Kind::Sfixed32 | Kind::Sfixed64
+    );
+    (place.is_integer() || is_fixed) && place.steps.iter().all(single)
+}
+
+pub(super) fn tally(file: &MethodFile, layout: &Layout, place: &Place, of: Tallied) -> Tally {
+    let declared = in_releases(file, place);
+    Tally {
+        at: place.path(),
+        of,
+        may_be_absent: has_presence(place) || declared.contains(&None),
+        in_own_reply: layout.in_own_reply(place),
+    }
+}
+
+/// Returns whether a count of successes is the only sign of failure, and its absence is ambiguous.
+/// It means success from a release that lacks the field, and that all entries failed from a release
+/// that omits a count of 0.
+pub(super) fn is_ambiguous(table: &Table, file: &MethodFile) -> bool {
+    table.layout.split.is_none()
+        && table.rows.iter().any(|row| {
+            let Role::Tally(tally) = &row.role else {
+                return false;
+            };
+            let declared = in_releases(file, &row.place);
+            let mut known = declared.iter().flatten().chain([&row.place]);
+            tally.of != Tallied::Failed
+                && tally.may_be_absent
+                && known.any(|own| !has_presence(own))
+        })
+}
+
+fn has_presence(place: &Place) -> bool {
+    place
+        .steps
+        .last()
+        .is_some_and(|field| field.supports_presence())
+}
+
+/// Returns the field with the numbers of `place` in each running release, if it has one.
+fn in_releases(file: &MethodFile, place: &Place) -> Vec<Option<Place>> {
+    let replies = file.form.reply.in_releases.iter().cloned();
+    let follow = |reply| super::accounts::follow(&Place::root(Kind::Message(reply)), &place.path());
+    replies.map(follow).collect()
 }

@@ -13,7 +13,7 @@ use crate::{
 
 /// Adds the rule's `call_id`, if it has one, to `rules`. If the reply of `method` has a string or
 /// bytes field of the same name, callers get their id back in it. A top-level id is therefore
-/// removed from the lists `lacks`, `for_all` and `unread` of `reply`.
+/// removed from the lists `lacks` and `for_all` of `reply`.
 pub(crate) fn resolve(
     file: &MethodFile,
     (method, form): (&MethodDescriptor, &Form),
@@ -70,7 +70,7 @@ pub(crate) fn resolve(
                 .extend(id.reply.map(|number| (number, Role::CallId)));
         }
     }
-    for names in [&mut reply.lacks, &mut reply.for_all, &mut reply.unread] {
+    for names in [&mut reply.lacks, &mut reply.for_all] {
         names.retain(|it| *it != name.value);
     }
     Some(())

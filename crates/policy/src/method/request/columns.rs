@@ -32,11 +32,14 @@ pub(crate) fn table(file: &MethodFile, form: &Form, found: &mut Found) -> Option
             return found.add(columns.at, format!("{}: {what}", columns.path));
         }
     };
+    let mut discriminators = file.form.discriminators.iter();
+    let is_in_columns =
+        |name: &At<String>| name.value.split('.').next() == Some(form.batched.name());
     let others = [
         ("call", file.form.call.is_some()),
         ("lift", file.lift.is_some()),
         ("entry_key", !file.entry_key.is_empty()),
-        ("discriminator_fields", !file.form.discriminators.is_empty()),
+        ("discriminator_fields", discriminators.any(is_in_columns)),
         ("reply.subresponse_field", reply.subresponse.is_some()),
     ];
     if let Some((other, _)) = others.into_iter().find(|(_, is_set)| *is_set) {
@@ -70,10 +73,60 @@ pub(crate) fn table(file: &MethodFile, form: &Form, found: &mut Found) -> Option
     }
     other_lists(&mut request_layout, &request, false);
     other_lists(&mut reply_layout, &response, reply.replicate.is_none());
+    // A list that the rule names has no values for rows.
+    let named = [&reply.shared, &reply.drop].into_iter().chain(&reply.lacks);
+    for name in named.flatten() {
+        if let Some(steps) = fields::path(&response, name, "", &mut Found::default()) {
+            allow_lists(&mut reply_layout, &steps);
+        }
+    }
     Some(Some(Table {
         request: request_layout,
         reply: reply_layout,
     }))
+}
+
+/// Returns whether `layout` gives a role to the field at the end of `steps`, or to a column that
+/// holds it.
+pub(crate) fn describes(layout: &Layout, steps: &[FieldDescriptor]) -> bool {
+    let Some((field, rest)) = steps.split_first() else {
+        return false;
+    };
+    match layout.iter().find(|(number, _)| *number == field.number()) {
+        None | Some((_, Role::Unknown | Role::Map)) => false,
+        Some((_, Role::Message(within))) => describes(within, rest),
+        Some(_) => true,
+    }
+}
+
+/// Returns whether the field at the end of `steps` is a message with further roles in `layout`.
+pub(crate) fn encloses(layout: &Layout, steps: &[FieldDescriptor]) -> bool {
+    let Some((field, rest)) = steps.split_first() else {
+        return true;
+    };
+    layout.iter().any(|(number, role)| {
+        *number == field.number() && matches!(role, Role::Message(within) if encloses(within, rest))
+    })
+}
+
+/// Returns whether KServe's protocol defines the reply's field `name` as being about the model.
+pub(crate) fn is_about_model(name: &str) -> bool {
+    ["model_name", "model_version", "parameters"].contains(&name)
+}
+
+/// Removes the role `Unknown` from the field at the end of `steps`.
+fn allow_lists(layout: &mut Layout, steps: &[FieldDescriptor]) {
+    let Some((field, rest)) = steps.split_first() else {
+        return;
+    };
+    layout.retain_mut(|(number, role)| match role {
+        _ if *number != field.number() => true,
+        Role::Message(within) => {
+            allow_lists(within, rest);
+            true
+        }
+        role => *role != Role::Unknown,
+    });
 }
 
 fn not_kserve<T>(path: &str, at: Position, found: &mut Found) -> Option<T> {

@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use ferry_wire::{KnownFields, Matching, Path, Plan, StatusList, StatusRule, Stream, Summary};
+use ferry_wire::{Matching, Path, Plan, StatusList, StatusRule, Stream, Tally};
 use prost_reflect::{Kind, MessageDescriptor};
 
 use crate::sections::Rivals;
@@ -57,14 +57,6 @@ pub(super) fn of(plan: &Plan, mut releases: Vec<Reader>) -> Rivals {
     }
 }
 
-/// Returns whether the absence of a count of successes is ambiguous. It means success from a
-/// release that lacks the field, and that all entries failed from a release that omits a count
-/// of 0.
-pub(super) fn disagree_on_absence(plan: &Plan) -> bool {
-    let mut counts = plan.shape().known.counts.iter();
-    counts.any(|count| !count.is_of_failures && count.omits_zero && count.may_be_absent)
-}
-
 /// Returns the nesting level and the number of each field that `plan` knows, in the messages whose
 /// unknown fields callers do not get.
 fn known_fields(plan: &Plan) -> BTreeSet<(usize, u32)> {
@@ -94,11 +86,8 @@ fn reads_failures_of(plan: &Plan, Reader { plan: other, reply }: &Reader) -> boo
     let reads_parts = |own: &[StatusRule], other: &[StatusRule]| {
         pairwise(own, other, |own, other| reads_status(own, other, &element))
     };
-    let is_visible = |summary: &&Summary| summary.fails_calls || summary.in_own_reply.is_some();
-    let [summaries, other_summaries] =
-        [rules, others].map(|rules| Vec::from_iter(rules.summaries.iter().filter(is_visible)));
     reads_parts(&rules.statuses, &others.statuses)
-        && reads_counts(&rules.known, &others.known)
+        && reads_counts(&rules.tallies, &others.tallies)
         && pairwise(&rules.status_lists, &others.status_lists, |own, other| {
             let holder = other
                 .holder
@@ -109,13 +98,6 @@ fn reads_failures_of(plan: &Plan, Reader { plan: other, reply }: &Reader) -> boo
         && pairwise(&rules.errors, &others.errors, |own, other| {
             own.is_copied == other.is_copied && reads_status(&own.status, &other.status, &reply)
         })
-        && pairwise(&summaries, &other_summaries, |own, other| {
-            own.is_count == other.is_count
-                && own.fails_calls == other.fails_calls
-                && reads_status(&own.error.status, &other.error.status, &reply)
-                && reads_parts(&own.refusals, &other.refusals)
-        })
-        && (summaries.is_empty() || reads_parts(&rules.part_errors, &others.part_errors))
         && pairwise(
             &plan.reply().require,
             &other.reply().require,
@@ -123,16 +105,13 @@ fn reads_failures_of(plan: &Plan, Reader { plan: other, reply }: &Reader) -> boo
         )
 }
 
-/// Returns whether both plans read the same counts among the fields that the `other` plan drops. A
-/// count that the other release lacks is not compared, since that release never sends it.
-fn reads_counts(own: &KnownFields, other: &KnownFields) -> bool {
-    let counted = |known: &KnownFields, number: u32| {
-        let mut counts = known.counts.iter();
-        let count = counts.find(|count| count.at.steps[0].number == number)?;
-        Some((count.is_of_failures, count.at.value.wire()))
-    };
-    let mut sent = other.dropped.iter();
-    sent.all(|&number| counted(own, number) == counted(other, number))
+/// Returns whether the `own` counts include all of the `other` plan's. A count that the other
+/// release lacks is not compared, since that release never sends it.
+fn reads_counts(own: &[Tally], other: &[Tally]) -> bool {
+    other.iter().all(|other| {
+        let mut own = own.iter();
+        own.any(|own| own.of == other.of && is_same_path(&own.at, &other.at))
+    })
 }
 
 /// Returns whether the rule `own` reads the other release's statuses in the same way as `other`,
@@ -145,9 +124,7 @@ fn reads_status(own: &StatusRule, other: &StatusRule, root: &Declared) -> bool {
             || pairwise(own.message.as_slice(), other.message.as_slice(), is_same_path))
         && other.codes.iter().all(|code| root.at([&other.at, code]).agrees(&own.ok, &other.ok))
         && own.fails == other.fails
-        && pairwise(&own.overruled_by, &other.overruled_by, |own, other| {
-            is_same_path(&own.at, &other.at) && root.at([&other.at]).agrees(&own.ok, &other.ok)
-        })
+        && own.ok_texts == other.ok_texts
         // `own` may map more codes, since the other release never sends those.
         && other.mapped.iter().all(|code| own.mapped.contains(code))
         && own.otherwise == other.otherwise

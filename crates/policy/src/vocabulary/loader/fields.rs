@@ -1,7 +1,7 @@
 //! Recognizes the names of keys, positions, headers and counts for the policy loader. The word
 //! lists are frozen: see the parent module.
 
-use super::has_word;
+use super::{has_word, words};
 
 /// The last words of names that identify a record.
 const KEY_WORDS: [&str; 10] = [
@@ -82,4 +82,38 @@ pub fn is_text_about_some(name: &str) -> bool {
 
 pub fn is_message_about_some(name: &str) -> bool {
     has_word(name, &["partial", "summary"])
+}
+
+/// Returns whether a server may recognize a repeated write by a request's field called `name`, such
+/// as `idempotency_key`, `request_id` or `client_token`.
+pub fn may_identify_write(name: &str) -> bool {
+    let words = words(name);
+    let words = Vec::from_iter(words.iter().map(String::as_str));
+    crate::vocabulary::is_idempotency_key(&words.join("_"))
+        || matches!(
+            words[..],
+            [
+                ..,
+                "request" | "req" | "operation",
+                "id" | "uuid" | "token" | "key"
+            ] | [.., "client", "token"]
+        )
+}
+
+/// Returns whether two names have a word in common.
+pub fn share_word(one: &str, other: &str) -> bool {
+    let others = words(other);
+    words(one).iter().any(|word| others.contains(word))
+}
+
+/// Returns whether `list` is the plural of `name`, as `entries` is of `entry`, or is `name` with a
+/// word such as `list`.
+pub fn is_plural_of(list: &str, name: &str) -> bool {
+    let stems = |name| {
+        let own = words(name)
+            .into_iter()
+            .filter(|word| !matches!(&**word, "list" | "batch"));
+        Vec::from_iter(own.map(|word| word.trim_end_matches(['s', 'e', 'y', 'i']).to_owned()))
+    };
+    list != name && stems(list) == stems(name)
 }

@@ -203,3 +203,38 @@ pub fn code_fields() -> Vec<&'static str> {
 pub fn text_fields() -> &'static [&'static str] {
     &TEXT_NAMES
 }
+
+/// Words for a negative result that may not be an error, in addition to `FAILURE_WORDS`.
+const REFUSAL_WORDS: [&str; 7] = [
+    "decline",
+    "declined",
+    "denied",
+    "refused",
+    "invalid",
+    "insufficient",
+    "bounced",
+];
+
+/// Returns whether a field or an enum value called `name` suggests a negative result, such as a
+/// declined payment.
+pub fn is_refusal(name: &str) -> bool {
+    !repeats_option(name) && (is_failure_name(name) || has_word(name, &REFUSAL_WORDS))
+}
+
+/// Returns whether a text called `name` may say how a write ended.
+pub fn is_outcome(name: &str) -> bool {
+    has_word(
+        name,
+        &["status", "state", "result", "outcome", "reason", "code"],
+    )
+}
+
+/// Returns the texts that usually mean success, including the empty one.
+pub fn success_texts() -> Vec<String> {
+    let words = SUCCESS_WORDS.iter().chain(&DONE_NAMES);
+    let spellings = words.flat_map(|word| {
+        let capitalized = word[..1].to_uppercase() + &word[1..];
+        [(*word).to_owned(), word.to_uppercase(), capitalized]
+    });
+    spellings.chain([String::new()]).collect()
+}
