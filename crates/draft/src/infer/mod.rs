@@ -400,11 +400,12 @@ fn load_enforced(
 
 /// Loads `rule` by itself. Returns the loader's first error on failure.
 fn load(rule: &DraftedRule, descriptors: &Descriptors) -> Result<Loaded, String> {
-    let (method, fields) = load_rule(&rule.yaml(Style::Explained), descriptors)?;
-    let overlooked = fields.into_iter().filter(|field| field.is_overlooked);
+    let loaded = load_rule(&rule.yaml(Style::Explained), descriptors).map_err(|error| error.what)?;
+    let gaps = loaded.gaps.iter();
+    let overlooked = gaps.filter(|gap| gap.kind == ferry_policy::GapKind::DroppedField);
     Ok(Loaded {
-        plan: method.plan,
-        overlooked: overlooked.map(|field| field.path).collect(),
+        overlooked: overlooked.map(|gap| gap.fields[0].to_string()).collect(),
+        plan: loaded.method.plan,
     })
 }
 

@@ -335,11 +335,17 @@ impl ReloadablePolicy {
     /// changes.
     ///
     /// # Errors
-    /// Fails if the policy has no such method, or if the changed policy cannot be put into force.
+    /// Fails if the policy has no such method, if an incomplete rule would be enforced, or if the
+    /// changed policy cannot be put into force.
     pub async fn switch(&self, selector: &str, mode: Mode) -> Result<(), String> {
         let _turn = self.turn.lock().await;
         let selector = &spelling::selector(selector);
         let mut policy = Policy::clone(&self.policy());
+        if mode == Mode::Enforce
+            && let Some(why) = policy.incompleteness(&format!("/{selector}"))
+        {
+            return Err(why);
+        }
         let mut methods = policy.methods.iter_mut();
         let Some(method) = methods.find(|method| method.path[1..] == *selector) else {
             if policy.methods.is_empty() {
