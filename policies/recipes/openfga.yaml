@@ -6,7 +6,7 @@
 # - With access control, OpenFGA authorizes a Write as a whole, and answers 1600 if a client with
 #   rights to modules writes to two of them. ferry bisects on that too.
 # - Keep `max_entries` within the server's limits for one `BatchCheck` and one `Write`.
-# - A check with `trace` is forwarded unbatched. `BatchCheck` returns no `resolution`.
+# - A check with `trace` is forwarded unbatched.
 # - `BatchCheck` gives one answer to all checks with the same cache key. Before OpenFGA 1.17,
 #   different contexts could have the same key. With 1.17 or later, remove the `unbatchable_if`
 #   of `Check`.
@@ -17,10 +17,15 @@ upstream:
 
 descriptors: reflection
 # Behind a proxy that routes by host, add ":authority" to metadata.ignore.
+metadata:
+  # OpenFGA recognizes no retry by this header.
+  call_ids: [x-request-id]
 methods:
   - selector: openfga.v1.OpenFGAService/Check
     call: openfga.v1.OpenFGAService/BatchCheck
     read: true
+    # OpenFGA itself evaluates equal checks of a batch once.
+    deduplicate: true
     batched_field: checks
     lift:
       fields: {tuple_key: tuple_key, contextual_tuples: contextual_tuples, context: context}
@@ -36,12 +41,16 @@ methods:
       match: {id: {correlation_id: key}}
       status_field: error
       status: {code: [input_error, internal_error], message: message, ok: [], else: same}
+      # `Check` leaves this field empty too.
+      lacks: [resolution]
     window: {max_entries: 50}
   - selector: openfga.v1.OpenFGAService/Write
     batched_field: writes.tuple_keys
     entry_key: [user, relation, object]
+    # OpenFGA rejects a Write that has one tuple twice. Different tuples do not affect each other.
     on_duplicate_key: next_batch
     unbatchable_if: [{field: deletes, is: present}]
     reply: replicate
-    on_error: {atomic: true, bisect: [INVALID_ARGUMENT, ABORTED], bisect_codes: [1600, 2000, 2004, 2017]}
+    # A Write is one transaction.
+    on_error: {atomic: true, bisect_codes: [1600, 2000, 2004, 2017]}
     window: {max_entries: 100}

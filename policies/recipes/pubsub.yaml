@@ -2,9 +2,9 @@
 # It has not been run against a server: try it with `ferry verify` before you enforce it.
 #
 # - Ignoring `:authority` makes ferry address Google's host, and not the one that the client dialled.
-# - One invalid message fails all calls of its batch, and `ferry check` warns of that.
+# - One invalid message fails all calls of its batch with UNKNOWN, and `ferry check` warns of that.
 # - Leave `Acknowledge` out for subscriptions with exactly-once delivery: their errors concern
-#   single ids, and every caller of the batch would get them.
+#   single ids, and ferry withholds those details from the callers of a shared batch.
 version: 2
 
 upstream:
@@ -14,12 +14,19 @@ descriptors: reflection
 metadata:
   identity: [authorization, x-goog-request-params, x-goog-user-project]
   ignore: [":authority"]
+  # Pub/Sub recognizes no retry by this header.
+  call_ids: [x-request-id]
 methods:
   - selector: google.pubsub.v1.Publisher/Publish
     batched_field: messages
     discriminator_fields: [messages.ordering_key]
+    # A message is only appended to its topic.
+    apart_by: []
+    # The API promises the ids in the order of the messages.
     reply: {subresponse_field: message_ids, match: position}
   - selector: google.pubsub.v1.Subscriber/Acknowledge
     batched_field: ack_ids
+    # Acknowledging a message twice is no error.
+    apart_by: []
     reply: replicate
     window: {max_bytes: 256KiB}

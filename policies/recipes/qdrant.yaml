@@ -2,9 +2,6 @@
 # It has not been run against a server: try it with `ferry verify` before you enforce it.
 #
 # - `time`, `usage` and an upsert's `operation_id` are those of the whole batch.
-# - In 1.21, a result may hold an `error`. `ferry check` warns about it until you add, under reply:
-#     status_field: error
-#     status: {ok: [], codes: {PointNotFound: NOT_FOUND, NotFound: NOT_FOUND, BadRequest: INVALID_ARGUMENT}, else: INTERNAL}
 # - A rejected upsert may have changed some shards. Bisecting is safe all the same, because it
 #   writes the same points again.
 # - Only upserts with `wait: true` and no `timeout` merge. In gRPC, `wait` is false by default.
@@ -16,7 +13,10 @@ upstream:
 
 descriptors: reflection
 # Behind a proxy that routes by host, add ":authority" to metadata.ignore.
-metadata: {identity: [authorization, api-key]}
+metadata:
+  identity: [authorization, api-key]
+  # Qdrant only writes this header to its audit log.
+  call_ids: [x-request-id]
 methods:
   - selector: qdrant.Points/Query
     call: qdrant.Points/QueryBatch
@@ -35,11 +35,15 @@ methods:
       - {field: prefetch.prefetch.prefetch, is: present}
     reply:
       subresponse_field: result
+      # Qdrant answers the queries in order.
       match: position
       fill: {time: time, usage: usage}
+      # 1.21 sets this field only for a batch with `on_error: FailQuery`, which ferry never sends.
+      drop: [result.error]
   - selector: qdrant.Points/Upsert
     batched_field: points
     entry_key: [id.num, id.uuid]
+    # Only upserts of one point affect each other.
     on_duplicate_key: next_batch
     unbatchable_if:
       # Qdrant answers OK before it applies an upsert without `wait`, or once `timeout` has passed.
@@ -49,4 +53,4 @@ methods:
       - {field: update_filter, is: present}
       - {field: update_mode, is: present}
     reply: replicate
-    on_error: {atomic: true, bisect: [INVALID_ARGUMENT]}
+    on_error: {atomic: true}

@@ -21,6 +21,13 @@ descriptors: reflection
 methods:
   - selector: authzed.api.v1.PermissionsService/CheckBulkPermissions
     read: true
+    # SpiceDB itself gives equal items of a call one answer.
+    deduplicate: true
     batched_field: items
     unbatchable_if: [{field: items.context.fields, is: present}]
-    reply: {subresponse_field: pairs, match: position}
+    reply:
+      subresponse_field: pairs
+      # SpiceDB puts the pairs into the order of the items.
+      match: position
+      # All items of a call are checked at this one revision.
+      shared: [checked_at]

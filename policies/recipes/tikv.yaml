@@ -16,6 +16,9 @@ upstream:
 
 descriptors: reflection
 # Behind a proxy that routes by host, add ":authority" to metadata.ignore.
+metadata:
+  # TiKV recognizes no retry by this header.
+  call_ids: [x-request-id]
 methods:
   - selector: tikvpb.Tikv/RawPut
     call: tikvpb.Tikv/RawBatchPut
@@ -23,21 +26,26 @@ methods:
     lift: {fields: {key: key, value: value}}
     share: {context: context, cf: cf, for_cas: for_cas}
     entry_key: [key]
+    # Only puts of one key affect each other.
     on_duplicate_key: next_batch
     reply: &write
       replicate: true
-      errors: [{field: region_error}, {field: error, bisect: true}]
+      errors: [{field: region_error, ok: []}, {field: error, ok: [], bisect: true}]
     on_error: {atomic: true}
   - selector: tikvpb.Tikv/RawDelete
     call: tikvpb.Tikv/RawBatchDelete
     batched_field: keys
     lift: {fields: {key: keys}}
     share: {context: context, cf: cf, for_cas: for_cas}
+    # Deleting a key twice is no error.
+    apart_by: []
     reply: *write
     on_error: {atomic: true}
   - selector: tikvpb.Tikv/RawGet
     call: tikvpb.Tikv/RawBatchGet
     read: true
+    # All keys of a batch are read from one snapshot.
+    deduplicate: true
     batched_field: keys
     lift: {fields: {key: keys}}
     share: {context: context, cf: cf}
@@ -45,5 +53,12 @@ methods:
       subresponse_field: pairs
       match: {key: {.: key}}
       status_field: error
+      status: {ok: []}
       missing: alone
-      errors: [{field: region_error}]
+      errors: [{field: region_error, ok: []}]
+      # Clients read this field to find the region's leader.
+      fill: {region_error: region_error}
+      # A part exists only for a key that was found, and `RawGet` then sets neither field.
+      lacks: [error, not_found]
+      # Only transactional reads set this field.
+      drop: [pairs.commit_ts]
