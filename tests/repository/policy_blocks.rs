@@ -16,9 +16,10 @@ methods:
   - selector: shop.Orders/Place
     call: shop.Orders/PlaceAll
     batched_field: orders
+    apart_by: [id]
     reply: {subresponse_field: receipts, match: {key: {id: id}}}
 ";
-const ON_ERROR: &str = "    on_error: {atomic: true, bisect: [INVALID_ARGUMENT]}\n";
+const ON_ERROR: &str = "    on_error: {atomic: true}\n";
 
 /// These recipes promise no atomicity, so `check` warns that their calls share errors.
 const SHARING_ERRORS: [&str; 4] = [
