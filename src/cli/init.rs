@@ -1,11 +1,12 @@
 //! `ferry init`: writes a first policy for a service.
 //!
-//! A known service gets a preset. For any other, `ferry_policy` infers rules from the service's
+//! A known service gets a preset. For any other, `ferry_draft` infers rules from the service's
 //! descriptors, which come from files or server reflection. With `--gateway` or `--sidecar`, the
 //! command instead derives a policy from an existing one.
 
 mod advice;
 mod commits;
+mod connection;
 mod document;
 mod folders;
 mod output;
@@ -21,16 +22,21 @@ use std::{
 
 use anyhow::{Context as _, Result, bail};
 use clap::builder::PossibleValuesParser;
-use ferry_draft::{Drafts, Style};
+use ferry_draft::{
+    Drafts, Style,
+    edit::{Edit, Key},
+};
 use ferry_policy::{AddressOverrides, Descriptors, Policy, Source};
+use serde_json::Value;
 
 use self::{
     commits::Commits,
+    connection::{lines, literal},
     output::Drafted,
     presets::{OWN_STORE, OWN_STORE_SYMBOL, PRESETS, Preset},
 };
 use super::{
-    service::{self, Header, quoted},
+    service::{self, Header},
     stderr::say,
     tls_hint,
 };
@@ -38,8 +44,9 @@ use super::{
 /// The upstream address that is used when `--upstream` is absent.
 const PLACEHOLDER: &str = "http://127.0.0.1:50051";
 
-/// The variable from which a policy reads the credentials of `--proxy`.
-const PROXY_VARIABLE: &str = "PROXY_CREDENTIALS";
+const NOTHING_ENFORCED: &str = "Every rule is observed, despite --enforce: descriptors do not show \
+    what an enforced rule must state. Answer the questions in the policy, or let `ferry verify \
+    --write` ask them.";
 
 /// The flags that apply only to drafting a new policy. They conflict with `--gateway` and
 /// `--sidecar`, which start from an existing policy.
@@ -84,8 +91,8 @@ pub(super) struct Init {
     /// the gateway
     #[arg(long, value_name = "POLICY", conflicts_with_all = FOR_A_FIRST_POLICY, conflicts_with = "gateway")]
     sidecar: Option<PathBuf>,
-    /// Write the rules in enforce mode, except those that need your review. By default, all are in
-    /// observe mode
+    /// Write a preset's rules in enforce mode. Drafted rules are always in observe mode, since only
+    /// you can complete them
     #[arg(long)]
     enforce: bool,
     /// Write policy.yaml and samples.jsonl, instead of printing the policy. No file is overwritten
@@ -143,14 +150,11 @@ impl Init {
             let files = folders::service_files(&self.descriptors)?;
             self.descriptors.extend(files);
         }
-        let mut upstream = self.tls()?;
-        let proxy_line = |url: String| format!("  proxy: {url}\n");
-        let own_upstream = upstream.clone()
-            + &String::from_iter(self.proxy.as_deref().map(quoted).map(proxy_line));
-        let bare = service::policy_for(&endpoint, &own_upstream)?;
-        upstream.extend(self.proxy_in_policy().map(proxy_line));
+        let tls = self.tls()?;
+        let connection = lines(tls.iter().chain(&self.own_proxy()));
+        let bare = service::policy_for(&endpoint, &connection)?;
         let reflected = match self.descriptors.is_empty() && self.preset.is_none() {
-            true => Some(self.reflect(&bare, &endpoint, &own_upstream).await?),
+            true => Some(self.reflect(&bare, &endpoint, &connection).await?),
             false => None,
         };
         let (reflected, served) = reflected.unzip();
@@ -173,35 +177,36 @@ impl Init {
         let files = files
             .map(|file| self.path_in_policy(file))
             .collect::<Result<Vec<_>>>()?;
-        let descriptors = match files.is_empty() {
-            true => "reflection".to_owned(),
-            false => format!("[{}]", files.join(", ")),
+        let mut upstream = Vec::from_iter(tls.into_iter().chain(self.proxy_in_policy()));
+        let descriptors = if files.is_empty() {
+            upstream.extend(self.reflection_headers());
+            Value::from("reflection")
+        } else {
+            Value::from(files)
         };
-        if files.is_empty() {
-            upstream += &self.reflection_headers();
-        }
         let named = self.preset.as_deref().and_then(Preset::named);
         let own_store = self.own_store(&bare, &endpoint, served.as_deref()).await?;
         let preset = named.or(own_store.and(Preset::named(OWN_STORE)));
         if let Some(preset) = preset.or_else(|| Preset::find(&described, is_served)) {
-            let infer = |enforce, is_its: bool| {
-                let is_wanted = |name: &str| is_served(name) && preset.has(name) == is_its;
-                Drafts::of(&described, enforce, is_wanted)
-            };
             // A preset may omit a method of its own services on purpose. Add such a method only if
-            // the preset never mentions it, and only in observe mode.
-            let mut added = infer(false, true);
-            added.retain(|selector| !preset.knows(selector));
-            let foreign = infer(self.enforce && !preset.is_recipe(), false);
-            added.rules.extend(foreign.rules);
-            added.unpaired.extend(foreign.unpaired);
+            // the preset never mentions it.
+            let own_services = preset.services();
+            let mut added = Drafts::of_services(&described, is_served);
+            added.retain(|selector| {
+                let service = selector.split('/').next().unwrap_or_default();
+                !own_services.iter().any(|own| own == service) || !preset.knows(selector)
+            });
             let others = document::items(&added.rules, Style::Explained);
-            let descriptors = (preset.is_recipe() || !others.is_empty()).then_some(&*descriptors);
-            let endpoint = self.upstream.as_ref().map(|_| quoted(&endpoint));
-            let mut text = preset.policy(self.enforce, endpoint.as_deref(), &upstream, descriptors);
-            if let Some(commits) = own_store {
-                text = commits.fit(&text);
+            let mut edits = upstream.clone();
+            if preset.is_recipe() || !others.is_empty() {
+                edits.push(Edit::set(Key::Descriptors, descriptors.clone()));
             }
+            if self.upstream.is_some() {
+                edits.push(Edit::set(Key::Endpoints, [literal(&endpoint)]));
+                edits.extend(preset.avoiding(&endpoint));
+            }
+            edits.extend(own_store.and_then(Commits::edit));
+            let mut text = preset.policy(self.enforce, &edits)?;
             if !others.is_empty() {
                 text +=
                     "\n  # The preset ends here. These are inferred from names and types alone.\n";
@@ -227,11 +232,11 @@ impl Init {
                 Err(faults) => say(format_args!("note: this preset does not fit: {faults}")),
             }
         }
-        let mut inferred = Drafts::of(&described, self.enforce, is_served);
+        let mut inferred = Drafts::of_services(&described, is_served);
         if self.write && !self.batch_methods {
             inferred.drop_batch_methods();
         }
-        let text = self.policy(&endpoint, &upstream, &descriptors, &inferred);
+        let text = self.policy(&endpoint, &lines(&upstream), &descriptors, &inferred);
         let report = self.report(&inferred);
         self.deliver(Drafted {
             text,
@@ -253,7 +258,13 @@ impl Init {
     ) -> Result<Option<Commits>> {
         let preset = Preset::named(OWN_STORE).expect("it is shipped");
         let is_named = self.upstream.is_some() && self.preset.as_deref() == Some(OWN_STORE);
-        if !is_named && !served.into_iter().flatten().any(|name| preset.has(name)) {
+        let services = preset.services();
+        if !is_named
+            && !served
+                .into_iter()
+                .flatten()
+                .any(|name| services.contains(name))
+        {
             return Ok(None);
         }
         let headers = service::headers(&self.header);
@@ -297,70 +308,6 @@ impl Init {
         bail!("{endpoint}: {error}. {tls_advice}")
     }
 
-    /// Returns the `tls` line for the policy's `upstream` section, or an empty string if no TLS
-    /// flag is given.
-    fn tls(&self) -> Result<String> {
-        let mut keys = Vec::new();
-        for (key, file) in [("ca", &self.ca), ("cert", &self.cert), ("key", &self.key)] {
-            if let Some(file) = file {
-                keys.push(format!("{key}: {}", self.path_in_policy(file)?));
-            }
-        }
-        keys.extend(
-            self.server_name
-                .iter()
-                .map(|it| format!("server_name: {}", quoted(it))),
-        );
-        Ok(match keys.is_empty() {
-            true => String::new(),
-            false => format!("  tls: {{{}}}\n", keys.join(", ")),
-        })
-    }
-
-    /// Returns the URL of `--proxy` with its credentials, if it has any, replaced by `stand_in`. The
-    /// user's name is replaced too, since some proxies take a token in its place.
-    fn proxy_with(&self, stand_in: &str) -> Option<String> {
-        let url = self.proxy.as_deref()?;
-        Some(match url.rsplit_once('@') {
-            Some((_, address)) => format!("http://{stand_in}@{address}"),
-            None => url.to_owned(),
-        })
-    }
-
-    /// Returns the value of `upstream.proxy`. If the policy must read credentials from a variable,
-    /// prints a note that names it.
-    fn proxy_in_policy(&self) -> Option<String> {
-        let url = self.proxy_with(&format!("${{{PROXY_VARIABLE}:-}}"))?;
-        if url.contains('@') {
-            say(format_args!(
-                "note: set {PROXY_VARIABLE} to the proxy's USER:PASSWORD wherever the policy is used"
-            ));
-        }
-        Some(serde_json::Value::from(url).to_string())
-    }
-
-    /// Returns the `reflection_headers` lines for the `--header` flags. The values may be secret,
-    /// so the policy reads each from an environment variable. Prints a note that names the
-    /// variable.
-    fn reflection_headers(&self) -> String {
-        let mut lines = String::new();
-        for name in service::headers(&self.header).keys() {
-            let words = name
-                .as_str()
-                .replace(|it: char| !it.is_ascii_alphanumeric(), "_");
-            let variable = format!("REFLECTION_{}", words.to_ascii_uppercase());
-            say(format_args!(
-                "note: set {variable} to the value of {name} wherever the policy is used, or run \
-                 again with --save-descriptors FILE"
-            ));
-            lines += &format!("    {name}: \"${{{variable}:-}}\"\n");
-        }
-        match lines.is_empty() {
-            true => lines,
-            false => format!("  reflection_headers:\n{lines}"),
-        }
-    }
-
     /// Returns the lines that tell the user which methods the policy omits, and what to check.
     fn report(&self, inferred: &Drafts) -> Vec<String> {
         let mut skipped: BTreeMap<_, Vec<_>> = BTreeMap::new();
@@ -378,16 +325,14 @@ impl Init {
                 lines.push(format!("only lists merge in {}: {why}", rule.selector()));
             }
         }
-        let doubtful = inferred.doubtful();
-        for (selector, why) in &doubtful {
+        for (selector, why) in inferred.doubtful() {
             lines.push(format!("check {selector} before you enforce it: {why}"));
         }
         if let reads @ 1.. = inferred.equal_reads.len() {
             lines.push(format!("{reads} of the skipped methods are reads whose equal calls can merge. The policy observes them."));
         }
-        if self.enforce && inferred.rules.len() > doubtful.len() {
-            lines.push("Descriptors do not show whether a server reorders results, merges equal keys or answers before it has \
-                 stored a batch. Only `ferry verify` can find that.".into());
+        if self.enforce {
+            lines.push(NOTHING_ENFORCED.into());
         }
         let found = inferred.rules.len();
         if !self.write || found == 0 {
@@ -405,15 +350,15 @@ impl Init {
         lines
     }
 
-    /// Returns the path of `file`, quoted for the policy. A policy resolves relative paths against
+    /// Returns the path of `file`, as a value for the policy. A policy resolves relative paths against
     /// its own folder, so the path is made absolute unless `--write` puts the policy in the working
     /// directory.
-    fn path_in_policy(&self, file: &Path) -> Result<String> {
+    fn path_in_policy(&self, file: &Path) -> Result<Value> {
         if self.write && self.files().policy().parent() == Some(Path::new("")) {
-            return Ok(quoted(&file.display().to_string()));
+            return Ok(literal(&file.display().to_string()));
         }
         let file = path::absolute(file).with_context(|| file.display().to_string())?;
-        Ok(quoted(&file.display().to_string()))
+        Ok(literal(&file.display().to_string()))
     }
 }
 

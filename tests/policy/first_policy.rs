@@ -26,6 +26,57 @@ const SAVES: &str = r#"{"method": "SaveUser", "request": {"user": {"id": "{{run}
 {"method": "GetUser", "request": {"userId": "nobody"}}
 "#;
 
+/// The guess by which `init` matches the parts of `GetUsers`.
+const KEY: &str = "# match: {key: {.: id}}";
+
+/// Returns a drafted policy with every guess of its rules uncommented, and the rules enforced.
+fn completed(draft: &str) -> String {
+    let guess = regex::Regex::new(r"(?m)^( {4,})# (\w+: )").unwrap();
+    guess
+        .replace_all(draft, "$1$2")
+        .replace("mode: observe", "mode: enforce")
+}
+
+#[tokio::test]
+async fn init_enforces_no_draft_and_its_guesses_complete_it() {
+    let desk = Desk::new();
+    let flags = format!("--descriptors {}", users::proto().display());
+    let draft = desk.init(&flags).await.out;
+    let ran = desk.init(&format!("{flags} --enforce")).await;
+    assert_eq!(ran.out, draft);
+    assert!(ran.told.contains("despite --enforce"), "{}", ran.told);
+
+    desk.write(
+        "policy.yaml",
+        &draft.replace("mode: observe", "mode: enforce"),
+    );
+    assert_eq!(desk.run("check", &[]).await.code, 1);
+    let with_headers = completed(&draft)
+        .replace("# ignore:", "ignore:")
+        .replace("# call_ids:", "call_ids:");
+    assert!(
+        with_headers.contains("\n  call_ids: [x-request-id]\n"),
+        "{draft}"
+    );
+    desk.write("policy.yaml", &with_headers);
+    desk.succeeds("check").await;
+}
+
+#[tokio::test]
+async fn an_enforced_preset_says_what_callers_share() {
+    for (preset, shared) in [
+        ("etcd", "revision"),
+        ("otlp", "rejections"),
+        ("kserve", "`models`"),
+    ] {
+        let ran = Desk::new()
+            .init(&format!("--preset {preset} --enforce"))
+            .await;
+        assert!(ran.told.contains(shared), "{}", ran.told);
+        assert!(!ran.out.contains("mode: observe"), "{}", ran.out);
+    }
+}
+
 #[tokio::test]
 async fn init_calls_only_reflection_and_writes_a_careful_policy_that_passes_check() {
     let (users, desk) = (Users::start(Reflection::V1).await, Desk::new());
@@ -36,13 +87,12 @@ async fn init_calls_only_reflection_and_writes_a_careful_policy_that_passes_chec
         ran.told
     );
     assert_eq!(ran.out.matches("mode: observe").count(), 4, "{}", ran.out);
-    assert!(ran.out.contains("missing: alone"), "{}", ran.out);
+    assert!(ran.out.contains(KEY), "{}", ran.out);
     let plan = desk.succeeds("check --verbose policy.yaml").await.out;
     assert!(
         plan.starts_with("policy.yaml: ok\npeople.v1.Users/GetUser\n"),
         "{plan}"
     );
-    assert!(plan.contains("by key: entry = part.id"), "{plan}");
     assert_eq!(users.calls(), [""; 0]);
     let from_file = desk
         .init(&format!("--descriptors {}", users::proto().display()))
@@ -136,10 +186,13 @@ async fn init_adds_what_it_infers_to_a_preset() {
          service More { rpc Put(Id) returns (Id); rpc BatchPut(Ids) returns (Ids); }",
     );
     let policy = desk
-        .init("--preset etcd --descriptors more.proto")
+        .init("--preset etcd --enforce --descriptors more.proto")
         .await
         .out;
-    assert!(policy.contains("etcdserverpb.KV/Put") && policy.contains("selector: More/Put"));
+    assert!(
+        policy.contains("etcdserverpb.KV/Put")
+            && policy.contains("selector: More/Put\n    mode: observe")
+    );
 }
 
 #[tokio::test]
@@ -213,7 +266,7 @@ async fn init_reads_v1alpha_over_tls_with_a_header_that_it_does_not_print() {
     assert!(!(ran.out + &ran.told).contains("secret"));
     let token = [("REFLECTION_AUTHORIZATION", "secret")];
     let checked = desk.run("check -v policy.yaml", &token).await;
-    assert!(checked.out.contains("by key"), "{}", checked.told);
+    assert!(checked.out.contains("GetUsers"), "{}", checked.told);
     let unchecked = desk.succeeds("check policy.yaml").await.told;
     assert!(
         unchecked.contains("methods were not checked"),
@@ -227,17 +280,15 @@ async fn init_reads_v1alpha_over_tls_with_a_header_that_it_does_not_print() {
         desk.succeeds("check -v policy.yaml")
             .await
             .out
-            .contains("by key")
+            .contains("GetUsers")
     );
 }
 
 #[tokio::test]
 async fn a_proxy_forwards_until_reflection_answers_and_then_batches() {
     let (users, desk) = (Users::start(Reflection::V1).await, Desk::new());
-    let policy = desk
-        .init(&format!("--enforce --upstream {}", users.address))
-        .await
-        .out;
+    let draft = desk.init(&format!("--upstream {}", users.address)).await;
+    let policy = completed(&draft.out);
     users.reflect(Reflection::None);
     let sidecar = Sidecar::with_policy(&policy).await;
     let load = format!(
@@ -287,7 +338,9 @@ async fn verify_passes_the_inferred_policy_and_calls_writes_only_when_told_to() 
     assert!(advice.contains(" ms; 2 entries: "), "{advice}");
     desk.write(
         "policy.yaml",
-        &written.out.replace("missing: alone", "missing: NOT_FOUND"),
+        &written
+            .out
+            .replacen(KEY, "match: {key: {.: id}}\n      missing: NOT_FOUND", 1),
     );
     let reads = desk.succeeds(verify).await.out;
     assert!(
@@ -337,10 +390,7 @@ async fn verify_fails_a_policy_that_swaps_answers_and_samples_that_prove_nothing
         wrong.contains("line 2") && wrong.contains("name"),
         "{wrong}"
     );
-    desk.write(
-        "policy.yaml",
-        &policy.replace("{key: {.: id}, inferred: true}", "position"),
-    );
+    desk.write("policy.yaml", &policy.replace(KEY, "match: position"));
     let swapped = verify(GETS).await;
     assert!(
         swapped.contains("line 1, order") && swapped.contains(r#"reply.user.id: single "c""#),

@@ -105,7 +105,7 @@ async fn verify_removes_stale_comments_and_keeps_the_users() {
         "policy.yaml",
         &draft.replace("  - selector", "  # Ask Ann first.\n  - selector"),
     );
-    let verify = "verify --allow-writes --write --skip-timing --orders 1 --atomic CreateNote,UpdateNote,DeleteNote";
+    let verify = "verify --allow-writes --write --skip-timing --orders 1 --atomic CreateNote,UpdateNote,DeleteNote --sequential CreateNote,UpdateNote,DeleteNote";
     let ran = desk.succeeds(verify).await;
     assert!(
         !ran.out.contains("+    mode")
@@ -116,7 +116,7 @@ async fn verify_removes_stale_comments_and_keeps_the_users() {
         ran.out
     );
     let policy = desk.read("policy.yaml");
-    for stale in ["from names and types alone", "About the first draft"] {
+    for stale in ["Drafted by `ferry init`", "# match:", "# apart_by:"] {
         assert!(draft.contains(stale) && !policy.contains(stale), "{policy}");
     }
     assert_eq!(

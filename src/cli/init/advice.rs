@@ -75,12 +75,16 @@ impl Init {
             (false, true) => "switched on",
         };
         let mut lines = vec![format!("This is the preset {}, {mode}.", preset.name)];
-        lines.extend(preset.tested_with().map(|server| {
+        lines.extend(preset.tested_with.map(|server| {
             format!("It is tested with {server}, and needs no `ferry verify` there.")
         }));
+        if let Some(shares) = preset.shares {
+            let verb = if self.enforce { "share" } else { "would share" };
+            lines.push(format!("The callers of a batch {verb} {shares}."));
+        }
         if inferred > 0 {
             lines.push(format!(
-                "{inferred} more methods may batch, and follow it. Run `ferry verify` on them."
+                "{inferred} more methods may batch, and follow it in observe mode. Run `ferry verify` on them."
             ));
         }
         lines
@@ -89,7 +93,7 @@ impl Init {
     /// Returns the command line that writes `preset` in enforce mode. Returns `None` if the preset
     /// is untested, or if `--enforce` was already given.
     pub(super) fn enforcing(&self, preset: &Preset) -> Option<String> {
-        if self.enforce || preset.tested_with().is_none() {
+        if self.enforce || preset.tested_with.is_none() {
             return None;
         }
         let mut line = format!("{} --preset {} --enforce", self.command(), preset.name);

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use ferry_draft::edit::{Edit, Key};
 use ferry_proxy::upstream::RemoteClient;
 use http::HeaderMap;
 use prost::Message as _;
@@ -64,13 +65,13 @@ impl Commits {
         }
     }
 
-    /// Returns the text of `preset` with the setting that suits this store, if any. The preset's
-    /// comments, which say when each setting applies, are kept.
-    pub(super) fn fit(self, preset: &str) -> String {
+    /// Returns the edit of the preset that suits this store, if any. The preset's comments say when
+    /// each setting applies.
+    pub(super) fn edit(self) -> Option<Edit> {
         match self {
-            Self::Pipelined => preset.replace("  # group_commit: true\n", "  group_commit: true\n"),
-            Self::LoneSerial => preset.replace("min: 1, max: 256}", "min: 1, max: 1}"),
-            Self::DistantSerial | Self::SomeSerial | Self::Unknown => preset.to_owned(),
+            Self::Pipelined => Some(Edit::set(Key::GroupCommit, true)),
+            Self::LoneSerial => Some(Edit::set(Key::LimitMax, 1)),
+            Self::DistantSerial | Self::SomeSerial | Self::Unknown => None,
         }
     }
 

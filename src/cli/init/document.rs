@@ -1,12 +1,18 @@
 //! Builds the text of a policy around the inferred rules. `ferry init` uses this for a service that
 //! has no preset.
 
-use ferry_draft::{DraftedRule, Drafts, Style};
+use ferry_draft::{DraftedRule, Drafts, Style, edit::flow, remark};
+use serde_json::Value;
 
 use super::{Init, presets::PROXIES_COMMENT};
 use crate::cli::service::quoted;
 
-const ANY_HOST: &str = "# metadata: {ignore: [\":authority\"]}  # if the server ignores the host that a client names\n";
+const ORIGIN: &str = "Drafted by `ferry init`. Below each question is a guess from names: uncomment it \
+                      only if it is true. `ferry verify --write` tests the rules, asks what no test \
+                      can show, and enforces them.";
+const ANY_HOST: &str = "Does the server treat every host that a client may name alike?";
+const REQUEST_IDS: &str = "Is x-request-id only for logs, and never a way to recognize a retry? \
+                           Until you say so, a write with that header stays unbatched.";
 const EQUAL_READS: &str = "  # These declare that they change nothing, so equal calls can become one. Enforce those for which\n  \
     # the live page forecasts a saving, and remove the others.\n";
 
@@ -17,7 +23,7 @@ impl Init {
         &self,
         endpoint: &str,
         upstream: &str,
-        descriptors: &str,
+        descriptors: &Value,
         drafts: &Drafts,
     ) -> String {
         // An upstream on ferry's default port may be another ferry on this machine, so listen on
@@ -27,42 +33,46 @@ impl Init {
         } else {
             1229
         };
-        let upstream = self.upstream_section(endpoint, upstream);
-        let origin = "# Written by `ferry init`, from names and types alone.";
-        if self.write {
-            return format!(
-                "{origin}\nversion: 2\nlisten: 127.0.0.1:{port}\n\
-                 {upstream}{ANY_HOST}descriptors: {descriptors}\n{}",
-                methods_section(drafts, Style::Short)
-            );
-        }
-        let mode = if self.enforce {
-            "Methods in enforce mode are batched, and all others are forwarded."
+        let (style, listen) = if self.write {
+            (Style::Short, format!("listen: 127.0.0.1:{port}\n"))
         } else {
-            "In observe mode all calls are forwarded, and /plan forecasts the batches."
+            let listen =
+                format!("\n# Point clients here.\nlisten:\n  - address: 127.0.0.1:{port}\n");
+            (Style::Explained, listen)
         };
-        format!(
-            "{origin}\n\
-             # {mode}\n\
-             # `ferry verify --write` tests it at a staging server, and enforces what passes.\n\
-             # Only you can say that a batch of writes is one transaction: `verify` asks, or takes --atomic METHOD.\n\
-             version: 2\n\n\
-             # Point clients here.\n\
-             listen:\n  - address: 127.0.0.1:{port}\n\
-             {upstream}{ANY_HOST}descriptors: {descriptors}\n\n{}",
-            methods_section(drafts, Style::Explained)
-        )
+        [
+            remark(ORIGIN, ""),
+            "version: 2\n".to_owned(),
+            listen,
+            self.upstream_section(endpoint, upstream),
+            metadata_section(drafts),
+            format!("descriptors: {}\n", flow(descriptors)),
+            methods_section(drafts, style),
+        ]
+        .concat()
     }
 
     fn upstream_section(&self, endpoint: &str, further: &str) -> String {
-        let endpoints = format!("endpoints: [{}]", quoted(endpoint));
+        let mut text = "upstream:\n".to_owned();
         if self.upstream.is_none() {
-            let comment = "# Replace this with the address of the service.";
-            format!("upstream:\n  {comment}\n  {endpoints}\n{further}{PROXIES_COMMENT}")
-        } else {
-            format!("upstream:\n  {endpoints}\n{further}{PROXIES_COMMENT}")
+            text += "  # Replace this with the address of the service.\n";
         }
+        let endpoint = quoted(endpoint);
+        format!("{text}  endpoints: [{endpoint}]\n{further}  # {PROXIES_COMMENT}\n")
     }
+}
+
+/// Returns the `metadata` section. It spells out one default, so that it is a section in which each
+/// offered line can be uncommented by itself.
+fn metadata_section(drafts: &Drafts) -> String {
+    let mut text = "metadata:\n  other: identity\n".to_owned();
+    text += &remark(ANY_HOST, "  ");
+    text += "  # ignore: [\":authority\"]\n";
+    if drafts.rules.iter().any(|rule| !rule.is_read()) {
+        text += &remark(REQUEST_IDS, "  ");
+        text += "  # call_ids: [x-request-id]\n";
+    }
+    text
 }
 
 fn methods_section(drafts: &Drafts, style: Style) -> String {
@@ -77,7 +87,7 @@ fn methods_section(drafts: &Drafts, style: Style) -> String {
     if blocks.is_empty() {
         return "methods: []\n".to_owned();
     }
-    format!("methods:\n{}", blocks.join(gap))
+    format!("{gap}methods:\n{}", blocks.join(gap))
 }
 
 pub(super) fn items(rules: &[DraftedRule], style: Style) -> Vec<String> {

@@ -137,10 +137,7 @@ impl Init {
 
     fn next_command(&self, drafted: &Drafted, has_samples: bool) -> NextCommand {
         let files = self.files();
-        if let Some(preset) = drafted
-            .preset
-            .filter(|preset| preset.tested_with().is_some())
-        {
+        if let Some(preset) = drafted.preset.filter(|preset| preset.tested_with.is_some()) {
             let enforcing = self.enforcing(preset);
             return NextCommand {
                 listens: enforcing.is_none(),

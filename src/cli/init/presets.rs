@@ -4,9 +4,14 @@
 //! A *recipe* is a preset that has not been run against its server. It is always written in observe
 //! mode.
 
-use ferry_policy::Descriptors;
+use anyhow::Result;
+use ferry_draft::edit::{Edit, Key, PolicyFile};
+use ferry_policy::{Descriptors, Mode};
+use serde_json::json;
 
-const SELECTOR: &str = "  - selector: ";
+/// The start of the comment by which an editor finds the schema. Its path is right only beside the
+/// shipped files.
+const SCHEMA_COMMENT: &str = "# yaml-language-server";
 
 /// The name of the preset for ferry's own store. Its retries are safe only at that store, since no
 /// other server recognizes write ids.
@@ -17,67 +22,106 @@ pub(in crate::cli) const OWN_STORE_SYMBOL: &str = "ferry.raft.v1.Raft";
 
 /// A commented-out `upstream.limit.proxies`. Only the service's owner can know the right value.
 pub(super) const PROXIES_COMMENT: &str =
-    "  # limit: {proxies: 1}  # if no other proxy or heavy client calls this server\n";
+    "limit: {proxies: 1} # if no other proxy or heavy client calls this server";
 /// Replaces `PROXIES_COMMENT` in a preset that already has a `limit`.
 const ADD_PROXIES_COMMENT: &str =
-    "  # Add `proxies: 1` to the limit if no other proxy or heavy client calls this server.\n";
+    "Add `proxies: 1` to the limit if no other proxy or heavy client calls this server.";
 
 /// A policy for a known service.
 #[derive(Debug)]
 pub(super) struct Preset {
     pub(super) name: &'static str,
     text: &'static str,
+    /// The real servers against which tests/real runs the preset.
+    pub(super) tested_with: Option<&'static str>,
+    /// What the callers of one batch share under this preset, but not in direct calls. A recipe has
+    /// no such text, since `ferry init` never enforces one.
+    pub(super) shares: Option<&'static str>,
 }
 
 macro_rules! preset {
-    ($folder:literal, $name:literal) => {
+    ($name:literal, tested_with: $server:expr, shares: $shares:literal) => {
         Preset {
             name: $name,
-            text: include_str!(concat!("../../../policies/", $folder, $name, ".yaml")),
+            text: include_str!(concat!("../../../policies/", $name, ".yaml")),
+            tested_with: $server,
+            shares: Some($shares),
+        }
+    };
+    (recipe $name:literal) => {
+        Preset {
+            name: $name,
+            text: include_str!(concat!("../../../policies/recipes/", $name, ".yaml")),
+            tested_with: None,
+            shares: None,
         }
     };
 }
 
-/// The presets that tests/real runs against real servers, each with those servers. KServe's preset
-/// is not listed, since every model behaves differently.
-const TESTED_WITH: [(&str, &str); 5] = [
-    ("bazel-cache", "BuildGrid 0.4.4"),
-    (OWN_STORE, "ferry's own store"),
-    ("etcd", "etcd 3.4.23"),
-    ("etcd-more", "etcd 3.4.23"),
-    ("milvus", "Milvus Lite 3.2.2 and Milvus 2.3.5"),
+/// All presets. If two cover the same service, the first is the default.
+pub(super) static PRESETS: [Preset; 13] = [
+    preset!(
+        "bazel-cache",
+        tested_with: Some("BuildGrid 0.4.4"),
+        shares: "one read of a blob that several ask for. A shared batch carries no RequestMetadata"
+    ),
+    preset!(
+        "etcd",
+        tested_with: Some("etcd 3.4.23"),
+        shares: "one revision: their puts are one transaction, also to watchers"
+    ),
+    preset!(
+        "etcd-more",
+        tested_with: Some("etcd 3.4.23"),
+        shares: "one revision: their puts, deletes or reads are one transaction, also to watchers"
+    ),
+    // Every model behaves differently, so no test of one server vouches for this preset.
+    preset!(
+        "kserve",
+        tested_with: None,
+        shares: "one run of the model, and the parameters of its reply. A model merges only if its \
+                 configuration has a max_batch_size above 0, or if you name it under `models`"
+    ),
+    preset!(
+        "milvus",
+        tested_with: Some("Milvus Lite 3.2.2 and Milvus 2.3.5"),
+        shares: "one timestamp and one status for their inserts"
+    ),
+    preset!(
+        "otlp",
+        tested_with: None,
+        shares: "their rejections: each exporter gets the partial_success of the whole batch"
+    ),
+    preset!(
+        "robustmq",
+        tested_with: None,
+        shares: "one Raft proposal, and whether it fails"
+    ),
+    preset!(
+        "cluster",
+        tested_with: Some("ferry's own store"),
+        shares: "one Raft proposal, and whether it fails"
+    ),
+    preset!(recipe "openfga"),
+    preset!(recipe "pubsub"),
+    preset!(recipe "qdrant"),
+    preset!(recipe "spicedb"),
+    preset!(recipe "tikv"),
 ];
 
 /// Returns the texts of the presets whose rules `ferry verify` trusts where no trial can decide.
 /// [`OWN_STORE`] is included only if the upstream is that store.
 pub(in crate::cli) fn trusted_texts(is_own_store: bool) -> Vec<&'static str> {
-    let trusted_texts = PRESETS
+    let trusted = PRESETS
         .iter()
         .filter(|preset| is_own_store || preset.name != OWN_STORE)
-        .filter(|preset| preset.tested_with().is_some() || preset.name == "otlp");
-    trusted_texts.map(|preset| preset.text).collect()
+        .filter(|preset| preset.tested_with.is_some() || preset.name == "otlp");
+    trusted.map(|preset| preset.text).collect()
 }
 
 pub(in crate::cli) fn texts() -> Vec<&'static str> {
     PRESETS.iter().map(|preset| preset.text).collect()
 }
-
-/// All presets. If two cover the same service, the first is the default.
-pub(super) static PRESETS: [Preset; 13] = [
-    preset!("", "bazel-cache"),
-    preset!("", "etcd"),
-    preset!("", "etcd-more"),
-    preset!("", "kserve"),
-    preset!("", "milvus"),
-    preset!("", "otlp"),
-    preset!("", "robustmq"),
-    preset!("", "cluster"),
-    preset!("recipes/", "openfga"),
-    preset!("recipes/", "pubsub"),
-    preset!("recipes/", "qdrant"),
-    preset!("recipes/", "spicedb"),
-    preset!("recipes/", "tikv"),
-];
 
 impl Preset {
     pub(super) fn named(name: &str) -> Option<&'static Self> {
@@ -101,22 +145,15 @@ impl Preset {
                     .get_message_by_name("meta.service.mqtt.OldCreateSession")
                     .is_none()
         });
-        PRESETS
-            .iter()
-            .filter(|preset| preset.name != OWN_STORE)
-            .find(|it| services.iter().any(|service| it.has(service.full_name())))
+        let names = Vec::from_iter(services.iter().map(|service| service.full_name()));
+        let mut presets = PRESETS.iter().filter(|preset| preset.name != OWN_STORE);
+        presets.find(|preset| preset.services().iter().any(|own| names.contains(&&**own)))
     }
 
-    pub(super) fn tested_with(&self) -> Option<&'static str> {
-        TESTED_WITH
-            .iter()
-            .find(|(name, _)| *name == self.name)
-            .map(|(_, server)| *server)
-    }
-
-    /// Returns whether the preset has a rule for a method of `service`.
-    pub(super) fn has(&self, service: &str) -> bool {
-        self.text.contains(&format!("{SELECTOR}{service}/"))
+    /// Returns the full names of the services for whose methods the preset has rules.
+    pub(super) fn services(&self) -> Vec<String> {
+        let service = |selector: &String| Some(selector.split_once('/')?.0.to_owned());
+        Vec::from_iter(self.file().selectors().iter().filter_map(service))
     }
 
     /// Returns whether the preset's text mentions the name of the method with this `selector`, even
@@ -127,85 +164,74 @@ impl Preset {
         words.any(|word| Some(word) == name)
     }
 
-    /// Returns whether this is a recipe. Only recipes have a `descriptors` key, because ferry has
-    /// no built-in descriptors for their services.
-    pub(super) fn is_recipe(&self) -> bool {
-        self.text.contains("\ndescriptors:")
+    pub(super) const fn is_recipe(&self) -> bool {
+        self.shares.is_none()
     }
 
-    /// Returns the preset's text with the given mode, endpoint and descriptors. `upstream` holds
-    /// extra lines for the `upstream` section. The text ends with `methods`, so the caller can
-    /// append rules.
-    pub(super) fn policy(
-        &self,
-        enforce: bool,
-        endpoint: Option<&str>,
-        upstream: &str,
-        descriptors: Option<&str>,
-    ) -> String {
+    fn file(&self) -> PolicyFile {
+        let lines = self.text.split_inclusive('\n');
+        PolicyFile::new(lines.filter(|it| !it.starts_with(SCHEMA_COMMENT)).collect())
+    }
+
+    /// Returns the preset's text in the given mode, with the `edits` of its top level. The text
+    /// ends with `methods`, so the caller can append rules.
+    pub(super) fn policy(&self, enforce: bool, edits: &[Edit]) -> Result<String> {
         let mode = if enforce && !self.is_recipe() {
-            "enforce"
+            Mode::Enforce
         } else {
-            "observe"
+            Mode::Observe
         };
-        let mut dropped = vec!["# yaml-language-server", "    mode:", "descriptors:"];
-        let mut text = self.text.to_owned();
-        if let Some(endpoint) = endpoint {
-            dropped.push("    - http://");
-            // An upstream on ferry's default port may be another ferry on this machine, so move
-            // both listeners to the next port.
-            if endpoint.trim_end_matches('"').ends_with(":1229") {
-                text = text
-                    .replace("address: 127.0.0.1:1229", "address: 127.0.0.1:1230")
-                    .replace("address: 127.0.0.1:9901", "address: 127.0.0.1:9902");
-            }
+        let mut file = self.file();
+        for selector in file.selectors() {
+            file = file.with(&selector, &Edit::set(Key::Mode, mode.name()))?;
         }
-        let lines = text
-            .lines()
-            .filter(|line| !dropped.iter().any(|it| line.starts_with(it)));
-        let lines = lines.map(|line| match (line, endpoint, descriptors) {
-            ("upstream:", ..) if self.text.contains("\n  limit:") => format!("{line}\n{upstream}"),
-            ("upstream:", ..) => format!("{line}\n{upstream}{PROXIES_COMMENT}"),
-            _ if line.starts_with("  limit:") => format!("{ADD_PROXIES_COMMENT}{line}\n"),
-            ("version: 2", _, Some(all)) => format!("{line}\ndescriptors: {all}\n"),
-            (_, Some(own), _) if line.starts_with("  endpoints:") => {
-                format!("  endpoints: [{own}]\n")
-            }
-            _ if line.starts_with(SELECTOR) => format!("{line}\n    mode: {mode}\n"),
-            _ => format!("{line}\n"),
-        });
-        lines.collect()
+        let about_proxies = match file.get_top(Key::Limit) {
+            Some(_) => Edit::comment(Key::Limit, ADD_PROXIES_COMMENT),
+            None => Edit::comment(Key::Endpoints, PROXIES_COMMENT),
+        };
+        for edit in edits.iter().chain([&about_proxies]) {
+            file = file.with_top(edit)?;
+        }
+        Ok(file.into_text())
+    }
+
+    /// Returns the edits that move both listeners to the next port, if `endpoint` has ferry's
+    /// default port. That upstream may be another ferry on this machine.
+    pub(super) fn avoiding(&self, endpoint: &str) -> Vec<Edit> {
+        let is_default =
+            self.file().get_top(Key::Listen) == Some(json!([{"address": "127.0.0.1:1229"}]));
+        if !is_default || !endpoint.ends_with(":1229") {
+            return Vec::new();
+        }
+        vec![
+            Edit::set(Key::Listen, json!([{"address": "127.0.0.1:1230"}])),
+            Edit::set(Key::AdminAddress, "127.0.0.1:9902"),
+        ]
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use ferry_policy::{Mode, Policy};
+    use ferry_policy::Policy;
 
     use super::*;
 
     #[test]
-    fn presets_load_and_only_tested_ones_are_enforced() {
+    fn presets_load_and_no_recipe_is_enforced() {
         for (preset, enforce) in PRESETS.iter().flat_map(|it| [(it, false), (it, true)]) {
-            let text = preset.policy(
-                enforce,
-                Some("db:1"),
-                "",
-                preset.is_recipe().then_some("reflection"),
-            );
+            let mut edits = preset.avoiding("db:1229");
+            edits.push(Edit::set(Key::Endpoints, ["db:1229"]));
+            let text = preset.policy(enforce, &edits).unwrap();
             let policy = Policy::load(&text, "p.yaml".as_ref()).unwrap();
-            assert!(text.contains("endpoints: [db:1]"));
-
+            assert!(text.contains("endpoints: [db:1229]"), "{text}");
+            assert!(!text.contains("address: 127.0.0.1:1229"), "{text}");
             assert_eq!(
                 text.contains("mode: enforce"),
                 enforce && !preset.is_recipe()
             );
-            assert!(
-                policy
-                    .methods
-                    .iter()
-                    .all(|it| (it.mode == Mode::Enforce) == enforce)
-            );
+            for rule in &policy.methods {
+                assert_eq!(rule.mode == Mode::Enforce, enforce, "{text}");
+            }
         }
     }
 }

@@ -1,12 +1,14 @@
-//! Finds a status that a part reports in two fields, a code and a text, and drafts the
+//! Finds a status that a part reports in two fields, a code and a text, and guesses the
 //! `reply.status_field` and `reply.status` settings for it. Used by `replies.rs` and `legacy.rs`.
 
 use prost_reflect::{FieldDescriptor, Kind};
+use serde_json::json;
 
 use super::{
     draft::{Doubt, Draft},
     fields::{is_alternative, name, singles},
 };
+use crate::edit::Key;
 use ferry_policy::vocabulary::loader;
 
 /// The two fields in which a part reports a failure.
@@ -53,27 +55,26 @@ impl CodeAndText {
         (has_record || !name(&found.text).is_failure()).then_some(found)
     }
 
-    /// Adds the settings by which ferry reads this status to `draft`.
+    /// Adds the guesses by which ferry reads this status to `draft`.
     pub(super) fn add_to(&self, mut draft: Draft) -> Draft {
         let (code, text) = (self.code.name(), self.text.name());
         // A server may set only the error text, so such a text becomes the status field.
-        let (field, other) = if name(&self.text).is_failure() {
-            (text, format!("code: [{code}]"))
+        let (field, mut status) = if name(&self.text).is_failure() {
+            (text, json!({"code": [code]}))
         } else {
-            (code, format!("message: {text}"))
+            (code, json!({"message": text}))
         };
-        draft = draft.key("reply.status_field", field);
         // The loader maps the values of an enum by their names.
-        if self.code.kind().as_enum().is_some() {
-            return draft.key("reply.status", format!("{{{other}}}"));
-        }
-        if !name(&self.code).is_grpc_code() {
-            let guess = format!("{code} is taken for a gRPC code");
-            draft.doubts.push(Doubt::Testable(guess));
+        if self.code.kind().as_enum().is_none() {
+            status["else"] = "same".into();
+            if !name(&self.code).is_grpc_code() {
+                let guess = format!("`else: same` takes {code} for a gRPC code");
+                draft.doubts.push(Doubt::Testable(guess));
+            }
         }
         draft
-            .comment("If the numbers are not gRPC's codes, replace `else` with `codes`.")
-            .key("reply.status", format!("{{{other}, else: same}}"))
+            .guess(Key::StatusField, field)
+            .guess(Key::Status, status)
     }
 }
 

@@ -2,16 +2,18 @@
 //! the rows in a map of columns, and its reply consists of columns too.
 
 use prost_reflect::{FieldDescriptor, MethodDescriptor};
+use serde_json::{Value, json};
 
 use super::{
     draft::Draft,
     fields::{has_no_side_effects, is_single, name},
 };
+use crate::edit::Key;
 use ferry_policy::vocabulary::Name;
 
 /// Returns the items of the `columns.values` setting for `field`, which is a list or a map. Returns
 /// `None` unless its values are messages whose fields are all lists.
-fn values(field: &FieldDescriptor) -> Option<String> {
+fn values(field: &FieldDescriptor) -> Option<Vec<Value>> {
     let (mut column, mut path) = (field.kind().as_message()?.clone(), field.name().to_owned());
     if field.is_map() {
         (column, path) = (
@@ -21,12 +23,11 @@ fn values(field: &FieldDescriptor) -> Option<String> {
     }
     let lists = column.fields().map(|it| {
         it.is_list()
-            .then(|| format!("{{field: {path}.{}}}", it.name()))
+            .then(|| json!({"field": format!("{path}.{}", it.name())}))
     });
     lists
         .collect::<Option<Vec<_>>>()
         .filter(|all| !all.is_empty())
-        .map(|all| all.join(", "))
 }
 
 /// Returns the draft for `method`, or `None` if its request and reply do not both hold columns.
@@ -46,12 +47,9 @@ pub(super) fn draft(method: &MethodDescriptor) -> Option<Draft> {
         .collect::<Option<Vec<_>>>()
         .filter(|all| !all.is_empty())?;
     let draft = Draft::default()
-        .key("batched_field", maps.first()?.name())
-        .key("columns", format!("{{values: [{}]}}", asked.join(", ")))
-        .key(
-            "reply.columns",
-            format!("{{values: [{}]}}", given.join(", ")),
-        );
+        .set(Key::BatchedField, maps.first()?.name())
+        .set(Key::Columns, json!({"values": asked.concat()}))
+        .set(Key::ReplyColumns, json!({"values": given.concat()}));
     let is_declared = has_no_side_effects(method);
     Some(match is_declared || Name::of(method.name()).only_gets() {
         true => draft.read(is_declared),

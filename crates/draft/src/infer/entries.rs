@@ -2,6 +2,7 @@
 //! entries of that list. `replies.rs` then adds the reply side.
 
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
+use serde_json::json;
 
 use super::{
     defaults,
@@ -12,6 +13,7 @@ use super::{
     },
     legacy::Legacy,
 };
+use crate::edit::Key;
 use ferry_policy::vocabulary::{Likeness, Name, loader::is_key_name};
 
 const NUMBERS: &str = "its list holds numbers that are no keys";
@@ -95,11 +97,11 @@ impl Entries {
             [_] => return Err(NUMBERS.into()),
             _ => return Err(format!("it takes several lists: {}", names(&lists))),
         };
-        let mut draft = Draft::default().key("call", selector(batch));
+        let mut draft = Draft::default().set(Key::Call, selector(batch));
         if !numbers.is_empty() {
             draft = draft.doubt(format!("a batch leaves {} empty", names(&numbers)));
         }
-        let entries = Self::of(list, draft.key("batched_field", list.name()));
+        let entries = Self::of(list, draft.set(Key::BatchedField, list.name()));
         let mut entries = match entries.with_request(&request) {
             Ok(entries) => entries,
             Err(_) if !is_named => return Ok(None),
@@ -118,7 +120,7 @@ impl Entries {
             entries.draft = entries
                 .draft
                 .comment(comment)
-                .key("share", by_name(&shared));
+                .set(Key::Share, by_name(&shared));
         }
         Ok(Some(entries.without_orders(single)))
     }
@@ -153,7 +155,7 @@ impl Entries {
         let (Some(holder), None) = (holders.next(), holders.next()) else {
             return Err(Box::new(self));
         };
-        self.draft = self.draft.key("wrap", holder.name());
+        self.draft = self.draft.set(Key::Wrap, holder.name());
         self.free_id = free_id(&self.fields, std::slice::from_ref(holder));
         (self.fields, self.kind) = (singles(&request), request);
         Ok(self)
@@ -184,7 +186,7 @@ impl Entries {
                 }
                 self.names.push(name(&whole));
                 self.path = format!("{}.", whole.name());
-                let pairs = format!("{{{}: {}}}", whole.name(), list.name());
+                let pairs = json!({whole.name(): list.name()});
                 (vec![whole], pairs)
             }
             (None, _, Some(element)) => {
@@ -209,7 +211,7 @@ impl Entries {
             let comment = format!("A call that sets {} is forwarded unbatched.", names(&rest));
             self.draft = self.draft.comment(comment);
         }
-        self.draft = self.draft.key("lift", format!("{{fields: {pairs}}}"));
+        self.draft = self.draft.set(Key::Lift, json!({"fields": pairs}));
         Ok(self)
     }
 
@@ -296,7 +298,7 @@ impl Entries {
             ));
         }
         let path = format!("{around}{}", list.name());
-        let mut entries = Self::of(list, Draft::default().key("batched_field", &path));
+        let mut entries = Self::of(list, Draft::default().set(Key::BatchedField, &*path));
         entries.path = format!("{path}.");
         let is_record = list.kind().as_message().is_some() || name(list).lists_records();
         entries.is_evident = own.has_batch_word()

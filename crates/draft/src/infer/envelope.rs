@@ -1,13 +1,14 @@
 //! Drafts the rule for a method whose request and reply are the same *envelope* message, with the
 //! list of records nested inside it, as in Jina.
 
-use ferry_wire::Shape;
 use prost_reflect::{FieldDescriptor, Kind, MethodDescriptor};
+use serde_json::json;
 
 use super::{
     draft::Draft,
     fields::{inner_fields, is_call_id, singles, suggest_call_id},
 };
+use crate::edit::Key;
 
 /// The maximum number of nested messages between the envelope and its list.
 const MAX_DEPTH: usize = 2;
@@ -27,38 +28,19 @@ pub(super) fn drafts(method: &MethodDescriptor) -> Vec<Draft> {
     let (Some((list, _)), None) = (lists.next(), lists.next()) else {
         return Vec::new();
     };
-    let mut draft = Draft::default().key("batched_field", list);
+    let mut draft = Draft::default().set(Key::BatchedField, &**list);
     if let Some((id, _)) = fields.iter().find(|(_, field)| is_call_id(field)) {
         draft = draft.comment(suggest_call_id(id));
     }
     let draft = draft
-        .key("reply.subresponse_field", list)
-        .key("reply.match", "{key: {id: id}, inferred: true}")
+        .set(Key::SubresponseField, &**list)
+        .guess(Key::Match, json!({"key": {"id": "id"}}))
         .doubt(format!(
             "the items of {list} must not affect each other's results"
         ));
-    let copied = draft.clone().key("reply.replicate", "true");
+    let copied = draft.clone().guess(Key::Replicate, true);
     vec![
         draft,
         copied.doubt("every caller gets the reply's other lists"),
     ]
-}
-
-/// Returns `draft` with a `reply.errors` setting for the error fields that the loader guessed in
-/// `rules` and passes on to callers. Returns `None` if there are no such fields.
-pub(super) fn with_errors(draft: &Draft, rules: &Shape) -> Option<Draft> {
-    let copied = rules.errors.iter().filter(|error| error.is_copied);
-    let names: Vec<_> = copied.map(|error| error.name.as_str()).collect();
-    if names.is_empty() {
-        return None;
-    }
-    let items: Vec<_> = names
-        .iter()
-        .map(|name| format!("{{field: {name}}}"))
-        .collect();
-    Some(
-        draft
-            .clone()
-            .key("reply.errors", format!("[{}]", items.join(", "))),
-    )
 }

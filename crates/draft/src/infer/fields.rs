@@ -1,6 +1,7 @@
 //! Helpers that query the descriptors of fields and methods, for the other modules of `infer`.
 
 use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
+use serde_json::Value;
 
 use ferry_policy::vocabulary::Name;
 
@@ -100,10 +101,9 @@ pub(super) fn names<'a>(fields: impl IntoIterator<Item = &'a FieldDescriptor>) -
     names.join(", ")
 }
 
-/// Returns the YAML that maps each field to its own name: `{a: a, b: b}` for the fields a and b.
-pub(super) fn by_name(fields: &[FieldDescriptor]) -> String {
-    let pairs = fields.iter().map(|it| format!("{0}: {0}", it.name()));
-    format!("{{{}}}", pairs.collect::<Vec<_>>().join(", "))
+/// Returns a map from each field's name to that same name: `{a: a, b: b}` for the fields a and b.
+pub(super) fn by_name(fields: &[FieldDescriptor]) -> Value {
+    Value::from_iter(fields.iter().map(|field| (field.name(), field.name())))
 }
 
 /// Returns whether `field` is named like a request id or an idempotency key, which identifies one

@@ -8,9 +8,8 @@
 use ferry_wire::{Matching, Plan};
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 
-use super::{
-    fields::{can_hold_entries, holds_keys, inner_fields, is_single, name, singles, two_levels},
-    is_matched_by_key,
+use super::fields::{
+    can_hold_entries, holds_keys, inner_fields, is_single, name, singles, two_levels,
 };
 use ferry_policy::vocabulary::{Name, Verb, loader::is_key_name};
 
@@ -44,7 +43,7 @@ pub(super) fn followed(
         return Vec::new();
     }
     let suggests_one_part = single != batch
-        || is_matched_by_key(plan.shape())
+        || sides.shares_key()
         || sides.suggests_one_part()
         || needs_sign && !sides.is_decision();
     let entry = sides.entries.kind();
@@ -61,9 +60,9 @@ pub(super) fn followed(
 impl<'a> Sides<'a> {
     /// Returns the entries and parts of `batch`, or `None` unless `plan` matches by position.
     fn by_position(batch: &'a MethodDescriptor, plan: &Plan) -> Option<Self> {
-        let Matching::Position(_) = plan.shape().matching else {
+        if matches!(plan.shape().matching, Matching::Key(_) | Matching::Index(_)) {
             return None;
-        };
+        }
         let parts = &plan.reply().split.as_ref()?.name;
         let part = match &**parts {
             "." => Kind::Message(batch.output()),
@@ -110,6 +109,14 @@ impl<'a> Sides<'a> {
                 is_own_id(&field)
                     || holds_answers && (field.kind() == Kind::Bool || !self.is_decision())
             })
+    }
+
+    /// Returns whether a part repeats a field of its entry that is named like a key.
+    fn shares_key(&self) -> bool {
+        let entry = self.entries.kind();
+        fields(&self.part).any(|field| {
+            is_key_name(field.name()) && fields(&entry).any(|own| own.name() == field.name())
+        })
     }
 
     /// Returns whether a part has a bool, and so may be a yes-or-no answer. Any list in such a

@@ -2,6 +2,7 @@
 //! id. `replies.rs` tries each candidate as `reply.match`.
 
 use prost_reflect::{FieldDescriptor, Kind};
+use serde_json::{Value, json};
 
 use super::{
     entries::Entries,
@@ -15,7 +16,7 @@ use ferry_policy::vocabulary::{
 /// A candidate for `reply.match`.
 #[derive(Clone, Debug)]
 pub(super) struct Match {
-    pub(super) yaml: String,
+    pub(super) value: Value,
     /// The paths of the entry's fields that form the key. Empty for an index, a generated id, or a
     /// key that is the whole entry.
     pub(super) fields: Vec<String>,
@@ -50,10 +51,8 @@ pub(super) fn always_present(fields: &[FieldDescriptor]) -> [Vec<Located>; 2] {
 /// Builds a match of the type `how`, which is `key` or `id`. Each of the `pairs` has a path in the
 /// entry and a path in the part.
 pub(super) fn by(how: &str, pairs: &[(&str, &str)]) -> Match {
-    let all: Vec<_> = pairs.iter().map(|(a, b)| format!("{a}: {b}")).collect();
-    let inferred = if how == "key" { ", inferred: true" } else { "" };
     Match {
-        yaml: format!("{{{how}: {{{}}}{inferred}}}", all.join(", ")),
+        value: json!({how: Value::from_iter(pairs.iter().copied())}),
         fields: pairs
             .iter()
             .map(|(field, _)| (*field).to_owned())
@@ -65,7 +64,7 @@ pub(super) fn by(how: &str, pairs: &[(&str, &str)]) -> Match {
 
 fn by_index(field: &str) -> Match {
     Match {
-        yaml: format!("{{index: {field}}}"),
+        value: json!({"index": field}),
         fields: Vec::new(),
         foreign_key: None,
     }

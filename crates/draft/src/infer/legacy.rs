@@ -4,16 +4,18 @@
 
 use ferry_wire::Plan;
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
+use serde_json::{Value, json};
 
 use super::{
     codes::CodeAndText,
-    draft::Draft,
+    draft::{Draft, InShort},
     entries::Entries,
     fields::{
         by_name, fits, is_alternative, is_call_id, is_deprecated, is_required, is_single, name,
         names, singles,
     },
 };
+use crate::edit::Key;
 use ferry_policy::vocabulary::{Likeness, Name};
 
 const GUESSED_LIFT: &str = "A guess. Enforce it only after `ferry verify` has compared both forms.";
@@ -92,15 +94,10 @@ impl Legacy {
     }
 
     /// Returns the value of the `lift` setting.
-    fn lift(&self) -> String {
-        if self.is_whole {
-            format!(
-                "{{fields: {{{}: {}}}}}",
-                names(&self.fields),
-                self.list.name()
-            )
-        } else {
-            format!("{{fields: {}}}", by_name(&self.fields))
+    fn lift(&self) -> Value {
+        match &self.fields[..] {
+            [whole] if self.is_whole => json!({"fields": {whole.name(): self.list.name()}}),
+            fields => json!({"fields": by_name(fields)}),
         }
     }
 
@@ -116,10 +113,13 @@ impl Legacy {
     /// Adds the `lift` to `entries`, with conditions that keep a call unbatched if lifting could
     /// change its meaning.
     pub(super) fn add_to(&self, mut entries: Entries) -> Entries {
-        entries.draft = entries.draft.comment(GUESSED_LIFT).key("lift", self.lift());
+        entries.draft = entries
+            .draft
+            .comment_with(GUESSED_LIFT, InShort::UntilVerified)
+            .set(Key::Lift, self.lift());
         if !self.scopes.is_empty() {
-            let scopes = format!("[{}]", names(&self.scopes));
-            entries.draft = entries.draft.key("discriminator_fields", scopes);
+            let scopes = Value::from_iter(self.scopes.iter().map(FieldDescriptor::name));
+            entries.draft = entries.draft.set(Key::Discriminators, scopes);
         }
         let element = self.list.kind();
         for field in self.list.parent_message().fields() {
@@ -182,11 +182,11 @@ pub(super) fn old_result(answers: &[FieldDescriptor]) -> Option<&FieldDescriptor
 /// Adds `reply.legacy` to `draft`, so that legacy callers get their parts in `field`.
 pub(super) fn with_old_result(mut draft: Draft, field: &FieldDescriptor) -> Draft {
     draft = draft
-        .comment(GUESSED_LIFT)
-        .key("reply.legacy", field.name());
+        .comment_with(GUESSED_LIFT, InShort::UntilVerified)
+        .set(Key::Legacy, field.name());
     // If the field is itself a status, legacy clients read it, so ferry must not turn it into an
     // error.
-    if draft.value_of("reply.status_field").is_none()
+    if draft.value_of(Key::StatusField).is_none()
         && !name(field).is_status()
         && let Some(status) = CodeAndText::among(&singles(&field.kind()))
     {
@@ -206,8 +206,7 @@ pub(super) fn unseen_failure(reply: &MessageDescriptor, plan: &Plan) -> Option<S
         let is_read = rules.errors.iter().any(|error| error.name == **copied);
         is_list || Name::of(copied).is_refusal() && !is_read && !rules.has_entry_errors()
     };
-    let copied = plan.reply().for_all.iter().find(is_unseen);
-    rules.unread_errors.first().or(copied).cloned()
+    plan.reply().for_all.iter().find(is_unseen).cloned()
 }
 
 /// Returns the type of the elements of `list`, or of its values if it is a map.

@@ -10,6 +10,7 @@ use super::{
     draft::{Draft, InShort},
     fields::name,
 };
+use crate::edit::Key;
 use ferry_policy::vocabulary::{Name, ends_counted_phrase};
 
 /// The name of the limit in protovalidate, protoc-gen-validate and OpenAPI.
@@ -87,7 +88,7 @@ pub(super) fn bounded(draft: &Draft, list: &FieldDescriptor) -> Option<Draft> {
     let draft = draft
         .clone()
         .comment_with(format!("The descriptors say: \"{quote}\"."), InShort::Kept);
-    Some(draft.key("window", format!("{{max_entries: {most}}}")))
+    Some(draft.set(Key::MaxEntries, most))
 }
 
 /// Returns the limit of a validation rule that is written out in `text`, such as `max_items: 100`.

@@ -8,7 +8,8 @@
 //! The modules below this one use these terms:
 //!
 //! - A *draft* is a candidate rule.
-//! - A *doubt* is a reason to review a draft. It keeps the rule in observe mode.
+//! - A *guess* is a setting that would be a promise. It is printed as a comment, below its question.
+//! - A *doubt* is a further reason to review a draft, which no setting answers.
 //! - A *twin* is the batch method of a single method, such as `BatchGetBooks` for `GetBook`.
 //! - A *list method* takes a list itself, so ferry merges calls by concatenating their lists. Where
 //!   a function takes both `single` and `batch`, they are equal for a list method.
@@ -17,6 +18,7 @@
 mod codes;
 mod columns;
 mod composite;
+mod conflicts;
 mod defaults;
 mod draft;
 mod effect;
@@ -28,7 +30,9 @@ mod inner_lists;
 mod keys;
 mod legacy;
 mod limits;
+mod lines;
 mod print;
+mod questions;
 mod reads;
 mod remarks;
 mod replies;
@@ -41,8 +45,11 @@ mod tests;
 
 use std::{cmp::Reverse, sync::Arc};
 
-use ferry_wire::{Matching, Plan, Shape};
+use crate::edit::Key;
+
+use ferry_wire::{Matching, Plan};
 use prost_reflect::{FieldDescriptor, Kind, MethodDescriptor};
+use serde_json::Value;
 
 use self::{
     draft::{Doubt, Draft},
@@ -54,8 +61,8 @@ use self::{
 pub use self::{
     effect::Effect,
     fields::{has_no_side_effects, is_output_only},
-    print::Style,
-    remarks::without_stale_remarks,
+    print::{Style, remark},
+    remarks::{guesses, without_stale_remarks},
     roles::Unaccounted,
     rule::{DraftedRule, Drafts},
     samples::{
@@ -64,47 +71,79 @@ pub use self::{
     },
 };
 use ferry_policy::{
-    Descriptors, Mode, load_rule,
-    vocabulary::{Likeness, Name, Verb, is_infrastructure},
+    Descriptors, RuleError,
+    vocabulary::{Likeness, Name, is_infrastructure},
 };
 
 /// The reason for leaving out a method that shows no sign of batching.
 const NO_BATCH_FORM: &str = "no list field and no batch method";
 const STREAM: &str = "streaming";
-const BY_POSITION: &str =
-    "Parts go by position. Only `ferry verify` can confirm that the server keeps their order.";
 
-/// The result of loading a draft.
-struct Loaded {
+/// A draft that loads with its guesses.
+struct Candidate {
+    draft: Draft,
     plan: Arc<Plan>,
-    /// The fields of a write's reply that neither ferry nor a caller would read.
-    overlooked: Vec<String>,
+    /// The number of reasons against the draft. Of several drafts, the one with the fewest is
+    /// chosen.
+    weakness: usize,
+    /// Comments on the whole rule.
+    notes: Vec<String>,
+    only_lists: Option<String>,
+}
+
+impl Candidate {
+    /// Turns the draft into the rule for `method`. Returns the reason if the loader refuses the
+    /// rule without its guesses.
+    fn into_rule(
+        self,
+        method: &MethodDescriptor,
+        descriptors: &Descriptors,
+    ) -> Result<DraftedRule, String> {
+        let selector = selector(method);
+        let (blocks, as_guessed) =
+            questions::about(&selector, &self.draft, descriptors).map_err(|why| why.what)?;
+        Ok(DraftedRule {
+            selector,
+            draft: self.draft,
+            blocks,
+            as_guessed,
+            notes: self.notes,
+            only_lists: self.only_lists,
+        })
+    }
 }
 
 /// A method that is left out of the policy, with the reason.
 struct Skipped {
     why: String,
     /// A rule that loads, but is withheld because its batch method may replace a whole list.
-    withheld: Option<Box<DraftedRule>>,
+    withheld: Option<Box<Candidate>>,
 }
 
 impl Drafts {
+    /// Calls [`Self::of_services`]. No drafted rule is enforced, so the flag has no effect.
+    pub fn of(descriptors: &Descriptors, _: bool, wanted: impl Fn(&str) -> bool) -> Self {
+        Self::of_services(descriptors, wanted)
+    }
+
     /// Drafts rules for the methods that can batch, in the services whose full names `wanted`
-    /// accepts. A rule is in observe mode, unless `enforce` is set and the rule has no doubts.
-    pub fn of(descriptors: &Descriptors, enforce: bool, wanted: impl Fn(&str) -> bool) -> Self {
+    /// accepts.
+    pub fn of_services(descriptors: &Descriptors, wanted: impl Fn(&str) -> bool) -> Self {
         let mut drafts = Self::default();
         let mut services = descriptors.own_services();
         services.retain(|it| wanted(it.full_name()) && !is_infrastructure(it.full_name()));
         for method in services.iter().flat_map(|service| service.methods()) {
-            match best(&method, descriptors, enforce) {
-                Ok(mut rule) => {
-                    if enforce && rule.draft.doubts.is_empty() {
-                        rule.mode = Mode::Enforce;
-                    }
-                    drafts.rules.push(rule);
-                }
+            let rule = best(&method, descriptors).and_then(|best| {
+                let withheld = None;
+                best.into_rule(&method, descriptors)
+                    .map_err(|why| Skipped { why, withheld })
+            });
+            match rule {
+                Ok(rule) => drafts.rules.push(rule),
                 Err(Skipped { why, withheld }) => {
-                    drafts.unpaired.extend(withheld.map(|rule| *rule));
+                    drafts
+                        .unpaired
+                        .extend(withheld.and_then(|it| it.into_rule(&method, descriptors).ok()));
                     drafts.equal_reads.extend(equal_read(&method, descriptors));
                     drafts.skipped.push((selector(&method), why));
                 }
@@ -118,23 +157,25 @@ impl Drafts {
 /// effects.
 fn equal_read(method: &MethodDescriptor, descriptors: &Descriptors) -> Option<DraftedRule> {
     has_no_side_effects(method).then_some(())?;
-    let draft = Draft::default().key("read", "true");
+    let draft = Draft::default().set(Key::Read, true);
     let request = method.input();
     let ids = request
         .fields()
         .filter(|it| is_call_id(it) && it.kind() == Kind::String);
-    let notes: Vec<_> = ids.map(|id| suggest_call_id(id.name())).collect();
-    let rule = DraftedRule::observed(method, draft, notes);
-    load(&rule, descriptors).is_ok().then_some(rule)
+    let selector = selector(method);
+    Some(DraftedRule {
+        as_guessed: draft.written().load(&selector, descriptors).ok()?.method,
+        selector,
+        draft,
+        blocks: Vec::new(),
+        notes: ids.map(|id| suggest_call_id(id.name())).collect(),
+        only_lists: None,
+    })
 }
 
 /// Returns the best rule for `method`. Tries a twin first, then columns, an envelope and the
 /// method's own list.
-fn best(
-    method: &MethodDescriptor,
-    descriptors: &Descriptors,
-    enforce: bool,
-) -> Result<DraftedRule, Skipped> {
+fn best(method: &MethodDescriptor, descriptors: &Descriptors) -> Result<Candidate, Skipped> {
     if method.is_client_streaming() || method.is_server_streaming() {
         return Err(Skipped {
             why: STREAM.into(),
@@ -161,8 +202,7 @@ fn best(
             Err(why) => reasons.push(format!("init cannot map it to {}: {why}", batch.name())),
         }
     }
-    twins
-        .sort_by_key(|(likeness, _, it)| (it.draft.weakness(), Reverse(*likeness), it.notes.len()));
+    twins.sort_by_key(|(likeness, _, it)| (it.weakness, Reverse(*likeness), it.notes.len()));
     let mut twins = twins.into_iter();
     if let Some((_, _, mut accepted)) = twins.next() {
         let others: Vec<_> = twins.map(|(_, batch, _)| batch.name().to_owned()).collect();
@@ -172,20 +212,15 @@ fn best(
         }
         return Ok(accepted);
     }
-    let checked = |draft: Draft| {
-        let loaded = load_enforced(method, &draft, descriptors);
-        Some((draft, loaded.ok()?))
-    };
-    let in_envelope = || {
-        let (draft, loaded) = envelope::drafts(method).into_iter().find_map(checked)?;
-        let named = envelope::with_errors(&draft, loaded.plan.shape());
-        named.and_then(checked).or(Some((draft, loaded)))
-    };
-    let in_columns = columns::draft(method).and_then(checked);
-    if let Some((draft, loaded)) = in_columns.or_else(in_envelope) {
-        return Ok(reviewed(draft, &loaded, method, method));
+    let others = columns::draft(method)
+        .into_iter()
+        .chain(envelope::drafts(method));
+    for draft in others {
+        if let Ok(plan) = load(method, &draft, descriptors) {
+            return Ok(reviewed(draft, plan, method, method));
+        }
     }
-    match own_list(method, descriptors, enforce) {
+    match own_list(method, descriptors) {
         Ok(Some(accepted)) => return Ok(accepted),
         Ok(None) => {}
         Err(why) => reasons.push(why),
@@ -224,13 +259,11 @@ fn twin_elsewhere(method: &MethodDescriptor, descriptors: &Descriptors) -> Optio
 }
 
 /// Drafts the rule that concatenates the lists of `method`, with a `lift` if it has a legacy form.
-/// Returns `Ok(None)` if it has no list. A guessed `lift` is never enforced: the rule either stays
-/// in observe mode or omits the `lift`.
+/// Returns `Ok(None)` if it has no list.
 fn own_list(
     method: &MethodDescriptor,
     descriptors: &Descriptors,
-    enforce: bool,
-) -> Result<Option<DraftedRule>, String> {
+) -> Result<Option<Candidate>, String> {
     let answers = legacy::old_answers(&method.output());
     let accepted = |legacy: Option<&Legacy>| {
         let Some(mut entries) = Entries::for_list(method, legacy)? else {
@@ -250,15 +283,12 @@ fn own_list(
         return plain;
     }
     let lifted = accepted(Some(&legacy)).ok().flatten();
-    let is_sure = matches!(&plain, Ok(Some(plain)) if plain.draft.doubts.is_empty());
+    let is_sure = matches!(&plain, Ok(Some(plain)) if plain.weakness == 0);
     let mut guess = legacy.guess();
-    let obstacle = why_unmapped(method, &answers, lifted.as_ref(), descriptors);
+    let obstacle = why_unmapped(method, &answers, lifted.as_ref());
     let why = match (obstacle, lifted) {
         (Some(why), _) => format!("{guess}, but ferry cannot map their reply: {why}"),
         (None, None) => return plain,
-        (None, Some(_)) if is_sure && enforce => {
-            format!("{guess}; without --enforce, init drafts a lift for `ferry verify` to test")
-        }
         (None, Some(mut lifted)) => {
             if !answers.is_empty() {
                 guess += &format!(", and read its result in {}", names(&answers));
@@ -281,17 +311,15 @@ fn own_list(
 fn why_unmapped(
     method: &MethodDescriptor,
     answers: &[FieldDescriptor],
-    lifted: Option<&DraftedRule>,
-    descriptors: &Descriptors,
+    lifted: Option<&Candidate>,
 ) -> Option<String> {
     if answers.is_empty() {
         return None;
     }
-    let mapped = lifted.filter(|rule| rule.draft.value_of("reply.legacy").is_some());
-    let Some(loaded) = mapped.and_then(|rule| load(rule, descriptors).ok()) else {
+    let Some(mapped) = lifted.filter(|it| it.draft.value_of(Key::Legacy).is_some()) else {
         return Some(format!("a batch would not fill its {}", names(answers)));
     };
-    let field = legacy::unseen_failure(&method.output(), &loaded.plan)?;
+    let field = legacy::unseen_failure(&method.output(), &mapped.plan)?;
     Some(format!(
         "they would miss a failure that a batch reports in {field}"
     ))
@@ -304,7 +332,7 @@ fn twin(
     batch: &MethodDescriptor,
     likeness: Likeness,
     descriptors: &Descriptors,
-) -> Result<Option<DraftedRule>, String> {
+) -> Result<Option<Candidate>, String> {
     let (request, service) = (single.input(), single.parent_service());
     let has_own_request = service.methods().filter(|it| it.input() == request).count() == 1;
     // If the names are unrelated, only the request type can link the methods, so no other method
@@ -323,13 +351,13 @@ fn twin(
 }
 
 /// Tries all drafts for these `entries`. Of those that load, returns the first with the lowest
-/// [`Draft::weakness`]. If none loads, returns the reason.
+/// weakness. If none loads, returns the reason.
 fn first_accepted(
     single: &MethodDescriptor,
     batch: &MethodDescriptor,
     entries: &Entries,
     descriptors: &Descriptors,
-) -> Result<DraftedRule, String> {
+) -> Result<Candidate, String> {
     let pairing = Pairing {
         single,
         batch,
@@ -341,11 +369,11 @@ fn first_accepted(
         draft
             .doubts
             .extend(hazards.into_iter().map(Doubt::ForOwner));
-        let checked = |draft: &Draft| load_enforced(single, draft, descriptors);
+        let checked = |draft: &Draft| load(single, draft, descriptors);
         match checked(&draft) {
-            Ok(loaded) => {
+            Ok(plan) => {
                 if let Some(field) = &entries.unrelated
-                    && !is_matched_by_key(loaded.plan.shape())
+                    && !matches!(plan.shape().matching, Matching::Key(_))
                 {
                     draft = draft.doubt(format!(
                         "{} may be a filter and no list of {}, and no key in the reply would show that",
@@ -353,116 +381,62 @@ fn first_accepted(
                         field.name()
                     ));
                 }
-                let keyed = sorting::keyed(&draft, loaded.plan.shape(), single, entries);
-                let draft = match keyed.filter(|keyed| checked(keyed).is_ok()) {
-                    Some(keyed) => keyed,
-                    None if Name::of(single.name()).verb() == Some(Verb::Delete) => draft.doubt(
-                        "two deletes of one record could both succeed (name its key under entry_key, \
-                         with on_duplicate_key: next_batch)",
-                    ),
-                    None => draft,
-                };
+                let draft = sorting::keyed(&draft, plan.shape(), single, entries)
+                    .filter(|keyed| checked(keyed).is_ok())
+                    .unwrap_or(draft);
                 let bounded = limits::bounded(&draft, &entries.list)
                     .filter(|bounded| checked(bounded).is_ok());
-                accepted.push(reviewed(bounded.unwrap_or(draft), &loaded, single, batch));
+                accepted.push(reviewed(bounded.unwrap_or(draft), plan, single, batch));
             }
             // Do not report a key that does not fit, since a later draft may need no key.
-            Err(why) if why.starts_with("reply.match") => {}
-            Err(why) => refusal = refusal.or(Some(why)),
+            Err(why) if why.setting.starts_with(Key::Match.path()) => {}
+            Err(why) => refusal = refusal.or(Some(why.what)),
         }
     }
     let unmatched = || match entries.is_evident {
         true => "nothing in the reply says which entry a part belongs to".into(),
         false => "nothing says that the items of its list are independent calls".into(),
     };
-    let best = accepted.into_iter().min_by_key(|it| it.draft.weakness());
+    let best = accepted.into_iter().min_by_key(|it| it.weakness);
     best.ok_or_else(|| refusal.unwrap_or_else(unmatched))
 }
 
-fn is_matched_by_key(rules: &Shape) -> bool {
-    match &rules.matching {
-        Matching::Key(_) => true,
-        Matching::Index(_) => false,
-        Matching::Position(clues) => clues.iter().any(|clue| clue.identifies),
-    }
-}
-
-/// Loads `draft` as an enforced rule for `method`.
-fn load_enforced(
+/// Loads `draft`, with all its guesses, as a rule for `method`.
+fn load(
     method: &MethodDescriptor,
     draft: &Draft,
     descriptors: &Descriptors,
-) -> Result<Loaded, String> {
-    let mut rule = DraftedRule::observed(method, draft.clone(), Vec::new());
-    rule.mode = Mode::Enforce;
-    load(&rule, descriptors)
+) -> Result<Arc<Plan>, RuleError> {
+    let rule = draft.with_guesses().load(&selector(method), descriptors)?;
+    Ok(rule.method.plan)
 }
 
-/// Loads `rule` by itself. Returns the loader's first error on failure.
-fn load(rule: &DraftedRule, descriptors: &Descriptors) -> Result<Loaded, String> {
-    let loaded = load_rule(&rule.yaml(Style::Explained), descriptors).map_err(|error| error.what)?;
-    let gaps = loaded.gaps.iter();
-    let overlooked = gaps.filter(|gap| gap.kind == ferry_policy::GapKind::DroppedField);
-    Ok(Loaded {
-        overlooked: overlooked.map(|gap| gap.fields[0].to_string()).collect(),
-        plan: loaded.method.plan,
-    })
-}
-
-/// Turns `draft` into a rule in observe mode, adding the doubts, notes and `reply.lacks` that
-/// follow from its loaded plan.
+/// Adds the doubts and notes that follow from the loaded `plan` of `draft`.
 fn reviewed(
     mut draft: Draft,
-    loaded: &Loaded,
+    plan: Arc<Plan>,
     single: &MethodDescriptor,
     batch: &MethodDescriptor,
-) -> DraftedRule {
-    let (plan, mut notes) = (&loaded.plan, Vec::new());
-    let list = draft.value_of("batched_field").unwrap_or_default();
-    let doubts = roles::doubts(single, batch, list, plan);
+) -> Candidate {
+    let list = draft.value_of(Key::BatchedField).and_then(Value::as_str);
+    let doubts = roles::doubts(single, batch, list.unwrap_or_default(), &plan);
     draft.doubts.extend(doubts.into_iter().map(Doubt::ForOwner));
-    if let scopes @ [_, ..] = &roles::unfilled_scopes(single, batch, plan)[..] {
+    if let scopes @ [_, ..] = &roles::unfilled_scopes(single, batch, &plan)[..] {
         draft.doubts.push(Doubt::Testable(format!(
             "a batch leaves {} empty, and {} may need that scope",
             names(scopes),
             batch.name()
         )));
     }
-    if !loaded.overlooked.is_empty() {
-        let fields = loaded.overlooked.join(", ");
-        draft.doubts.push(Doubt::ForVerify(format!(
-            "a batch may report a refused write in {fields}, which no caller would get"
-        )));
-    }
-    if Unaccounted::may_grow(single, plan) {
-        let lost = Unaccounted::lost(plan);
-        let mut accepted = plan.reply().lacks.clone();
-        accepted.retain(|field| !lost.contains(field));
-        draft = draft
-            .comment(
-                "Callers may go without these fields. If a batch lacks any other, merging stops.",
-            )
-            .key("reply.lacks", format!("[{}]", accepted.join(", ")));
-    }
     let keeps_apart =
         |id: &FieldDescriptor| is_call_id(id) && plan.alone_if().iter().any(|it| it.0 == id.name());
-    notes.extend(
-        single
-            .input()
-            .fields()
-            .filter(keeps_apart)
-            .map(|id| suggest_call_id(id.name())),
-    );
-    let has_order = plan.reply().split.is_some() && draft.value_of("reply.match").is_none();
-    if has_order {
-        notes.push(BY_POSITION.into());
+    let request = single.input();
+    let ids = request.fields().filter(keeps_apart);
+    Candidate {
+        weakness: draft.doubts.len() + roles::misfit(batch, &plan),
+        notes: ids.map(|id| suggest_call_id(id.name())).collect(),
+        only_lists: None,
+        draft,
+        plan,
     }
-    for warning in &plan.shape().warnings {
-        // Quote the warning instead of applying its remedy, which is a promise that only the
-        // service's owner can make.
-        notes.push(format!(
-            "About the first draft (`ferry check` warns if it still holds): {warning}"
-        ));
-    }
-    DraftedRule::observed(single, draft, notes)
 }

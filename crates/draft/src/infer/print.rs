@@ -1,87 +1,136 @@
-//! Prints a drafted rule as YAML, both for `ferry init` to write and for the loader to check.
+//! Prints a drafted rule as YAML, for `ferry init`.
 
 use super::{
-    draft::{InShort, Key},
+    draft::{InShort, Setting},
+    lines::Line,
+    questions::Block,
+    remarks::MARK,
     rule::DraftedRule,
 };
+use crate::edit::wrap;
 
 /// The width at which comments wrap.
 const COLUMNS: usize = 100;
+/// The indentations of an item of `methods`, of its keys, and of the keys under its `reply`.
+const ITEM: &str = "  ";
+const RULE: &str = "    ";
+const REPLY: &str = "      ";
 
 /// How many comments a drafted policy has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Style {
-    /// Comments explain the settings.
+    /// Comments also explain the settings, and what a wrong answer costs.
     Explained,
-    /// The policy has only the comments that are worth keeping in version control.
+    /// The policy has only its questions, and the comments that are worth keeping.
     Short,
 }
 
 impl DraftedRule {
-    /// Returns the rule as an item of `methods`, with its doubts and notes as comments above it.
+    /// Returns the rule as an observed item of `methods`, with its doubts and questions as
+    /// comments.
     pub fn yaml(&self, style: Style) -> String {
         let mut text = String::new();
         if let Some(doubts) = self.doubts() {
-            text += &comment(&format!("Check before you enforce it: {doubts}."), "  ");
+            text += &remark(&format!("Check before you enforce it: {doubts}."), ITEM);
         }
         if style == Style::Explained {
-            text.extend(self.notes.iter().map(|note| comment(note, "  ")));
+            text.extend(self.notes.iter().map(|note| remark(note, ITEM)));
             if let Some(why) = &self.only_lists {
-                text += &comment(&format!("Only lists merge: {why}."), "  ");
+                text += &comment("#", &format!("Only lists merge: {why}."), ITEM);
             }
         }
-        text += &format!("  - selector: {}\n", self.selector);
-        text += &format!("    mode: {}\n", self.mode.name());
-        let mut reply = Vec::new();
-        for key in &self.draft.keys {
-            match key.path.strip_prefix("reply.") {
-                Some(name) => reply.push((name, key)),
-                None => text += &commented(key.path, key, "    ", style),
-            }
-        }
+        text += &format!("{ITEM}- selector: {}\n", self.selector);
+        text += &format!("{RULE}mode: observe\n");
+        let settings = self.draft.settings.iter();
+        let (reply, others): (Vec<_>, Vec<_>) = settings.partition(|it| line(it).is_in_reply);
+        text.extend(others.iter().map(|it| setting(it, RULE, style)));
+        text += &self.commented_lines(false, RULE, style);
         if reply.is_empty() {
-            return text;
+            return text + &self.commented_reply(style);
         }
-        match style {
-            Style::Explained => {
-                text += "    reply:\n";
-                for (name, key) in reply {
-                    text += &commented(name, key, "      ", style);
+        text += &format!("{RULE}reply:\n");
+        text.extend(reply.iter().map(|it| setting(it, REPLY, style)));
+        text + &self.commented_lines(true, REPLY, style)
+    }
+
+    /// Returns the questions whose answers belong in the `reply` section, or else the others. Each
+    /// is followed by its commented lines.
+    fn commented_lines(&self, is_in_reply: bool, indent: &str, style: Style) -> String {
+        let mut text = String::new();
+        for block in &self.blocks {
+            let lines = block.lines.merged(is_in_reply);
+            if lines.is_empty() {
+                continue;
+            }
+            text += &questions(block, indent, style);
+            for line in lines {
+                // Uncommenting a key that the rule already has would give invalid YAML.
+                if self.draft.written().shares_key_with(&line.clone().into()) {
+                    text += &remark(&format!("If so, add this to the key above: {line}"), indent);
+                } else {
+                    text += &format!("{indent}# {line}\n");
                 }
             }
-            Style::Short => {
-                let pairs = reply
-                    .iter()
-                    .map(|(name, key)| format!("{name}: {}", key.value));
-                text += &format!("    reply: {{{}}}\n", Vec::from_iter(pairs).join(", "));
+        }
+        text
+    }
+
+    /// Returns the questions about the reply of a rule that has no `reply` section. One line
+    /// answers them all.
+    fn commented_reply(&self, style: Style) -> String {
+        let (mut text, mut pairs) = (String::new(), Vec::new());
+        for block in &self.blocks {
+            let lines = block.lines.merged(true);
+            if !lines.is_empty() {
+                text += &questions(block, RULE, style);
+                pairs.extend(lines.iter().map(Line::to_string));
             }
+        }
+        if !pairs.is_empty() {
+            text += &format!("{RULE}# reply: {{{}}}\n", pairs.join(", "));
         }
         text
     }
 }
 
-/// Returns the line that sets `key` under this `name`, with its comments.
-fn commented(name: &str, key: &Key, indent: &str, style: Style) -> String {
+fn line(setting: &Setting) -> Line {
+    Line::of(setting.key, setting.value.clone())
+}
+
+fn questions(block: &Block, indent: &str, style: Style) -> String {
+    let mut text = String::new();
+    for question in &block.questions {
+        text += &match (style, question.cost) {
+            (Style::Explained, Some(cost)) => remark(&format!("{} {cost}", question.text), indent),
+            _ => remark(&question.text, indent),
+        };
+    }
+    text
+}
+
+/// Returns the line of a written `setting`, with its comments.
+fn setting(setting: &Setting, indent: &str, style: Style) -> String {
     let mut above = String::new();
     let mut beside = String::new();
-    for own in &key.comments {
+    for own in &setting.comments {
         match (style, own.in_short) {
-            (Style::Explained, _) | (_, InShort::Kept) => above += &comment(&own.text, indent),
+            (_, InShort::UntilVerified) => above += &remark(&own.text, indent),
+            (Style::Explained, _) | (_, InShort::Kept) => above += &comment("#", &own.text, indent),
             (Style::Short, InShort::Beside(text)) => beside = format!("  # {text}"),
             (Style::Short, InShort::Dropped) => {}
         }
     }
-    format!("{above}{indent}{name}: {}{beside}\n", key.value)
+    format!("{above}{indent}{}{beside}\n", line(setting))
 }
 
-/// Wraps `text` into YAML comment lines.
-fn comment(text: &str, indent: &str) -> String {
-    let mut lines = vec![format!("{indent}#")];
-    for word in text.split_whitespace() {
-        match lines.last_mut() {
-            Some(line) if line.len() + word.len() < COLUMNS => *line += &format!(" {word}"),
-            _ => lines.push(format!("{indent}# {word}")),
-        }
-    }
-    lines.join("\n") + "\n"
+/// Wraps `text` into comment lines that `ferry verify --write` removes once they are settled.
+pub fn remark(text: &str, indent: &str) -> String {
+    comment(MARK, text, indent)
+}
+
+/// Wraps `text` into comment lines that begin with `mark`. The text may quote a server, so every
+/// character that could break or reorder a line becomes a space.
+fn comment(mark: &str, text: &str, indent: &str) -> String {
+    let lines = wrap(text, COLUMNS - indent.len() - mark.len() - 1);
+    String::from_iter(lines.iter().map(|line| format!("{indent}{mark} {line}\n")))
 }

@@ -1,102 +1,142 @@
-//! Removes stale comments that `ferry init` wrote into a user's policy. Used by
-//! `ferry verify --write`.
+//! Reads the *remarks* that `ferry init` leaves in a policy, and removes those that are settled.
+//! Used by `ferry verify`.
 //!
-//! A comment is recognized as ferry's only by a wording that some release has written. Users' files
-//! keep old wordings indefinitely, so this list is separate from the strings that `init` prints.
-//! When such a string changes, add the new wording here and keep the old one.
+//! A remark is a run of comments that begin with `#?`. If it is a question, the commented settings
+//! right below it are ferry's guess at the answer:
+//!
+//! ```yaml
+//! #? Which calls can affect each other?
+//! # apart_by: [id]
+//! ```
+//!
+//! Only the mark and the keys are read, so the wording is free to change.
 
-use std::sync::LazyLock;
+use std::ops::Range;
 
-use regex::Regex;
+use ferry_policy::{GapKind, Method, Mode, Policy, rule_starts};
 
-use ferry_policy::{Method, Mode, Policy, rule_starts};
+use crate::edit::{Edit, Key, PolicyFile, parse};
 
-/// The maximum number of lines of one wrapped comment.
-const MAX_LINES: usize = 12;
+pub(super) const MARK: &str = "#?";
 
-/// The comments at the top of a drafted policy. They are removed once any rule has passed `verify`.
-const HEAD: [&str; 5] = [
-    "Written by `ferry init`, from names and types alone.",
-    "In observe mode all calls are forwarded, and /plan forecasts the batches.",
-    "Methods in enforce mode are batched, and all others are forwarded.",
-    "`ferry verify --write` tests it at a staging server, and enforces what passes.",
-    "Only you can say that a batch of writes is one transaction: `verify` asks, or takes --atomic METHOD.",
-];
-/// The comments on a rule that are removed once that rule has passed `verify`.
-const UNTIL_VERIFIED: [&str; 2] = [
-    "Parts go by position. Only `ferry verify` can confirm that the server keeps their order.",
-    "A guess. Enforce it only after `ferry verify` has compared both forms.",
-];
-
-static CALL_ID: LazyLock<Regex> = LazyLock::new(|| {
-    pattern(concat!(
-        r"^Calls that set \S+ do not merge\. If it only names a call, and is neither a key nor an ",
-        r"idempotency key, take it out of any unbatchable_if and add: call_id: \S+$"
-    ))
-});
-static DOUBT: LazyLock<Regex> =
-    LazyLock::new(|| pattern(r"^Check before you enforce it: ([^.]|\.\S)+\.$"));
-static WARNING: LazyLock<Regex> = LazyLock::new(|| {
-    pattern(
-        r"^About the first draft \(`ferry check` warns if it still holds\): (.*(match: position|ABORTED\]\}|or reply\.errors|that are ok|that mean stored|or tensors|subresponse_field: \S+))$",
-    )
-});
-
-fn pattern(text: &str) -> Regex {
-    Regex::new(text).expect("the patterns of this file are valid")
+/// One remark in a policy's text.
+struct Remark {
+    /// Its lines, counted from 0, with those of the guesses.
+    lines: Range<usize>,
+    /// The selector of its rule, or `None` for a remark on the whole policy.
+    selector: Option<String>,
+    guesses: Vec<Edit>,
 }
 
-/// Returns `text`, the source of `policy`, without its stale comments. `verified` has the selectors
-/// of the methods that `ferry verify` has verified.
+/// Returns the settings that the commented lines of the rule for `selector` offer.
+pub fn guesses(text: &str, selector: &str) -> Vec<Edit> {
+    let mut own = remarks(text);
+    own.retain(|remark| remark.selector.as_deref() == Some(selector));
+    Vec::from_iter(own.into_iter().flat_map(|remark| remark.guesses))
+}
+
+/// Returns `text`, the source of `policy`, without its settled remarks. `verified` has the
+/// selectors of the methods that `ferry verify` has verified.
+///
+/// A question is settled once it is answered, and any other remark once its rule is verified and
+/// enforced.
 pub fn without_stale_remarks(text: &str, policy: &Policy, verified: &[&str]) -> String {
-    let lines = Vec::from_iter(text.split_inclusive('\n'));
+    let file = PolicyFile::new(text.to_owned());
     let has_passed =
         |rule: &Method| rule.mode == Mode::Enforce && verified.contains(&&rule.path[1..]);
-    let starts = rule_starts(text).unwrap_or_default();
-    let mut kept = String::new();
-    let mut place = 0;
-    while let Some(line) = lines.get(place) {
-        let comments = Vec::from_iter(
-            lines[place..]
-                .iter()
-                .map_while(|line| line.trim().strip_prefix('#'))
-                .map(str::trim),
-        );
-        // A comment belongs to the rule that starts right below it, or else to the enclosing rule.
-        let next_line = (place + comments.len() + 1) as u64;
-        let start = starts.iter().rfind(|(line, _)| *line <= next_line);
-        let selector = start.map(|(_, selector)| &**selector);
-        let rule = policy
-            .methods
-            .iter()
-            .find(|rule| Some(&rule.path[1..]) == selector);
-        let is_stale = |count: &usize| {
-            let comment = comments[..*count].join(" ");
-            match rule {
-                Some(rule) => is_outdated(&comment, rule, has_passed(rule)),
-                None => HEAD.contains(&&*comment) && policy.methods.iter().any(has_passed),
-            }
+    let is_settled = |remark: &Remark| {
+        let mut keys = remark.guesses.iter().map(|guess| guess.key);
+        let Some(selector) = &remark.selector else {
+            return remark.guesses.is_empty() && policy.methods.iter().any(has_passed)
+                || keys.any(|key| file.get_top(key).is_some());
         };
-        if let Some(count) = (1..=comments.len().min(MAX_LINES)).find(is_stale) {
-            place += count;
-        } else {
-            kept += line;
-            place += 1;
+        let mut rules = policy.methods.iter();
+        let Some(rule) = rules.find(|rule| rule.path[1..] == **selector) else {
+            return false;
+        };
+        if remark.guesses.is_empty() {
+            return has_passed(rule);
         }
-    }
-    kept
+        keys.clone().any(|key| file.get(selector, key).is_some())
+            || !keys.any(|key| may_be_needed(key, rule, policy))
+    };
+    let mut settled = remarks(text);
+    settled.retain(is_settled);
+    let lines = text.split_inclusive('\n').enumerate();
+    let kept = lines.filter(|(place, _)| settled.iter().all(|it| !it.lines.contains(place)));
+    kept.map(|(_, line)| line).collect()
 }
 
-fn is_outdated(comment: &str, rule: &Method, has_passed: bool) -> bool {
-    let rules = rule.plan.shape();
-    if let Some(found) = WARNING.captures(comment) {
-        let is_one = !found[1].contains("About the first draft");
-        return is_one
-            && !rules
-                .warnings
-                .iter()
-                .any(|warning| found[1].starts_with(&**warning));
+/// Returns whether `rule`, which lacks `key`, could still use it.
+fn may_be_needed(key: Key, rule: &Method, policy: &Policy) -> bool {
+    let mut gaps = policy.gaps(&rule.path).iter().map(|gap| gap.kind);
+    let is_read = rule.plan.shape().read;
+    match key {
+        Key::Deduplicate => is_read,
+        Key::EntryKey | Key::Sort => !is_read,
+        Key::Discriminators => !policy.cautions(&rule.path).is_empty(),
+        Key::Lacks if !rule.plan.reply().lacks.is_empty() => true,
+        Key::ApartBy => gaps.any(|gap| gap == GapKind::Conflicts),
+        Key::Match => gaps.any(|gap| gap == GapKind::Match),
+        // One answer about the reply can raise another question about it.
+        _ => gaps.any(|gap| gap != GapKind::Conflicts),
     }
-    rules.has_call_id() && CALL_ID.is_match(comment)
-        || has_passed && (UNTIL_VERIFIED.contains(&comment) || DOUBT.is_match(comment))
+}
+
+fn remarks(text: &str) -> Vec<Remark> {
+    let lines = Vec::from_iter(text.lines());
+    let starts = rule_starts(text).unwrap_or_default();
+    let starts = Vec::from_iter(starts.into_iter().filter_map(|(line, selector)| {
+        let place = usize::try_from(line).ok()? - 1;
+        Some((place, *lines.get(place)?, ferry_policy::selector(&selector)))
+    }));
+    let is_marked = |line: &&&str| line.trim_start().starts_with(MARK);
+    let mut found = Vec::new();
+    let mut end = 0;
+    while let Some(skipped) = lines[end..].iter().position(|line| is_marked(&line)) {
+        let start = end + skipped;
+        end = start + lines[start..].iter().take_while(is_marked).count();
+        let indent = indent(lines[start], &[' ']);
+        // A remark belongs to the rule that it is indented under, or else to the rule below it.
+        let comments = lines[start..].iter();
+        let below = start + comments.take_while(|it| it.trim().starts_with('#')).count();
+        let rule = starts.iter().rfind(|(place, line, _)| {
+            let is_inside = *place < start && indent >= self::indent(line, &[' ', '-']);
+            is_inside || *place == below && indent <= self::indent(line, &[' '])
+        });
+        let section = match rule {
+            None => Some(Key::Metadata),
+            Some((_, line, _)) => (indent > self::indent(line, &[' ', '-'])).then_some(Key::Reply),
+        };
+        let mut guesses = Vec::new();
+        while let Some(edits) = lines.get(end).and_then(|line| offered(line, section)) {
+            guesses.extend(edits);
+            end += 1;
+        }
+        found.push(Remark {
+            lines: start..end,
+            selector: rule.map(|(_, _, selector)| selector.clone()),
+            guesses,
+        });
+    }
+    found
+}
+
+/// Returns the number of `fillers` at the start of `line`.
+fn indent(line: &str, fillers: &[char]) -> usize {
+    line.len() - line.trim_start_matches(fillers).len()
+}
+
+/// Returns the settings in a commented `line` under `section`, or `None` if it is any other line.
+fn offered(line: &str, mut section: Option<Key>) -> Option<Vec<Edit>> {
+    let mut settings = parse(line.trim().strip_prefix("# ")?).ok()?;
+    if let Some(reply) = settings.get_mut(Key::Reply.name()) {
+        settings = reply.take();
+        section = Some(Key::Reply);
+    }
+    let edit = |(name, value): (&String, &serde_json::Value)| {
+        let path = section.map_or_else(|| name.clone(), |section| format!("{section}.{name}"));
+        Some(Edit::set(Key::at(&path)?, value.clone()))
+    };
+    settings.as_object()?.iter().map(edit).collect()
 }

@@ -15,9 +15,9 @@ use super::{
     keys::{self, Match},
     legacy, reads,
 };
+use crate::edit::Key;
 use ferry_policy::vocabulary::{Name, Verb};
 
-const IF_MISSING: &str = "What a caller gets if the reply has nothing for its entry.";
 const NOT_EVIDENT: &str = "nothing says that the items of its list are independent calls";
 
 /// A list, a map or a stream in the batch's reply that may hold the parts.
@@ -91,7 +91,7 @@ impl Pairing<'_> {
         // draft with `reply.replicate`, which copies those lists to every caller.
         if !self.is_twin() && all.len() < 2 {
             let doubt = "every caller gets all lists that lie deeper in the reply";
-            let copied = |draft: &Draft| draft.clone().key("reply.replicate", "true").doubt(doubt);
+            let copied = |draft: &Draft| draft.clone().guess(Key::Replicate, true).doubt(doubt);
             drafts.extend(drafts.iter().map(copied).collect::<Vec<_>>());
         }
         drafts.extend(self.without_switched_lists(&all));
@@ -148,7 +148,7 @@ impl Pairing<'_> {
             format!("every caller gets all {others}, which should be empty without their flag");
         let matches = pairing.matches(parts);
         let drafts = matches.iter().flat_map(|it| pairing.split(parts, Some(it)));
-        let copied = |draft: Draft| draft.key("reply.replicate", "true").doubt(&doubt);
+        let copied = |draft: Draft| draft.guess(Key::Replicate, true).doubt(&doubt);
         drafts.map(copied).collect()
     }
 
@@ -237,7 +237,7 @@ impl Pairing<'_> {
                 parts.field
             ));
         }
-        draft = draft.key("reply.subresponse_field", &parts.field);
+        draft = draft.set(Key::SubresponseField, &*parts.field);
         if let Some(matched) = matched {
             if is_read
                 && !self.is_twin()
@@ -248,7 +248,7 @@ impl Pairing<'_> {
                     parts.field
                 ));
             }
-            draft = draft.key("reply.match", &matched.yaml);
+            draft = draft.guess(Key::Match, matched.value.clone());
         } else if self.own_name().has_verb(Verb::Update)
             && let Some(id) = keys::lone_call_id(self.entries, &parts.kind)
         {
@@ -280,14 +280,16 @@ impl Pairing<'_> {
     /// Completes `draft` for a list method, whose callers get a reply of the same type with only
     /// their own parts.
     fn of_own_list(&self, mut draft: Draft, parts: &Parts, is_keyed_read: bool) -> Draft {
-        // A direct call may fail with NOT_FOUND if it finds nothing, which a shared batch would
-        // hide. So a call that gets no part is resent unbatched.
         let name_of_list = Name::of(&parts.field);
-        if is_keyed_read && !name_of_list.is_failure() && !name_of_list.is_absence() {
-            draft = draft.comment(IF_MISSING).key("reply.missing", "alone");
+        if name_of_list.is_failure() || name_of_list.is_absence() {
+            draft = draft.guess(Key::Missing, "empty");
+        } else if is_keyed_read {
+            // A direct call may fail with NOT_FOUND if it finds nothing, which a shared batch would
+            // hide. So a call that gets no part is resent unbatched.
+            draft = draft.guess(Key::Missing, "alone");
         }
         if let Some(list) = self.status_list(parts) {
-            draft = draft.key("reply.status_field", list.name());
+            draft = draft.guess(Key::StatusField, list.name());
         }
         if let Some(field) = &self.entries.old_result {
             draft = legacy::with_old_result(draft, field);
@@ -340,7 +342,7 @@ impl Pairing<'_> {
             _ => None,
         };
         if let Some(missing) = missing {
-            draft = draft.comment(IF_MISSING).key("reply.missing", missing);
+            draft = draft.guess(Key::Missing, missing);
         }
         let outer = singles(&Kind::Message(self.batch.output()));
         let is_outer = |field: &&FieldDescriptor| {
@@ -349,10 +351,9 @@ impl Pairing<'_> {
         };
         let filled: Vec<_> = own.iter().filter(is_outer).cloned().collect();
         if !filled.is_empty() {
-            let comment = "Callers get these values of the whole batch.";
-            draft = draft.comment(comment).key("reply.fill", by_name(&filled));
+            draft = draft.guess(Key::Fill, by_name(&filled));
         }
-        let with_status = status.map(|status| draft.clone().key("reply.status_field", status));
+        let with_status = status.map(|status| draft.clone().guess(Key::StatusField, status));
         let shapes = |draft| shapes(&draft, &list, &parts.kind, &reply);
         let is_text = |field: &FieldDescriptor| is_single(field) && field.kind() == Kind::String;
         let has_other_status = status.is_some() && !chosen.is_some_and(is_text);
@@ -382,15 +383,15 @@ fn shapes(draft: &Draft, list: &Name, part: &Kind, reply: &Kind) -> Vec<Draft> {
         return vec![draft.clone()];
     }
     let mut shapes = Vec::new();
-    shapes.extend(holder(&of_part, reply).map(|it| draft.clone().key("reply.unwrap", it)));
-    shapes.extend(holder(&own, part).map(|it| draft.clone().key("reply.wrap", it)));
+    shapes.extend(holder(&of_part, reply).map(|it| draft.clone().set(Key::Unwrap, it)));
+    shapes.extend(holder(&own, part).map(|it| draft.clone().set(Key::ReplyWrap, it)));
     shapes.push(draft.clone());
     let is_record =
         |it: &&FieldDescriptor| it.kind().as_message().is_some() && !name(it).is_status();
     for inner in of_part.iter().filter(is_record) {
-        let unwrapped = draft.clone().key("reply.unwrap", inner.name());
+        let unwrapped = draft.clone().set(Key::Unwrap, inner.name());
         let outer = holder(&own, &inner.kind());
-        shapes.extend(outer.map(|it| unwrapped.clone().key("reply.wrap", it)));
+        shapes.extend(outer.map(|it| unwrapped.clone().set(Key::ReplyWrap, it)));
         shapes.push(unwrapped);
     }
     shapes

@@ -1,5 +1,5 @@
-//! Finds the fields of a method's messages that have no role in its rule. `ferry init` enforces a
-//! rule only if there are none, and `ferry verify` tests them or asks about them.
+//! Finds the fields of a method's messages that have no role in its rule. `ferry init` doubts a
+//! rule whose requests have any, and `ferry verify` tests them or asks about them.
 //! `docs/dev/init.md` lists the roles.
 //!
 //! The loader already accounts for the single request: each of its fields is in the entry, is
@@ -71,69 +71,14 @@ pub(super) fn doubts(
             )
         },
     );
-    let (mut copied, dropped): (Vec<_>, _) = beside_the_parts(batch, plan)
-        .into_iter()
-        .partition(|field: &String| reaches_callers(field, plan));
-    if copied.is_empty() {
-        copied = shared_result(plan);
-    }
-    doubt(copied, |fields| {
-        format!(
-            "every caller gets the {fields} of the whole batch (enforce it if callers do not rely on that)"
-        )
-    });
-    doubt(dropped, |fields| {
-        format!(
-            "ferry would drop the batch's {fields} (enforce it if that says nothing about the calls' results)"
-        )
-    });
-    let counts = plan.shape().known.counts.iter();
-    doubt(
-        counts.map(|count| count.at.name.clone()).collect(),
-        |fields| {
-            format!(
-                "all calls of a batch would fail unless its {fields} shows that every entry succeeded (list it \
-             under reply.drop if it reports no failures)"
-            )
-        },
-    );
-    let (fillable, absent) = Unaccounted::lost(plan)
-        .into_iter()
-        .partition(|field| plan.shape().fillable.iter().any(|(_, to)| to == field));
-    doubt(absent, |fields| {
-        format!(
-            "callers would not get {fields} (no policy can supply it, so add it to reply.lacks only if they do not read that)"
-        )
-    });
-    doubt(fillable, |fields| {
-        format!(
-            "callers would not get {fields} (fill it with reply.fill, or add it to reply.lacks if they do not read that)"
-        )
-    });
-    doubt(plan.shape().unread_errors.clone(), |fields| {
-        format!("{fields} may report failures (name it under reply.errors or reply.status_field)")
-    });
     doubts
 }
 
-/// Returns the fields, other than statuses, that all callers would share in the reply to a write
-/// without parts. They are the write's only result, so even a harmless name such as `time` does not
-/// excuse them.
-fn shared_result(plan: &Plan) -> Vec<String> {
-    let (reply, rules) = (plan.reply(), plan.shape());
-    if rules.read || reply.split.is_some() {
-        return Vec::new();
-    }
-    let is_status = |field: &String| {
-        rules.errors.iter().any(|it| is_within(&it.name, field))
-            || Name::of(field).is_part_of_status()
-    };
-    reply
-        .for_all
-        .iter()
-        .filter(|field| !is_status(field))
-        .cloned()
-        .collect()
+/// Returns for how many of these reasons `plan` is a poor fit for the reply of `batch`: some of the
+/// batch's values have no role, and callers lose some of their own.
+pub(super) fn misfit(batch: &MethodDescriptor, plan: &Plan) -> usize {
+    let without_role = [beside_the_parts(batch, plan), Unaccounted::lost(plan)];
+    without_role.iter().filter(|it| !it.is_empty()).count()
 }
 
 /// The fields that have no role in a rule. A trial proves nothing about such a field if the samples
@@ -181,19 +126,15 @@ impl Unaccounted {
     /// Finds the fields of `method` to which `plan` gives no role.
     pub fn of(method: &MethodDescriptor, plan: &Plan) -> Self {
         let rules = plan.shape();
-        // Skip statuses, summaries and page tokens, which the trials with invalid and absent
+        // Skip statuses and page tokens, which the trials with invalid and absent
         // entries test. Skip lists too.
         let is_value = |path: &String| {
             let is_list = method
                 .output()
                 .get_field_by_name(path)
                 .is_some_and(|field| !is_single(&field));
-            let is_summary = rules
-                .summaries
-                .iter()
-                .any(|summary| summary.error.name == *path);
             let is_page = rules.more.iter().any(|sign| sign.name == *path);
-            !is_list && !is_summary && !is_page && !Name::of(path).mentions_status()
+            !is_list && !is_page && !Name::of(path).mentions_status()
         };
         let mut in_reply = beside_the_parts(method, plan);
         in_reply.retain(|path| reaches_callers(path, plan) && is_value(path));
@@ -351,12 +292,7 @@ fn beside_the_parts(batch: &MethodDescriptor, plan: &Plan) -> Vec<String> {
     let outside = |path: &String| {
         let mut unsplit = reply.for_all.iter().chain(&reply.unread);
         let is_filled = |shape: &SplitShape| shape.fill.iter().any(|fill| fill.from_name == *path);
-        unsplit.any(|field| field == path)
-            || reply.split.iter().any(is_filled)
-            || rules
-                .summaries
-                .iter()
-                .any(|it| is_within(&it.error.name, path))
+        unsplit.any(|field| field == path) || reply.split.iter().any(is_filled)
     };
     let parts = match &rules.parts_holder {
         Some(holder) => format!("{}.*", holder.name),
@@ -381,7 +317,6 @@ fn without_role(
     found: &mut Vec<String>,
 ) {
     let (rules, words) = (plan.shape(), name(field));
-    let is_summary = rules.summaries.iter().any(|it| it.error.name == path);
     let is_read_status = rules.errors.iter().any(|it| is_within(&path, &it.name));
     // If a write's reply has no parts, each caller takes the whole reply for its own result. But a
     // status in that reply may be about just one entry, and a version may reflect the writes of all
@@ -396,8 +331,7 @@ fn without_role(
     // A list of missing keys is not needed, since a read that gets no part is resent unbatched.
     let lists_misses =
         rules.read && plan.wrap().is_some() && field.is_list() && words.lists_misses();
-    if !is_summary
-        && !is_new_version
+    if !is_new_version
         && (is_read_status || completes_status || lists_misses || is_serving_metadata(field))
     {
         return;

@@ -1,13 +1,12 @@
 //! The results of inference as data: the drafted rules, and the methods that were left out.
 //! `ferry init` filters and prints them.
 
-use prost_reflect::MethodDescriptor;
-
 use super::{
     draft::{Doubt, Draft},
-    fields::selector,
+    questions::Block,
 };
-use ferry_policy::Mode;
+use crate::edit::Key;
+use ferry_policy::Method;
 
 /// The rules that were inferred from descriptors.
 #[derive(Debug, Default)]
@@ -15,7 +14,7 @@ use ferry_policy::Mode;
 pub struct Drafts {
     /// The rules of the methods that can batch.
     pub rules: Vec<DraftedRule>,
-    /// Further rules, in observe mode, that merge equal calls of the reads that cannot batch.
+    /// Further rules that merge equal calls of the reads that cannot batch.
     pub equal_reads: Vec<DraftedRule>,
     /// The selectors of the methods that cannot batch, each with the reason.
     pub skipped: Vec<(String, String)>,
@@ -35,13 +34,12 @@ impl Drafts {
         let targets = self
             .rules
             .iter()
-            .filter_map(|rule| rule.draft.value_of("call"));
+            .filter_map(|rule| rule.draft.value_of(Key::Call)?.as_str());
         let targets = Vec::from_iter(targets.map(str::to_owned));
         self.retain(|selector| targets.iter().all(|target| target != selector));
     }
 
-    /// Returns the selectors of the rules that stay in observe mode until a person has reviewed
-    /// them, each with its doubts.
+    /// Returns the selectors of the rules that a person should review, each with its doubts.
     pub fn doubtful(&self) -> Vec<(String, String)> {
         let doubted = |rule: &DraftedRule| Some((rule.selector.clone(), rule.doubts()?));
         self.rules.iter().filter_map(doubted).collect()
@@ -52,27 +50,25 @@ impl Drafts {
 #[derive(Debug)]
 pub struct DraftedRule {
     pub(super) selector: String,
-    pub(super) mode: Mode,
     pub(super) draft: Draft,
+    /// The rule's questions, with the guessed answers.
+    pub(super) blocks: Vec<Block>,
+    /// The rule as it loads if those guesses are right.
+    pub(super) as_guessed: Method,
     /// Comments on the whole rule.
     pub(super) notes: Vec<String>,
     pub(super) only_lists: Option<String>,
 }
 
 impl DraftedRule {
-    pub(super) fn observed(method: &MethodDescriptor, draft: Draft, notes: Vec<String>) -> Self {
-        Self {
-            selector: selector(method),
-            mode: Mode::Observe,
-            draft,
-            notes,
-            only_lists: None,
-        }
-    }
-
     /// Returns the rule's method, as `package.Service/Method`.
     pub fn selector(&self) -> &str {
         &self.selector
+    }
+
+    /// Returns whether the rule has `read: true`.
+    pub fn is_read(&self) -> bool {
+        self.as_guessed.plan.shape().read
     }
 
     /// Returns why the rule leaves the calls of legacy clients unbatched, if the request seems to

@@ -1,21 +1,20 @@
-//! Finds the key of a write's entries, and drafts the settings that depend on it. `sort` keeps
-//! batches from deadlocking on row locks, and `on_duplicate_key` puts two deletes of one record
-//! into different batches.
+//! Guesses the key of a write's entries, and whether batches may be sorted by it. `sort` keeps
+//! batches from deadlocking on row locks.
 
 use ferry_wire::{Matching, Shape};
 use prost_reflect::{FieldDescriptor, Kind, MethodDescriptor};
 
 use super::{
     composite::read_key,
-    draft::{Draft, InShort},
+    draft::Draft,
     entries::Entries,
     fields::{is_call_id, name, singles},
 };
+use crate::edit::Key;
 use ferry_policy::vocabulary::{Name, Verb, find_row_key};
 
-/// Returns `draft` with `sort`, and with `entry_key` and `on_duplicate_key` where needed. `rules`
-/// are the result of loading `draft`. Returns `None` for a read, for writes whose order may matter,
-/// and if no key is found.
+/// Returns `draft` with guesses for `entry_key` and `sort`. `rules` are the result of loading
+/// `draft`. Returns `None` for a read, for writes whose order may matter, and if no key is found.
 pub(super) fn keyed(
     draft: &Draft,
     rules: &Shape,
@@ -38,9 +37,9 @@ pub(super) fn keyed(
     if !deletes && names.any(Name::is_sequence) {
         return None;
     }
-    let mut draft = draft.clone();
-    let is_matched = matches!(rules.matching, Matching::Key(_)) && rules.generated_id.is_none();
-    if !is_matched {
+    let key = if let (Matching::Key(pairs), None) = (&rules.matching, rules.generated_id) {
+        Vec::from_iter(pairs.iter().map(|pair| pair.entry.name.clone()))
+    } else {
         let key = row_key(&entries.fields, &own).or_else(|| inner_key(&entries.fields, &own));
         let mut key = key.or_else(|| first_value(entries).filter(|_| deletes))?;
         // The id of another record may follow the key, and writes may change it. So keep only
@@ -50,22 +49,18 @@ pub(super) fn keyed(
         if let Some(read_by) = first.and_then(|first| read_key(single, first)) {
             key.retain(|field| is_scope(field) || read_by.contains(field));
         }
-        draft = draft.key("entry_key", format!("[{}]", key.join(", ")));
-    }
-    // Matching by key already keeps entries with equal keys in different batches.
-    if deletes && !is_matched {
-        let why = "Of two deletes of one record, only the first may succeed.";
-        draft = draft.comment(why).key("on_duplicate_key", "next_batch");
-    }
-    let why =
-        "Sorted batches do not deadlock on row locks. Remove it if the order of entries matters.";
-    let short = InShort::Beside("prevents deadlocks; remove it if the order of entries matters");
-    Some(draft.comment_with(why, short).key("sort", "true"))
+        key
+    };
+    Some(
+        draft
+            .clone()
+            .guess(Key::EntryKey, key)
+            .guess(Key::Sort, true),
+    )
 }
 
 /// Returns a fallback key for a delete: the entry itself if it is a scalar, or else its leading
-/// scopes and the next string or number. A key that is too short is safe, since it only separates
-/// more deletes than necessary.
+/// scopes and the next string or number.
 fn first_value(entries: &Entries) -> Option<Vec<String>> {
     if entries.kind.as_message().is_none() {
         return Some(vec![".".to_owned()]);

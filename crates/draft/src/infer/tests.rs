@@ -1,6 +1,7 @@
 //! Tests how `ferry init` prints its draft rules, and which `reply` settings and advice it drafts.
 
 use super::*;
+use crate::tests::uncommented;
 use ferry_policy::Policy;
 
 struct Service {
@@ -32,7 +33,7 @@ impl Service {
     }
 
     fn drafts(&self) -> Drafts {
-        Drafts::of(&self.descriptors, true, |_| true)
+        Drafts::of_services(&self.descriptors, |_| true)
     }
 
     fn policy(&self, item: &str) -> (String, Policy) {
@@ -44,8 +45,9 @@ impl Service {
 
 #[test]
 fn only_a_doubt_for_the_owner_holds_samples_back() {
-    for (reply, is_held_back) in [("", false), ("int32 total = 1;", true)] {
-        let service = Service::legacy(reply, "");
+    let types = "message In { repeated Seat seats = 1; } message Out { int32 total = 1; }";
+    for (method, is_held_back) in [("SaveSeats", false), ("SaveSeatsAndClose", true)] {
+        let service = Service::new(&format!("rpc {method}(In) returns (Out);"), types);
         let drafts = service.drafts();
         let (_, policy) = service.policy(&drafts.rules[0].yaml(Style::Short));
         let samples = drafts.samples(&policy, &service.descriptors);
@@ -53,64 +55,34 @@ fn only_a_doubt_for_the_owner_holds_samples_back() {
     }
 }
 
-/// Rewording a comment that `ferry init` prints fails this test until `remarks.rs` lists the new
-/// wording.
-#[test]
-fn comments_expire_as_they_are_printed() {
-    let service = Service::legacy("repeated Part parts = 1;", "int32 price = 1;");
-    let mut rule = service.drafts().rules.remove(0);
-    rule.mode = Mode::Enforce;
-    rule.draft
-        .keys
-        .retain(|key| !["unbatchable_if", "sort"].contains(&key.path));
-    rule.draft = rule
-        .draft
-        .key("call_id", "request_id")
-        .key("on_error", "{atomic: true, bisect: [INVALID_ARGUMENT]}")
-        .key("reply.match", "position");
-    let item = rule.yaml(Style::Explained);
-    for item in [item.replace("s.S/SaveSeats", "'s.S/SaveSeats' "), item] {
-        let (text, policy) = service.policy(&item);
-        let unverified = without_stale_remarks(&text, &policy, &[]);
-        assert!(unverified.contains(BY_POSITION), "{unverified}");
-        let verified = without_stale_remarks(&text, &policy, &["s.S/SaveSeats"]);
-        assert!(!verified.contains('#'), "{verified}");
-    }
-}
-
 #[test]
 fn a_code_and_a_text_beside_a_record_are_mapped() {
-    let same = "else: same}, unwrap: seat";
-    for (fields, status, rest, mode) in [
+    let same = "else: same";
+    for (fields, status, rest, is_doubted) in [
         (
             "int32 status_code = 1; string error_message = 2;",
             "error_message",
             same,
-            Mode::Enforce,
+            false,
         ),
-        (
-            "uint32 code = 1; string message = 2;",
-            "code",
-            same,
-            Mode::Enforce,
-        ),
+        ("uint32 code = 1; string message = 2;", "code", same, false),
         (
             "int32 error_code = 1; string error_text = 2;",
             "error_text",
             same,
-            Mode::Observe,
+            true,
         ),
         (
             "enum Code { OK = 0; NOT_FOUND = 1; } Code status = 1; string error = 2;",
             "error",
-            "{code: [status]}",
-            Mode::Enforce,
+            "{code: [status]",
+            false,
         ),
         (
             "int32 zip_code = 1; string error = 2;",
             "error",
-            "error, unwrap: seat",
-            Mode::Observe,
+            "unwrap: seat",
+            false,
         ),
     ] {
         let types = format!(
@@ -121,11 +93,14 @@ fn a_code_and_a_text_beside_a_record_are_mapped() {
         let rule = Service::new(methods, &types).drafts().rules.remove(0);
         let text = rule.yaml(Style::Short);
         assert_eq!(
-            rule.draft.value_of("reply.status_field"),
-            Some(status),
+            rule.draft.value_of(Key::StatusField),
+            Some(&status.into()),
             "{text}"
         );
-        assert!(text.contains(rest) && rule.mode == mode, "{text}");
+        assert!(
+            text.contains(rest) && rule.doubts().is_some() == is_doubted,
+            "{text}"
+        );
     }
 }
 
@@ -153,13 +128,13 @@ fn an_old_result_is_drafted_as_a_guess() {
         (
             BOTH,
             "int32 code = 1; string error = 2;",
-            "legacy: result, status_field: error",
+            "status_field: error",
         ),
     ] {
         let rule = Service::legacy(reply, part).drafts().rules.remove(0);
         let text = rule.yaml(Style::Short);
         assert!(text.contains(keys) && text.contains("lift:"), "{text}");
-        assert!(rule.mode == Mode::Observe && !rule.needs_owner(), "{text}");
+        assert!(rule.doubts().is_some() && !rule.needs_owner(), "{text}");
     }
 }
 
@@ -204,14 +179,14 @@ fn only_a_key_that_can_help_is_advised() {
              message In {{ repeated string ids = 1; {in_request} }} message Out {{ repeated Seat seats = 1; {in_reply} }}"
         );
         let methods = "rpc GetSeat(One) returns (Own); rpc GetSeats(In) returns (Out);";
-        let doubts = Service::new(methods, &types).drafts().rules[0]
-            .doubts()
-            .unwrap();
+        let rule = Service::new(methods, &types).drafts().rules.remove(0);
+        let text = uncommented(&rule.yaml(Style::Short)).replace("\n      #?", "");
+        let doubts = rule.doubts().unwrap();
         assert!(
-            doubts.contains("sets parent") && doubts.contains("get revision"),
-            "{doubts}"
+            doubts.contains("sets parent") && text.contains("lacks: [revision]"),
+            "{text}"
         );
-        assert_eq!(doubts.contains("reply.fill"), can_help, "{doubts}");
+        assert_eq!(text.contains("with reply.fill"), can_help, "{text}");
         assert_eq!(doubts.contains("lift or share"), can_help, "{doubts}");
     }
 }

@@ -48,7 +48,7 @@ fn shared_fields_are_drafted_as_one_key() {
     ] {
         let rule = first(&methods, &types(entry, part)).unwrap();
         assert!(
-            rule.contains(&format!("match: {{key: {{{key}}}, inferred: true}}")),
+            rule.contains(&format!("match: {{key: {{{key}}}}}")),
             "{rule}"
         );
     }

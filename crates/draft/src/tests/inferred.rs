@@ -1,6 +1,26 @@
 //! Tests which rules `ferry init` infers for services of many styles, and which methods it skips.
 
 use super::*;
+use crate::edit::{Key, PolicyFile};
+
+const PROMISES: [Key; 16] = [
+    Key::ApartBy,
+    Key::OnDuplicateKey,
+    Key::OnError,
+    Key::Deduplicate,
+    Key::Sort,
+    Key::Match,
+    Key::Missing,
+    Key::StatusField,
+    Key::Errors,
+    Key::Counts,
+    Key::NoFailure,
+    Key::Shared,
+    Key::Fill,
+    Key::Replicate,
+    Key::Lacks,
+    Key::Independent,
+];
 
 const TYPES: &str = "
     message None {}
@@ -11,8 +31,8 @@ const TYPES: &str = "
     message OneUser { User user = 1; }";
 
 /// Infers the rules for a service with the given `methods`, whose messages are in `TYPES` and
-/// `types`. Panics if the inferred rules do not load.
-pub(super) fn inferred(methods: &str, types: &str, enforce: bool) -> Drafts {
+/// `types`. Panics if a rule has a promise, or if its guesses do not complete it.
+pub(super) fn inferred(methods: &str, types: &str) -> Drafts {
     let home = tempfile::tempdir().unwrap();
     let file = home.path().join("s.proto");
     let proto = format!(
@@ -20,26 +40,43 @@ pub(super) fn inferred(methods: &str, types: &str, enforce: bool) -> Drafts {
          service S {{ {methods} }} {TYPES} {types}"
     );
     std::fs::write(&file, proto).unwrap();
-    let inferred = Drafts::of(&Descriptors::of(&[file], None).unwrap(), enforce, |_| true);
-    let all = items(&inferred.rules);
-    let yaml = format!("version: 2\nupstream: db:1\ndescriptors: s.proto\nmethods:\n{all}");
-    Policy::load(&yaml, &home.path().join("p.yaml")).unwrap_or_else(|it| panic!("{it}\n{yaml}"));
+    let inferred = Drafts::of_services(&Descriptors::of(&[file], None).unwrap(), |_| true);
+    let load = |rules: &str| {
+        let yaml = format!("version: 2\nupstream: db:1\ndescriptors: s.proto\nmethods:\n{rules}");
+        Policy::load(&yaml, &home.path().join("p.yaml"))
+            .unwrap_or_else(|it| panic!("{it}\n{yaml}"));
+        PolicyFile::new(yaml)
+    };
+    let rules = items(&inferred.rules);
+    let written = load(&rules);
+    for rule in &inferred.rules {
+        assert_eq!(written.get(rule.selector(), Key::Mode).unwrap(), "observe");
+        for key in PROMISES {
+            assert_eq!(written.get(rule.selector(), key), None, "{key}: {rules}");
+        }
+    }
+    load(&uncommented(&rules).replace("mode: observe", "mode: enforce"));
     inferred
 }
 
-/// Returns the settings of the first inferred rule on one line, without its selector and comments.
+/// Returns the settings of the first inferred rule on one line, with its guesses. The first word is
+/// `doubted` if the rule has a doubt, and otherwise `sure`.
+///
 /// If the service's first method is skipped, returns the reason as an error.
 pub(super) fn first(methods: &str, types: &str) -> Result<String, String> {
-    let inferred = inferred(methods, types, true);
+    let inferred = inferred(methods, types);
     let name = methods["rpc ".len()..].split('(').next().unwrap();
     let selector = format!("s.S/{name}");
     if let Some((_, why)) = inferred.skipped.iter().find(|it| it.0 == selector) {
         return Err(why.clone());
     }
-    let rule = items(&inferred.rules[..1]);
-    let lines = rule.lines().map(str::trim);
-    let keys: Vec<_> = lines.filter(|line| !line.starts_with(['#', '-'])).collect();
-    Ok(keys.join(" "))
+    let rule = &inferred.rules[0];
+    let is_doubted = inferred.doubtful().iter().any(|it| it.0 == rule.selector());
+    let text = uncommented(&rule.yaml(Style::Explained));
+    let lines = text.lines().map(str::trim);
+    let keys = lines.filter(|line| !line.starts_with(['#', '-']) && !line.starts_with("mode:"));
+    let verdict = if is_doubted { "doubted" } else { "sure" };
+    Ok(Vec::from_iter([verdict].into_iter().chain(keys)).join(" "))
 }
 
 #[test]
@@ -49,29 +86,29 @@ fn twins_and_lists_of_many_shapes_are_found_with_their_keys() {
         (
             "rpc GetUser(Id) returns (User); rpc GetUsers(Ids) returns (Users);",
             "",
-            "mode: enforce call: s.S/GetUsers batched_field: ids lift: {fields: {id: ids}} read: \
-             true deduplicate: false reply: subresponse_field: users match: {key: {.: id}, inferred: true} missing: alone",
+            "sure call: s.S/GetUsers batched_field: ids lift: {fields: {id: ids}} read: \
+             true deduplicate: false reply: subresponse_field: users match: {key: {.: id}} missing: alone",
         ),
         (
             "rpc FetchUser(One) returns (OneUser); rpc MultiGetUsers(Many) returns (Users);",
             "message One { string user_id = 1; } message Many { repeated string user_ids = 1; }",
-            "match: {key: {.: id}, inferred: true} missing: alone wrap: user",
+            "match: {key: {.: id}} missing: alone wrap: user",
         ),
         (
             "rpc Get(Id) returns (User); rpc MGet(Ids) returns (ById);",
             "message ById { map<string, User> users = 1; }",
-            "match: {key: {.: key}, inferred: true} missing: alone",
+            "match: {key: {.: key}} missing: alone",
         ),
         (
             "rpc GetUser(Id) returns (User); rpc BatchGetUsers(Ids) returns (stream User);",
             "",
-            "subresponse_field: . match: {key: {.: id}, inferred: true}",
+            "subresponse_field: . match: {key: {.: id}}",
         ),
         (
             "rpc UpdateUser(OneUser) returns (OneUser); rpc UpdateUsers(Users) returns (Users);",
             "",
             "lift: {fields: {user: users}} unbatchable_if: [{field: user.id, is: empty}] sort: true reply: \
-             subresponse_field: users match: {key: {id: id}, inferred: true} wrap: user",
+             subresponse_field: users match: {key: {id: id}} wrap: user",
         ),
         (
             // The service may assign the id, so the rule gets no `match`. The parts then match by
@@ -83,7 +120,7 @@ fn twins_and_lists_of_many_shapes_are_found_with_their_keys() {
         (
             "rpc Place(User) returns (Receipt); rpc PlaceAll(Users) returns (Receipts);",
             "message Receipt { string id = 1; int64 n = 2; } message Receipts { repeated Receipt all = 1; }",
-            "subresponse_field: all match: {key: {id: id}, inferred: true}",
+            "subresponse_field: all match: {key: {id: id}}",
         ),
         (
             "rpc Publish(Event) returns (None); rpc BulkPublishAlpha1(Events) returns (Failed);",
@@ -105,7 +142,7 @@ fn twins_and_lists_of_many_shapes_are_found_with_their_keys() {
             "rpc Enrol(EnrolRequest) returns (None); rpc Run(Jobs) returns (None);",
             "message EnrolRequest { string id = 1; } message Job { EnrolRequest enrol = 1; }
              message Jobs { repeated Job jobs = 1; }",
-            "mode: enforce call: s.S/Run batched_field: jobs wrap: enrol",
+            "sure call: s.S/Run batched_field: jobs wrap: enrol",
         ),
         (
             "rpc Publish(Post) returns (Ids);",
@@ -115,7 +152,7 @@ fn twins_and_lists_of_many_shapes_are_found_with_their_keys() {
         (
             "rpc PostSpans(Post) returns (None);",
             "message Batch { repeated User spans = 1; } message Post { Batch batch = 1; }",
-            "mode: enforce batched_field: batch.spans",
+            "sure batched_field: batch.spans",
         ),
     ] {
         let found = first(methods, types).unwrap_or_else(|why| panic!("{methods}: {why}"));
@@ -165,12 +202,12 @@ fn what_only_looks_like_a_batch_is_skipped_with_its_reason() {
 }
 
 #[test]
-fn what_could_change_an_answer_stays_in_observe_mode() {
+fn what_could_change_an_answer_is_doubted_or_asked() {
     for (methods, types, doubt) in [
         (
             "rpc InsertUsers(Users) returns (Count);",
             "message Count { int32 inserted = 1; }",
-            "every caller gets the inserted",
+            "inserted",
         ),
         (
             "rpc Validate(User) returns (None); rpc SubmitAll(Users) returns (None);",
@@ -180,7 +217,7 @@ fn what_could_change_an_answer_stays_in_observe_mode() {
         (
             "rpc GetUser(Id) returns (Cached); rpc GetUsers(Ids) returns (Users);",
             "message Cached { User user = 1; int64 expires = 2; }",
-            "would not get expires",
+            "lacks: [expires]",
         ),
         (
             "rpc RankUsers(Users) returns (Users);",
@@ -188,12 +225,9 @@ fn what_could_change_an_answer_stays_in_observe_mode() {
             "affect each other",
         ),
     ] {
-        let inferred = inferred(methods, types, true);
-        assert!(
-            items(&inferred.rules[..1]).contains("mode: observe"),
-            "{methods}"
-        );
-        assert!(inferred.doubtful()[0].1.contains(doubt), "{inferred:?}");
+        let inferred = inferred(methods, types);
+        let rule = items(&inferred.rules[..1]).replace("\n  #?", "");
+        assert!(rule.contains(doubt), "{rule}");
     }
 }
 
@@ -201,7 +235,7 @@ fn what_could_change_an_answer_stays_in_observe_mode() {
 fn by_default_nothing_is_enforced_and_only_what_is_declared_is_idempotent() {
     let methods = "rpc Put(User) returns (None) { option idempotency_level = IDEMPOTENT; }
                    rpc PutAll(Users) returns (None);";
-    let inferred = inferred(methods, "", false);
+    let inferred = inferred(methods, "");
     let text = items(&inferred.rules);
     let text: String = text.lines().filter(|line| !line.contains('#')).collect();
     assert_eq!(text.matches("mode: observe").count(), 2);
@@ -212,7 +246,7 @@ fn by_default_nothing_is_enforced_and_only_what_is_declared_is_idempotent() {
 }
 
 #[test]
-fn dependent_entries_are_not_enforced() {
+fn dependent_entries_are_doubted() {
     let put =
         "rpc WriteUsers(Users) returns (None) { option (google.api.http) = {put: '/users'}; }";
     let own = "rpc BatchWrite(Own) returns (None);";
@@ -234,9 +268,9 @@ fn dependent_entries_are_not_enforced() {
             "mode may select further records, or relate",
         ),
     ] {
-        let inferred = inferred(methods, types, true);
+        let inferred = inferred(methods, types);
         assert!(
-            items(&inferred.rules[..1]).contains("mode: observe")
+            items(&inferred.rules[..1]).contains("Check before")
                 && inferred.doubtful()[0].1.contains(why),
             "{inferred:?}"
         );
@@ -279,10 +313,7 @@ fn numbers_call_ids_and_columns_are_found() {
         ),
     ] {
         let found = first(methods, types).unwrap();
-        assert!(
-            found.starts_with("mode: enforce") && found.contains(keys),
-            "{found}"
-        );
+        assert!(found.starts_with("sure") && found.contains(keys), "{found}");
     }
 }
 
@@ -327,7 +358,7 @@ fn an_inner_records_key_is_not_the_entrys() {
 fn an_optional_field_about_the_whole_call_only_keeps_its_calls_apart() {
     let types = "message Options {} message Asked { repeated string ids = 1; Options transaction_options = 2; }";
     let keys = first("rpc GetUsers(Asked) returns (Users);", types).unwrap();
-    assert!(keys.starts_with("mode: enforce"), "{keys}");
+    assert!(keys.starts_with("sure"), "{keys}");
     assert!(
         keys.contains("{field: transaction_options, is: present}"),
         "{keys}"
@@ -339,7 +370,7 @@ fn the_list_within_an_envelope_is_found() {
     let types = "message Header { string request_id = 1; } message Data { oneof it { Users all = 1; bytes raw = 2; } } \
                  message Envelope { Header header = 1; repeated string routes = 2; Data data = 3; }";
     let keys = first("rpc Process(Envelope) returns (Envelope);", types).unwrap();
-    let expected = "mode: observe batched_field: data.all.users reply: \
+    let expected = "doubted batched_field: data.all.users reply: \
                     subresponse_field: data.all.users";
     assert!(keys.starts_with(expected), "{keys}");
 }
@@ -353,7 +384,7 @@ fn errors_within_an_envelope_are_named_or_doubted() {
     assert!(keys.contains("errors: [{field: header.status}]"), "{keys}");
     let twins = "rpc GetUser(Id) returns (User); rpc GetUsers(Ids) returns (WithJob);";
     let keys = first(twins, types).unwrap();
-    assert!(keys.starts_with("mode: observe"), "{keys}");
+    assert!(keys.starts_with("doubted"), "{keys}");
 }
 
 #[test]
@@ -423,7 +454,7 @@ fn a_read_needs_no_key_but_any_sign_of_an_effect_rules_it_out() {
         );
         let keys = first(&methods, &types).unwrap();
         assert_eq!(
-            keys.contains("read: true deduplicate: false"),
+            keys.contains("read: true"),
             is_read,
             "{name} {request}: {keys}"
         );
@@ -466,7 +497,7 @@ fn doubtful_shapes_are_drafted_and_observed() {
     ] {
         let found = first(methods, types).unwrap();
         assert!(
-            found.starts_with("mode: observe") && found.contains(keys),
+            found.starts_with("doubted") && found.contains(keys),
             "{found}"
         );
     }
@@ -481,10 +512,7 @@ fn an_event_is_not_matched_by_its_kind() {
         types,
     )
     .unwrap();
-    assert!(
-        keys.starts_with("mode: enforce") && !keys.contains("key"),
-        "{keys}"
-    );
+    assert!(keys.starts_with("sure") && !keys.contains("key"), "{keys}");
 }
 
 #[test]
@@ -557,7 +585,7 @@ fn a_declared_read_without_a_batch_form_is_observed_for_equal_calls() {
         "rpc List(Id) returns (Users) {declared} rpc Watch(Id) returns (stream User) {declared} rpc Get(Id) returns (User);"
     );
     assert_eq!(
-        items(&inferred(&methods, "", true).equal_reads),
+        items(&inferred(&methods, "").equal_reads),
         "  - selector: s.S/List\n    mode: observe\n    read: true\n"
     );
 }
@@ -589,7 +617,7 @@ fn no_key_lies_in_one_alternative_of_a_oneof() {
         );
         let keys = first(methods, &types).unwrap();
         let written = keys.split_once("match: {key: ");
-        let written = written.map(|(_, rest)| rest.split(", inferred").next().unwrap());
+        let written = written.map(|(_, rest)| rest.split_inclusive('}').next().unwrap());
         assert_eq!(written, key, "{keys}");
     }
 }
@@ -607,9 +635,9 @@ fn a_method_that_may_replace_its_list_is_not_paired() {
         let methods = format!(
             "rpc {single}(User) returns (None); rpc {batch}(Users) returns (None){options}"
         );
-        let inferred = inferred(&methods, "", true);
+        let inferred = inferred(&methods, "");
         assert!(inferred.skipped[0].1.contains("may replace"), "{batch}");
-        assert!(!items(&inferred.rules).contains("mode: enforce"), "{batch}");
+        assert!(inferred.rules.len() == inferred.doubtful().len(), "{batch}");
         let rule =
             format!("  - selector: s.S/{single}\n    mode: observe\n    call: s.S/{batch}\n");
         assert!(items(&inferred.unpaired).contains(&rule), "{inferred:?}");

@@ -9,9 +9,9 @@ const SPREAD: &str =
 
 /// Returns the rule that `ferry init` drafts for `method`, or an empty string if it drafts none.
 /// `request` and `reply` declare the fields of the method's messages.
-fn drafted(method: &str, request: &str, reply: &str, enforce: bool) -> String {
+fn drafted(method: &str, request: &str, reply: &str) -> String {
     let types = format!("{SEAT} message In {{ {request} }} message Out {{ {reply} }}");
-    items(&inferred(&format!("rpc {method}(In) returns (Out);"), &types, enforce).rules)
+    items(&inferred(&format!("rpc {method}(In) returns (Out);"), &types).rules)
 }
 
 #[test]
@@ -63,9 +63,9 @@ fn a_legacy_form_is_lifted_and_observed() {
             "{key: key}}\n    discriminator_fields: [tenant]",
         ),
     ] {
-        let rule = drafted(method, request, "", true);
+        let rule = drafted(method, request, "");
         assert!(
-            rule.contains(keys) && rule.contains("mode: observe"),
+            rule.contains(keys) && rule.contains("#? A guess."),
             "{request}\n{rule}"
         );
     }
@@ -80,7 +80,7 @@ fn scopes_and_defaults_are_not_lifted() {
         "Seat default_seat = 1; repeated Seat seats = 9;",
         "string id = 1; repeated string seat_ids = 9;",
     ] {
-        let rule = drafted("SaveSeats", request, "", false);
+        let rule = drafted("SaveSeats", request, "");
         assert!(
             rule.contains("batched_field") && !rule.contains("lift:"),
             "{request}\n{rule}"
@@ -95,22 +95,10 @@ fn a_form_with_its_own_reply_is_not_lifted() {
             "SaveSeats",
             SPREAD,
             &format!("{reply} repeated Seat seats = 2;"),
-            false,
         );
         assert!(
             rule.contains("Only lists merge") && !rule.contains("lift:"),
             "{rule}"
         );
     }
-}
-
-#[test]
-fn a_guessed_lift_demotes_no_list() {
-    let request = "string id = 1; repeated Id rows = 2;";
-    let rule = drafted("SaveRows", request, "", true);
-    assert!(
-        rule.contains("mode: enforce") && !rule.contains("lift:"),
-        "{rule}"
-    );
-    assert!(drafted("SaveRows", request, "", false).contains("lift:"));
 }

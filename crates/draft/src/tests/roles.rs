@@ -20,13 +20,13 @@ fn doubts(methods: &str, in_request: &str, in_reply: &str) -> String {
          message Status {{ int32 code = 1; string message = 2; }}
          message Result {{ int32 error_code = 1; string error_message = 2; }}"
     );
-    let inferred = inferred(methods, &types, true);
+    let inferred = inferred(methods, &types);
     let doubtful = inferred.doubtful();
     let doubts = doubtful
         .first()
         .filter(|it| items(&inferred.rules[..1]).contains(&format!("selector: {}\n", it.0)));
     assert_eq!(
-        items(&inferred.rules[..1]).contains("mode: observe"),
+        items(&inferred.rules[..1]).contains("Check before"),
         doubts.is_some()
     );
     doubts.map(|it| it.1.clone()).unwrap_or_default()
@@ -61,7 +61,7 @@ fn a_list_may_have_a_scope_but_no_selector() {
 fn one_more_id_of_the_listed_kind_is_no_scope() {
     let types = "message In { repeated string user_ids = 1; string best_user_id = 2; }";
     let keys = first("rpc GetUsers(In) returns (Users);", types).unwrap();
-    assert!(keys.starts_with("mode: observe"), "{keys}");
+    assert!(keys.starts_with("doubted"), "{keys}");
 }
 
 #[test]
@@ -110,7 +110,7 @@ fn what_would_save_nothing_is_observed_or_goes_by_position() {
         ),
     ] {
         assert!(
-            first(methods, types).unwrap().starts_with("mode: observe"),
+            first(methods, types).unwrap().starts_with("doubted"),
             "{methods}"
         );
     }
@@ -123,7 +123,7 @@ fn what_would_save_nothing_is_observed_or_goes_by_position() {
     )
     .unwrap();
     assert!(
-        keys.starts_with("mode: enforce") && !keys.contains("match:"),
+        keys.starts_with("sure") && !keys.contains("match:"),
         "{keys}"
     );
 }
@@ -131,7 +131,7 @@ fn what_would_save_nothing_is_observed_or_goes_by_position() {
 #[test]
 fn an_update_is_observed_if_its_request_id_may_be_its_key() {
     let methods = "rpc UpdateItem(Q) returns (A); rpc BatchUpdateItems(Qs) returns (As);";
-    for (other, mode) in [("text", "mode: observe"), ("item_id", "mode: enforce")] {
+    for (other, mode) in [("text", "doubted"), ("item_id", "sure")] {
         let types = format!(
             "message Q {{ string {other} = 1; string request_id = 2; }} message Qs {{ repeated Q all = 1; }}
             message A {{ string request_id = 1; }} message As {{ repeated A all = 1; }}"
@@ -156,10 +156,7 @@ fn equal_deletes_are_kept_apart() {
     ] {
         let keys = first(methods, "").unwrap();
         let apart = format!("entry_key: [{key}] on_duplicate_key: next_batch");
-        assert!(
-            keys.starts_with("mode: enforce") && keys.contains(&apart),
-            "{keys}"
-        );
+        assert!(keys.starts_with("sure") && keys.contains(&apart), "{keys}");
     }
 }
 
@@ -216,7 +213,7 @@ fn an_etag_keeps_only_its_own_call_unbatched() {
     )
     .unwrap();
     assert!(
-        keys.starts_with("mode: enforce") && keys.contains("{field: task.etag, is: present}"),
+        keys.starts_with("sure") && keys.contains("{field: task.etag, is: present}"),
         "{keys}"
     );
 }
@@ -228,11 +225,11 @@ fn a_write_without_parts_shares_no_status_and_no_version() {
         "rpc BatchPutUsers(Users) returns (Out);",
     ] {
         for (fields, mode) in [
-            ("int32 code = 1; string message = 2;", "mode: observe"),
-            ("int64 new_version = 1;", "mode: observe"),
-            ("string server_version = 1;", "mode: observe"),
-            ("int64 server_time = 1;", "mode: observe"),
-            ("", "mode: enforce"),
+            ("int32 code = 1; string message = 2;", "doubted"),
+            ("int64 new_version = 1;", "doubted"),
+            ("string server_version = 1;", "doubted"),
+            ("int64 server_time = 1;", "doubted"),
+            ("", "sure"),
         ] {
             let keys = first(methods, &format!("message Out {{ {fields} }}")).unwrap();
             assert!(keys.starts_with(mode), "{methods} {fields}: {keys}");
@@ -270,13 +267,13 @@ fn an_id_goes_into_an_unrelated_list_only_if_a_key_can_refute_that() {
         );
         let methods =
             "rpc GetUserMeeting(Id) returns (Meeting); rpc GetUserMeetings(In) returns (Out);";
-        let drafted = inferred(methods, &types, true);
+        let drafted = inferred(methods, &types);
         assert!(
             items(&drafted.rules[..1]).contains(&format!("{{id: {list}}}")),
             "{list}"
         );
         assert_eq!(
-            items(&drafted.rules[..1]).contains("mode: observe"),
+            items(&drafted.rules[..1]).contains("Check before"),
             is_doubted,
             "{list}"
         );
@@ -319,10 +316,10 @@ fn a_default_that_differs_between_the_forms_is_a_doubt() {
              message Row {{ required string id = 1; }} message Rows {{ repeated Row rows = 1; }}"
         );
         std::fs::write(&file, proto).unwrap();
-        let drafted = Drafts::of(&Descriptors::of(&[file], None).unwrap(), true, |_| true);
+        let drafted = Drafts::of_services(&Descriptors::of(&[file], None).unwrap(), |_| true);
         let rule = &items(&drafted.rules[..1]);
         assert!(rule.contains("call: s.S/BatchGetRows"), "{rule}");
-        assert_eq!(rule.contains("mode: observe"), is_doubted, "{rule}");
+        assert_eq!(rule.contains("Check before"), is_doubted, "{rule}");
         assert_eq!(rule.contains("another default"), is_doubted, "{rule}");
     }
 }
@@ -370,7 +367,7 @@ fn a_scope_that_no_call_can_fill_is_a_doubt() {
     let types = "message One { string parent = 1; string id = 2; }
         message All { string parent = 1; repeated One requests = 2; }";
     let methods = "rpc GetUser(One) returns (User); rpc BatchGetUsers(All) returns (Users);";
-    assert!(first(methods, types).unwrap().starts_with("mode: enforce"));
+    assert!(first(methods, types).unwrap().starts_with("sure"));
 }
 
 /// Returns whether `ferry init` suspects that the reply has a part for each element of a list
@@ -381,9 +378,9 @@ fn may_follow_list(methods: &str, in_entry: &str, in_part: &str) -> bool {
          message Visit {{ string note = 1; {in_entry} }} message Part {{ bool allowed = 1; {in_part} }}
          message In {{ repeated Visit visits = 1; }} message Out {{ repeated Part results = 1; }}"
     );
-    let rule = items(&inferred(methods, &types, true).rules[..1]);
+    let rule = items(&inferred(methods, &types).rules[..1]);
     let is_doubted = rule.contains("a part for each");
-    assert_eq!(rule.contains("mode: observe"), is_doubted, "{rule}");
+    assert_eq!(rule.contains("Check before"), is_doubted, "{rule}");
     is_doubted
 }
 
@@ -454,8 +451,8 @@ fn init_observes_a_write_with_an_unread_field_but_no_read() {
             false,
         ),
     ] {
-        let rule = items(&inferred(methods, types, true).rules[..1]);
-        assert_eq!(rule.contains("mode: observe"), is_observed, "{rule}");
+        let rule = items(&inferred(methods, types).rules[..1]);
+        assert_eq!(rule.contains("Check before"), is_observed, "{rule}");
         assert_eq!(rule.contains("parts.f1"), is_observed, "{rule}");
     }
 }

@@ -27,7 +27,7 @@ fn drafted(methods: &[&str], types: &str) -> (Policy, Descriptors, String) {
     let methods = methods.concat();
     std::fs::write(&file, format!("{HEAD} service S {{ {methods} }} {types}")).unwrap();
     let descriptors = Descriptors::of(&[file], None).unwrap();
-    let inferred = crate::Drafts::of(&descriptors, false, |_| true);
+    let inferred = crate::Drafts::of_services(&descriptors, |_| true);
     let items = items(&inferred.rules) + &items(&inferred.equal_reads);
     let yaml = format!("version: 2\nupstream: db:1\ndescriptors: s.proto\nmethods:\n{items}");
     let policy = Policy::load(&yaml, &home.path().join("p.yaml")).unwrap();

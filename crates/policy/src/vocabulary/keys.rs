@@ -115,6 +115,11 @@ impl Name {
         self.ends_in_one_of(&["id", "sku"])
     }
 
+    /// Returns whether a field with this name may name a record, as `to_account_id` does.
+    pub fn may_refer_to_record(&self) -> bool {
+        self.ends_in_one_of(&["id", "ids", "sku", "skus", "key", "keys", "uuid", "digest"])
+    }
+
     pub fn may_be_assigned_id(&self) -> bool {
         self.has(&["id", "uuid"])
     }

@@ -44,27 +44,26 @@ impl Drafts {
         // example, needs the samples to be tested.
         let held_back = self.rules.iter().filter(|rule| rule.needs_owner());
         let doubtful = held_back.filter_map(|rule| Some((rule.selector.clone(), rule.doubts()?)));
-        let unpaired = self.unpaired.iter().map(DraftedRule::selector);
-        draft(policy, descriptors, &Vec::from_iter(doubtful), unpaired)
+        let doubtful = Vec::from_iter(doubtful);
+        // A sample needs its record's key, which a drafted rule has only among its guesses.
+        let rules = policy.methods.iter().map(|rule| {
+            let mut drafted = self.rules.iter().map(|drafted| &drafted.as_guessed);
+            drafted.find(|it| it.path == rule.path).unwrap_or(rule)
+        });
+        let described = |rule| Some((described(rule, descriptors)?, rule));
+        let drafter = Drafter {
+            listed: rules.filter_map(described).collect(),
+            descriptors,
+            doubtful: &doubtful,
+            records: Vec::new(),
+            lines: Vec::new(),
+        };
+        draft(drafter, &self.unpaired)
     }
 }
 
-/// Drafts samples for the methods of `policy`. `doubtful` has selectors with their doubts, and
-/// `unpaired` has the selectors of the methods whose rules were withheld.
-fn draft<'a>(
-    policy: &Policy,
-    descriptors: &Descriptors,
-    doubtful: &[(String, String)],
-    unpaired: impl Iterator<Item = &'a str>,
-) -> String {
-    let described = |rule| Some((described(rule, descriptors)?, rule));
-    let mut drafter = Drafter {
-        listed: policy.methods.iter().filter_map(described).collect(),
-        descriptors,
-        doubtful,
-        records: Vec::new(),
-        lines: Vec::new(),
-    };
+/// Drafts the samples of the listed methods, and then those of the `unpaired` rules.
+fn draft(mut drafter: Drafter<'_>, unpaired: &[DraftedRule]) -> String {
     let mut methods: Vec<_> = drafter.listed.iter().map(|it| it.0.clone()).collect();
     methods.sort_by_key(|method| drafter.stage(method));
     for method in &methods {
@@ -74,8 +73,8 @@ fn draft<'a>(
         drafter.draft_delete_for(method);
     }
     let listed = drafter.lines.len();
-    for selector in unpaired {
-        if let Ok(method) = descriptors.method(selector) {
+    for rule in unpaired {
+        if let Ok(method) = drafter.descriptors.method(rule.selector()) {
             drafter.draft(&method);
         }
     }
