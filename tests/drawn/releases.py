@@ -70,7 +70,7 @@ ROLLOUT_RELEASES = RELEASES | {
     "part_success": Release(is_pair_with_parts, part=(SUCCESS,), weight=3),
     "batch_success": Release(is_pair_without_parts, batch=(SUCCESS,), weight=4),
     "batch_text": Release(is_pair_without_parts, batch=(SERVED_BY,), weight=4),
-    "batch_count": Release(is_pair_without_parts, batch=(COUNT,), is_harmless=True, weight=6),
+    "batch_count": Release(is_pair_without_parts, batch=(COUNT,), weight=6),
     "retired_field": Release(
         has_lifted_fields, retired_request=(ZONE,), is_harmless=True, weight=4
     ),
