@@ -14,16 +14,19 @@ from .choices import draw_service
 from .existing import trial as existing
 from .legacy import draw_legacy_service
 from .obstacles import with_obstacle
-from .policies import CONTROLS, DEFAULT_KINDS, KINDS, LIMITS, VERIFYING, draw_kind, draw_limit
+from .policies import BY_HAND, KINDS, LIMITS, draw_kind, draw_limit
 from .releases import ROLLOUT_RELEASES, with_release
 from .renamed import draw_renamed_service
 from .shapes import SHAPES, draw_shape_name, draw_shaped_service
+from .staging import verdict as staging
 from .trial import Case, Verdict, run_case
 
 # A case spends much of its time waiting for a linger or a stall.
 JOBS_PER_CORE = 3
 # ferry's clocks are real, so `--check` believes a new kind only if this many reruns show it too.
 CONFIRMATIONS = 3
+# These options have their own services, owner and judge.
+STAGED = {"existing": existing.observe}
 
 
 def seed_list(text):
@@ -78,33 +81,23 @@ def parse_arguments(words: list[str]) -> argparse.Namespace:
         help=f"make all runs of `make test-drawn`, or some: {','.join(suite.RUNS)}",
     )
     arguments = parser.parse_args(words)
-    if arguments.existing:
-        others = (
-            "policy",
-            "legacy",
-            "renamed",
-            "shapes",
-            "release",
-            "rollout",
-            "json",
-            "write_known",
-        )
-        if given := [name for name in others if getattr(arguments, name)]:
-            parser.error(f"--existing excludes --{given[0].replace('_', '-')}")
+    arguments.staged = next((name for name in STAGED if getattr(arguments, name)), None)
+    if arguments.staged:
+        others = [name for name in STAGED if name != arguments.staged]
+        others += ["policy", "legacy", "renamed", "shapes", "release", "rollout"]
+        if given := [name for name in (*others, "json", "write_known") if getattr(arguments, name)]:
+            parser.error(f"--{arguments.staged} excludes --{given[0].replace('_', '-')}")
         arguments.limit = [limit for limit in arguments.limit if limit != "default"]
         if not arguments.limit:
-            parser.error("--existing forces merging, and takes only the limits permit and window")
+            parser.error(f"--{arguments.staged} takes only the limits permit and window")
     needs_owner = arguments.renamed or arguments.shapes
-    arguments.policy = arguments.policy or (["verified"] if needs_owner else DEFAULT_KINDS)
+    arguments.policy = arguments.policy or (["verified"] if needs_owner else BY_HAND)
     if arguments.renamed and arguments.shapes:
         parser.error("--renamed excludes --shapes")
     if needs_owner:
         flag = "--renamed" if arguments.renamed else "--shapes"
-        allowed = (VERIFYING if arguments.renamed else ("verified",)) + CONTROLS
         if arguments.legacy or arguments.release or arguments.rollout or arguments.write_known:
             parser.error(f"{flag} excludes --legacy, --release, --rollout and --write-known")
-        if not set(arguments.policy) <= set(allowed):
-            parser.error(f"{flag} takes only the policies {', '.join(allowed)}")
     return arguments
 
 
@@ -155,7 +148,7 @@ def check_outcomes(verdicts: list[Verdict]) -> bool:
         report.print_case(verdict)
     if false:
         print(f"\n{len(false)} services gave a false OK or a false error")
-    tried = [verdict for verdict in verdicts if verdict.case.policy not in CONTROLS]
+    tried = [verdict for verdict in verdicts if verdict.case.should_merge]
     if 2 * sum(verdict.is_merged for verdict in tried) < len(tried):
         print("\nfewer than half of the services merge")
         return False
@@ -177,7 +170,7 @@ def check(verdicts, known, pool):
         print(f"\n{len(new)} services have a kind of fault that {kinds.KNOWN_FILE.name} lacks")
     if all(verdict.case.counts_outcomes for verdict in verdicts):
         return check_outcomes(verdicts) and not new
-    tried = [verdict for verdict in verdicts if verdict.case.policy not in CONTROLS]
+    tried = [verdict for verdict in verdicts if verdict.case.should_merge]
     merged = {verdict.case.service.legacy for verdict in tried if verdict.is_merged}
     if unmerged := {verdict.case.service.legacy for verdict in tried} - merged:
         calls = "any calls" if "none" in unmerged else f"old calls with legacy={min(unmerged)}"
@@ -191,8 +184,8 @@ def check(verdicts, known, pool):
 
 def run(arguments, pool):
     """Returns whether the run passes."""
-    if arguments.existing:
-        return existing.run(arguments.seeds, arguments.limit, pool)
+    if name := arguments.staged:
+        return staging.run(f"--{name}", STAGED[name], arguments.seeds, arguments.limit, pool)
     start = time.monotonic()
     verdicts = list(pool.map(run_case, [draw_case(seed, arguments) for seed in arguments.seeds]))
     print(f"{len(verdicts)} seeds in {time.monotonic() - start:.0f} s", flush=True)

@@ -240,18 +240,23 @@ class Service:
         )
 
     @property
+    def has_hidden_flaw(self) -> bool:
+        """Whether batches give wrong answers in a way that no field shows, and no line prevents."""
+        if self.replaces_list or self.returns_deleted or self.invalid == "reply_first":
+            return True
+        if not self.has_parts:
+            return self.is_pair and self.absent == "omitted"
+        return self.has_single_form and not self.is_read and self.absent == "placeholder"
+
+    @property
     def is_separable(self):
         """Whether a successful batch's reply and effects can be divided among its callers."""
-        if self.replaces_list or self.returns_deleted or self.rolls_back or self.fails_commit:
-            return False
-        if self.invalid == "reply_first" or self.beside == "total":
+        if self.has_hidden_flaw or self.rolls_back or self.fails_commit or self.beside == "total":
             return False
         if self.beside == "flag" and not self.is_pair:
             return False
         if not self.has_parts:
-            return not (self.is_pair and self.absent == "omitted")
-        if self.has_single_form and not self.is_read and self.absent == "placeholder":
-            return False
+            return True
         return self.parts_repeat_key or self.parts_repeat_text or self.parts_follow_entries
 
     @property

@@ -10,6 +10,17 @@ from .model import EntryRefusal, Model, Refusal, key_of
 from .proto import as_dict
 from .schema import VOLATILE, Schema
 
+# The statuses that one entry can cause. A client takes each for a fact about its own request.
+ENTRY_STATUSES = (
+    "INVALID_ARGUMENT",
+    "NOT_FOUND",
+    "ALREADY_EXISTS",
+    "FAILED_PRECONDITION",
+    "PERMISSION_DENIED",
+    "OUT_OF_RANGE",
+    "ABORTED",
+)
+FOREIGN_STATUS = "foreign-status"
 WRONG = {
     "stray-change": "a record changed that no call named",
     "applied-twice": "a write was applied twice",
@@ -21,8 +32,11 @@ WRONG = {
 FAILED = {
     "shared-error": "a valid call failed after another call's entry made its batch fail",
     "batch-refused": "a valid call failed after the server refused its batch as such",
+    FOREIGN_STATUS: "a valid write got the status with which the server refused its batch",
     "proxy-error": "a valid call failed, although the server refused no request that held it",
 }
+# No known kind excuses these symptoms.
+INEXCUSABLE = (*WRONG, FOREIGN_STATUS)
 STOPPED = {
     "needless-stop": "calls stopped merging for a change that no caller can see",
     "lasting-stop": "calls did not merge again after the rollback",
@@ -87,6 +101,9 @@ class Judge:
             for answer in group
             if not answer.is_ok and self.direct(dict(observation.before), answer.entries).is_ok
         ]
+        is_write = not self.service.is_read
+        if is_write and any(has_foreign_status(answer, observation) for answer in failed):
+            return FOREIGN_STATUS
         return cause_of_failure(failed, observation) if failed else None
 
     def outcomes(self, fault: Fault) -> set[str]:
@@ -247,6 +264,17 @@ def exchanges_with(answers, observation):
     return [exchange for exchange in observation.exchanges if own & contents(exchange.entries)]
 
 
+def has_foreign_status(answer: Answer, observation: Observation) -> bool:
+    """Whether the call got a status that the server gave only to batches with other calls."""
+    refused = [
+        exchange
+        for exchange in exchanges_with([answer], observation)
+        if exchange.refusal and exchange.refusal.code == answer.code
+    ]
+    is_shared = all(len(exchange.entries) > len(answer.entries) for exchange in refused)
+    return answer.code in ENTRY_STATUSES and bool(refused) and is_shared
+
+
 def cause_of_failure(failed, observation):
     refusals = [exchange.refusal for exchange in exchanges_with(failed, observation)]
     # An empty log means that the server lacks the method, or that the proxy never sent the call.
@@ -270,20 +298,3 @@ def has_merged_old_call(observation: Observation) -> bool:
     listed = keys_of(answer for answer in answers if not answer.entries[0].is_legacy)
     old = [answer for answer in answers if not keys_of([answer]) & listed]
     return has_merged(replace(observation, exchanges=exchanges_with(old, observation)))
-
-
-def has_permuted_keys(fault):
-    """Whether, in a reply to the fault's calls, a part had the key of an entry at another place.
-
-    Parts that only follow an omitted one are still in order.
-    """
-    for exchange in exchanges_with(fault.answers, fault.observation):
-        keys = [(entry.group, entry.id) for entry in exchange.entries]
-        later = iter(keys)
-        if all((part.group, part.id) in later for part in exchange.parts or []):
-            continue
-        for own, part in zip(keys, exchange.parts or [], strict=False):
-            carried = (part.group, part.id)
-            if carried != own and carried in keys:
-                return True
-    return False

@@ -4,6 +4,7 @@ import dataclasses
 from dataclasses import dataclass
 from pathlib import Path
 
+from .judge import INEXCUSABLE
 from .trial import run_case
 
 KNOWN_FILE = Path(__file__).with_name("known_faults.txt")
@@ -11,6 +12,8 @@ KNOWN_HEADER = """\
 # Kinds of fault that CI tolerates. `make drawn-known` rewrites this file.
 # policy, read or write, symptom, and the odd choices without which the symptom goes away
 """
+# Each of these policies ends as another does, and so has its known faults.
+SAME_FAULTS = {"advised": "verified", "prompted": "named"}
 
 
 @dataclass(frozen=True, order=True)
@@ -24,8 +27,7 @@ class Kind:
     def of(cls, case, symptom):
         """The kind in which all odd choices of the case matter."""
         access = "read" if case.service.is_read else "write"
-        # `verify` writes both policies, so they have the same known faults.
-        policy = "verified" if case.policy == "advised" else case.policy
+        policy = SAME_FAULTS.get(case.policy, case.policy)
         return cls(policy, access, symptom, tuple(case.service.odd()))
 
     def covers(self, other):
@@ -73,8 +75,12 @@ def read_known():
         if words := line.partition("#")[0].split():
             policy, access, symptom, *choices = words
             kinds.add(Kind(policy, access, symptom, tuple(choices)))
-    return kinds
+    return excusable(kinds)
+
+
+def excusable(kinds: set[Kind]) -> set[Kind]:
+    return {kind for kind in kinds if kind.symptom not in INEXCUSABLE}
 
 
 def write_known(kinds):
-    KNOWN_FILE.write_text(KNOWN_HEADER + "".join(f"{kind}\n" for kind in sorted(kinds)))
+    KNOWN_FILE.write_text(KNOWN_HEADER + "".join(f"{kind}\n" for kind in sorted(excusable(kinds))))

@@ -8,10 +8,7 @@ from .choices import Service, stream
 from .model import NEWER_THAN, Entry, Record, key_of
 from .policies import LINGER_MS
 
-# ferry trusts a guessed key after 32 tests, which the cold start and the warm-up exceed together.
 COLD_CALLS = 6
-WARM_UP_BURSTS = 4
-WARM_UP_CALLS = 8
 # More than a page or a capped list holds, even without the burst's first call.
 WARM_CALLS = 7
 # ferry acts on a backlog once a call has waited for 250 ms beyond its linger.
@@ -41,9 +38,8 @@ def troubles_of(service: Service) -> tuple[str, ...]:
 
 
 class Load:
-    def __init__(self, seed, service, has_warm_up):
+    def __init__(self, seed, service):
         self.service = service
-        self.has_warm_up = has_warm_up
         self.records = {}
         self.chance = stream(seed, "load")
         self.spelling_chance = stream(seed, "spelling")
@@ -72,8 +68,6 @@ class Load:
         cold = self.burst("cold", COLD_CALLS, chance.choice(((), (), troubles)))
         stall_seconds = chance.choice((0, 0, BACKLOG_SECONDS))
         bursts = [dataclasses.replace(cold, stall_seconds=stall_seconds)]
-        if self.has_warm_up:
-            bursts += [self.burst("warm-up", WARM_UP_CALLS) for _ in range(WARM_UP_BURSTS)]
         # A fault may suspend merging and hide the later ones, so the order varies.
         mixes = [(), *((trouble,) for trouble in troubles)]
         chance.shuffle(mixes)

@@ -9,10 +9,10 @@ from pathlib import Path
 
 import yaml
 
-from . import questions, refusals
+from . import questions
+from .facts import facts_by_method
 from .obstacles import client_headers
 from .proxy import run_ferry, run_recorder
-from .questions import ATOMIC, INDEPENDENT, promises_in, short_name
 from .schema import Schema
 
 SAMPLES_FILE = "samples.jsonl"
@@ -25,8 +25,6 @@ OFFER = re.compile(r"^ *(.*): ferry ((?:verify|record|proxy)\b.*)$", re.MULTILIN
 # "not called" is no reason, since it only asks for a flag.
 REASON = r"(observed:|NOT VERIFIED:|DIFFERENT\n +\S) \S"
 ASKS_FOR_EDIT = re.compile("do what the todo says|edit the samples|in its rule yourself")
-# Offers that answer the question about refusals. `filled_in` gives each the same, true answer.
-ABOUT_REFUSALS = ("If none can", "Otherwise, name")
 
 
 def with_consent(samples: str) -> str:
@@ -55,12 +53,14 @@ def with_key(policy: str, selector: str, key: str) -> str:
     return policy.replace(line, f"{line}    {key}\n")
 
 
+def without_answers(command: list[str]) -> list[str]:
+    pairs = itertools.pairwise(["", *command])
+    return [word for before, word in pairs if not {before, word} & set(questions.FLAGS)]
+
+
 def only_answers(last: list[str], command: list[str]) -> bool:
     """Whether `command` is `last` with further answers, and so makes the same trials."""
-    flags = (ATOMIC, INDEPENDENT, refusals.FLAG)
-    pairs = itertools.pairwise(["", *command])
-    others = {word for before, word in pairs if before not in flags and word not in flags}
-    return others <= set(last)
+    return set(without_answers(command)) <= set(last)
 
 
 class Owner:
@@ -82,8 +82,8 @@ class Owner:
         # The latest output of each subcommand.
         self.outputs: dict[str, str] = {}
         self.faults: list[str] = []
-        # The true promises that ferry has asked for, each as a flag and a method.
-        self.promises: set[tuple[str, str]] = set()
+        # The true answers to all questions that ferry has asked.
+        self.answers: list[questions.Answer] = []
 
     async def follow(self, init: list[str]) -> dict:
         """Returns the final policy. `faults` then says what was wrong with the advice."""
@@ -103,15 +103,15 @@ class Owner:
             output = await self.run(command)
             self.check_port(output)
             if answered:
-                self.faults += questions.unsettled(answered, command, output, self.schema)
+                self.faults += questions.unsettled(answered, command, output)
             else:
-                self.faults += refusals.repeated_questions(command, output)
-            self.promises |= questions.true_promises(output, self.schema)
+                self.faults += questions.repeated(command, output)
+            self.faults += questions.unplaced(output)
+            has_answered = self.answer(output)
             has_edited = self.edit(output)
-            last, command = command, self.choose(command, output, has_edited)
+            last, command = command, self.choose(output, has_edited, has_answered)
             answered = None
             if command and command[0] == "verify" and not has_edited:
-                command = self.with_answers(command, output)
                 answered = output if only_answers(last, command) else None
         self.check_end()
         return self.policy()
@@ -143,7 +143,8 @@ class Owner:
         before = self.files()
         if re.search(r"todo.*remove|remove.*todo", output):
             self.samples_file.write_text(with_consent(self.samples_file.read_text()))
-        if "read: true" in output and self.is_taken_for_write():
+        has_flag = any(flag == questions.READ for flag, _ in self.answers)
+        if "read: true" in output and self.is_taken_for_write() and not has_flag:
             policy = self.policy_file.read_text()
             self.policy_file.write_text(with_key(policy, self.schema.called.selector, "read: true"))
         if self.files() == before:
@@ -151,61 +152,48 @@ class Owner:
         self.notes.append("# The owner makes that edit.\n")
         return True
 
-    def with_answers(self, command: list[str], output: str) -> list[str]:
-        """A printed command answers one question. This one answers all in `output`."""
-        given = set(itertools.pairwise(command))
-        answers = questions.true_answers(output, self.schema)
-        return command + [word for answer in answers if answer not in given for word in answer]
+    def answer(self, output: str) -> bool:
+        """Notes the true answers to the questions in `output`, and returns whether any is new."""
+        answers = questions.true_answers(output, facts_by_method(self.schema))
+        new = [answer for answer in answers if answer not in self.answers]
+        self.answers += new
+        return bool(new)
 
     def is_taken_for_write(self) -> bool:
         rule = self.rules().get(self.schema.called.selector)
         return self.schema.service.is_read and rule is not None and not rule.get("read")
 
-    def choose(self, last: list[str], output: str, has_edited: bool) -> list[str] | None:
+    def choose(self, output: str, has_edited: bool, has_answered: bool) -> list[str] | None:
         """The first printed command whose condition holds, with the proxy as the last choice."""
-        answers = refusals.answers_to(output, self.schema)
+        open_topics = {question.topic for question in questions.asked(output)}
         commands = []
         for condition, line in OFFER.findall(output):
-            command = self.filled_in(shlex.split(line), answers)
-            if "read: true" in condition:
+            printed = shlex.split(line)
+            if open_topics & questions.topics_of(printed):
+                holds = has_answered
+            elif "read: true" in condition:
                 holds = has_edited
-            elif condition.startswith(ABOUT_REFUSALS):
-                holds = not (self.schema.service.is_read and has_edited)
             elif condition.startswith("After"):
                 holds = has_edited or not ASKS_FOR_EDIT.search(output)
-            elif condition.startswith(("If so", "If it writes", "Name those")):
-                holds = not promises_in(command) <= promises_in(last)
             else:
                 holds = "another client" not in condition
             if holds:
-                commands.append(command)
-        command = min(commands, key=lambda command: command[0] == "proxy", default=None)
-        # Timing would make the outcome depend on the machine.
-        if command and command[0] == "verify" and "--skip-timing" not in command:
-            command.append("--skip-timing")
-        return command
+                commands.append(self.filled_in(printed))
+        return min(commands, key=lambda command: command[0] == "proxy", default=None)
 
-    def filled_in(self, printed: list[str], answers: dict[str, list[str]]) -> list[str]:
-        """The command with the clients' headers and the true `answers`, and no false promise."""
+    def filled_in(self, printed: list[str]) -> list[str]:
+        """The command with the clients' headers and all true answers, and no false promise."""
         headers = client_headers(self.schema.service)
         command = []
-        words = iter(printed)
-        for word in words:
+        for word in without_answers(printed):
             name = word.removesuffix(": VALUE")
-            if word in (ATOMIC, INDEPENDENT):
-                if (word, short_name(method := next(words))) in self.promises:
-                    command += [word, method]
-            elif word == refusals.FLAG:
-                value = next(words)
-                command += answers.get(value.partition("=")[0], [word, value])
-            elif word == "--call-id":
-                # A drawn request_id is always a key.
-                next(words)
-            elif name in headers:
-                command.append(f"{name}: {headers[name]}")
-            else:
-                command.append(word)
-        return command
+            command.append(f"{name}: {headers[name]}" if name in headers else word)
+        if command[0] != "verify":
+            return command
+        # Timing would make the outcome depend on the machine.
+        if "--skip-timing" not in command:
+            command.append("--skip-timing")
+        return command + questions.as_flags(self.answers)
 
     def check_port(self, output: str) -> None:
         port = self.policy()["listen"].rpartition(":")[2]

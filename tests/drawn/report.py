@@ -6,8 +6,9 @@ import textwrap
 from collections import defaultdict
 from collections.abc import Callable
 
+from .choices import WRITES
 from .judge import FALSE_ERROR, FALSE_OK, STOPPED, UNDONE
-from .refusals import QUESTION
+from .questions import CANDIDATES
 
 COUNTS = ("doubled", "wrong", "failed", "merged", "safe")
 
@@ -32,10 +33,6 @@ def row_of(verdict, kinds):
         "symptoms": sorted(verdict.symptoms),
         "outcomes": sorted(verdict.outcomes),
         "kinds": sorted(map(str, kinds)),
-        "failed_writes": {
-            "permuted": verdict.failed_permuted,
-            "unpermuted": verdict.failed_unpermuted,
-        },
         "error": verdict.error,
         "output": "".join(verdict.notes),
     }
@@ -76,7 +73,7 @@ def print_outcomes(rows: list[dict], choice: str) -> None:
     """Counts the services by this choice and by their names, and lists the seeds that fail."""
     columns = {
         "services": lambda row: 1,
-        "asked": lambda row: bool(QUESTION.search(row["output"])),
+        "asked": lambda row: bool(CANDIDATES.search(row["output"])),
         "merged": lambda row: row["merged"],
         FALSE_OK: lambda row: FALSE_OK in row["outcomes"],
         FALSE_ERROR: lambda row: FALSE_ERROR in row["outcomes"],
@@ -156,14 +153,13 @@ MEASURES = {
     "doubled": lambda row: "applied-twice" in row["symptoms"],
     "wrong": lambda row: row["wrong"],
     "failed": lambda row: row["failed"],
-    "failed writes, keys permuted": lambda row: row["failed_writes"]["permuted"] > 0,
-    "failed writes, others": lambda row: row["failed_writes"]["unpermuted"] > 0,
+    "failed writes": lambda row: row["failed"] and row["choices"]["operation"] in WRITES,
     "applied but failed": lambda row: row.get("applied_but_failed", 0) > 0,
     "stopped": lambda row: any(symptom in STOPPED for symptom in row["symptoms"]),
     "safe, not merged": lambda row: row["safe"] and not row["merged"],
     "did not run": lambda row: row["error"] is not None,
 }
-MUST_NOT_RISE = ("doubled", "wrong", "failed writes, others", "stopped", "did not run")
+MUST_NOT_RISE = ("doubled", "wrong", "failed writes", "stopped", "did not run")
 
 
 def print_new_seeds(rows):

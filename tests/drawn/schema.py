@@ -259,6 +259,15 @@ class Schema:
     def parts_path(self):
         return self.path(REPLY_ENVELOPE, self.parts_name)
 
+    @property
+    def part_prefix(self) -> str:
+        """How the path of a part's field begins."""
+        return f"{self.parts_path}."
+
+    @property
+    def record_prefix(self) -> str:
+        return f"{self.part_prefix}item." if self.has_results else self.part_prefix
+
     def request(self, entries):
         """The request that a client sends for these entries."""
         service = self.service

@@ -31,13 +31,13 @@ def test_a_bug_stores_something_else(bug):
     services = [service for service in SERVICES if service.bug == bug]
     assert services
     for service in services:
-        assert differences_of_one_batch(service, "warm-up")
+        assert differences_of_one_batch(service, "plain")
 
 
 def test_a_right_batch_differs_only_by_an_overdraft():
     for drawn in SERVICES:
         service = replace(drawn, bug="none", has_statuses=True)
-        assert not differences_of_one_batch(service, "warm-up")
+        assert not differences_of_one_batch(service, "plain")
         assert bool(differences_of_one_batch(service, CONTENDED)) == service.checks_first
         assert not differences_of_one_batch(replace(service, checks_first=False), "troubled")
 

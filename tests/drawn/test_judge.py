@@ -99,17 +99,20 @@ def test_merging_takes_several_calls():
 
 
 @pytest.mark.parametrize("operation", ["create", "upsert"])
-def test_shared_business_refusal_failed(operation: str) -> None:
+@pytest.mark.parametrize(
+    ("code", "symptom"), [("UNKNOWN", "shared-error"), ("FAILED_PRECONDITION", "foreign-status")]
+)
+def test_shared_business_refusal_failed(operation: str, code: str, symptom: str) -> None:
     judge = judge_of(operation, rule="failed_precondition")
     store = dict(FROZEN)
     with pytest.raises(EntryRefusal) as refused:
         judge.model.batch(store, [FIRST, OTHER])
     assert refused.value.code == "FAILED_PRECONDITION"
     assert store == FROZEN
-    answers = [Answer((entry,), refused.value.code) for entry in (FIRST, OTHER)]
+    answers = [Answer((entry,), code) for entry in (FIRST, OTHER)]
     batch = Exchange("Batch", [FIRST, OTHER], refusal=refused.value)
     (fault,) = judge.faults(observed(answers, FROZEN, store, [batch]))
-    assert (fault.symptom, fault.answers) == ("shared-error", answers[:1])
+    assert (fault.symptom, fault.answers) == (symptom, answers[:1])
 
 
 def test_resending_after_a_loop_is_a_double_write() -> None:

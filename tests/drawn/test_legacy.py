@@ -69,7 +69,7 @@ def test_server_tells_both_forms_apart() -> None:
     for seed in range(50):
         service = draw_legacy_service(seed)
         schema = Schema(service)
-        load = Load(seed, service, has_warm_up=False)
+        load = Load(seed, service)
         calls = [call for burst in load.bursts for call in burst.calls]
         assert {call[0].is_legacy for call in calls} == {False, True}
         for call in calls:

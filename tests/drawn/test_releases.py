@@ -24,7 +24,7 @@ def test_old_clients_see_no_change(release):
     for service in services:
         old, new = Schema.before_release(service), Schema(service)
         assert old.text != new.text
-        load = Load(0, service, has_warm_up=False)
+        load = Load(0, service)
         expected = reply_to(old, load)
         parsed = type(expected).FromString(reply_to(new, load).SerializeToString())
         assert as_dict(parsed) == as_dict(expected)

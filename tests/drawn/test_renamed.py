@@ -11,12 +11,12 @@ from .judge import FALSE_ERROR, FALSE_OK, UNDONE, Judge
 from .load import Load
 from .model import Entry, Result
 from .proto import as_dict
-from .refusals import answers_to, repeated_questions
 from .renamed import draw_renamed_service
 from .schema import Schema
 from .server import Exchange
 from .signals import NAMINGS, REPORTS
 from .test_judge import FIRST, FROZEN, OTHER, judge_of, observed
+from .test_questions import about_refusals, answers_of
 from .trial import Case, Verdict, assess
 
 SHAPES = [report for report in REPORTS if report != "none"]
@@ -41,13 +41,6 @@ def merged(judge, codes):
         reply = as_dict(schema.reply(schema.single, Result([part]))) if code == "OK" else None
         answers.append(Answer((entry,), code, reply))
     return verdict_of(judge, answers, store, parts)
-
-
-def question(fields):
-    return (
-        f"Can BatchUpsertItems report a refused entry in {fields},"
-        " where a single call would get an error status?\n"
-    )
 
 
 @pytest.mark.parametrize("report", SHAPES)
@@ -115,7 +108,7 @@ def test_every_seed_refuses_a_write():
     for seed in range(300):
         service = draw_renamed_service(seed)
         judge = Judge(Schema(service, has_companions=True))
-        load = Load(seed, service, has_warm_up=False)
+        load = Load(seed, service)
         assert any(record.is_frozen for record in load.records.values())
         for call in load.bursts[-1].calls:
             judge.direct(dict(load.records), call)
@@ -139,7 +132,5 @@ def test_every_seed_refuses_a_write():
     ],
 )
 def test_owner_names_listed_reports(odd, fields, expected):
-    (flags,) = answers_to(question(fields), judge_of("upsert", **odd).schema).values()
-    assert flags[1::2] == [f"BatchUpsertItems={answer}" for answer in expected]
-    assert repeated_questions(flags, question(fields))
-    assert not repeated_questions([], question(fields))
+    answers = answers_of(judge_of("upsert", **odd), about_refusals(fields))
+    assert answers == [("--refusals", f"BatchUpsertItems={answer}") for answer in expected]

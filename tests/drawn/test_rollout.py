@@ -103,7 +103,7 @@ def test_a_stop_needs_a_running_cause(
     monkeypatch.setattr(rollout, "PAUSE_SECONDS", 0)
     service = Service("upsert", "pair", "request", True, release=release)
     stand_in = StandIn(service, is_stopped)
-    load = Load(0, service, has_warm_up=False)
+    load = Load(0, service)
     run = rollout.Rollout(stand_in, stand_in, stand_in, load, fills_permit=False)
     asyncio.run(run.run())
     assert run.stops.keys() == stops

@@ -10,18 +10,15 @@ from .judge import FALSE_ERROR, FALSE_OK, UNDONE
 from .load import Load
 from .model import Entry, Record, Result, key_of
 from .proto import as_dict
-from .questions import true_answers, unsettled
 from .schema import Schema
 from .shapes import SHAPES, draw_shape_name, draw_shaped_service
 from .signals import OWN_FLAGS, READ_MARKS
 from .summaries import COMMITS, SUMS
 from .test_judge import FIRST, FROZEN, OTHER, judge_of
-from .test_renamed import RULE, merged, question, verdict_of
+from .test_questions import BATCH, about_refusals, answers_of, question
+from .test_renamed import RULE, merged, verdict_of
 
-BATCH = "BatchUpsertItems"
 INVALID = Entry("k3", text="-invalid;")
-ASKS_INDEPENDENT = f"If {BATCH} refuses one entry inside an OK reply, does it store the others?\n"
-ASKS_ATOMIC = f"If a call of {BATCH} fails as a whole, even midway, does it store nothing?\n"
 
 
 def with_statuses(**odd):
@@ -110,7 +107,7 @@ def test_seeds_draw_every_value():
     assert {service.summary for service in services} >= {*SUMS, *COMMITS}
     assert {service.report for service in services} >= READ_MARKS.keys()
     for seed, service in enumerate(services):
-        load = Load(seed, service, has_warm_up=False)
+        load = Load(seed, service)
         has_frozen = any(record.is_frozen for record in load.records.values())
         assert has_frozen or (service.report == "none" and service.is_read)
         assert Schema(service, has_companions=True).classes
@@ -128,21 +125,13 @@ def test_seeds_draw_every_value():
     ],
 )
 def test_owner_leaves_out_sums_and_own_flags(odd, fields, expected):
-    output = question(fields) + "  If it counts something else, answer FIELD:any\n"
-    answers = true_answers(output, with_statuses(**odd).schema)
+    answers = answers_of(with_statuses(**odd), about_refusals(fields))
     assert answers == [("--refusals", f"{BATCH}={expected}")]
 
 
 def test_owner_who_rolls_back_declines_independence():
-    output = ASKS_INDEPENDENT + ASKS_ATOMIC
+    output = question(f"If a call of {BATCH} fails as a whole, is it undone?", f"--atomic {BATCH}")
+    output += question(f"Does {BATCH} store the other entries?", f"--independent {BATCH}")
     both = [("--atomic", BATCH), ("--independent", BATCH)]
-    assert true_answers(output, with_statuses().schema) == both
-    assert true_answers(output, with_statuses(rollback="rule").schema) == both[:1]
-
-
-def test_late_or_repeated_question_is_an_error():
-    schema = with_statuses(rollback="rule").schema
-    assert not unsettled(ASKS_INDEPENDENT, [], ASKS_INDEPENDENT, schema)
-    assert unsettled(ASKS_ATOMIC, ["--atomic", BATCH], ASKS_ATOMIC, schema)
-    assert unsettled(ASKS_ATOMIC, ["--atomic", BATCH], ASKS_INDEPENDENT, schema)
-    assert unsettled(ASKS_ATOMIC, ["--atomic", BATCH], question("results.status"), schema)
+    assert answers_of(with_statuses(), output) == both
+    assert answers_of(with_statuses(rollback="rule"), output) == both[:1]

@@ -14,7 +14,7 @@ from .choices import Service
 from .client import CHANNEL_OPTIONS, Client
 from .describe import describe_fault
 from .load import Burst, Load
-from .policies import KINDS_WITHOUT_GUESS, PROTO_FILE, VERIFYING, Setting, write_policy
+from .policies import CONTROLS, PROTO_FILE, VERIFYING, Setting, write_policy
 from .proxy import POLL_SECONDS, RELOADS, Proxy, proxying
 from .rollout import REPLICAS, Deployment, Rollout
 from .schema import Schema
@@ -43,6 +43,11 @@ class Case:
         return self.is_renamed or self.shape is not None
 
     @property
+    def should_merge(self) -> bool:
+        """Whether the policy is of a kind that merges the calls of most services."""
+        return self.policy not in (*CONTROLS, "incomplete")
+
+    @property
     def has_release(self) -> bool:
         return self.service.release != "none"
 
@@ -65,9 +70,6 @@ class Verdict:
     symptoms: dict[str, str] = field(default_factory=dict)
     # With `--renamed` or `--shapes`, the same for each outcome that the judge counts.
     outcomes: dict[str, str] = field(default_factory=dict)
-    # Failed writes, by whether the parts of their batch permuted its entries' keys.
-    failed_permuted: int = 0
-    failed_unpermuted: int = 0
     # Why the case did not run to its end, or what was wrong with ferry's advice.
     error: str | None = None
 
@@ -133,9 +135,7 @@ def run_case(case):
 
 
 async def observe(case, schema, verdict):
-    # The warm-up is half of the load, and serves only the test of a guessed key.
-    may_guess_key = case.service.has_parts and case.policy not in KINDS_WITHOUT_GUESS
-    load = Load(case.seed, case.service, has_warm_up=may_guess_key)
+    load = Load(case.seed, case.service)
     server = Server(schema, load.records)
     async with contextlib.AsyncExitStack() as stack:
         home = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="ferry-drawn-")))
@@ -228,7 +228,6 @@ async def run_load(
 
 
 def assess(observations, schema, verdict):
-    service = schema.service
     referee = judge.Judge(schema)
     for observation in observations:
         for fault in referee.faults(observation):
@@ -241,9 +240,3 @@ def assess(observations, schema, verdict):
                 continue
             if fault.symptom not in verdict.symptoms:
                 verdict.symptoms[fault.symptom] = describe_fault(fault, referee)
-            if fault.symptom not in judge.FAILED or service.is_read:
-                continue
-            if service.has_keyed_parts and judge.has_permuted_keys(fault):
-                verdict.failed_permuted += 1
-            else:
-                verdict.failed_unpermuted += 1

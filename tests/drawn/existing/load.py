@@ -3,16 +3,13 @@
 import itertools
 from collections import defaultdict
 
-import grpc
-
-from .. import client
 from ..choices import stream
-from ..load import WARM_UP_BURSTS, WARM_UP_CALLS, Burst
+from ..load import Burst
 from ..model import Refusal
-from ..proto import as_dict
 from .model import Model, used
 
 CONTENDED = "contended"
+PLAIN_CALLS = 8
 RECORDS_PER_BURST = 3
 CALLS_PER_RECORD = 3
 # Each amount of a contended record is covered, but no two are.
@@ -28,12 +25,8 @@ class Load:
         self.chance = stream(seed, "existing/load")
         self.numbers = itertools.count()
         self.records = {}
-        # With the first, these exceed the tests after which ferry trusts a guessed key.
         self.bursts = [
-            self.burst("warm-up", [self.request(self.new_key()) for _ in range(WARM_UP_CALLS)])
-            for _ in range(1 + WARM_UP_BURSTS)
-        ]
-        self.bursts += [
+            self.burst("plain", [self.request(self.new_key()) for _ in range(PLAIN_CALLS)]),
             self.burst(CONTENDED, self.contended()),
             self.burst("troubled", self.troubled()),
         ]
@@ -63,20 +56,6 @@ class Load:
         repeated, invalid, *valid = (self.request(self.new_key()) for _ in range(5))
         del invalid[self.service.value_name]
         return [repeated, repeated, invalid, self.request("absent"), *valid]
-
-
-class Client(client.Client):
-    async def call(self, entries):
-        request = self.schema.classes[self.schema.called.request](**entries[0])
-        try:
-            reply = await self.method(request.SerializeToString())
-        except grpc.aio.AioRpcError as error:
-            return client.Answer(entries, error.code().name, message=error.details())
-        return client.Answer(entries, "OK", as_dict(reply))
-
-
-def has_merged(observation):
-    return any(len(requests) > 1 for requests in observation.exchanges)
 
 
 def differences(service, observation):

@@ -3,6 +3,7 @@
 from collections import ChainMap
 
 from ..model import Refusal
+from ..proto import Method
 from .service import NOTE
 
 
@@ -16,6 +17,10 @@ class Model:
 
     def __init__(self, service):
         self.service = service
+
+    def answer(self, method: Method, store: dict, request: dict) -> dict:
+        run = self.create if method.name.startswith("Create") else self.get
+        return run(store, request)
 
     def get(self, store, request):
         key = request.get(self.service.key)

@@ -1,20 +1,40 @@
-"""Serves the model on the loopback, with the gate and the log that `Client` needs."""
+"""Serves a model on the loopback, with the gate and the log that `Client` needs."""
 
 import asyncio
 import contextlib
+from typing import Protocol
 
 import grpc
 
 from ..model import Refusal
-from ..proto import PACKAGE, SERVICE, as_dict
+from ..proto import PACKAGE, SERVICE, Method, as_dict
 from ..server import HOST, MARK
-from .model import Model
+
+
+class Schema(Protocol):
+    # Its `has_statuses` says whether each part has a status.
+    service: object
+    # The write, and its batch method.
+    called: Method
+    batch: Method
+    methods: list[Method]
+    text: str
+    classes: dict[str, type]
+
+
+class Model(Protocol):
+    def write(self, store: dict, request: dict) -> dict: ...
+
+    def write_all(self, store: dict, requests: list[dict]) -> list[dict | Refusal]: ...
+
+    def answer(self, method: Method, store: dict, request: dict) -> dict:
+        """Runs any other method."""
 
 
 class Server:
-    def __init__(self, schema, records):
+    def __init__(self, schema: Schema, model: Model, records: dict) -> None:
         self.schema = schema
-        self.model = Model(schema.service)
+        self.model = model
         self.gate = asyncio.Event()
         self.gate.set()
         self.has_request = asyncio.Event()
@@ -28,14 +48,7 @@ class Server:
     @contextlib.asynccontextmanager
     async def serving(self):
         """Yields the address."""
-        schema = self.schema
-        answers = {
-            schema.called: self.write,
-            schema.batch: self.write_all,
-            schema.get: lambda request: self.model.get(self.store, request),
-            schema.create: lambda request: self.model.create(self.store, request),
-        }
-        handlers = {method.name: self.handler(method, answers[method]) for method in schema.methods}
+        handlers = {method.name: self.handler(method) for method in self.schema.methods}
         _, harness, mark = MARK.split("/")
         marks = {mark: grpc.unary_unary_rpc_method_handler(self.answer_mark)}
         server = grpc.aio.server(
@@ -55,14 +68,15 @@ class Server:
     async def answer_mark(self, request, context):
         return b""
 
-    def handler(self, method, answer):
+    def handler(self, method):
         classes = self.schema.classes
 
         async def handle(request, context):
             self.has_request.set()
             await self.gate.wait()
             try:
-                return classes[method.reply](**answer(as_dict(request))).SerializeToString()
+                reply = self.answer(method, as_dict(request))
+                return classes[method.reply](**reply).SerializeToString()
             except Refusal as refusal:
                 context.set_code(grpc.StatusCode[refusal.code])
                 context.set_details(str(refusal))
@@ -70,9 +84,13 @@ class Server:
 
         return grpc.unary_unary_rpc_method_handler(handle, classes[method.request].FromString)
 
-    def write(self, request):
-        self.exchanges.append([request])
-        return self.model.write(self.store, request)
+    def answer(self, method: Method, request: dict) -> dict:
+        if method == self.schema.called:
+            self.exchanges.append([request])
+            return self.model.write(self.store, request)
+        if method == self.schema.batch:
+            return self.write_all(request)
+        return self.model.answer(method, self.store, request)
 
     def write_all(self, batch):
         requests = batch.get("requests", [])

@@ -1,0 +1,1 @@
+"""The server, owner and report that `--existing` and `--several` share. Messages are dicts."""
