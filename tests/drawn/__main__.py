@@ -17,6 +17,7 @@ from .obstacles import with_obstacle
 from .policies import BY_HAND, KINDS, LIMITS, draw_kind, draw_limit
 from .releases import ROLLOUT_RELEASES, with_release
 from .renamed import draw_renamed_service
+from .several import trial as several
 from .shapes import SHAPES, draw_shape_name, draw_shaped_service
 from .staging import verdict as staging
 from .trial import Case, Verdict, run_case
@@ -26,7 +27,7 @@ JOBS_PER_CORE = 3
 # ferry's clocks are real, so `--check` believes a new kind only if this many reruns show it too.
 CONFIRMATIONS = 3
 # These options have their own services, owner and judge.
-STAGED = {"existing": existing.observe}
+STAGED = {"existing": existing.observe, "several": several.observe}
 
 
 def seed_list(text):
@@ -64,6 +65,7 @@ def parse_arguments(words: list[str]) -> argparse.Namespace:
     add("--renamed", action="store_true", help="draw writes that report refusals under any names")
     add("--shapes", action="store_true", help="draw replies that only their owner can explain")
     add("--existing", action="store_true", help="draw writes to existing records, half with a bug")
+    add("--several", action="store_true", help="draw writes that touch several records")
     add("--release", action="store_true", help="replace each service by a new release in mid-run")
     add("--rollout", action="store_true", help="instead, give one replica a release and roll back")
     add("--jobs", type=int, default=JOBS_PER_CORE * os.cpu_count(), help="seeds to run at once")

@@ -1,0 +1,1 @@
+"""Writes that touch several records, so that calls with different keys can affect each other."""
