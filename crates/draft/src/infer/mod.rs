@@ -15,10 +15,10 @@
 //!   a function takes both `single` and `batch`, they are equal for a list method.
 //! - A *scope* is a field that says where records are stored, such as `parent` or `tenant`.
 
+mod answers;
 mod codes;
 mod columns;
 mod composite;
-mod conflicts;
 mod defaults;
 mod draft;
 mod effect;
@@ -71,7 +71,7 @@ pub use self::{
     },
 };
 use ferry_policy::{
-    Descriptors, RuleError,
+    Descriptors, GapKind, LoadedRule, RuleError,
     vocabulary::{Likeness, Name, is_infrastructure},
 };
 
@@ -86,6 +86,8 @@ struct Candidate {
     /// The number of reasons against the draft. Of several drafts, the one with the fewest is
     /// chosen.
     weakness: usize,
+    /// The number of fields in the batch's reply that the draft leaves unused. It decides a tie.
+    unused_fields: usize,
     /// Comments on the whole rule.
     notes: Vec<String>,
     only_lists: Option<String>,
@@ -216,8 +218,8 @@ fn best(method: &MethodDescriptor, descriptors: &Descriptors) -> Result<Candidat
         .into_iter()
         .chain(envelope::drafts(method));
     for draft in others {
-        if let Ok(plan) = load(method, &draft, descriptors) {
-            return Ok(reviewed(draft, plan, method, method));
+        if let Ok(loaded) = load(method, &draft, descriptors) {
+            return Ok(reviewed(draft, loaded, method, method));
         }
     }
     match own_list(method, descriptors) {
@@ -371,7 +373,8 @@ fn first_accepted(
             .extend(hazards.into_iter().map(Doubt::ForOwner));
         let checked = |draft: &Draft| load(single, draft, descriptors);
         match checked(&draft) {
-            Ok(plan) => {
+            Ok(loaded) => {
+                let plan = &loaded.method.plan;
                 if let Some(field) = &entries.unrelated
                     && !matches!(plan.shape().matching, Matching::Key(_))
                 {
@@ -386,7 +389,7 @@ fn first_accepted(
                     .unwrap_or(draft);
                 let bounded = limits::bounded(&draft, &entries.list)
                     .filter(|bounded| checked(bounded).is_ok());
-                accepted.push(reviewed(bounded.unwrap_or(draft), plan, single, batch));
+                accepted.push(reviewed(bounded.unwrap_or(draft), loaded, single, batch));
             }
             // Do not report a key that does not fit, since a later draft may need no key.
             Err(why) if why.setting.starts_with(Key::Match.path()) => {}
@@ -397,7 +400,9 @@ fn first_accepted(
         true => "nothing in the reply says which entry a part belongs to".into(),
         false => "nothing says that the items of its list are independent calls".into(),
     };
-    let best = accepted.into_iter().min_by_key(|it| it.weakness);
+    let best = accepted
+        .into_iter()
+        .min_by_key(|it| (it.weakness, it.unused_fields));
     best.ok_or_else(|| refusal.unwrap_or_else(unmatched))
 }
 
@@ -406,18 +411,22 @@ fn load(
     method: &MethodDescriptor,
     draft: &Draft,
     descriptors: &Descriptors,
-) -> Result<Arc<Plan>, RuleError> {
-    let rule = draft.with_guesses().load(&selector(method), descriptors)?;
-    Ok(rule.method.plan)
+) -> Result<LoadedRule, RuleError> {
+    draft.with_guesses().load(&selector(method), descriptors)
 }
 
-/// Adds the doubts and notes that follow from the loaded `plan` of `draft`.
+/// Adds the doubts and notes that follow from how `draft` has `loaded`.
 fn reviewed(
     mut draft: Draft,
-    plan: Arc<Plan>,
+    loaded: LoadedRule,
     single: &MethodDescriptor,
     batch: &MethodDescriptor,
 ) -> Candidate {
+    let plan = loaded.method.plan;
+    let unused = loaded
+        .gaps
+        .iter()
+        .filter(|gap| gap.kind == GapKind::DroppedField);
     let list = draft.value_of(Key::BatchedField).and_then(Value::as_str);
     let doubts = roles::doubts(single, batch, list.unwrap_or_default(), &plan);
     draft.doubts.extend(doubts.into_iter().map(Doubt::ForOwner));
@@ -434,6 +443,7 @@ fn reviewed(
     let ids = request.fields().filter(keeps_apart);
     Candidate {
         weakness: draft.doubts.len() + roles::misfit(batch, &plan),
+        unused_fields: unused.count(),
         notes: ids.map(|id| suggest_call_id(id.name())).collect(),
         only_lists: None,
         draft,

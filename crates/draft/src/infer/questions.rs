@@ -4,22 +4,15 @@
 //! The loader lists the gaps and words their questions. An answer can open a further gap, so the
 //! rule is loaded again after each guess. Uncommenting all lines therefore completes the rule.
 
-use ferry_policy::{Descriptors, Gap, GapKind, LoadedRule, Meaning, Method, RuleError};
+use ferry_policy::{Descriptors, Gap, GapKind, LoadedRule, Method, RuleError};
 use serde_json::Value;
 
 use super::{
-    conflicts,
+    answers::{self, Guess},
     draft::Draft,
     lines::{Line, Lines},
 };
 use crate::edit::Key;
-
-/// The draft's guesses about the fields of a reply. Those of one group are offered together.
-const ABOUT_FIELDS: [&[Key]; 3] = [
-    &[Key::StatusField, Key::Status],
-    &[Key::Fill],
-    &[Key::Replicate],
-];
 
 const ONLY_FAILURES: &str = "Is each part the status of its entry?";
 const EQUAL_READS: &str = "May equal entries be sent once, and their callers get the same answer?";
@@ -81,46 +74,39 @@ struct Interview<'a> {
 impl Interview<'_> {
     fn ask_about_gaps(&mut self) {
         while let Some(gap) = self.next_gap() {
-            let mut answers = self.own_guesses(&gap);
-            answers.extend(offered(&gap));
             let closes = |rule: &LoadedRule| !rule.gaps.iter().any(|it| is_same(it, &gap));
-            let mut answers = answers.iter().filter(|lines| !lines.is_empty());
+            let mut guesses = answers::to(&gap, self.draft, &self.assumed).into_iter();
+            let guess = guesses.find(|guess| self.assume(&guess.lines, closes));
             // If no answer closes the gap, the loader's first one has a blank for the user to fill.
-            let guess = answers.find(|lines| self.assume(lines, closes)).cloned();
-            let guess = guess.or_else(|| offered(&gap).next());
-            self.ask(&gap.question, Some(gap.cost), guess.unwrap_or_default());
+            if let Some(guess) = guess.or_else(|| answers::offered(&gap).into_iter().next()) {
+                let Guess { when, lines, .. } = guess;
+                self.ask(
+                    &format!("{} Guess: {when}.", gap.question),
+                    Some(gap.cost),
+                    lines,
+                );
+            }
             self.asked.push(gap);
         }
     }
 
+    /// Returns a gap that has no question yet. A rule has only one `status_field`, so the field that
+    /// the draft guesses for it comes before the reply's other fields.
     fn next_gap(&self) -> Option<Gap> {
-        let is_new = |gap: &&Gap| !self.asked.iter().any(|it| is_same(it, gap));
-        self.loaded.gaps.iter().find(is_new).cloned()
-    }
-
-    /// Returns the answers that names suggest for `gap`. They are preferred to the loader's.
-    fn own_guesses(&self, gap: &Gap) -> Vec<Lines> {
-        match gap.kind {
-            GapKind::Match => vec![
-                self.draft.guessed(&[Key::Match]),
-                Line::of(Key::Match, "position").into(),
-            ],
-            GapKind::Missing => vec![self.draft.guessed(&[Key::Missing])],
-            // An entry without fields may be a key itself.
-            GapKind::Conflicts if gap.fields.is_empty() => {
-                vec![Line::of(Key::ApartBy, ["."]).into()]
-            }
-            GapKind::Conflicts => {
-                let fields = conflicts::guess(&gap.fields, self.draft.value_of(Key::EntryKey));
-                vec![Line::of(Key::ApartBy, fields).into()]
-            }
-            GapKind::DroppedField | GapKind::CopiedField | GapKind::FailureInPart => {
-                let mut groups = Vec::from(ABOUT_FIELDS.map(|keys| self.draft.guessed(keys)));
-                groups.retain(|lines| !self.assumed.shares_key_with(lines));
-                groups
-            }
-            _ => Vec::new(),
-        }
+        let mut open = Vec::from_iter(&self.loaded.gaps);
+        open.retain(|gap| !self.asked.iter().any(|it| is_same(it, gap)));
+        let status = self
+            .draft
+            .value_of(Key::StatusField)
+            .and_then(Value::as_str);
+        let is_about_status = |gap: &Gap| {
+            let mut fields = gap.fields.iter().filter_map(|path| path.steps.last());
+            gap.kind == GapKind::DroppedField && fields.any(|field| Some(field.name()) == status)
+        };
+        let next = open
+            .iter()
+            .min_by_key(|gap| (gap.kind != GapKind::Match, !is_about_status(gap)));
+        next.copied().cloned()
     }
 
     /// Asks about a list that seems to hold statuses. If its elements have nothing but a key, no
@@ -163,9 +149,11 @@ impl Interview<'_> {
             self.ask(SORTING, None, sorted);
         }
         for caution in self.loaded.cautions.clone() {
-            if caution.kind == GapKind::SecondList {
-                let lines = offered(&caution).next().unwrap_or_default();
-                self.ask(&caution.question, Some(caution.cost), lines);
+            if caution.kind == GapKind::SecondList
+                && let Some(answer) = answers::offered(&caution).into_iter().next()
+                && self.load_with(&answer.lines).is_some()
+            {
+                self.ask(&caution.question, Some(caution.cost), answer.lines);
             }
         }
         if self.draft.value_of(Key::Read).is_some() {
@@ -209,13 +197,4 @@ impl Interview<'_> {
 
 fn is_same(one: &Gap, other: &Gap) -> bool {
     one.kind == other.kind && one.fields == other.fields
-}
-
-/// Returns the lines of each answer that the loader offers for `gap`, the likeliest first.
-fn offered(gap: &Gap) -> impl Iterator<Item = Lines> {
-    let answers = gap
-        .answers
-        .iter()
-        .filter(|answer| answer.meaning != Meaning::Observe);
-    answers.filter_map(|answer| answer.lines.iter().map(Line::offered).collect())
 }

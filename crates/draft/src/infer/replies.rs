@@ -257,8 +257,8 @@ impl Pairing<'_> {
             ));
         }
         let mut drafts = match self.is_twin() {
-            true => self.of_twin(draft, parts, matched.map(|_| is_read)),
-            false => vec![self.of_own_list(draft, parts, is_read && matched.is_some())],
+            true => self.of_twin(draft, parts, matched.is_some()),
+            false => vec![self.of_own_list(draft, parts)],
         };
         // If a write leaves its key empty, the service may choose one, which would match no entry.
         // So first try the drafts that keep such calls unbatched.
@@ -279,14 +279,10 @@ impl Pairing<'_> {
 
     /// Completes `draft` for a list method, whose callers get a reply of the same type with only
     /// their own parts.
-    fn of_own_list(&self, mut draft: Draft, parts: &Parts, is_keyed_read: bool) -> Draft {
+    fn of_own_list(&self, mut draft: Draft, parts: &Parts) -> Draft {
         let name_of_list = Name::of(&parts.field);
         if name_of_list.is_failure() || name_of_list.is_absence() {
             draft = draft.guess(Key::Missing, "empty");
-        } else if is_keyed_read {
-            // A direct call may fail with NOT_FOUND if it finds nothing, which a shared batch would
-            // hide. So a call that gets no part is resent unbatched.
-            draft = draft.guess(Key::Missing, "alone");
         }
         if let Some(list) = self.status_list(parts) {
             draft = draft.guess(Key::StatusField, list.name());
@@ -307,9 +303,8 @@ impl Pairing<'_> {
     }
 
     /// Returns the ways to complete `draft` for a twin, where a part becomes the single method's
-    /// reply. `keyed_read` is `None` if parts match by position, and otherwise says whether the
-    /// method is a read.
-    fn of_twin(&self, mut draft: Draft, parts: &Parts, keyed_read: Option<bool>) -> Vec<Draft> {
+    /// reply. `is_keyed` is false if parts match by position.
+    fn of_twin(&self, mut draft: Draft, parts: &Parts, is_keyed: bool) -> Vec<Draft> {
         let reply = Kind::Message(self.single.output());
         let (own, of_part) = (singles(&reply), singles(&parts.kind));
         let list = Name::of(&parts.field);
@@ -336,13 +331,8 @@ impl Pairing<'_> {
         let chosen = named.map(|field| standard.unwrap_or(field));
         let status = chosen.map(FieldDescriptor::name);
         let status = status.or((list.is_status() && parts.kind != reply).then_some("."));
-        let missing = match keyed_read {
-            Some(_) if list.is_failure() => Some("empty"),
-            Some(true) => Some("alone"),
-            _ => None,
-        };
-        if let Some(missing) = missing {
-            draft = draft.guess(Key::Missing, missing);
+        if is_keyed && list.is_failure() {
+            draft = draft.guess(Key::Missing, "empty");
         }
         let outer = singles(&Kind::Message(self.batch.output()));
         let is_outer = |field: &&FieldDescriptor| {

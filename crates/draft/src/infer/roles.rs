@@ -126,8 +126,8 @@ impl Unaccounted {
     /// Finds the fields of `method` to which `plan` gives no role.
     pub fn of(method: &MethodDescriptor, plan: &Plan) -> Self {
         let rules = plan.shape();
-        // Skip statuses and page tokens, which the trials with invalid and absent
-        // entries test. Skip lists too.
+        // Skip statuses and page tokens, which the trials with invalid and absent entries test.
+        // Skip lists too.
         let is_value = |path: &String| {
             let is_list = method
                 .output()

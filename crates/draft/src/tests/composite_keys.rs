@@ -81,7 +81,11 @@ fn the_values_of_a_write_are_no_key() {
 
 #[test]
 fn an_unmapped_pair_is_not_called_impossible() {
-    let why = first(&pair("Book"), &types(PLACE, "string usher = 1;")).unwrap_err();
+    let why = first(
+        &pair("Book"),
+        &types(PLACE, "").replace("repeated In ", "repeated Out "),
+    )
+    .unwrap_err();
     assert!(
         why.starts_with("init cannot map it to BookSeats") && !why.contains("cannot share"),
         "{why}"

@@ -87,17 +87,17 @@ fn twins_and_lists_of_many_shapes_are_found_with_their_keys() {
             "rpc GetUser(Id) returns (User); rpc GetUsers(Ids) returns (Users);",
             "",
             "sure call: s.S/GetUsers batched_field: ids lift: {fields: {id: ids}} read: \
-             true deduplicate: false reply: subresponse_field: users match: {key: {.: id}} missing: alone",
+             true deduplicate: true reply: subresponse_field: users match: {key: {.: id}}",
         ),
         (
             "rpc FetchUser(One) returns (OneUser); rpc MultiGetUsers(Many) returns (Users);",
             "message One { string user_id = 1; } message Many { repeated string user_ids = 1; }",
-            "match: {key: {.: id}} missing: alone wrap: user",
+            "wrap: user match: {key: {.: id}}",
         ),
         (
             "rpc Get(Id) returns (User); rpc MGet(Ids) returns (ById);",
             "message ById { map<string, User> users = 1; }",
-            "match: {key: {.: key}} missing: alone",
+            "match: {key: {.: key}}",
         ),
         (
             "rpc GetUser(Id) returns (User); rpc BatchGetUsers(Ids) returns (stream User);",
@@ -107,15 +107,14 @@ fn twins_and_lists_of_many_shapes_are_found_with_their_keys() {
         (
             "rpc UpdateUser(OneUser) returns (OneUser); rpc UpdateUsers(Users) returns (Users);",
             "",
-            "lift: {fields: {user: users}} unbatchable_if: [{field: user.id, is: empty}] sort: true reply: \
-             subresponse_field: users match: {key: {id: id}} wrap: user",
+            "lift: {fields: {user: users}} unbatchable_if: [{field: user.id, is: empty}] apart_by: [id] entry_key: [id] sort: true reply: \
+             subresponse_field: users wrap: user match: {key: {id: id}}",
         ),
         (
-            // The service may assign the id, so the rule gets no `match`. The parts then match by
-            // position, which ferry checks by the fields that they share with the entries.
+            // The service may assign the id, so it is no key.
             "rpc AddUser(User) returns (User); rpc AddManyUsers(Users) returns (Users);",
             "",
-            "batched_field: users entry_key: [id] sort: true reply: subresponse_field: users",
+            "entry_key: [id] sort: true reply: subresponse_field: users match: position",
         ),
         (
             "rpc Place(User) returns (Receipt); rpc PlaceAll(Users) returns (Receipts);",
@@ -129,14 +128,14 @@ fn twins_and_lists_of_many_shapes_are_found_with_their_keys() {
              message Events { string topic = 1; repeated Entry entries = 2; }
              message Failure { string entry_id = 1; string error = 2; }
              message Failed { repeated Failure failed_entries = 1; }",
-            "share: {topic: topic} reply: subresponse_field: failed_entries match: {id: \
-             {entry_id: entry_id}} missing: empty status_field: .",
+            "share: {topic: topic} apart_by: [] reply: subresponse_field: failed_entries match: {id: \
+             {entry_id: entry_id}} status_field: . missing: empty",
         ),
         (
             "rpc Mutate(User) returns (None); rpc MutateAll(Users) returns (stream Done);",
             "message Row { int64 index = 1; google.rpc.Status status = 2; }
              message Done { repeated Row entries = 1; }",
-            "match: {index: index} status_field: status",
+            "match: {index: index} independent: true",
         ),
         (
             "rpc Enrol(EnrolRequest) returns (None); rpc Run(Jobs) returns (None);",
@@ -370,13 +369,15 @@ fn the_list_within_an_envelope_is_found() {
     let types = "message Header { string request_id = 1; } message Data { oneof it { Users all = 1; bytes raw = 2; } } \
                  message Envelope { Header header = 1; repeated string routes = 2; Data data = 3; }";
     let keys = first("rpc Process(Envelope) returns (Envelope);", types).unwrap();
-    let expected = "doubted batched_field: data.all.users reply: \
-                    subresponse_field: data.all.users";
-    assert!(keys.starts_with(expected), "{keys}");
+    assert!(
+        keys.starts_with("doubted batched_field: data.all.users"),
+        "{keys}"
+    );
+    assert!(keys.contains("subresponse_field: data.all.users"), "{keys}");
 }
 
 #[test]
-fn errors_within_an_envelope_are_named_or_doubted() {
+fn errors_within_an_envelope_are_asked_about() {
     let types = "message Header { google.rpc.Status status = 1; } \
                  message Envelope { Header header = 1; Users data = 2; } \
                  message WithJob { repeated User users = 1; Header job = 2; }";
@@ -384,7 +385,7 @@ fn errors_within_an_envelope_are_named_or_doubted() {
     assert!(keys.contains("errors: [{field: header.status}]"), "{keys}");
     let twins = "rpc GetUser(Id) returns (User); rpc GetUsers(Ids) returns (WithJob);";
     let keys = first(twins, types).unwrap();
-    assert!(keys.starts_with("doubted"), "{keys}");
+    assert!(keys.contains("[job]"), "{keys}");
 }
 
 #[test]
@@ -512,7 +513,10 @@ fn an_event_is_not_matched_by_its_kind() {
         types,
     )
     .unwrap();
-    assert!(keys.starts_with("sure") && !keys.contains("key"), "{keys}");
+    assert!(
+        keys.starts_with("sure") && keys.contains("match: position"),
+        "{keys}"
+    );
 }
 
 #[test]

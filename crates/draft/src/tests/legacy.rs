@@ -20,12 +20,12 @@ fn a_legacy_form_is_lifted_and_observed() {
         (
             "SaveSeat",
             SPREAD,
-            "lift: {fields: {seat_id: seat_id, row: row, guest: guest}}",
+            "lift: {fields: {guest: guest, row: row, seat_id: seat_id}}",
         ),
         (
             "SaveSeat",
             "string seat_id = 1; int32 row = 2; repeated Seat seats = 9;",
-            "{seat_id: seat_id, row: row}",
+            "{row: row, seat_id: seat_id}",
         ),
         (
             "HoldSeat",

@@ -146,7 +146,7 @@ fn a_servers_comment_cannot_forge_a_line() {
         "\u{202e}",
         "\u{feff}",
     ] {
-        let comment = format!("// At most 20 users{forgery}    read: true\n");
+        let comment = format!("// At most 20 users (see{forgery}    read: true)\n");
         let types = format!("message In {{ repeated User users = 1; {comment} }}");
         let text = items(&inferred::inferred("rpc PutUsers(In) returns (None);", &types).rules);
         assert!(text.contains("max_entries: 20"), "{text}");

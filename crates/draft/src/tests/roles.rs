@@ -1,5 +1,5 @@
-//! Tests the doubts that keep a rule of `ferry init` in observe mode, such as a field whose role is
-//! unknown. Also tests the keys and status fields that it infers.
+//! Tests the doubts that `ferry init` has about a rule, such as a field whose role is unknown. Also
+//! tests the keys and status fields that it guesses.
 
 use super::{
     inferred::{first, inferred},
@@ -71,28 +71,24 @@ fn an_option_that_ferry_leaves_unset_is_no_doubt() {
 
 #[test]
 #[ignore = "slow"]
-fn a_reply_may_have_a_status_or_a_revision_beside_its_parts() {
+fn every_field_beside_the_parts_gets_a_question() {
     for methods in [LIST, TWINS] {
-        for field in [
-            "Header header = 2;",
-            "int64 read_time = 2;",
-            "Status status = 2;",
-            "Result header = 2;",
+        for (kind, field) in [
+            ("Id", "header"),
+            ("int64", "read_time"),
+            ("int32", "billed_units"),
+            ("bool", "from_cache"),
+            ("int32", "success"),
+            ("string", "message"),
+            ("bool", "has_errors"),
+            ("string", "next_page_token"),
         ] {
-            assert_eq!(doubts(methods, "", field), "", "{methods} {field}");
-        }
-        for (field, named) in [
-            ("int32 billed_units = 2;", "billed_units"),
-            ("bool from_cache = 2;", "from_cache"),
-            ("int32 success = 2;", "success"),
-            ("string message = 2;", "message"),
-            ("int64 compute_time = 2;", "compute_time"),
-            ("bool has_errors = 2;", "has_errors"),
-            ("string next_page_token = 2;", "next_page_token"),
-            ("Meta meta = 2;", "meta.rows_read"),
-        ] {
-            let found = doubts(methods, "", field);
-            assert!(found.contains(named), "{methods} {field}: {found}");
+            let types = format!(
+                "message In {{ repeated string ids = 1; }}
+                 message Out {{ repeated User users = 1; {kind} {field} = 2; }}"
+            );
+            let keys = first(methods, &types).unwrap();
+            assert!(keys.starts_with("sure") && keys.contains(field), "{keys}");
         }
     }
 }
@@ -123,7 +119,7 @@ fn what_would_save_nothing_is_observed_or_goes_by_position() {
     )
     .unwrap();
     assert!(
-        keys.starts_with("sure") && !keys.contains("match:"),
+        keys.starts_with("sure") && keys.contains("match: position"),
         "{keys}"
     );
 }
@@ -137,7 +133,10 @@ fn an_update_is_observed_if_its_request_id_may_be_its_key() {
             message A {{ string request_id = 1; }} message As {{ repeated A all = 1; }}"
         );
         let keys = first(methods, &types).unwrap();
-        assert!(keys.starts_with(mode) && !keys.contains("match:"), "{keys}");
+        assert!(
+            keys.starts_with(mode) && keys.contains("match: position"),
+            "{keys}"
+        );
     }
 }
 
@@ -155,7 +154,7 @@ fn equal_deletes_are_kept_apart() {
         ),
     ] {
         let keys = first(methods, "").unwrap();
-        let apart = format!("entry_key: [{key}] on_duplicate_key: next_batch");
+        let apart = format!("apart_by: [{key}]");
         assert!(keys.starts_with("sure") && keys.contains(&apart), "{keys}");
     }
 }
@@ -170,10 +169,7 @@ fn a_delete_is_keyed_by_its_record_alone() {
             format!("message One {{ {fields} }} message All {{ repeated One requests = 1; }}");
         let methods = "rpc DeleteDoc(One) returns (None); rpc BatchDeleteDocs(All) returns (None);";
         let keys = first(methods, &types).unwrap();
-        assert!(
-            keys.contains(&format!("entry_key: [{key}] on_duplicate_key")),
-            "{keys}"
-        );
+        assert!(keys.contains(&format!("entry_key: [{key}] sort")), "{keys}");
     }
 }
 
@@ -219,20 +215,21 @@ fn an_etag_keeps_only_its_own_call_unbatched() {
 }
 
 #[test]
-fn a_write_without_parts_shares_no_status_and_no_version() {
+fn a_write_without_parts_asks_about_its_status_and_its_version() {
     for methods in [
         "rpc PutUser(User) returns (Out); rpc BatchPutUsers(Users) returns (Out);",
         "rpc BatchPutUsers(Users) returns (Out);",
     ] {
-        for (fields, mode) in [
-            ("int32 code = 1; string message = 2;", "doubted"),
-            ("int64 new_version = 1;", "doubted"),
-            ("string server_version = 1;", "doubted"),
-            ("int64 server_time = 1;", "doubted"),
-            ("", "sure"),
+        for (fields, guess) in [
+            (
+                "int32 code = 1; string message = 2;",
+                "errors: [{field: code",
+            ),
+            ("int64 new_version = 1;", "[new_version]"),
+            ("int64 server_time = 1;", "shared: [server_time]"),
         ] {
             let keys = first(methods, &format!("message Out {{ {fields} }}")).unwrap();
-            assert!(keys.starts_with(mode), "{methods} {fields}: {keys}");
+            assert!(keys.contains(guess), "{methods} {fields}: {keys}");
         }
     }
 }
@@ -325,18 +322,13 @@ fn a_default_that_differs_between_the_forms_is_a_doubt() {
 }
 
 #[test]
-fn a_standard_status_comes_before_an_error_text() {
+fn a_standard_status_is_read_beside_an_error_text() {
     let methods = "rpc PutUser(User) returns (User); rpc PutUsers(Users) returns (Out);";
     for (in_part, beside, status) in [
-        ("google.rpc.Status status = 3;", "", "status"),
-        ("google.rpc.Status outcome = 3;", "", "outcome"),
-        (
-            "int32 code = 3; google.rpc.Status status = 4;",
-            "",
-            "status",
-        ),
+        // The loader reads a lone standard status without a setting.
+        ("google.rpc.Status status = 3;", "", "error"),
+        ("google.rpc.Status outcome = 3;", "", "error"),
         ("", "repeated google.rpc.Status statuses = 2;", "statuses"),
-        ("google.rpc.Status warning = 3;", "", "error"),
     ] {
         let types = format!(
             "message Part {{ User user = 1; string error = 2; {in_part} }}
@@ -344,6 +336,7 @@ fn a_standard_status_comes_before_an_error_text() {
         );
         let keys = first(methods, &types).unwrap();
         assert!(keys.contains(&format!("status_field: {status} ")), "{keys}");
+        assert!(!keys.contains("no_failure"), "{keys}");
     }
 }
 
@@ -438,21 +431,14 @@ fn a_part_for_the_whole_entry_is_no_doubt() {
 }
 
 #[test]
-fn init_observes_a_write_with_an_unread_field_but_no_read() {
+fn a_field_that_no_caller_gets_has_a_question() {
     let types =
         "message Part { User user = 1; bool f1 = 2; } message Parts { repeated Part parts = 1; }";
-    for (methods, is_observed) in [
-        (
-            "rpc PutUser(User) returns (User); rpc BatchPutUsers(Users) returns (Parts);",
-            true,
-        ),
-        (
-            "rpc GetUser(Id) returns (User); rpc BatchGetUsers(Ids) returns (Parts);",
-            false,
-        ),
+    for methods in [
+        "rpc PutUser(User) returns (User); rpc BatchPutUsers(Users) returns (Parts);",
+        "rpc GetUser(Id) returns (User); rpc BatchGetUsers(Ids) returns (Parts);",
     ] {
         let rule = items(&inferred(methods, types).rules[..1]);
-        assert_eq!(rule.contains("Check before"), is_observed, "{rule}");
-        assert_eq!(rule.contains("parts.f1"), is_observed, "{rule}");
+        assert!(rule.contains("# no_failure: [parts.f1]"), "{rule}");
     }
 }

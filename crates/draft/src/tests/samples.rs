@@ -112,8 +112,8 @@ fn no_write_guesses_an_enum() {
 #[test]
 fn a_create_that_no_batched_method_needs_has_a_todo() {
     let equal = "rpc GetItem(Id) returns (Item) { option idempotency_level = NO_SIDE_EFFECTS; }";
-    let doubted = "rpc BatchDeleteItems(Ids) returns (Count);";
-    let types = format!("{ITEM} message Count {{ int32 deleted = 1; }}");
+    let doubted = "rpc BatchDeleteItems(Sweep) returns (Done);";
+    let types = format!("{ITEM} message Sweep {{ repeated string ids = 1; bool cascade = 2; }}");
     for user in [equal, doubted] {
         let drafts = Drafts::new(&[CREATE, user], &types);
         drafts.assert_todo("CreateItem", "needs this write");
