@@ -8,9 +8,11 @@ use prost_reflect::{FieldDescriptor, Kind, MethodDescriptor};
 use super::{
     effect::{Effect, noun},
     fields::{is_call_id, name, singles, two_levels},
-    keys::{self, Located, Match},
+    keys::{self, Match, Pair},
+    paths::Steps,
     replies::Pairing,
 };
+use ferry_policy::FieldPath;
 use ferry_policy::vocabulary::{Name, find_row_key};
 
 /// A key that was found by structure.
@@ -28,18 +30,22 @@ pub(super) fn find(pairing: &Pairing<'_>, kind: &Kind, named: Option<&Match>) ->
     } = pairing;
     let own = Name::of(single.name());
     let [mut fields, _] = keys::always_present(&entries.fields);
-    fields.retain(|(_, field)| !is_call_id(field));
+    fields.retain(|path| !is_call_id(path.leaf()));
     let of_part = keys::always_present(&singles(kind)).concat();
     let shared = shared_key(single, &fields, &of_part)?;
     // If the single method's reply lacks a field of the part, the field's only purpose can be to
     // identify the entry.
     let given = two_levels(&Kind::Message(single.output()));
-    let only_names =
-        |field: &str| pairing.is_twin() && given.iter().all(|given| given.name() != field);
+    let only_names = |field: &FieldPath| {
+        pairing.is_twin()
+            && given
+                .iter()
+                .all(|given| given.name() != field.leaf().name())
+    };
     // A field in a write's part may hold the write's result. Assume that it echoes the key only if
     // the service reads records by it, or if the single reply lacks all shared fields.
     let is_echo = *kind != entries.kind
-        && (read_key(single, shared.first()?.0).is_some()
+        && (read_key(single, shared.first()?.0.leaf().name()).is_some()
             || shared.iter().all(|(field, _)| only_names(field)));
     // The shared fields do not identify an event, since many events have the same destination. Nor
     // do they identify a computed answer, in which any field may differ from the entry's.
@@ -53,17 +59,17 @@ pub(super) fn find(pairing: &Pairing<'_>, kind: &Kind, named: Option<&Match>) ->
         }
     };
     let widens = |named: &Match| {
-        let (known, further): (Vec<&str>, Vec<&str>) = shared
+        let (known, further): (Vec<_>, Vec<_>) = shared
             .iter()
             .map(|(field, _)| *field)
-            .partition(|field| named.fields.iter().any(|known| known == field));
+            .partition(|field| named.fields.contains(&field.to_string()));
         !known.is_empty()
             && known.len() == named.fields.len()
             && further.into_iter().all(only_names)
     };
     let is_preferred = addresses_record && shared.len() > 1 && named.is_none_or(widens);
     (is_preferred || shared.iter().any(|(field, _)| only_names(field))).then(|| Composite {
-        matched: keys::by("key", &shared),
+        matched: keys::by_key(&shared),
         is_preferred,
     })
 }
@@ -72,32 +78,38 @@ pub(super) fn find(pairing: &Pairing<'_>, kind: &Kind, named: Option<&Match>) ->
 /// and the path in the part.
 fn shared_key<'a>(
     method: &MethodDescriptor,
-    fields: &'a [Located],
-    of_part: &'a [Located],
-) -> Option<Vec<(&'a str, &'a str)>> {
+    fields: &'a [FieldPath],
+    of_part: &'a [FieldPath],
+) -> Option<Vec<Pair<'a>>> {
     let own = Name::of(method.name());
-    let echoed = |(path, field): &'a Located| {
-        let (other, _) = of_part.iter().find(|(other, part)| {
-            let is_own = !other.contains('.') || part.parent_message() == field.parent_message();
+    let echoed = |path: &'a FieldPath| {
+        let field = path.leaf();
+        let other = of_part.iter().find(|other| {
+            let part = other.leaf();
+            let is_own = !other.is_nested() || part.parent_message() == field.parent_message();
             is_own && part.name() == field.name() && part.kind() == field.kind()
         })?;
-        Some((&**path, &**other))
+        Some((path, other))
     };
     // The key is the first run of fields that the part repeats. Fields in front of that run may be
     // a scope that parts leave out.
     let candidates = fields
         .iter()
-        .map(|field| may_identify(&field.1, &own).then(|| echoed(field))?);
+        .map(|field| may_identify(field.leaf(), &own).then(|| echoed(field))?);
     let mut leading = Vec::from_iter(candidates.skip_while(Option::is_none).map_while(identity));
-    let Some(key) = read_key(method, leading.first()?.0) else {
+    let Some(key) = read_key(method, leading.first()?.0.leaf().name()) else {
         // In a write, the fields after the record's own id are values, so the key ends there.
-        let own_id = find_row_key(|key| leading.iter().position(|(field, _)| *field == key));
+        let own_id = find_row_key(|key| {
+            leading
+                .iter()
+                .position(|(field, _)| field.leaf().name() == key)
+        });
         if let (Some(last), false) = (own_id, own.only_gets()) {
             leading.truncate(last + 1);
         }
         return Some(leading);
     };
-    let read_by = fields.iter().filter(|(path, _)| key.contains(path));
+    let read_by = fields.iter().filter(|path| key.contains(&path.to_string()));
     Some(read_by.filter_map(echoed).collect())
 }
 

@@ -9,11 +9,13 @@ use super::{
     draft::Draft,
     fields::{
         by_name, can_hold_entries, fits, has_no_side_effects, holds_keys, is_call_id, name, names,
-        selector, singles, wrapped_list,
+        selector, singles,
     },
     legacy::Legacy,
+    paths::{Steps, two_levels_of, wrapped_list},
 };
 use crate::edit::Key;
+use ferry_policy::FieldPath;
 use ferry_policy::vocabulary::{Likeness, Name, loader::is_key_name};
 
 const NUMBERS: &str = "its list holds numbers that are no keys";
@@ -132,13 +134,11 @@ impl Entries {
             return self;
         }
         for outer in &self.fields {
-            let own = (outer.name().to_owned(), outer.clone());
-            let inner = singles(&outer.kind()).into_iter();
-            let inner = inner.map(|it| (format!("{}.{}", outer.name(), it.name()), it));
-            let orders = std::iter::once(own)
-                .chain(inner)
-                .filter(|(_, it)| name(it).orders_entries());
-            let conditions = orders.map(|(path, _)| (format!("{}{path}", self.path), "present"));
+            let paths = two_levels_of(std::slice::from_ref(outer)).concat();
+            let orders = paths
+                .iter()
+                .filter(|path| name(path.leaf()).orders_entries());
+            let conditions = orders.map(|path| (format!("{}{path}", self.path), "present"));
             self.conditions.extend(conditions);
         }
         self
@@ -245,30 +245,29 @@ impl Entries {
         if lists.is_empty() && numbers.iter().all(are_keys) {
             lists.append(&mut numbers);
         }
-        let mut lists: Vec<_> = lists.into_iter().map(|it| (String::new(), it)).collect();
+        let mut lists: Vec<_> = lists.iter().map(FieldPath::of).collect();
         if lists.is_empty() {
             for outer in singles(&Kind::Message(request.clone())) {
                 let inner = outer.kind().as_message().cloned();
                 let inner = inner.iter().flat_map(|message| message.fields());
                 let inner = inner.filter(|list| can_hold_entries(list) && is_named(list));
-                lists.extend(inner.map(|list| (format!("{}.", outer.name()), list)));
+                lists.extend(inner.map(|list| FieldPath::of(&outer).child(&list)));
             }
         }
         let wrapped =
             wrapped_list(request.clone()).filter(|_| lists.is_empty() && numbers.is_empty());
         let is_wrapped = wrapped.is_some();
-        lists.extend(
-            wrapped.map(|(path, list)| (path[..path.len() - list.name().len()].to_owned(), list)),
-        );
-        let (around, list) = match &lists[..] {
+        lists.extend(wrapped);
+        let path = match &lists[..] {
             [] if numbers.is_empty() => return Ok(None),
             [] => return Err(NUMBERS.into()),
             [one] => one,
             _ => {
-                let lists = names(lists.iter().map(|(_, list)| list));
+                let lists = names(lists.iter().map(FieldPath::leaf));
                 return Err(format!("it takes several lists: {lists}"));
             }
         };
+        let list = path.leaf();
         if legacy.is_some_and(|legacy| legacy.list != *list) {
             return Ok(None);
         }
@@ -297,8 +296,11 @@ impl Entries {
                 list.name()
             ));
         }
-        let path = format!("{around}{}", list.name());
-        let mut entries = Self::of(list, Draft::default().set(Key::BatchedField, &*path));
+
+        let mut entries = Self::of(
+            list,
+            Draft::default().set(Key::BatchedField, path.to_string()),
+        );
         entries.path = format!("{path}.");
         let is_record = list.kind().as_message().is_some() || name(list).lists_records();
         entries.is_evident = own.has_batch_word()

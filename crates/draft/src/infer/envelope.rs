@@ -6,7 +6,8 @@ use serde_json::json;
 
 use super::{
     draft::Draft,
-    fields::{inner_fields, is_call_id, singles, suggest_call_id},
+    fields::{is_call_id, singles, suggest_call_id},
+    paths::{Steps, inner_fields},
 };
 use crate::edit::Key;
 
@@ -24,16 +25,16 @@ pub(super) fn drafts(method: &MethodDescriptor) -> Vec<Draft> {
         return Vec::new();
     }
     let fields = inner_fields(&Kind::Message(envelope), MAX_DEPTH);
-    let mut lists = fields.iter().filter(|(_, field)| has_ids(field));
-    let (Some((list, _)), None) = (lists.next(), lists.next()) else {
+    let mut lists = fields.iter().filter(|path| has_ids(path.leaf()));
+    let (Some(list), None) = (lists.next(), lists.next()) else {
         return Vec::new();
     };
-    let mut draft = Draft::default().set(Key::BatchedField, &**list);
-    if let Some((id, _)) = fields.iter().find(|(_, field)| is_call_id(field)) {
-        draft = draft.comment(suggest_call_id(id));
+    let mut draft = Draft::default().set(Key::BatchedField, list.to_string());
+    if let Some(id) = fields.iter().find(|path| is_call_id(path.leaf())) {
+        draft = draft.comment(suggest_call_id(&id.to_string()));
     }
     let draft = draft
-        .set(Key::SubresponseField, &**list)
+        .set(Key::SubresponseField, list.to_string())
         .guess(Key::Match, json!({"key": {"id": "id"}}))
         .doubt(format!(
             "the items of {list} must not affect each other's results"

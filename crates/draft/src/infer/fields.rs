@@ -46,35 +46,6 @@ pub(super) fn two_levels(kind: &Kind) -> Vec<FieldDescriptor> {
         .collect()
 }
 
-/// Returns the fields of the singular messages nested in `kind`, up to `depth` messages deep, with
-/// their dotted paths. The fields of `kind` itself are not included.
-pub(super) fn inner_fields(kind: &Kind, depth: usize) -> Vec<(String, FieldDescriptor)> {
-    let mut found = Vec::new();
-    for outer in singles(kind).into_iter().filter(|_| depth > 0) {
-        let within = outer.kind();
-        let own = within.as_message().into_iter().flat_map(|it| it.fields());
-        let own = own.map(|field| (field.name().to_owned(), field));
-        let all = own.chain(inner_fields(&within, depth - 1));
-        found.extend(all.map(|(path, field)| (format!("{}.{path}", outer.name()), field)));
-    }
-    found
-}
-
-/// Returns the list that is the only field of a wrapper message nested in `message`, with its path.
-/// Returns `None` unless there is exactly one such list.
-pub(super) fn wrapped_list(message: MessageDescriptor) -> Option<(String, FieldDescriptor)> {
-    let mut lists = inner_fields(&Kind::Message(message), 2)
-        .into_iter()
-        .filter(|(path, list)| {
-            let wrapper = list.parent_message();
-            can_hold_entries(list)
-                && wrapper.fields().len() == 1
-                && wrapper.package_name() != "google.protobuf"
-                && !Name::of(path).is_qualifier()
-        });
-    lists.next().filter(|_| lists.next().is_none())
-}
-
 /// Returns whether the type of `field` could be that of a key. Floats and bools cannot: a list of
 /// them is one value, such as a vector.
 pub(super) fn holds_keys(field: &FieldDescriptor) -> bool {

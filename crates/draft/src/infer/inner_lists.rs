@@ -8,9 +8,11 @@
 use ferry_wire::{Matching, Plan};
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 
-use super::fields::{
-    can_hold_entries, holds_keys, inner_fields, is_single, name, singles, two_levels,
+use super::{
+    fields::{can_hold_entries, holds_keys, is_single, name, singles, two_levels},
+    paths::{Steps, inner_fields},
 };
+use ferry_policy::FieldPath;
 use ferry_policy::vocabulary::{Name, Verb, loader::is_key_name};
 
 /// The maximum number of nested messages to search for lists within an entry.
@@ -47,14 +49,15 @@ pub(super) fn followed(
         || sides.suggests_one_part()
         || needs_sign && !sides.is_decision();
     let entry = sides.entries.kind();
-    let own = fields(&entry).map(|field| (field.name().to_owned(), field));
+    let own = fields(&entry).map(|field| FieldPath::of(&field));
     let mut lists = Vec::from_iter(own.chain(inner_fields(&entry, MAX_DEPTH)));
-    lists.retain(|(path, list)| {
+    lists.retain(|path| {
+        let list = path.leaf();
         !is_single(list)
             && !sides.part_repeats(list)
-            && (sides.names_element_of(list) || !suggests_one_part && holds_subjects(path, list))
+            && (sides.names_element_of(list) || !suggests_one_part && holds_subjects(path))
     });
-    lists.into_iter().map(|(path, _)| path).collect()
+    lists.iter().map(FieldPath::to_string).collect()
 }
 
 impl<'a> Sides<'a> {
@@ -158,13 +161,14 @@ impl<'a> Sides<'a> {
     }
 }
 
-/// Returns whether each element of the `list` at `path` could need an answer of its own. Tags and
+/// Returns whether each element of the list at `path` could need an answer of its own. Tags and
 /// the values of a vector do not.
-fn holds_subjects(path: &str, list: &FieldDescriptor) -> bool {
+fn holds_subjects(path: &FieldPath) -> bool {
+    let list = path.leaf();
     let is_key = holds_keys(list) && name(list).lists_numeric_keys();
     list.is_list()
         && list.parent_message().package_name() != "google.protobuf"
-        && !Name::of(path).is_qualifier()
+        && !path.words().is_qualifier()
         && (can_hold_entries(list) || is_key || list.kind().as_enum().is_some())
 }
 

@@ -7,7 +7,9 @@ use serde_json::{Value, json};
 use super::{
     entries::Entries,
     fields::{is_alternative, is_call_id, name, singles, two_levels},
+    paths::{Steps, two_levels_of},
 };
+use ferry_policy::FieldPath;
 use ferry_policy::vocabulary::{
     Name, find_sufficient_key,
     loader::{is_index, is_key_name},
@@ -22,35 +24,25 @@ pub(super) struct Match {
     pub(super) fields: Vec<String>,
     /// The path of the part's key, if that is the id of another kind of record. Several parts may
     /// then have the same key.
-    pub(super) foreign_key: Option<String>,
+    pub(super) foreign_key: Option<FieldPath>,
 }
 
-/// A field and its dotted path from an entry or a part.
-pub(super) type Located = (String, FieldDescriptor);
+/// A field of an entry, and the field of a part that repeats it.
+pub(super) type Pair<'a> = (&'a FieldPath, &'a FieldPath);
 
-/// Returns two levels of fields with their paths: `fields`, and the singular fields inside them.
-fn located(fields: &[FieldDescriptor]) -> [Vec<Located>; 2] {
-    let own = fields.iter().map(|it| (it.name().to_owned(), it.clone()));
-    let inner = fields.iter().flat_map(|outer| {
-        let inner = singles(&outer.kind()).into_iter();
-        inner.map(move |it| (format!("{}.{}", outer.name(), it.name()), it))
-    });
-    [own.collect(), inner.collect()]
-}
-
-/// Returns the two levels of [`located`] without the members of oneofs. Such a member cannot be a
+/// Returns two levels of paths from `fields`, without the members of oneofs. Such a member cannot be a
 /// key, since a message that sets another member lacks it.
-pub(super) fn always_present(fields: &[FieldDescriptor]) -> [Vec<Located>; 2] {
+pub(super) fn always_present(fields: &[FieldDescriptor]) -> [Vec<FieldPath>; 2] {
     let outer = Vec::from_iter(fields.iter().filter(|it| !is_alternative(it)).cloned());
-    located(&outer).map(|mut level| {
-        level.retain(|(_, field)| !is_alternative(field));
+    two_levels_of(&outer).map(|mut level| {
+        level.retain(|path| !is_alternative(path.leaf()));
         level
     })
 }
 
 /// Builds a match of the type `how`, which is `key` or `id`. Each of the `pairs` has a path in the
 /// entry and a path in the part.
-pub(super) fn by(how: &str, pairs: &[(&str, &str)]) -> Match {
+fn by(how: &str, pairs: &[(&str, &str)]) -> Match {
     Match {
         value: json!({how: Value::from_iter(pairs.iter().copied())}),
         fields: pairs
@@ -60,6 +52,19 @@ pub(super) fn by(how: &str, pairs: &[(&str, &str)]) -> Match {
             .collect(),
         foreign_key: None,
     }
+}
+
+/// Builds a match by the key that these `pairs` of an entry's and a part's fields form.
+pub(super) fn by_key(pairs: &[Pair<'_>]) -> Match {
+    let names = Vec::from_iter(
+        pairs
+            .iter()
+            .map(|(entry, part)| (entry.to_string(), part.to_string())),
+    );
+    by(
+        "key",
+        &Vec::from_iter(names.iter().map(|(entry, part)| (&**entry, &**part))),
+    )
 }
 
 fn by_index(field: &str) -> Match {
@@ -79,17 +84,18 @@ fn is_same_key(own: &Name, part: &FieldDescriptor) -> bool {
         || own.of_owner(&owner).is_like(&other)
 }
 
-/// Returns whether `one` is the key of a nested record, and so does not correspond to the key
+/// Returns whether `path` leads to the key of a nested record, and so does not correspond to the key
 /// `other`. A nested field is such a key if a top-level field in `own` has the same name, or if the
 /// message of `other` also has a nested record of that type.
-fn is_foreign((path, one): &Located, own: &[FieldDescriptor], other: &FieldDescriptor) -> bool {
+fn is_foreign(path: &FieldPath, own: &[FieldDescriptor], other: &FieldDescriptor) -> bool {
+    let one = path.leaf();
     let record = Kind::Message(one.parent_message().clone());
     let is_apart = one.parent_message() != other.parent_message()
         && other
             .parent_message()
             .fields()
             .any(|it| it.kind() == record);
-    path.contains('.') && (is_apart || own.iter().any(|it| it.name() == one.name()))
+    path.is_nested() && (is_apart || own.iter().any(|it| it.name() == one.name()))
 }
 
 /// Returns whether the field `part` names only a kind of record, as an event's name does. Many
@@ -181,7 +187,8 @@ pub(super) fn of_list(
     // since the service may return a record changed.
     let is_whole_key =
         entries.fields.is_empty() || entries.names.iter().any(Name::lists_whole_keys);
-    let is_entry = |(_, part): &&Located| {
+    let is_entry = |path: &&FieldPath| {
+        let part = path.leaf();
         part.kind() == entries.kind
             && match is_message {
                 true => is_whole_key || part.name() == "request",
@@ -189,9 +196,9 @@ pub(super) fn of_list(
             }
     };
     let holder = near.iter().chain(&far).find(is_entry);
-    found.extend(holder.map(|(path, field)| Match {
-        foreign_key: is_owners_id(field).then(|| path.clone()),
-        ..by("key", &[(".", path)])
+    found.extend(holder.map(|path| Match {
+        foreign_key: is_owners_id(path.leaf()).then(|| path.clone()),
+        ..by("key", &[(".", &path.to_string())])
     }));
     let is_listed = entries.names.iter().any(|own| list.ends_in(own));
     if entries.kind == *kind && is_whole_key && is_listed {
@@ -205,13 +212,13 @@ pub(super) fn of_list(
         };
         let own = own
             .iter()
-            .filter(|(_, field)| is_key_name(field.name()) && !is_optional_id(field));
-        let mut pairs: Vec<(&str, &str)> = Vec::new();
-        for located @ (path, field) in own {
-            let is_its = |candidate: &&Located| {
-                let part = &candidate.1;
-                if is_foreign(located, &entries.fields, part)
-                    || is_foreign(candidate, &fields, field)
+            .filter(|path| is_key_name(path.leaf().name()) && !is_optional_id(path.leaf()));
+        let mut pairs: Vec<Pair<'_>> = Vec::new();
+        for path in own {
+            let field = path.leaf();
+            let is_its = |candidate: &&FieldPath| {
+                let part = candidate.leaf();
+                if is_foreign(path, &entries.fields, part) || is_foreign(candidate, &fields, field)
                 {
                     return false;
                 }
@@ -222,13 +229,13 @@ pub(super) fn of_list(
                     && !(creates && names_kind(part, entries))
             };
             let part = near.iter().chain(&far).find(is_its);
-            pairs.extend(part.map(|(other, _)| (&**path, &**other)));
+            pairs.extend(part.map(|other| (path, other)));
         }
-        let named = |key: &str| pairs.iter().find(|it| it.1.rsplit('.').next() == Some(key));
+        let named = |key: &str| pairs.iter().find(|it| it.1.leaf().name() == key);
         match find_sufficient_key(named) {
-            Some(pair) => found.push(by("key", &[*pair])),
+            Some(pair) => found.push(by_key(&[*pair])),
             None if pairs.is_empty() => {}
-            None => found.push(by("key", &pairs)),
+            None => found.push(by_key(&pairs)),
         }
     }
     found
@@ -236,10 +243,10 @@ pub(super) fn of_list(
 
 /// Returns the path of the entries' call id, if parts of this `kind` have one too and no other
 /// field of the entries looks like a key.
-pub(super) fn lone_call_id(entries: &Entries, kind: &Kind) -> Option<String> {
-    let own = located(&entries.fields).concat();
-    let (ids, others): (Vec<_>, Vec<_>) = own.into_iter().partition(|(_, field)| is_call_id(field));
-    let has_key = others.iter().any(|(_, field)| is_key_name(field.name()));
-    let (path, _) = ids.into_iter().next()?;
+pub(super) fn lone_call_id(entries: &Entries, kind: &Kind) -> Option<FieldPath> {
+    let own = two_levels_of(&entries.fields).concat();
+    let (ids, others): (Vec<_>, Vec<_>) = own.into_iter().partition(|path| is_call_id(path.leaf()));
+    let has_key = others.iter().any(|path| is_key_name(path.leaf().name()));
+    let path = ids.into_iter().next()?;
     (!has_key && two_levels(kind).iter().any(is_call_id)).then_some(path)
 }

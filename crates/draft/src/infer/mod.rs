@@ -31,6 +31,7 @@ mod keys;
 mod legacy;
 mod limits;
 mod lines;
+mod paths;
 mod print;
 mod questions;
 mod reads;

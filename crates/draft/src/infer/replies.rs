@@ -10,10 +10,11 @@ use super::{
     entries::Entries,
     fields::{
         by_name, fits, has_no_side_effects, holds_rpc_status, is_single, name, singles, two_levels,
-        wrapped_list,
     },
     keys::{self, Match},
-    legacy, reads,
+    legacy,
+    paths::{Steps, wrapped_list},
+    reads,
 };
 use crate::edit::Key;
 use ferry_policy::vocabulary::{Name, Verb};
@@ -73,10 +74,10 @@ impl Pairing<'_> {
         }
         if all.is_empty() {
             let wrapped = wrapped_list(self.batch.output()).filter(|_| !self.is_twin());
-            if let Some((field, list)) = wrapped.filter(|(path, _)| !Name::of(path).is_failure()) {
+            if let Some(list) = wrapped.filter(|list| !list.words().is_failure()) {
                 drafts.extend(self.list_for_list(&Parts {
-                    field,
-                    kind: list.kind(),
+                    field: list.to_string(),
+                    kind: list.leaf().kind(),
                     key: None,
                 }));
             }
