@@ -20,8 +20,9 @@ use std::{
     sync::Arc,
 };
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, anyhow, bail};
 use clap::builder::PossibleValuesParser;
+use ferry_base::printable::printable;
 use ferry_draft::{
     Drafts, Style,
     edit::{Edit, Key},
@@ -164,7 +165,13 @@ impl Init {
                 .is_none_or(|all| all.iter().any(|it| it == name))
         };
         let described =
-            Descriptors::of(&self.descriptors, reflected.as_deref()).map_err(anyhow::Error::msg)?;
+            Descriptors::of(&self.descriptors, reflected.as_deref()).map_err(|why| {
+                // The error may quote the names in a server's descriptors.
+                match reflected {
+                    Some(_) => anyhow!("{}", printable(&why)),
+                    None => anyhow!(why),
+                }
+            })?;
         if let Some(name) = described.invalid_name() {
             bail!(
                 "the descriptors have the name {name:?}: must be letters, digits and underscores"
