@@ -9,7 +9,7 @@ use std::{
 use anyhow::{Result, bail};
 use bytes::{BufMut, Bytes, BytesMut};
 use comfy_table::{Table, presets::UTF8_FULL_CONDENSED};
-use ferry::cli::Output;
+use ferry::internal::Output;
 use ferry_policy::Policy;
 use ferry_wire::{Piece, Plan, Scan};
 use serde::Serialize;

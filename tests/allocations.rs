@@ -92,7 +92,7 @@ methods:
     );
     let policy = Policy::load(&policy, Path::new("policy.yaml")).unwrap();
     let stack = own
-        .block_on(Stack::proxy(&policy, None, Metrics::default()))
+        .block_on(Stack::of_source(&policy, None, None, Metrics::default()))
         .unwrap();
     let socket = others
         .block_on(TcpStream::connect(stack.local_addr()))

@@ -4,7 +4,7 @@
 use std::{net::SocketAddr, num::NonZeroU32, time::Duration};
 
 use anyhow::{Result, ensure};
-use ferry::cli::bench::{AfterTimeout, Deadline, Form, Load, LoadPlan, Progress, Report};
+use ferry::internal::bench::{AfterTimeout, Deadline, Form, Load, LoadPlan, Progress, Report};
 
 /// The timeout of a call. No reply should take this long, so a timeout indicates a failure.
 const PATIENCE: Duration = Duration::from_secs(60);

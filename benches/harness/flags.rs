@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use clap::Args;
-use ferry::cli::{Output, bench::parse_duration};
+use ferry::internal::{Output, bench::parse_duration};
 
 /// How often and how long to measure, and how to print the result.
 #[derive(Debug, Args)]

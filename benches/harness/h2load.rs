@@ -137,7 +137,7 @@ fn parse(told: &str) -> Option<Told> {
     let took = finished.next()?;
     let seconds = match took.strip_suffix("us") {
         Some(micros) => Duration::from_micros(micros.parse().ok()?),
-        None => ferry::cli::bench::parse_duration(took).ok()?,
+        None => ferry::internal::bench::parse_duration(took).ok()?,
     };
     let rate = finished.next()?.strip_suffix(" req/s")?.parse().ok()?;
     let ok = line("status codes: ")?.split(" 2xx").next()?.parse().ok()?;

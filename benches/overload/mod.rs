@@ -10,7 +10,7 @@ use std::{num::NonZeroU32, path::Path, time::Duration};
 use anyhow::{Result, ensure};
 use comfy_table::{Table, presets::UTF8_FULL_CONDENSED};
 use ferry::{
-    cli::bench::{
+    internal::bench::{
         AfterTimeout, Arrivals, Deadline, Form, Load, LoadPlan, Progress, Rate, Report,
         parse_duration,
     },
@@ -119,7 +119,7 @@ fn measure(load: f64, deadline: Duration, duration: Duration) -> Result<Round> {
     let upstream = elsewhere.block_on(Slow::start(AN_ENTRY));
     let runtime = tokio::runtime::Runtime::new()?;
     let policy = Policy::load(&upstream.policy(FULL_BATCH), Path::new("bench.yaml"))?;
-    let sidecar = runtime.block_on(Stack::proxy(&policy, None, Metrics::default()))?;
+    let sidecar = runtime.block_on(Stack::of_source(&policy, None, None, Metrics::default()))?;
     let report = call(&sidecar, load, deadline, duration)?;
     let work = upstream.work();
     runtime.block_on(sidecar.drain(DRAIN_PATIENCE));

@@ -9,7 +9,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
-use ferry::cli::bench::{Form, Progress};
+use ferry::internal::bench::{Form, Progress};
 use ferry_base::proto::mqtt::{
     CreateSessionRaw, CreateSessionRequest, mqtt_service_client::MqttServiceClient,
 };

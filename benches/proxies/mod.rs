@@ -18,7 +18,7 @@
 
 use anyhow::Result;
 use clap::ValueEnum;
-use ferry::cli::Output;
+use ferry::internal::Output;
 
 use crate::harness::{flags::Flags, machine, turns::by_turns};
 

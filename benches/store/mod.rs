@@ -9,7 +9,7 @@ use std::{fs, path::PathBuf};
 
 use anyhow::Result;
 use clap::ValueEnum;
-use ferry::cli::{
+use ferry::internal::{
     Output,
     bench::{Form, Sessions},
 };

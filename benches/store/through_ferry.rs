@@ -4,7 +4,7 @@
 use std::{collections::HashSet, net::SocketAddr, path::Path, time::Instant};
 
 use anyhow::{Result, ensure};
-use ferry::cli::bench::Progress;
+use ferry::internal::bench::Progress;
 use ferry_base::proto::mqtt::{ListSessionRequest, mqtt_service_client::MqttServiceClient};
 
 use super::{

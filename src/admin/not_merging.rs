@@ -28,8 +28,8 @@ pub(super) fn why(method: &Method, counts: &MethodCounts) -> Option<String> {
         );
     }
     let cure = match method.window.close {
-        Close::Adaptive => LINGER,
         Close::Fixed => "raise window.linger",
+        _ => LINGER,
     };
     // If the calls already merge under a fixed linger, do not advise a linger against the quota.
     let merges_by_linger = method.window.close == Close::Fixed && counts.not_merging.is_none();

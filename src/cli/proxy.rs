@@ -32,7 +32,7 @@ use super::{
 };
 use crate::{
     admin::About,
-    stack::{self, DrainReport, Groups, Stack, StackError, open_files},
+    stack::{self, DrainReport, Groups, Stack, StackError, StackExt as _, open_files},
 };
 
 /// How long calls that were already accepted may take to finish once a drain has begun.

@@ -13,7 +13,10 @@ use std::{
 
 use ferry_layers::{
     batch::BatchLayer,
-    internal::{NotMerging, Obstacles, Queue, Timeout, lock, now},
+    internal::{
+        BatchLayerExt as _, BatcherExt as _, LimitLayerExt as _, NotMerging, Obstacles, Queue,
+        Timeout, lock, now,
+    },
     limit::{LimitLayer, LimitSettings, LimitView},
 };
 use ferry_policy::{CollectorSettings, Health, Method, MethodState, Mode, Policy, Resolved};

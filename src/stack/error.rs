@@ -14,6 +14,7 @@ const NO_GROUP: &str = match cfg!(feature = "store") {
 
 /// The reason why a stack could not be started, or a policy could not be applied.
 #[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
 pub enum StackError {
     /// An address cannot be listened on.
     #[error(transparent)]

@@ -752,11 +752,14 @@ fn flags_spell_durations_as_a_policy_does() {
         ("1m30s", 90_000_000),
         ("1d", 86_400_000_000),
     ] {
-        let parsed = ferry::cli::bench::parse_duration(text);
+        let parsed = ferry::internal::bench::parse_duration(text);
         assert_eq!(parsed, Ok(Duration::from_micros(micros)), "{text}");
     }
     for text in ["", "5", "-1s", "8d"] {
-        assert!(ferry::cli::bench::parse_duration(text).is_err(), "{text}");
+        assert!(
+            ferry::internal::bench::parse_duration(text).is_err(),
+            "{text}"
+        );
     }
 }
 

@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use ferry::cli::bench::{
+use ferry::internal::bench::{
     Acknowledged, AfterTimeout, Arrivals, Deadline, Form, Load, LoadError, LoadPlan, Progress,
     Rate, Sessions,
 };

@@ -3,7 +3,7 @@
 
 use std::{net::SocketAddr, path::Path};
 
-use ferry::stack::{self, Stack};
+use ferry::{internal::open_groups, stack::Stack};
 use ferry_policy::{AddressOverrides, Destination, Listen, Policy, Source};
 use ferry_proxy::telemetry::Metrics;
 use tempfile::TempDir;
@@ -97,9 +97,9 @@ impl Served {
 
     async fn over_groups_in(home: TempDir, policy: Policy) -> Self {
         let metrics = Metrics::default();
-        let groups = stack::open_groups(&policy, &metrics).await;
+        let groups = open_groups(&policy, &metrics).await;
         let groups = groups.expect("an empty directory");
-        let stack = Stack::proxy(&policy, groups.clone(), metrics).await;
+        let stack = Stack::of_source(&policy, None, groups.clone(), metrics).await;
         let served = Self {
             stack: stack.expect("loopback has free ports"),
             #[cfg(feature = "store")]
@@ -233,6 +233,6 @@ fn loaded(yaml: &str) -> Policy {
 }
 
 async fn serve(policy: &Policy) -> Stack {
-    let stack = Stack::proxy(policy, None, Metrics::default()).await;
+    let stack = Stack::of_source(policy, None, None, Metrics::default()).await;
     stack.expect("loopback has free ports")
 }

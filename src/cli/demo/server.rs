@@ -20,7 +20,7 @@ use super::{
     legs::{Entrance, Leg, SIDECARS},
     verify::{Roll, Verified},
 };
-use crate::stack::{self, Stack};
+use crate::stack::{self, Stack, StackExt as _};
 
 /// Any free loopback port.
 const ANY_PORT: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
@@ -56,7 +56,7 @@ impl DemoServer {
                 let mut policy = Policy::embedded();
                 policy.listen = vec![Listen::from(ANY_PORT)];
                 policy.admin = None;
-                Stack::proxy(&policy, Some(groups.clone()), metrics).await?
+                Stack::of_source(&policy, None, Some(groups.clone()), metrics).await?
             }
         };
         let mut gateway = None;
@@ -177,5 +177,5 @@ fn policy_in_front_of(upstream: &Stack) -> Result<Policy> {
 }
 
 async fn proxy(policy: &Policy) -> Result<Stack> {
-    Ok(Stack::proxy(policy, None, Metrics::default()).await?)
+    Ok(Stack::of_source(policy, None, None, Metrics::default()).await?)
 }

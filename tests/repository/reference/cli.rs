@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, process};
 
 use clap::{Arg, Command, CommandFactory};
-use ferry::cli::Cli;
+use ferry::internal::Cli;
 
 use super::{assert_noted, in_workspace, keep_current, noted_table, table};
 

@@ -71,7 +71,6 @@ impl Callers {
     }
 
     /// Answers callers like `answer`, but starts with the caller at index `first`.
-    #[doc(hidden)]
     pub fn answer_from<P, E>(&self, first: usize, parts: &[Outcome<P, E>])
     where
         P: Clone + Send + 'static,

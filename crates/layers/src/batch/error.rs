@@ -41,6 +41,7 @@ impl ShedReason {
 pub enum BatchError<E> {
     /// The request was shed because of overload. It was never sent, so it is safe to retry.
     #[error("refused because of load ({}), never sent: try again in {} ms", .reason.name(), .retry_after.as_millis())]
+    #[non_exhaustive]
     Shed {
         /// Why the request was shed.
         reason: ShedReason,
@@ -77,13 +78,12 @@ pub enum BatchError<E> {
     Unanswered,
 }
 
-impl<E> BatchError<E> {
-    /// Returns the error for an entry that is shed while the backlog needs `drain_time` to drain.
-    pub(crate) fn shed(reason: ShedReason, drain_time: Duration) -> Self {
-        Self::Shed {
-            reason,
-            retry_after: drain_time.min(MAX_RETRY_AFTER),
-        }
+/// Returns the error for an entry that is shed while the backlog needs `drain_time` to drain.
+#[must_use]
+pub fn shed_error<E>(reason: ShedReason, drain_time: Duration) -> BatchError<E> {
+    BatchError::Shed {
+        reason,
+        retry_after: drain_time.min(MAX_RETRY_AFTER),
     }
 }
 
@@ -137,7 +137,7 @@ mod tests {
 
     #[test]
     fn a_shed_caller_is_asked_to_wait_for_seconds_at_most() {
-        let shed = BatchError::<()>::shed(ShedReason::Deadline, Duration::from_secs(34));
+        let shed = shed_error::<()>(ShedReason::Deadline, Duration::from_secs(34));
         assert!(shed.to_string().ends_with("try again in 2000 ms"), "{shed}");
     }
 

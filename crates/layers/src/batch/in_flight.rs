@@ -19,7 +19,7 @@ use std::{
 use tokio::{sync::mpsc, task::yield_now};
 
 use super::{
-    Answering, Batch, BatchError, Callers, ClosedBy, Coalesce, Entry, HandedOver, Sealed, Split,
+    Answering, Batch, BatchError, Callers, ClosedBy, Entry, HandedOver, Scheduling, Sealed, Split,
     admit::late::Delayed, admit::queue::Queue, callers::Replies, reply::Reply,
     schedule::scheduler::Finished, window::largest::Verdicts,
 };
@@ -87,7 +87,7 @@ impl<K: Clone, P, E: Clone> InFlightBatch<K, P, E> {
         rules: Arc<C>,
         mut report: Report<K>,
     ) where
-        C: Coalesce<Req, Partition = K>,
+        C: Scheduling<Req, Partition = K>,
         R: Split<E, Part = P>,
     {
         let left = lock(&self.replies)

@@ -39,12 +39,14 @@
 mod admit;
 mod builder;
 mod callers;
+mod coalesce;
 mod entry;
 mod error;
 mod in_flight;
 mod model;
 mod reply;
 mod schedule;
+mod scheduling;
 mod service;
 mod settings;
 mod split;
@@ -55,7 +57,8 @@ mod window;
 mod worker;
 
 pub use builder::{Batched, Builder};
-pub use entry::{Batch, Coalesce, PartOf};
+pub use coalesce::Coalesce;
+pub use entry::{Batch, PartOf};
 pub use error::{BatchError, ShedReason, WithCause};
 pub use service::{Answer, BatchLayer, Batcher};
 pub use settings::{Close, QueueSettings, WindowSettings};
@@ -76,7 +79,8 @@ pub(crate) mod internal {
             waiter::Waiter,
         },
         callers::Callers,
-        entry::{Answering, Entry, HandedOver, Sealing, Stages},
+        entry::{BatchExt, Entry, HandedOver},
+        error::shed_error,
         model::{
             shadow::{PartitionLimitOf, Shadow, ShadowBatch, ShadowCall, ShadowRules},
             standalone::{Cut, Flight, Standalone, Step},
@@ -87,6 +91,8 @@ pub(crate) mod internal {
             scheduler::Windowing,
             throughput::{Spacing, UpstreamState},
         },
+        scheduling::{Answering, Scheduling, Sealing, Stages},
+        service::{AnswerExt, BatchLayerExt, BatcherExt},
         settings::{KindSettings, Timeout, Wait},
         split::Replicate,
         trace::TraceContext,

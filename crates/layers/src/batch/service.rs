@@ -6,7 +6,7 @@
 //! is the task that forms batches (`worker.rs`). The returned [`Answer`] owns the receiving end of
 //! the reply, so dropping the `Answer` is enough to cancel the request.
 //!
-//! The *rules* are the user's implementation of [`Coalesce`]. They put requests that may share a
+//! The *rules* are the user's implementation of [`Coalesce`](super::Coalesce). They put requests that may share a
 //! batch into the same *partition*, whose queue is a *window*. A *kind* is a set of partitions with
 //! common settings; in the proxy, a kind is a method.
 
@@ -23,7 +23,7 @@ use tokio::{sync::mpsc, time::Sleep};
 use tower::{Layer, Service};
 
 use super::{
-    Batch, BatchError, Coalesce, Entry, Held, KindSettings, PartOf, Reservation, Split, Waiter,
+    Batch, BatchError, Entry, Held, KindSettings, PartOf, Reservation, Scheduling, Split, Waiter,
     admit::queue::Queue,
     admit::reservation::Admitted,
     reply::{self, Outcome, Receiver},
@@ -31,9 +31,9 @@ use super::{
     weight::Scale,
     worker::{SortKey, Worker},
 };
-use crate::clock::now;
+use crate::{clock::now, internal::shed_error};
 
-/// Coalesces single requests into batches for the service below.
+/// Schedulings single requests into batches for the service below.
 ///
 /// Building the service spawns one task, so it needs a tokio runtime, with timers
 /// (`enable_time`). The task ends when every clone of the service is gone and the last batch has
@@ -70,7 +70,7 @@ pub struct BatchLayer<Req, C> {
     sort_key: Option<SortKey<Req>>,
 }
 
-impl<Req, C: Coalesce<Req>> BatchLayer<Req, C> {
+impl<Req, C: Scheduling<Req>> BatchLayer<Req, C> {
     /// Creates a layer that forms batches by these `rules`.
     #[must_use]
     pub fn new(rules: Arc<C>) -> Self {
@@ -81,23 +81,38 @@ impl<Req, C: Coalesce<Req>> BatchLayer<Req, C> {
             sort_key: None,
         }
     }
+}
 
+/// The settings of a [`BatchLayer`] that only the proxy uses.
+pub trait BatchLayerExt<Req> {
     /// Shares the counts of waiting requests with `queue`, so that one bound holds for all services
     /// that queue for the same upstream.
     ///
     /// If a panic in the rules ends this service's worker, the waiting callers get an error. But
     /// their requests stay in the shared counts, and so use up room of the other services.
     #[must_use]
-    pub fn beside(mut self, queue: &Arc<Queue>) -> Self {
+    fn beside(self, queue: &Arc<Queue>) -> Self;
+
+    /// Sorts the requests of each batch by `key`. The sort is stable. A batch stays unsorted if any
+    /// request has several entries, or if the first request has no key.
+    #[must_use]
+    fn sorting_by(
+        self,
+        key: impl Fn(&Req) -> Option<Vec<Vec<u8>>> + Send + Sync + RefUnwindSafe + 'static,
+    ) -> Self;
+
+    /// Gives each of the [kinds](Scheduling::kinds) its settings.
+    #[must_use]
+    fn with_kinds(self, kinds: impl IntoIterator<Item = KindSettings>) -> Self;
+}
+
+impl<Req, C> BatchLayerExt<Req> for BatchLayer<Req, C> {
+    fn beside(mut self, queue: &Arc<Queue>) -> Self {
         self.beside = Some(Arc::clone(queue));
         self
     }
 
-    /// Sorts the requests of each batch by `key`. The sort is stable. A batch stays unsorted if any
-    /// request has several entries, or if the first request has no key.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn sorting_by(
+    fn sorting_by(
         mut self,
         key: impl Fn(&Req) -> Option<Vec<Vec<u8>>> + Send + Sync + RefUnwindSafe + 'static,
     ) -> Self {
@@ -105,10 +120,7 @@ impl<Req, C: Coalesce<Req>> BatchLayer<Req, C> {
         self
     }
 
-    /// Gives each of the [kinds](Coalesce::kinds) its settings.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_kinds(mut self, kinds: impl IntoIterator<Item = KindSettings>) -> Self {
+    fn with_kinds(mut self, kinds: impl IntoIterator<Item = KindSettings>) -> Self {
         self.kinds = kinds.into_iter().collect();
         self
     }
@@ -116,7 +128,7 @@ impl<Req, C: Coalesce<Req>> BatchLayer<Req, C> {
 
 impl<Req, C, S> Layer<S> for BatchLayer<Req, C>
 where
-    C: Coalesce<Req>,
+    C: Scheduling<Req>,
     S: Service<Batch<Req>, Error: Clone + Send + Sync>,
     S: Clone + Send + 'static,
     S::Response: Split<S::Error, Part: Send> + Send,
@@ -154,7 +166,7 @@ where
 pub(super) type Submitted<Req, K, P, E> = (K, Held<Entry<Req, P, E>>);
 
 /// A `Service<Req>` that sends its requests in batches.
-pub struct Batcher<Req, C: Coalesce<Req>, P, E> {
+pub struct Batcher<Req, C: Scheduling<Req>, P, E> {
     intake: mpsc::UnboundedSender<Submitted<Req, C::Partition, P, E>>,
     queue: Arc<Queue>,
     rules: Arc<C>,
@@ -172,7 +184,7 @@ impl Drop for WakeOnDrop {
     }
 }
 
-impl<Req, C: Coalesce<Req>, P, E> Clone for Batcher<Req, C, P, E> {
+impl<Req, C: Scheduling<Req>, P, E> Clone for Batcher<Req, C, P, E> {
     fn clone(&self) -> Self {
         Self {
             intake: self.intake.clone(),
@@ -183,7 +195,7 @@ impl<Req, C: Coalesce<Req>, P, E> Clone for Batcher<Req, C, P, E> {
     }
 }
 
-impl<Req, C: Coalesce<Req>, P, E> std::fmt::Debug for Batcher<Req, C, P, E> {
+impl<Req, C: Scheduling<Req>, P, E> std::fmt::Debug for Batcher<Req, C, P, E> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Batcher")
             .field("queue", &self.queue)
@@ -193,14 +205,8 @@ impl<Req, C: Coalesce<Req>, P, E> std::fmt::Debug for Batcher<Req, C, P, E> {
 
 impl<Req, C, P, E> Batcher<Req, C, P, E>
 where
-    C: Coalesce<Req>,
+    C: Scheduling<Req>,
 {
-    /// Returns the counts of the requests that wait to be sent upstream.
-    #[must_use]
-    pub fn queue(&self) -> &Arc<Queue> {
-        &self.queue
-    }
-
     /// Does what [`Service::call`] does, but needs only a shared reference.
     pub fn submit(&self, request: Req) -> Answer<P, E> {
         let admitted = match self.admit(&request, true) {
@@ -236,16 +242,6 @@ where
         answer
     }
 
-    /// Reserves a place in the queue for a request that has to wait for something else before it
-    /// can be submitted. The queue's bounds apply to the request from now on.
-    ///
-    /// # Errors
-    /// The [`BatchError`] with which [`submit`](Self::submit) would refuse the request.
-    pub fn reserve(&self, request: &Req) -> Result<Reservation<Req, C>, BatchError<E>> {
-        let admitted = self.admit(request, false)?;
-        Ok(Reservation::new(&self.rules, &self.queue, admitted))
-    }
-
     /// Checks the request against its deadline and the queue's bounds. `enters` is true if the
     /// request joins a window now, and false if it only reserves a place.
     fn admit(&self, request: &Req, enters: bool) -> Result<Admitted<C::Partition>, BatchError<E>> {
@@ -271,7 +267,7 @@ where
                 return BatchError::Closed;
             }
             self.rules.shed(&partition, weight.entries, reason);
-            BatchError::shed(reason, retry_after)
+            shed_error(reason, retry_after)
         })?;
         let arrival = Arrival {
             at: now,
@@ -291,9 +287,34 @@ where
     }
 }
 
+/// Gives the proxy access to a [`Batcher`]'s queue.
+pub trait BatcherExt<Req, C: Scheduling<Req>, E> {
+    /// Returns the counts of the requests that wait to be sent upstream.
+    #[must_use]
+    fn queue(&self) -> &Arc<Queue>;
+
+    /// Reserves a place in the queue for a request that has to wait for something else before it
+    /// can be submitted. The queue's bounds apply to the request from now on.
+    ///
+    /// # Errors
+    /// The [`BatchError`] with which [`submit`](Batcher::submit) would refuse the request.
+    fn reserve(&self, request: &Req) -> Result<Reservation<Req, C>, BatchError<E>>;
+}
+
+impl<Req, C: Scheduling<Req>, P, E> BatcherExt<Req, C, E> for Batcher<Req, C, P, E> {
+    fn queue(&self) -> &Arc<Queue> {
+        &self.queue
+    }
+
+    fn reserve(&self, request: &Req) -> Result<Reservation<Req, C>, BatchError<E>> {
+        let admitted = self.admit(request, false)?;
+        Ok(Reservation::new(&self.rules, &self.queue, admitted))
+    }
+}
+
 impl<Req, C, P, E> Service<Req> for Batcher<Req, C, P, E>
 where
-    C: Coalesce<Req>,
+    C: Scheduling<Req>,
 {
     type Response = P;
     type Error = BatchError<E>;
@@ -335,11 +356,17 @@ impl<P, E> Answer<P, E> {
             waiter: None,
         }
     }
+}
 
+/// Lets the proxy wait for something else in place of an [`Answer`].
+pub trait AnswerExt {
     /// Takes the guard that records when a caller without a deadline gives up. Use it if the caller
     /// stops polling this future but goes on waiting for something else.
-    #[doc(hidden)]
-    pub const fn take_waiter(&mut self) -> Option<Waiter> {
+    fn take_waiter(&mut self) -> Option<Waiter>;
+}
+
+impl<P, E> AnswerExt for Answer<P, E> {
+    fn take_waiter(&mut self) -> Option<Waiter> {
         self.waiter.take()
     }
 }
@@ -377,7 +404,7 @@ mod tests {
 
     struct Together;
 
-    impl Coalesce<u32> for Together {
+    impl Scheduling<u32> for Together {
         type Partition = ();
 
         fn partition(&self, _: &u32) {}

@@ -10,6 +10,7 @@ use crate::limit::Profile;
 
 /// When a window that is not full may close, that is, become ready to be sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Close {
     /// Close at once if the upstream is idle, otherwise at the upstream's pace, and after the
     /// linger at the latest. The algorithm `little` ignores the linger.
@@ -53,8 +54,8 @@ pub struct QueueSettings {
     /// bound rises to 2.5 times a batch's latency.
     pub max_wait: Duration,
     /// The most bytes that the waiting entries of one kind may hold,
-    /// [`Weight::overhead`](super::Weight::overhead) included. A [flow](super::Coalesce::flow) that
-    /// uses at most half of its fair share may exceed this by a quarter. If no entry of its kind is
+    /// [`Weight::overhead`](super::Weight::overhead) included. In the proxy, a flow of
+    /// callers that uses at most half of its fair share may exceed this by a quarter. If no entry of its kind is
     /// waiting, an entry is admitted whatever its size.
     pub max_bytes: usize,
 }
@@ -102,13 +103,13 @@ impl Timeout {
     }
 }
 
-/// How the partitions of one [kind](super::Coalesce::kinds) are scheduled. In the proxy, a kind is a method.
+/// How the partitions of one [kind](super::Scheduling::kinds) are scheduled. In the proxy, a kind is a method.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct KindSettings {
     /// How long its requests may wait.
     pub wait: Wait,
-    /// The timeout of its batches. With `None`, [`Coalesce::timeout`](super::Coalesce::timeout)
+    /// The timeout of its batches. With `None`, [`Scheduling::timeout`](super::Scheduling::timeout)
     /// decides.
     pub timeout: Option<Timeout>,
     /// Batches of a higher priority are sent first.
@@ -116,11 +117,9 @@ pub struct KindSettings {
     /// Whether a batch costs the upstream about as much as a single request.
     pub cheap_entries: bool,
     /// The estimates from which the default limit algorithm starts.
-    #[doc(hidden)]
     pub profile: Option<Profile>,
     /// Whether only equal requests are merged. A batch is then one request, whose reply all of its
     /// callers share.
-    #[doc(hidden)]
     pub merges_equal: bool,
 }
 

@@ -22,6 +22,17 @@ pub struct Weight {
     pub bytes: usize,
 }
 
+impl Weight {
+    /// Returns the weight of one entry that owns no memory.
+    pub(super) const fn of<Req>() -> Self {
+        Self {
+            entries: 1,
+            overhead: 0,
+            bytes: size_of::<Req>(),
+        }
+    }
+}
+
 /// One full batch, in the fixed-point unit of fractions of a batch. Fractions are rounded up, so
 /// that the entries of a full window add up to at least `FULL`.
 pub(super) const FULL: u64 = 1 << 32;

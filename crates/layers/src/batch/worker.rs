@@ -9,7 +9,7 @@
 //!
 //! Every caller depends on this task, so it catches panics in `poll_ready` and `call` of the
 //! service below, and in the callbacks by which it reports events to the user's *rules*
-//! ([`Coalesce`]). It does not catch a panic in the sort key, or in a method of the rules that
+//! ([`Scheduling`]). It does not catch a panic in the sort key, or in a method of the rules that
 //! returns a value, such as `kind`, `window` or `timeout`.
 
 use std::{
@@ -25,7 +25,7 @@ use tokio::{sync::mpsc, task::unconstrained};
 use tower::Service;
 
 use super::{
-    Batch, BatchError, Caller, Coalesce, Entry, HandedOver, PartOf, PartitionLimit, Sealed,
+    Batch, BatchError, Caller, Entry, HandedOver, PartOf, PartitionLimit, Scheduling, Sealed,
     Sealing, Split, Timeout, WindowSettings,
     admit::late::Delayed,
     admit::queue::Queue,
@@ -49,7 +49,7 @@ type EntryOf<Req, S> = Entry<Req, PartOf<S, Req>, <S as Service<Batch<Req>>>::Er
 
 type SubmittedOf<Req, C, S> = Submitted<
     Req,
-    <C as Coalesce<Req>>::Partition,
+    <C as Scheduling<Req>>::Partition,
     PartOf<S, Req>,
     <S as Service<Batch<Req>>>::Error,
 >;
@@ -69,7 +69,7 @@ const BUSY_INTERVAL: Duration = Duration::from_millis(1);
 
 pub(super) struct Worker<Req, C, S>
 where
-    C: Coalesce<Req>,
+    C: Scheduling<Req>,
     S: Service<Batch<Req>>,
     S::Response: Split<S::Error>,
 {
@@ -99,7 +99,7 @@ where
 
 impl<Req, C, S> Worker<Req, C, S>
 where
-    C: Coalesce<Req>,
+    C: Scheduling<Req>,
     S: Service<Batch<Req>, Error: Clone + Send + Sync>,
     S: Clone + Send + 'static,
     S::Response: Split<S::Error, Part: Send> + Send,
@@ -444,10 +444,10 @@ where
     }
 }
 
-/// Adapts the user's [`Coalesce`] to the scheduler's [`Windowing`] trait.
+/// Adapts the user's [`Scheduling`] to the scheduler's [`Windowing`] trait.
 struct Rules<'a, C>(&'a C);
 
-impl<Req, C: Coalesce<Req>, P, E> Windowing<C::Partition, Entry<Req, P, E>> for Rules<'_, C> {
+impl<Req, C: Scheduling<Req>, P, E> Windowing<C::Partition, Entry<Req, P, E>> for Rules<'_, C> {
     fn window(&self, partition: &C::Partition) -> WindowSettings {
         self.0.window(partition)
     }

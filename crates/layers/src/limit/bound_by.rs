@@ -14,7 +14,7 @@ pub enum BoundBy {
     /// The upstream has refused a larger batch.
     Refusal,
     /// A bound from the layer's user, such as
-    /// [`Coalesce::max_entries`](crate::batch::Coalesce::max_entries).
+    /// [`Scheduling::max_entries`](crate::batch::Scheduling::max_entries).
     User,
     /// The remaining calls have keys that are already in the batch.
     Key,

@@ -131,7 +131,6 @@ impl Little {
     }
 
     /// Creates a rule with one `mechanism` disabled, for the simulator.
-    #[doc(hidden)]
     #[must_use]
     pub fn without(min: u32, max: u32, mechanism: Mechanism) -> Self {
         Self::tuned(Bounds::new(min, max), Tuning::without(mechanism))

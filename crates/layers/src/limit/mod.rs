@@ -4,8 +4,7 @@
 //! limiter grants a permit. A *rule* is the algorithm that adjusts the limit, based on the latency
 //! and the outcome of each reply.
 //!
-//! [`Little`] is the default rule, and [`Algorithm`] lists all built-in rules. Implement [`Rule`]
-//! to supply your own.
+//! [`Algorithm`] lists the rules.
 
 mod aimd;
 pub(crate) mod ask;
@@ -54,7 +53,7 @@ pub(crate) mod internal {
         permit::Permit,
         profile::Profile,
         rule::{HeldBack, Patience, Rule, Sample},
-        service::Hung,
+        service::{Hung, LimitLayerExt, LimitViewExt},
         state::{Pacing, PacingRule},
         survey::{BatchTime, Measured, Survey, SurveyStep},
     };

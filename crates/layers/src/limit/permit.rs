@@ -335,7 +335,6 @@ impl Permit {
 
     /// Returns the latency below which the reply counts as having skipped the upstream's work, as a
     /// cache hit does.
-    #[doc(hidden)]
     #[must_use]
     pub fn shortcut_below(&self) -> Duration {
         self.sent.map_or(Duration::ZERO, |sent| sent.shortcut_below)
@@ -343,7 +342,6 @@ impl Permit {
 
     /// Releases the permit of a batch that was answered, and has the limiter learn from its
     /// `outcome`.
-    #[doc(hidden)]
     pub fn answered(mut self, now: Instant, outcome: Outcome) {
         let (Some(shared), Some(sent)) = (self.shared.take(), self.sent) else {
             return;
@@ -356,7 +354,6 @@ impl Permit {
 
     /// Releases the permit of a batch that hangs. The batch stays in flight, and its callers still
     /// wait.
-    #[doc(hidden)]
     pub fn hung(self, now: Instant) {
         // A rule that paces batches reads `TimedOut` as callers giving up. But these callers still
         // wait, perhaps for a long poll, so report `Failed` to such a rule.

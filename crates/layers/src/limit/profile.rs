@@ -46,7 +46,6 @@ impl Profile {
 
     /// Returns this profile with its entry cost marked as unknown, which differs from a cost of
     /// zero.
-    #[doc(hidden)]
     #[must_use]
     pub const fn without_entry_cost(self) -> Self {
         Self {
@@ -86,7 +85,6 @@ impl Profile {
     }
 
     /// Returns whether the cost of an entry is known.
-    #[doc(hidden)]
     #[must_use]
     pub const fn has_entry_cost(self) -> bool {
         self.has_entry_cost

@@ -13,6 +13,7 @@ use super::state::PacingRule;
 
 /// How a batch ended, in the categories that matter to the limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Outcome {
     /// The upstream answered successfully.
     Success,
@@ -159,13 +160,11 @@ pub trait Rule: Send + fmt::Debug {
 
     /// Returns this rule as a `PacingRule`, if it paces windows. With `None`, windows close by
     /// their own settings.
-    #[doc(hidden)]
     fn as_pacing(&self) -> Option<&dyn PacingRule> {
         None
     }
 
     /// Returns this rule as a mutable `PacingRule`, so that the limiter can report events to it.
-    #[doc(hidden)]
     fn as_pacing_mut(&mut self) -> Option<&mut dyn PacingRule> {
         None
     }

@@ -55,6 +55,7 @@ pub trait Load {
     }
 
     /// Returns how long the request's callers will wait, or `None` if they have no deadline.
+    #[doc(hidden)]
     fn patience(&self) -> Option<Patience> {
         None
     }
@@ -80,7 +81,6 @@ pub trait Load {
 
 /// A flag by which the inner service reports that a call hangs. [`Limited`] then releases the
 /// call's permit, and the call continues without one.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct Hung(Arc<AtomicBool>);
 
@@ -170,36 +170,6 @@ impl<C> LimitLayer<C> {
         Self::counting(Limiter::new(settings), classify)
     }
 
-    /// Creates a layer whose limit is set by your own `rule`. Only `min` and `max` are used from
-    /// `settings`, and from any settings that [`retune`](Self::retune) supplies later.
-    ///
-    /// ```
-    /// use ferry_layers::limit::{LimitLayer, LimitSettings, OkOrFailed, Outcome, Rule, Sample};
-    ///
-    /// /// A tenth more after a success, half after anything else.
-    /// #[derive(Debug)]
-    /// struct Halved(f64);
-    ///
-    /// impl Rule for Halved {
-    ///     fn learn(&mut self, sample: &Sample) {
-    ///         let factor = if sample.outcome == Outcome::Success { 1.1 } else { 0.5 };
-    ///         self.0 = (self.0 * factor).max(1.0);
-    ///     }
-    ///
-    ///     fn limit(&self) -> f64 {
-    ///         self.0
-    ///     }
-    /// }
-    ///
-    /// let rule = Box::new(Halved(4.0));
-    /// let layer = LimitLayer::with_rule(LimitSettings::default(), rule, OkOrFailed);
-    /// assert_eq!(layer.view().limit(), 4);
-    /// ```
-    #[must_use]
-    pub fn with_rule(settings: LimitSettings, rule: Box<dyn Rule>, classify: C) -> Self {
-        Self::counting(Limiter::with_rule(settings, rule), classify)
-    }
-
     fn counting(limiter: Limiter, classify: C) -> Self {
         Self {
             current: Arc::new(Mutex::new(SharedLimiter::new(limiter))),
@@ -211,12 +181,6 @@ impl<C> LimitLayer<C> {
     /// already in flight still count against the limit.
     pub fn retune(&self, settings: LimitSettings) {
         lock(&self.current).retune(settings);
-    }
-
-    /// Sets whether the upstream is known to commit all waiting requests together.
-    #[doc(hidden)]
-    pub fn expect_group_commit(&self, is_declared: bool) {
-        lock(&self.current).with_mut(|limiter| limiter.expect_group_commit(is_declared));
     }
 
     /// Declares how many processes call the upstream, including this one. `None`, the default,
@@ -238,36 +202,58 @@ impl<C> LimitLayer<C> {
         lock(&self.current).with_mut(|limiter| limiter.expect_proxies(proxies));
     }
 
-    /// Registers a request that is being sent without a permit. It counts as open at the upstream
-    /// until the returned guard is dropped.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn forwarded(&self) -> Forwarded {
-        Forwarded::new(Arc::clone(&lock(&self.current)))
-    }
-
     /// Replaces the limiter with a new one that has nothing in flight and no estimates. Call this
-    /// when the upstream changes. Services that were built earlier keep the old limiter. The new
-    /// limiter uses the algorithm in the settings, even if the old one had a custom rule.
+    /// when the upstream changes. Services that were built earlier keep the old limiter.
     pub fn renew(&self) {
         let mut current = lock(&self.current);
         *current = SharedLimiter::new(current.with(Limiter::for_new_upstream));
-    }
-
-    /// Takes a permit for a call that cannot share a batch, and records the call as sent. Returns
-    /// `None` if the call would have to wait.
-    #[doc(hidden)]
-    pub fn try_unmerged(&self, call: &impl Load) -> Option<Permit> {
-        let mut permit =
-            lock(&self.current).try_unmerged(call.partition_id().unwrap_or_default())?;
-        permit.sent(now(), call);
-        Some(permit)
     }
 
     /// Returns a view of the limiter's state, for metrics.
     #[must_use]
     pub fn view(&self) -> LimitView {
         LimitView(Arc::clone(&self.current))
+    }
+}
+
+/// What the proxy and the simulator do with a [`LimitLayer`], beyond its public methods.
+pub trait LimitLayerExt<C> {
+    /// Creates a layer whose limit is set by `rule`. Only `min` and `max` are used from `settings`,
+    /// and from any settings that [`LimitLayer::retune`] supplies later.
+    #[must_use]
+    fn with_rule(settings: LimitSettings, rule: Box<dyn Rule>, classify: C) -> Self;
+
+    /// Sets whether the upstream is known to commit all waiting requests together.
+    fn expect_group_commit(&self, is_declared: bool);
+
+    /// Registers a request that is being sent without a permit. It counts as open at the upstream
+    /// until the returned guard is dropped.
+    #[must_use]
+    fn forwarded(&self) -> Forwarded;
+
+    /// Takes a permit for a call that cannot share a batch, and records the call as sent. Returns
+    /// `None` if the call would have to wait.
+    fn try_unmerged(&self, call: &impl Load) -> Option<Permit>;
+}
+
+impl<C> LimitLayerExt<C> for LimitLayer<C> {
+    fn with_rule(settings: LimitSettings, rule: Box<dyn Rule>, classify: C) -> Self {
+        Self::counting(Limiter::with_rule(settings, rule), classify)
+    }
+
+    fn expect_group_commit(&self, is_declared: bool) {
+        lock(&self.current).with_mut(|limiter| limiter.expect_group_commit(is_declared));
+    }
+
+    fn forwarded(&self) -> Forwarded {
+        Forwarded::new(Arc::clone(&lock(&self.current)))
+    }
+
+    fn try_unmerged(&self, call: &impl Load) -> Option<Permit> {
+        let mut permit =
+            lock(&self.current).try_unmerged(call.partition_id().unwrap_or_default())?;
+        permit.sent(now(), call);
+        Some(permit)
     }
 }
 
@@ -317,28 +303,36 @@ impl LimitView {
     pub fn slowdown(&self) -> f64 {
         lock(&self.0).with(|limiter| limiter.rule().slowdown())
     }
+}
 
+/// What the proxy reads from a [`LimitView`] to explain the limit.
+pub trait LimitViewExt {
     /// Describes the limit that applies to the method numbered `kind`, using `class` if that class
     /// belongs to the method. Set `is_unmerged` if the method's calls never share a batch.
-    #[doc(hidden)]
     #[must_use]
-    pub fn diagnose(&self, kind: u64, class: usize, is_unmerged: bool) -> Diagnosis {
-        lock(&self.0).with(|limiter| Diagnosis::of(limiter, now(), kind, class, is_unmerged))
-    }
+    fn diagnose(&self, kind: u64, class: usize, is_unmerged: bool) -> Diagnosis;
 
     /// Returns whether setting `upstream.limit.proxies: 1` would have an effect: it is not set yet,
     /// and the rule paces batches.
-    #[doc(hidden)]
     #[must_use]
-    pub fn may_declare_alone(&self) -> bool {
-        lock(&self.0).with(|limiter| !limiter.is_alone && limiter.rule().as_pacing().is_some())
-    }
+    fn may_declare_alone(&self) -> bool;
 
     /// Returns the pace of each method that is in use, keyed by the method's number. The map is
     /// empty unless the rule paces batches.
-    #[doc(hidden)]
     #[must_use]
-    pub fn paces(&self) -> BTreeMap<u64, Pace> {
+    fn paces(&self) -> BTreeMap<u64, Pace>;
+}
+
+impl LimitViewExt for LimitView {
+    fn diagnose(&self, kind: u64, class: usize, is_unmerged: bool) -> Diagnosis {
+        lock(&self.0).with(|limiter| Diagnosis::of(limiter, now(), kind, class, is_unmerged))
+    }
+
+    fn may_declare_alone(&self) -> bool {
+        lock(&self.0).with(|limiter| !limiter.is_alone && limiter.rule().as_pacing().is_some())
+    }
+
+    fn paces(&self) -> BTreeMap<u64, Pace> {
         lock(&self.0).with(|limiter| pace::by_method(limiter, now()))
     }
 }

@@ -142,13 +142,13 @@ pub fn plan(policy: &Policy, method: &Method) -> Vec<(&'static str, String)> {
         Close::Adaptive if policy.upstream.limit.algorithm == Algorithm::Little => {
             "calls wait only while the upstream queues".to_owned()
         }
-        Close::Adaptive => format!(
-            "linger {linger}; closes at once while the upstream is idle, otherwise at its pace"
-        ),
         Close::Fixed if policy.upstream.limit.algorithm == Algorithm::Little => format!(
             "linger {linger}; closes when it is full or the linger has passed, or later while the upstream queues"
         ),
         Close::Fixed => format!("linger {linger}; closes when it is full or the linger has passed"),
+        _ => format!(
+            "linger {linger}; closes at once while the upstream is idle, otherwise at its pace"
+        ),
     };
     let sizes = format!(
         "at most {} entries or {}; {close}",

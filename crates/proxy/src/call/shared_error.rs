@@ -58,6 +58,11 @@ pub(crate) fn for_sharers(status: Status, fate: Fate) -> Status {
     if is_about_server || status.code() == Code::DeadlineExceeded {
         return status;
     }
+    tracing::debug!(
+        code = number,
+        text = status.message(),
+        "the upstream failed a shared batch"
+    );
     let name = usize::try_from(number)
         .ok()
         .and_then(|number| STATUS_NAMES.get(number));

@@ -175,13 +175,6 @@ mod tests {
         pushback: true,
     };
 
-    fn shed(reason: ShedReason, retry_after: Duration) -> BatchError<Status> {
-        BatchError::Shed {
-            reason,
-            retry_after,
-        }
-    }
-
     #[test]
     fn pushback_is_jittered_per_caller() {
         let pushback_value = |spread| {

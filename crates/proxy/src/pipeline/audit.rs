@@ -15,7 +15,7 @@ use std::{
 use bytes::Bytes;
 use ferry_layers::{
     batch::{Batch, BatchError},
-    internal::{HandedOver, lock, now},
+    internal::{BatchExt as _, HandedOver, lock, now},
 };
 use ferry_policy::compare::differing_fields;
 use ferry_wire::KeyUse;
@@ -206,12 +206,11 @@ impl Audit {
     }
 
     async fn send(&self, calls: Vec<Call>) -> Result<BatchReply, Status> {
-        let batch = Batch {
-            entries: calls.iter().map(|call| call.piece.entries()).sum(),
-            bytes: calls.iter().map(|call| call.piece.merged_len()).sum(),
-            handed_over: self.like.alike(),
-            ..Batch::from(calls)
-        };
+        let mut batch = Batch::from(calls);
+        let pieces = batch.requests.iter().map(|call| &call.piece);
+        batch.entries = pieces.clone().map(|piece| piece.entries()).sum();
+        batch.bytes = pieces.map(|piece| piece.merged_len()).sum();
+        batch.handed_over = self.like.alike();
         let mut upstream = self.upstream.clone();
         batch.until_ready(&mut upstream).await?;
         upstream.call(batch).await

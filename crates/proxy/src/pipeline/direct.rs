@@ -8,7 +8,7 @@ use std::{future::ready, sync::Arc, time::Duration};
 use bytes::Bytes;
 use ferry_layers::{
     batch::{Batch, BatchError, Split as _},
-    internal::{Answering, Callers, ClosedBy, HandedOver, now},
+    internal::{Answering, ClosedBy, now},
 };
 use futures_util::future::BoxFuture;
 use tokio::time::error::Elapsed;
@@ -46,20 +46,14 @@ impl Submit for Direct {
             return Box::pin(ready(Err(BatchError::DeadlineExceeded)));
         }
         let metrics = Arc::clone(&self.metrics[call.method]);
-        let (entries, handed_over) = (call.piece.entries(), HandedOver::default());
-        let answer = self.upstream.clone().oneshot(Batch {
-            entries,
-            bytes: call.piece.merged_len(),
-            closed_by: ClosedBy::Full,
-            deadline: Some(deadline.into_std()),
-            backlog: 0,
-            refused: false,
-            patience: None,
-            handed_over: handed_over.clone(),
-            trace: None,
-            callers: Callers::default(),
-            requests: Arc::new(vec![call]),
-        });
+        let (entries, bytes) = (call.piece.entries(), call.piece.merged_len());
+        let mut batch = Batch::from(vec![call]);
+        batch.entries = entries;
+        batch.bytes = bytes;
+        batch.closed_by = ClosedBy::Full;
+        batch.deadline = Some(deadline.into_std());
+        let handed_over = batch.handed_over.clone();
+        let answer = self.upstream.clone().oneshot(batch);
         let mut count = Count {
             metrics,
             has_left: true,

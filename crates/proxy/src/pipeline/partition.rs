@@ -13,8 +13,8 @@ use std::{
 
 use bytes::Bytes;
 use ferry_layers::{
-    batch::{Coalesce, QueueSettings, ShedReason, Weight, WindowSettings},
-    internal::{Answering, PartitionLimit, Reasons, Sealing},
+    batch::{QueueSettings, ShedReason, Weight, WindowSettings},
+    internal::{Answering, PartitionLimit, Reasons, Scheduling, Sealing},
 };
 use ferry_wire::frame::HEADER;
 use http::uri::Authority;
@@ -120,7 +120,7 @@ pub struct MethodRules {
 #[derive(Clone, Debug)]
 pub struct CallRules(pub Vec<MethodRules>);
 
-impl Coalesce<Call> for CallRules {
+impl Scheduling<Call> for CallRules {
     type Partition = Partition;
 
     fn partition(&self, call: &Call) -> Partition {

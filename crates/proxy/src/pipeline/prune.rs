@@ -62,13 +62,12 @@ pub(super) fn subset(batch: &Batch<Call>, places: &[usize]) -> Batch<Call> {
     let requests = places.iter().map(|at| batch.requests[*at].clone());
     let requests: Vec<_> = requests.collect();
     let (callers, own) = (batch.callers.clone(), places.to_vec());
-    Batch {
-        callers: Callers::new(move |at| own.get(at).is_none_or(|at| callers.has_left(*at))),
-        entries: requests.iter().map(|call| call.piece.entries()).sum(),
-        bytes: requests.iter().map(|call| call.piece.merged_len()).sum(),
-        requests: Arc::new(requests),
-        ..batch.clone()
-    }
+    let mut subset = batch.clone();
+    subset.callers = Callers::new(move |at| own.get(at).is_none_or(|at| callers.has_left(*at)));
+    subset.entries = requests.iter().map(|call| call.piece.entries()).sum();
+    subset.bytes = requests.iter().map(|call| call.piece.merged_len()).sum();
+    subset.requests = Arc::new(requests);
+    subset
 }
 
 /// Turns the `reply` to the calls at the indices `sent` into a reply to all calls in `range`. The

@@ -13,7 +13,7 @@ use std::{num::NonZeroU32, sync::Arc};
 use bytes::Bytes;
 use ferry_layers::{
     batch::{BatchError, Batcher},
-    internal::Reservation,
+    internal::{BatcherExt as _, Reservation},
 };
 use ferry_wire::{Placement, Plan};
 use futures_util::future::{BoxFuture, Either, FutureExt as _, join_all};
@@ -169,16 +169,13 @@ fn is_certain(error: &BatchError<Status>) -> bool {
 mod tests {
     use std::time::Duration;
 
-    use ferry_layers::batch::ShedReason;
+    use ferry_layers::{internal::shed_error, batch::ShedReason};
     use tonic::Code;
 
     use super::*;
 
     fn shed() -> BatchError<Status> {
-        BatchError::Shed {
-            reason: ShedReason::QueueWait,
-            retry_after: Duration::from_millis(7),
-        }
+        shed_error(ShedReason::QueueWait, Duration::from_millis(7))
     }
 
     fn failed(code: Code) -> BatchError<Status> {

@@ -18,10 +18,11 @@ use std::{
 };
 
 use ferry_layers::{
-    batch::{
-        Batch, BatchError, BatchLayer, Batcher, Coalesce, QueueSettings, Weight, WindowSettings,
+    batch::{Batch, BatchError, BatchLayer, Batcher, QueueSettings, Weight, WindowSettings},
+    internal::{
+        AnswerExt as _, BatchLayerExt as _, BatcherExt as _, Forwarded, LimitLayerExt as _,
+        PartitionId, Patience, Queue, Scheduling, Skip, Waiter, lock, now,
     },
-    internal::{Forwarded, PartitionId, Patience, Queue, Skip, Waiter, lock, now},
     limit::{LimitLayer, Load},
 };
 use ferry_policy::{Limited, Routes};
@@ -359,7 +360,7 @@ impl Load for Lone {
     }
 }
 
-impl Coalesce<Ticket> for Methods {
+impl Scheduling<Ticket> for Methods {
     /// The method and the flow.
     type Partition = (usize, u8);
 

@@ -9,7 +9,7 @@ use std::{
 
 use ferry_base::telemetry::names;
 use ferry_layers::{
-    internal::{Pace, Queue},
+    internal::{LimitViewExt as _, Pace, Queue},
     limit::LimitView,
 };
 use prometheus::{

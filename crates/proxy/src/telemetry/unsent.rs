@@ -15,7 +15,7 @@ use std::{
 };
 
 use ferry_layers::{
-    internal::{Diagnosis, Queue, Unsent},
+    internal::{Diagnosis, LimitViewExt as _, Queue, Unsent},
     limit::LimitView,
 };
 use serde::Serialize;

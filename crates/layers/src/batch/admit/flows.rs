@@ -2,7 +2,7 @@
 //! one flow's calls because another flow floods the queue.
 //!
 //! A *flow* is a group of partitions that share one turn at the permits, as in stochastic fair
-//! queueing. `Coalesce::flow` assigns partitions to flows.
+//! queueing. `Scheduling::flow` assigns partitions to flows.
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 

@@ -175,7 +175,6 @@ impl Queue {
     }
 
     /// Returns the names of the kinds that have entries queued.
-    #[doc(hidden)]
     #[must_use]
     pub fn waiting_kinds(&self) -> Vec<String> {
         let kinds = self.shared.kinds();
@@ -187,7 +186,6 @@ impl Queue {
 
     /// Sets whether the queue is flushing. While it is, no entry waits for a linger or the pace,
     /// but batches still need permits.
-    #[doc(hidden)]
     pub fn set_flushing(&self, is_flushing: bool) {
         self.is_flushing.store(is_flushing, Ordering::Relaxed);
         self.wakeup.wake();
@@ -199,7 +197,6 @@ impl Queue {
 
     /// Returns whether merging is futile for `kind`: its recent calls waited, but could not share
     /// batches.
-    #[doc(hidden)]
     #[inline]
     pub fn is_futile(&self, kind: usize) -> bool {
         self.bypasses[kind].is_open()
@@ -207,7 +204,6 @@ impl Queue {
 
     /// Lets a call skip its window while its kind [is futile](Self::is_futile). Returns `None` if
     /// the call could merge with another call of its partition.
-    #[doc(hidden)]
     pub fn skip(&self, kind: usize, id: limit::PartitionId) -> Option<Skip> {
         self.bypasses[kind].skip(id)
     }
@@ -230,7 +226,6 @@ impl Queue {
 
     /// Returns and resets the counts of calls that failed because the limit held them back. Covers
     /// all queues that share this one's counters.
-    #[doc(hidden)]
     pub fn take_unsent(&self) -> Vec<UnsentOfKind> {
         let kinds = self.shared.kinds();
         kinds
@@ -240,7 +235,6 @@ impl Queue {
     }
 
     /// Returns the name of every kind registered so far, keyed by its number in the limiter.
-    #[doc(hidden)]
     pub fn kind_names(&self) -> BTreeMap<u64, String> {
         let kinds = self.shared.kinds();
         let named = kinds.iter().map(|(name, kind)| (kind.number, name.clone()));
@@ -248,7 +242,6 @@ impl Queue {
     }
 
     /// Returns the id by which the limiter knows `partition`, which is of this `kind`.
-    #[doc(hidden)]
     pub fn partition_id(&self, kind: usize, partition: &impl Hash) -> limit::PartitionId {
         let partition = self.shared.hasher.hash_one(partition);
         limit::PartitionId::new(self.kinds[kind].number, partition)
@@ -275,7 +268,6 @@ impl Queue {
 
     /// Discards the learned batch sizes. Call this when the upstream changes, since the new one may
     /// accept other sizes.
-    #[doc(hidden)]
     pub fn forget_largest(&self) {
         lock(&self.shared.largest).clear();
     }
@@ -286,7 +278,6 @@ impl Queue {
 
     /// Returns a guard that records how long a caller without a deadline waited, if that caller
     /// cancels. Its wait began at `since`.
-    #[doc(hidden)]
     #[must_use]
     pub fn waiter(&self, kind: usize, since: Instant) -> Waiter {
         let leavers = Some(Arc::clone(&self.kinds[kind].leavers));
@@ -298,7 +289,6 @@ impl Queue {
     }
 
     /// Returns what has recently prevented the calls of the named kind from merging.
-    #[doc(hidden)]
     #[must_use]
     pub fn obstacles(&self, name: &str) -> Obstacles {
         let kinds = self.shared.kinds();
@@ -308,14 +298,12 @@ impl Queue {
     }
 
     /// Returns the reasons for the timing and size of the named kind's latest batch.
-    #[doc(hidden)]
     #[must_use]
     pub fn last_batch(&self, name: &str) -> Option<Reasons> {
         lock(&self.shared.kinds().get(name)?.merging).last
     }
 
     /// Returns why the calls of the named kind are not being merged, or `None` if they are.
-    #[doc(hidden)]
     #[must_use]
     pub fn why_not_merging(&self, name: &str) -> Option<NotMerging> {
         let kinds = self.shared.kinds();

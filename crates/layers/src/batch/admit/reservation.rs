@@ -10,9 +10,12 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::batch::{
-    BatchError, Coalesce, Queue, ShedReason, Weight, settings::after, wakeup::Arrival,
-    weight::Amount,
+use crate::{
+    batch::{
+        BatchError, Queue, Scheduling, ShedReason, Weight, settings::after, wakeup::Arrival,
+        weight::Amount,
+    },
+    internal::shed_error,
 };
 
 /// A request's properties, as computed during admission.
@@ -28,7 +31,7 @@ pub(crate) struct Admitted<K> {
 /// A reserved place in the queue; see [`Batcher::reserve`](crate::batch::Batcher::reserve).
 /// Dropping it releases the place. Do that before you submit the request, or the request is counted
 /// twice.
-pub struct Reservation<Req, C: Coalesce<Req>> {
+pub struct Reservation<Req, C: Scheduling<Req>> {
     rules: Arc<C>,
     queue: Arc<Queue>,
     partition: C::Partition,
@@ -38,7 +41,7 @@ pub struct Reservation<Req, C: Coalesce<Req>> {
     until: Instant,
 }
 
-impl<Req, C: Coalesce<Req>> Reservation<Req, C> {
+impl<Req, C: Scheduling<Req>> Reservation<Req, C> {
     pub(crate) fn new(
         rules: &Arc<C>,
         queue: &Arc<Queue>,
@@ -74,17 +77,17 @@ impl<Req, C: Coalesce<Req>> Reservation<Req, C> {
     pub fn shed<E>(self) -> BatchError<E> {
         let reason = ShedReason::QueueWait;
         self.rules.shed(&self.partition, self.entries, reason);
-        BatchError::shed(reason, self.queue.drain_time())
+        shed_error(reason, self.queue.drain_time())
     }
 }
 
-impl<Req, C: Coalesce<Req>> Drop for Reservation<Req, C> {
+impl<Req, C: Scheduling<Req>> Drop for Reservation<Req, C> {
     fn drop(&mut self) {
         self.queue.release(self.kind, self.amount);
     }
 }
 
-impl<Req, C: Coalesce<Req>> std::fmt::Debug for Reservation<Req, C> {
+impl<Req, C: Scheduling<Req>> std::fmt::Debug for Reservation<Req, C> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Reservation")
             .field("amount", &self.amount)

@@ -3,8 +3,11 @@
 
 use std::time::Instant;
 
-use crate::batch::{
-    BatchError, ClosedBy, Coalesce, Entry, Held, Sealing, ShedReason, admit::queue::Queue,
+use crate::{
+    batch::{
+        BatchError, ClosedBy, Entry, Held, Scheduling, Sealing, ShedReason, admit::queue::Queue,
+    },
+    internal::shed_error,
 };
 
 /// Tracks whether calls have recently been shed because of the backlog.
@@ -34,7 +37,7 @@ impl Refusals {
 
 /// Sheds `doomed` entries, which would not be answered in time. Failing them now leaves their
 /// callers some time to retry.
-pub(crate) fn shed_doomed<Req, C: Coalesce<Req>, P, E>(
+pub(crate) fn shed_doomed<Req, C: Scheduling<Req>, P, E>(
     rules: &C,
     queue: &Queue,
     partition: &C::Partition,
@@ -48,9 +51,7 @@ pub(crate) fn shed_doomed<Req, C: Coalesce<Req>, P, E>(
     let reason = ShedReason::Deadline;
     let retry_after = queue.drain_time();
     for held in doomed {
-        held.entry
-            .reply
-            .send(Err(BatchError::shed(reason, retry_after)));
+        held.entry.reply.send(Err(shed_error(reason, retry_after)));
     }
     // Call the user's code last, since it may panic.
     rules.shed(partition, entries, reason);
@@ -58,7 +59,7 @@ pub(crate) fn shed_doomed<Req, C: Coalesce<Req>, P, E>(
 
 /// Sheds entries that have waited too long. An entry whose deadline has passed is reported as
 /// expired instead, and one whose caller has left as cancelled.
-pub(crate) fn shed_overdue<Req, C: Coalesce<Req>, P, E>(
+pub(crate) fn shed_overdue<Req, C: Scheduling<Req>, P, E>(
     rules: &C,
     queue: &Queue,
     partition: &C::Partition,
@@ -88,7 +89,7 @@ pub(crate) fn shed_overdue<Req, C: Coalesce<Req>, P, E>(
             cancelled += 1;
         } else {
             shed += u64::from(weight.entries);
-            entry.reply.send(Err(BatchError::shed(reason, retry_after)));
+            entry.reply.send(Err(shed_error(reason, retry_after)));
         }
     }
     if shed > 0 {

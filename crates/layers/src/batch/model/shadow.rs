@@ -126,7 +126,6 @@ pub struct Shadow<K> {
 impl<K: Clone + Eq + Hash> Shadow<K> {
     /// Creates an empty shadow with a `limit` and the settings of its `kinds`. Its clock starts at
     /// `now`.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_limit(
         rules: ShadowRules<K>,

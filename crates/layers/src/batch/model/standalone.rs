@@ -223,7 +223,6 @@ impl<K: Clone> Flight<K> {
     }
 
     /// Returns the latency below which a reply is assumed to have skipped the upstream's work.
-    #[doc(hidden)]
     #[must_use]
     pub const fn shortcut_below(&self) -> Duration {
         self.sent.shortcut_below

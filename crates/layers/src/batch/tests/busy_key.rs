@@ -8,7 +8,7 @@ struct Keys;
 /// A caller's identity, and the key that it writes.
 type Write = (u8, [u64; 1]);
 
-impl Coalesce<Write> for Keys {
+impl Scheduling<Write> for Keys {
     type Partition = u8;
 
     fn partition(&self, (identity, _): &Write) -> u8 {

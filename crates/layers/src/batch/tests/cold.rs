@@ -8,7 +8,7 @@ use super::*;
 /// Requests share a batch if they are equal.
 struct Equal;
 
-impl Coalesce<u32> for Equal {
+impl Scheduling<u32> for Equal {
     type Partition = u32;
 
     fn partition(&self, request: &u32) -> u32 {

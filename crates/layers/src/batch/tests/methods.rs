@@ -26,7 +26,7 @@ struct Method {
 /// partition selects its method.
 struct Methods([Method; 2], Mutex<BTreeMap<&'static str, u32>>);
 
-impl Coalesce<Ask> for Methods {
+impl Scheduling<Ask> for Methods {
     type Partition = u8;
 
     fn partition(&self, ask: &Ask) -> u8 {

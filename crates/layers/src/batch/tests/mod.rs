@@ -58,11 +58,11 @@ struct Rules {
     timeout: Option<Duration>,
     queue: QueueSettings,
     tally: Mutex<Tally>,
-    /// Whether `Coalesce::shed` panics after it has counted the entries.
+    /// Whether `Scheduling::shed` panics after it has counted the entries.
     panics: bool,
 }
 
-/// The counts that the batch layer reported through `Coalesce`.
+/// The counts that the batch layer reported through `Scheduling`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Tally {
     cancelled: usize,
@@ -72,7 +72,7 @@ struct Tally {
     shed: BTreeMap<&'static str, u32>,
 }
 
-impl Coalesce<Ask> for Rules {
+impl Scheduling<Ask> for Rules {
     type Partition = u8;
 
     fn partition(&self, ask: &Ask) -> u8 {
@@ -441,7 +441,7 @@ async fn a_batch_that_panics_answers_its_callers_and_frees_its_permit() {
 #[tokio::test(start_paused = true)]
 async fn a_rule_that_panics_when_it_is_told_something_harms_no_caller() {
     struct Panics;
-    impl Coalesce<u32> for Panics {
+    impl Scheduling<u32> for Panics {
         type Partition = u32;
         fn partition(&self, number: &u32) -> u32 {
             *number
@@ -498,7 +498,7 @@ async fn after_a_call_of_several_entries_the_worker_rests() {
     /// Each request is a number of entries. Counts the calls of `queue`, to detect a worker that
     /// spins.
     struct Several(Mutex<u32>);
-    impl Coalesce<u32> for Several {
+    impl Scheduling<u32> for Several {
         type Partition = ();
         fn partition(&self, _: &u32) {}
         fn weight(&self, entries: &u32) -> Weight {
@@ -548,7 +548,7 @@ async fn a_reply_that_does_not_split_is_an_error_to_all() {
 async fn a_window_that_small_entries_fill_by_bytes_leaves_at_once() {
     /// Each request is a number of bytes.
     struct Bytes;
-    impl Coalesce<usize> for Bytes {
+    impl Scheduling<usize> for Bytes {
         type Partition = ();
         fn partition(&self, _: &usize) {}
         fn weight(&self, bytes: &usize) -> Weight {

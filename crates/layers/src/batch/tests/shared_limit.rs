@@ -85,7 +85,7 @@ async fn a_service_that_panics_while_it_gets_ready_is_lost_to_who_waits_and_to_n
 /// overflows.
 struct OnePartition(AtomicU32);
 
-impl Coalesce<Ask> for OnePartition {
+impl Scheduling<Ask> for OnePartition {
     type Partition = u32;
 
     fn partition(&self, ask: &Ask) -> u32 {

@@ -8,7 +8,7 @@ use super::*;
 #[derive(Default)]
 struct Watched(Mutex<Vec<Stages>>);
 
-impl Coalesce<u32> for Watched {
+impl Scheduling<u32> for Watched {
     type Partition = ();
 
     fn partition(&self, _: &u32) {}

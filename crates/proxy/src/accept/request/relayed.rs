@@ -174,7 +174,7 @@ fn answer(
 mod tests {
     use std::{collections::HashSet, time::Duration};
 
-    use ferry_layers::batch::ShedReason;
+    use ferry_layers::{internal::shed_error, batch::ShedReason};
     use ferry_policy::{Guards, ShedAnswer};
     use http::HeaderValue;
     use tonic::Code;
@@ -185,10 +185,7 @@ mod tests {
     fn callers_that_are_shed_together_are_told_to_come_again_at_different_times() {
         let to = ClientConnection::of_a_test(Guards::default());
         let pushback_for = |_| {
-            let shed = BatchError::Shed {
-                reason: ShedReason::QueueWait,
-                retry_after: Duration::from_secs(1),
-            };
+            let shed = shed_error(ShedReason::QueueWait, Duration::from_secs(1));
             let answer = ShedAnswer {
                 code: Code::ResourceExhausted,
                 pushback: true,

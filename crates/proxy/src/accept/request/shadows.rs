@@ -10,8 +10,8 @@ use std::{
 };
 
 use ferry_layers::{
-    batch::{Close, Coalesce, WindowSettings},
-    internal::{KindSettings, Shadow, ShadowBatch, ShadowCall, ShadowRules, now},
+    batch::{Close, WindowSettings},
+    internal::{KindSettings, Scheduling, Shadow, ShadowBatch, ShadowCall, ShadowRules, now},
     limit::{Algorithm, LimitSettings},
 };
 use tokio::sync::mpsc;
@@ -64,7 +64,7 @@ struct Tally<C> {
     metrics: Vec<Arc<ObservedMetrics>>,
 }
 
-impl<C: Coalesce<Call, Partition = Partition>> Tally<C> {
+impl<C: Scheduling<Call, Partition = Partition>> Tally<C> {
     fn of(&self, model: Model) -> impl FnMut(&Partition, ShadowBatch) {
         move |partition, batch| {
             let metrics = &self.metrics[partition.method()];
@@ -87,7 +87,7 @@ pub(super) struct Shadows<C> {
     has_latency: Vec<bool>,
 }
 
-impl<C: Coalesce<Call, Partition = Partition> + Clone> Shadows<C> {
+impl<C: Scheduling<Call, Partition = Partition> + Clone> Shadows<C> {
     pub(super) fn new(
         rules: &C,
         limit: LimitSettings,
@@ -209,7 +209,7 @@ mod tests {
     #[derive(Clone)]
     struct Defaults;
 
-    impl Coalesce<Call> for Defaults {
+    impl Scheduling<Call> for Defaults {
         type Partition = Partition;
 
         fn partition(&self, _: &Call) -> Partition {

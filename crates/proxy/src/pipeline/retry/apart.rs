@@ -6,7 +6,7 @@ use std::{collections::HashSet, sync::atomic::Ordering::Relaxed};
 use bytes::Bytes;
 use ferry_layers::{
     batch::BatchError,
-    internal::{lock, now},
+    internal::{BatchExt as _, lock, now},
 };
 use ferry_wire::KeyUse;
 use futures_util::future::{join, join_all};

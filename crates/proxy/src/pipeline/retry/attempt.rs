@@ -8,7 +8,7 @@ use std::{ops::Range, pin::pin, sync::Arc, time::Duration};
 
 use ferry_layers::{
     batch::Batch,
-    internal::{HandedOver, answered_by},
+    internal::{BatchExt as _, HandedOver, answered_by},
 };
 use ferry_policy::Retry;
 use tokio::time::{Instant, timeout_at};

@@ -16,7 +16,10 @@ use std::{
 };
 
 use bytes::Bytes;
-use ferry_layers::{batch::BatchError, internal::now};
+use ferry_layers::{
+    batch::BatchError,
+    internal::{BatchExt as _, now},
+};
 use futures_util::future::join_all;
 use tokio::time::timeout;
 use tonic::Status;

@@ -11,8 +11,8 @@ use ferry_base::{
     transport::{ClientFiles, Endpoint},
 };
 use ferry_layers::{
-    batch::{BatchLayer, Coalesce},
-    internal::{Callers, ClosedBy, HandedOver},
+    batch::BatchLayer,
+    internal::{Scheduling, Callers, ClosedBy, HandedOver},
     limit::{Algorithm, LimitLayer, LimitSettings},
 };
 use ferry_policy::{Compression, Connections, OnError, Policy, Retry};
@@ -120,19 +120,10 @@ pub(crate) fn batch(clients: &[String]) -> Batch<Call> {
             barrier_guard: None,
         }
     };
-    Batch {
-        requests: Arc::new(clients.iter().map(call).collect()),
-        entries: u32::try_from(clients.len()).expect("few"),
-        bytes: 0,
-        closed_by: ClosedBy::Full,
-        deadline: None,
-        backlog: 0,
-        refused: false,
-        patience: None,
-        handed_over: HandedOver::default(),
-        trace: None,
-        callers: Callers::default(),
-    }
+    let mut batch = Batch::from(Vec::from_iter(clients.iter().map(call)));
+    batch.bytes = 0;
+    batch.closed_by = ClosedBy::Full;
+    batch
 }
 
 fn counted() -> IntCounterVec {
@@ -243,7 +234,7 @@ async fn who_was_served_is_told_so_in_time_although_another_part_hangs() {
 /// All calls may share a batch.
 struct Together;
 
-impl Coalesce<Call> for Together {
+impl Scheduling<Call> for Together {
     type Partition = ();
 
     fn partition(&self, _: &Call) {}
@@ -617,11 +608,9 @@ async fn a_method_that_always_fails_does_not_hold_up_the_resends_of_another() {
     let failing: Vec<_> = (0..1_000).map(|_| fail()).collect();
     tokio::time::sleep(second).await;
     let calls = one.requests.iter().cloned();
-    let other = Batch {
-        requests: Arc::new(calls.map(|call| Call { method: 1, ..call }).collect()),
-        handed_over: HandedOver::default(),
-        ..one.clone()
-    };
+    let mut other = one.clone();
+    other.requests = Arc::new(calls.map(|call| Call { method: 1, ..call }).collect());
+    other.handed_over = HandedOver::default();
     let begin = Instant::now();
     front.oneshot(other).await.expect("its second attempt");
     assert!(begin.elapsed() < second, "{:?}", begin.elapsed());
