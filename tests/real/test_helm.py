@@ -417,10 +417,8 @@ def test_null_removes_an_id(render):
     assert ids(objects[GATEWAY]) == ids(objects[NODES]) == {}
 
 
-# `helm upgrade --reuse-values` from an older chart has no `ids` at all.
-@pytest.mark.parametrize("flags", [[], ["--set=ids=null"]])
-def test_the_default_ids_are_the_images(render, flags):
-    objects = render("--set=cluster.enabled=true", *flags)
+def test_the_default_ids_are_the_images(render):
+    objects = render("--set=cluster.enabled=true")
     for workload in (GATEWAY, NODES):
         assert_ids(objects[workload], dict.fromkeys(IDS, 65532))
 

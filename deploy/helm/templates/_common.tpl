@@ -66,11 +66,9 @@ envFrom: {{ toJson . }}
 {{- toYaml $spec -}}
 {{- end }}
 
-{{/* Takes the root context and a key of `ids`. Returns that field, or nothing if it is "" or null.
-`helm upgrade --reuse-values` from a chart without `ids` omits the map, and must keep the ids. */}}
+{{/* Takes the root context and a key of `ids`. Returns that field, or nothing if it is "" or null. */}}
 {{- define "ferry.id" -}}
 {{- $id := index ((first .).Values.ids | default dict) (last .) -}}
-{{- if not (hasKey (first .).Values "ids") }}{{ $id = 65532 }}{{ end -}}
 {{- if not (or (kindIs "invalid" $id) (kindIs "string" $id)) }}{{ last . }}: {{ int64 $id }}{{ end -}}
 {{- end }}
 

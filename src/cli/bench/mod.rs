@@ -52,14 +52,18 @@ const WEEK: Duration = Duration::from_secs(7 * 86_400);
 /// The default number of sessions in each call, for the forms that carry several.
 const DEFAULT_BATCH: NonZeroU32 = NonZeroU32::new(100).expect("100 is not zero");
 
-/// The commands of `ferry bench`. [`BenchCommand`] is public, so it cannot gain a variant.
+/// The commands of `ferry bench`.
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Bench {
     /// Load any unary method from a JSON template, and compare two servers
     #[command(mut_args = keep_counter_in_help)]
     Call(call::Call),
-    #[command(flatten)]
-    Sessions(BenchCommand),
+    /// Create sessions, and report throughput and latency. Against RobustMQ, always add
+    /// --values robustmq.
+    ///
+    /// By default, session values are arbitrary bytes, and RobustMQ does not recover from a
+    /// session that it cannot decode.
+    CreateSession(CreateSession),
 }
 
 /// Keeps `{n}` literal in the help of `arg`. clap turns it into a line break, and has no escape for
@@ -76,20 +80,9 @@ impl Bench {
     pub(super) fn run(self) -> Result<ExitCode> {
         match self {
             Self::Call(call) => service::block_on(call.run()),
-            Self::Sessions(command) => run(command),
+            Self::CreateSession(flags) => create_sessions(flags),
         }
     }
-}
-
-/// The load to generate.
-#[derive(Debug, clap::Subcommand)]
-pub enum BenchCommand {
-    /// Create sessions, and report throughput and latency. Against RobustMQ, always add
-    /// --values robustmq.
-    ///
-    /// By default, session values are arbitrary bytes, and RobustMQ does not recover from a
-    /// session that it cannot decode.
-    CreateSession(CreateSession),
 }
 
 /// The flags of `ferry bench create-session`.
@@ -218,11 +211,7 @@ impl CreateSession {
 }
 
 /// Runs `ferry bench create-session`.
-///
-/// # Errors
-/// Fails if the flags are invalid or the load cannot start.
-pub fn run(command: BenchCommand) -> Result<ExitCode> {
-    let BenchCommand::CreateSession(flags) = command;
+fn create_sessions(flags: CreateSession) -> Result<ExitCode> {
     let plan = flags.plan()?;
     let load = until_interrupted(plan, Content::Sessions(flags.values), "create-session");
     let (report, interrupted) = service::block_on(load)?;

@@ -28,7 +28,7 @@ pub(crate) enum Trigger {
     WritesInDoubt,
     /// The reply to a write had a field that the descriptors lack, or a wrong count.
     LostField,
-    /// A shared batch of writes failed with ALREADY_EXISTS or NOT_FOUND.
+    /// A shared batch of writes failed with a status that an entry can cause.
     Conflict,
     /// Recovery takes more calls than merging saves.
     Cost,

@@ -9,8 +9,7 @@ use super::{Failure, GatewayError};
 /// Phrases by which servers in C++, Go, Java and Rust reject a message for its size.
 const TOO_LARGE: [&str; 3] = ["larger than max", "too large", "exceeds maximum size"];
 
-/// ferry's status message for HTTP 413. It is matched as text because gRPC maps 413 to UNKNOWN. If
-/// the upstream is another ferry of release 0.1.8, this text is the only sign of the 413.
+/// ferry's status message for HTTP 413. It is matched as text because gRPC maps 413 to UNKNOWN.
 pub(crate) const HTTP_TOO_LARGE: &str =
     "the upstream answered with HTTP 413: the request is too large";
 

@@ -48,11 +48,7 @@ impl GatewayAnswer {
             response.status() == StatusCode::OK && status.is_some_and(is_envoys_timeout);
         let own =
             GatewayError::of(response.status()).or(is_envoys.then_some(GatewayError::Timeout));
-        let relayed = status.and_then(|status| {
-            let is_too_large = status.message() == HTTP_TOO_LARGE;
-            GatewayError::unmark(response.headers_mut())
-                .or(is_too_large.then_some(GatewayError::TooLarge))
-        });
+        let relayed = status.and_then(|_| GatewayError::unmark(response.headers_mut()));
         let error = own.or(relayed)?;
         // Ignore a status that another ferry has made up because the gateway gave none. That is
         // UNKNOWN, or has ferry's message for 413.

@@ -135,12 +135,12 @@ impl RaftServer {
         Ok((group.raft(), request))
     }
 
-    /// Sets each group's fence when this node joins a cluster. `fences` is `None` if the caller
-    /// speaks protocol 2 or earlier, and empty if the caller is the founder.
-    async fn set_fences(&self, fences: Option<&[LogId]>) -> Result<(), Status> {
+    /// Sets each group's fence when this node joins a cluster. `fences` is empty if the caller is
+    /// the founder.
+    async fn set_fences(&self, fences: &[LogId]) -> Result<(), Status> {
         let is_blank = self.identity.id().is_none();
         for (number, group) in self.groups.all().iter().enumerate() {
-            let sent = fences.and_then(|fences| fences.get(number));
+            let sent = fences.get(number);
             if sent.is_some_and(|fence| group.leads_without(fence)) {
                 return Err(Status::failed_precondition(format!(
                     "node {} leads Raft group {number} apart from this cluster, as after an old \
@@ -152,7 +152,6 @@ impl RaftServer {
                 (Some(fence), true) => FenceAt::Entry(*fence),
                 (Some(fence), false) => at.max(FenceAt::Entry(*fence)),
                 (None, false) => at,
-                (None, true) if fences.is_none() => FenceAt::Unknown,
                 (None, true) => FenceAt::Nowhere,
             });
             shifted.await?;
@@ -221,7 +220,7 @@ impl raft_server::Raft for RaftServer {
         let _joining = self.joining.lock().await;
         // Store the fences first. The node takes part in Raft as soon as it has the cluster's id.
         if self.identity.id().is_none_or(|own| own == cluster_id) {
-            self.set_fences(fences.as_deref()).await?;
+            self.set_fences(&fences).await?;
         }
         let identity = Arc::clone(&self.identity);
         let cluster_id = state_machine::blocking(move || identity.adopt(&cluster_id))

@@ -140,9 +140,8 @@ impl Group {
             .map_err(|error| settings.raft_error(&error))??;
         let to_leader = settings.peers.clone().zip(watch);
         Ok(Self(Arc::new(Shared {
-            route: to_leader.map(|(peers, watch)| {
-                LeaderRoute::new(peers, raft.clone(), watch, fence.clone(), number)
-            }),
+            route: to_leader
+                .map(|(peers, watch)| LeaderRoute::new(peers, raft.clone(), watch, number)),
             fence,
             divergence,
             changing: tokio::sync::Mutex::default(),

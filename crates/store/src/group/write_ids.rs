@@ -26,10 +26,6 @@ const FUTURE_SESSIONS_MAX: usize = 512;
 /// The minimum interval between two warnings of the same kind, across all groups.
 const WARN_EVERY: Duration = Duration::from_secs(60);
 
-static UNSUPPORTED: Warning = Warning::new(
-    "write ids are ignored until all members have confirmed that they support them, so a retried \
-     write may be applied twice; start or upgrade the other nodes",
-);
 static MALFORMED: Warning = Warning::new(
     "a malformed ferry-write-id is ignored, so a retried write may be applied twice; only ferry's \
      proxy should set this metadata",
@@ -69,10 +65,6 @@ impl Group {
     /// group cannot use it; the latter is logged.
     pub fn write_id(&self, headers: &HeaderMap) -> Option<WriteId> {
         let text = headers.get(WRITE_ID)?.as_bytes();
-        if !self.takes_write_ids() {
-            UNSUPPORTED.log();
-            return None;
-        }
         let now_micros = micros_of_day();
         if let Some(id) = WriteId::parse(text, now_micros) {
             return Some(id);
@@ -87,14 +79,6 @@ impl Group {
         }
         AHEAD.log();
         Some(id)
-    }
-
-    /// Returns whether all members support commands with a write id. That is so if all have
-    /// confirmed it, or if such a command has already been applied.
-    fn takes_write_ids(&self) -> bool {
-        let route = self.0.route.as_ref();
-        route.is_none_or(|route| route.agreement.is_reached())
-            || !self.0.state.write_sessions().is_empty()
     }
 
     /// Returns whether to use `id`, which is far ahead of this node's clock. It is used if its

@@ -37,8 +37,8 @@ const FILE: &str = "FENCE";
 pub(crate) enum FenceAt {
     /// No fence: the node is one of the group's initial members.
     Nowhere,
-    /// A node of protocol 2 or earlier added this one, and sent no fence. The first commit index
-    /// that a leader sends becomes the fence.
+    /// Stored by earlier releases, if the node that added this one sent no fence. The first commit
+    /// index that a leader sends becomes the fence.
     Unknown,
     Entry(LogId),
 }

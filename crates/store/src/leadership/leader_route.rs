@@ -30,7 +30,7 @@ use tonic::Status;
 
 use super::{fence::Fence, leader_watch::LeaderWatch, membership_state::is_removal};
 use crate::{
-    network::{Agreement, Peers, Traffic, never_sent, transport_error, wire},
+    network::{Peers, Traffic, never_sent, transport_error, wire},
     state_machine::StateMachine,
     types::{Answer, LogId, ProposeError, Types},
 };
@@ -102,7 +102,6 @@ pub(crate) struct LeaderRoute {
     leader_watch: LeaderWatch,
     group: u32,
     recovered: Arc<AtomicBool>,
-    pub(crate) agreement: Agreement,
 }
 
 impl LeaderRoute {
@@ -111,7 +110,6 @@ impl LeaderRoute {
         peers: Peers,
         raft: Raft<Types, StateMachine>,
         leader_watch: LeaderWatch,
-        fence: Fence,
         group: u32,
     ) -> Self {
         let recovered = Arc::new(AtomicBool::new(false));
@@ -120,7 +118,6 @@ impl LeaderRoute {
             has.store(recover(&recovering).await.is_ok(), Ordering::Relaxed);
         });
         Self {
-            agreement: Agreement::seek(peers.clone(), raft.clone(), move || fence.is_passed()),
             peers,
             raft,
             leader_watch,

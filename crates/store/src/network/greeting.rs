@@ -53,13 +53,15 @@ pub(crate) async fn join(
     Ok(joined.into_inner().cluster_id)
 }
 
-/// Returns the fences in a `Join` request, or `None` if the sender speaks protocol version 2 or
-/// earlier.
-pub(crate) fn fences_of(request: &Request<JoinRequest>) -> Result<Option<Vec<LogId>>, Status> {
-    let sent = request.metadata().get(FENCES);
-    let fences = sent.map(|sent| serde_json::from_slice(sent.as_bytes()));
-    let malformed = |error| Status::invalid_argument(format!("metadata {FENCES}: {error}"));
-    fences.transpose().map_err(malformed)
+/// Returns the fences in a `Join` request.
+pub(crate) fn fences_of(request: &Request<JoinRequest>) -> Result<Vec<LogId>, Status> {
+    let sent = request.metadata().get(FENCES).ok_or_else(|| {
+        Status::failed_precondition(format!(
+            "the call lacks the metadata {FENCES}; upgrade the cluster before you add a node"
+        ))
+    })?;
+    serde_json::from_slice(sent.as_bytes())
+        .map_err(|error| Status::invalid_argument(format!("metadata {FENCES}: {error}")))
 }
 
 /// Awaits the call `asked` for at most the request timeout of `peers`. Rewrites any error so that
