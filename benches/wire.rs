@@ -11,7 +11,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use comfy_table::{Table, presets::UTF8_FULL_CONDENSED};
 use ferry::internal::Output;
 use ferry_policy::Policy;
-use ferry_wire::{Piece, Plan, Scan};
+use ferry_wire::{Learned, Piece, Plan, Scan};
 use serde::Serialize;
 
 use crate::harness::flags::{Flags, median};
@@ -48,15 +48,16 @@ pub(crate) fn run(Arguments { flags }: &Arguments) -> Result<()> {
     check(plan, &pieces, &batch)?;
 
     let (rounds, length) = (flags.rounds, flags.duration.0 / 10);
+    let learned = Learned::new(plan);
     let mut merged = BytesMut::with_capacity(2 * batch.len());
     let figures = [
         figure("scan, single form", (rounds, length), || {
             for message in &single {
-                black_box(plan.scan(black_box(message)).is_ok());
+                black_box(plan.scan_with(black_box(message), &learned).is_ok());
             }
         }),
         figure("scan, batch form of 100", (rounds, length), || {
-            black_box(plan.scan(black_box(&batch)).is_ok());
+            black_box(plan.scan_with(black_box(&batch), &learned).is_ok());
         }),
         figure("merge of 100 single forms", (rounds, length), || {
             merged.clear();

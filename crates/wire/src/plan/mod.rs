@@ -54,9 +54,6 @@ pub struct Plan {
     pub(super) maps: Option<Maps>,
     pub(super) shape: Shape,
     pub(super) has_parts: bool,
-    /// The learned state for programs that call [`Plan::scan`], which has no argument for it. The
-    /// proxy passes its own state to `scan_with`, so its plans never change.
-    pub(super) of_program: OnceLock<Arc<Learned>>,
     fingerprint: u64,
     key_names: Vec<String>,
     discriminator_names: Vec<String>,
@@ -190,7 +187,6 @@ impl Plan {
             remembers,
             maps,
             has_parts,
-            of_program: OnceLock::new(),
             fingerprint: fingerprint.finish(),
             key_names: marked.key_names,
             discriminator_names: marked.discriminator_names,

@@ -80,11 +80,13 @@ impl Plan {
     /// Validates `message`, and decides whether it may be merged. `Ok` means that the message is
     /// valid, and cannot harm a batch that it joins. An error concerns only its sender.
     ///
+    /// The piece starts without any knowledge from earlier replies; see [`Self::scan_with`].
+    ///
     /// # Errors
     /// If the bytes are not a message of the request's type, or hold a value that the plan
     /// refuses.
     pub fn scan(&self, message: &Bytes) -> Result<Scan, ScanError> {
-        self.scan_with(message, self.of_program.get_or_init(|| Learned::new(self)))
+        self.scan_with(message, &Learned::new(self))
     }
 
     /// Scans `message` like `scan`, with the method's own `learned` state. The piece keeps that
