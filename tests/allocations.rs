@@ -6,7 +6,7 @@
 use std::path::Path;
 
 use bytes::Bytes;
-use ferry::stack::Stack;
+use ferry::{internal::StackExt as _, stack::Stack};
 use ferry_policy::Policy;
 use ferry_proxy::telemetry::Metrics;
 use ferry_wire::frame::framed;

@@ -1,10 +1,6 @@
 //! What ferry's own program does with a [`Stack`], beyond the library's three methods.
 
-use std::{
-    net::SocketAddr,
-    sync::Mutex,
-    time::Duration,
-};
+use std::{net::SocketAddr, sync::Mutex, time::Duration};
 
 use ferry_layers::internal::lock;
 use ferry_policy::{Destination, Policy, Reload, ReloadCause, Resolved, Source};

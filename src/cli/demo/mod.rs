@@ -34,7 +34,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The flags of `ferry demo`.
 #[derive(Debug, clap::Args)]
-pub struct Demo {
+pub(crate) struct Demo {
     /// End each measurement after this many sessions
     #[arg(long, value_parser = at_least_one::<u64>)]
     count: Option<u64>,
@@ -53,7 +53,7 @@ pub struct Demo {
 ///
 /// # Errors
 /// Fails if the flags are invalid, a server does not start, or an acknowledged session is missing.
-pub fn run(flags: Demo) -> Result<ExitCode> {
+pub(crate) fn run(flags: Demo) -> Result<ExitCode> {
     flags.check().map_err(Usage::from)?;
     // The directory is removed last, after the servers have closed their files in it.
     let directory = tempfile::Builder::new()
