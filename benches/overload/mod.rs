@@ -10,6 +10,7 @@ use std::{num::NonZeroU32, path::Path, time::Duration};
 use anyhow::{Result, ensure};
 use comfy_table::{Table, presets::UTF8_FULL_CONDENSED};
 use ferry::{
+    internal::StackExt as _,
     internal::bench::{
         AfterTimeout, Arrivals, Deadline, Form, Load, LoadPlan, Progress, Rate, Report,
         parse_duration,

@@ -11,6 +11,7 @@ use std::{
     time::Duration,
 };
 
+use ferry::internal::StackExt as _;
 use ferry_wire::frame::framed;
 use h2::Reason;
 use http::Uri;

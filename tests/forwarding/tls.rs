@@ -3,6 +3,7 @@
 
 use std::{fs, path::Path, sync::Arc, time::Duration};
 
+use ferry::internal::StackExt as _;
 use ferry_base::telemetry::names;
 use ferry_policy::ReloadCause;
 use ferry_wire::frame::framed;

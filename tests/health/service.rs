@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use ferry::internal::StackExt as _;
 use ferry_policy::ReloadCause;
 use ferry_wire::frame::framed;
 use prost::Message;

@@ -4,7 +4,7 @@
 use std::{fs, os::unix::fs::MetadataExt as _, process::Stdio, time::Duration};
 
 use bytes::Bytes;
-use ferry::internal::DrainReport;
+use ferry::internal::{DrainReport, StackExt as _};
 use ferry_wire::frame::framed;
 use tempfile::TempDir;
 use tokio::{

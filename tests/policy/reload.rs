@@ -13,6 +13,7 @@ use std::{
     },
 };
 
+use ferry::internal::StackExt as _;
 use ferry_policy::ReloadCause;
 use ferry_wire::frame::framed;
 use tempfile::TempDir;

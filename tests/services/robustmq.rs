@@ -6,6 +6,7 @@ mod layouts;
 
 use std::net::SocketAddr;
 
+use ferry::internal::StackExt as _;
 use ferry_policy::ReloadCause;
 use tonic::Code;
 

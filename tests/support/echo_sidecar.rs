@@ -4,6 +4,7 @@
 use std::{fs, net::SocketAddr, ops::Deref, time::Duration};
 
 use bytes::Bytes;
+use ferry::internal::StackExt as _;
 use ferry_policy::{Policy, ReloadCause};
 use ferry_wire::frame::framed;
 use prost::encoding::{WireType, encode_key, encode_varint};

@@ -3,7 +3,10 @@
 
 use std::{net::SocketAddr, path::Path};
 
-use ferry::{internal::open_groups, stack::Stack};
+use ferry::{
+    internal::{StackExt as _, open_groups},
+    stack::Stack,
+};
 use ferry_policy::{AddressOverrides, Destination, Listen, Policy, Source};
 use ferry_proxy::telemetry::Metrics;
 use tempfile::TempDir;

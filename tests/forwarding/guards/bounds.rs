@@ -1,6 +1,7 @@
 //! Tests the guards that bound how many resources one client may hold, and for how long.
 
 use bytes::Bytes;
+use ferry::internal::StackExt as _;
 use futures_util::future::select_all;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},

@@ -48,7 +48,10 @@ mod tests {
     use tokio::time::sleep;
 
     use super::*;
-    use crate::limit::{LimitLayer, LimitSettings, Outcome, Single};
+    use crate::{
+        internal::{LimitLayerExt as _, LimitViewExt as _},
+        limit::{LimitLayer, LimitSettings, Outcome, Single},
+    };
 
     /// Makes ten calls in a row that take `millis`, each alongside a forwarded request if
     /// `is_shared`. Returns the estimated least latency, in milliseconds.

@@ -178,7 +178,11 @@ mod tests {
     #[test]
     fn pushback_is_jittered_per_caller() {
         let pushback_value = |spread| {
-            let status = of_batch(shed(QueueWait, Duration::from_millis(100)), SHED, spread);
+            let status = of_batch(
+                shed_error(QueueWait, Duration::from_millis(100)),
+                SHED,
+                spread,
+            );
             let pushback = status.metadata().get(PUSHBACK).expect("it was asked for");
             pushback.to_str().expect("a number").to_owned()
         };
@@ -191,7 +195,7 @@ mod tests {
     fn whatever_the_reason_for_shedding_the_policys_status_is_told_with_a_pushback() {
         for reason in [QueueBytes, QueueWait, Deadline] {
             // Even if the backlog is nearly gone, the pushback is not zero.
-            let status = of_batch(shed(reason, Duration::ZERO), SHED, 0.5);
+            let status = of_batch(shed_error(reason, Duration::ZERO), SHED, 0.5);
             assert_eq!(status.code(), Code::ResourceExhausted, "{reason:?}");
             let pushback = status.metadata().get(PUSHBACK).expect("it was asked for");
             assert_eq!(pushback.to_str().expect("a number"), "1", "{reason:?}");
@@ -204,7 +208,11 @@ mod tests {
             code: Code::Unavailable,
             pushback: false,
         };
-        let status = of_batch(shed(QueueBytes, Duration::from_millis(100)), quiet, 0.5);
+        let status = of_batch(
+            shed_error(QueueBytes, Duration::from_millis(100)),
+            quiet,
+            0.5,
+        );
         assert_eq!(status.code(), Code::Unavailable);
         assert!(status.metadata().get(PUSHBACK).is_none());
     }

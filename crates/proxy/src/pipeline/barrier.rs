@@ -106,7 +106,10 @@ impl Submit for BarrierWait {
 mod tests {
     use std::{future::pending, time::Duration};
 
-    use ferry_layers::batch::{Batch, BatchLayer, QueueSettings, ShedReason};
+    use ferry_layers::{
+        batch::{Batch, BatchLayer, QueueSettings, ShedReason},
+        internal::BatcherExt as _,
+    };
     use futures_util::future::join_all;
     use tokio::time::Instant;
     use tower::{Layer, service_fn};

@@ -169,7 +169,7 @@ fn is_certain(error: &BatchError<Status>) -> bool {
 mod tests {
     use std::time::Duration;
 
-    use ferry_layers::{internal::shed_error, batch::ShedReason};
+    use ferry_layers::{batch::ShedReason, internal::shed_error};
     use tonic::Code;
 
     use super::*;

@@ -224,7 +224,10 @@ impl Drop for Turn {
 
 #[cfg(test)]
 mod tests {
-    use ferry_layers::limit::{LimitLayer, LimitSettings, Single};
+    use ferry_layers::{
+        internal::LimitLayerExt as _,
+        limit::{LimitLayer, LimitSettings, Single},
+    };
 
     use super::*;
 

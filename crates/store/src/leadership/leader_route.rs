@@ -28,7 +28,7 @@ use openraft::{
 };
 use tonic::Status;
 
-use super::{fence::Fence, leader_watch::LeaderWatch, membership_state::is_removal};
+use super::{leader_watch::LeaderWatch, membership_state::is_removal};
 use crate::{
     network::{Peers, Traffic, never_sent, transport_error, wire},
     state_machine::StateMachine,

@@ -74,10 +74,6 @@ impl WriteSessions {
         Ok(table)
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
-        self.ends.is_empty()
-    }
-
     /// Returns whether at least `count` sessions have an end of `from` or more.
     pub(crate) fn has_sessions_from(&self, from: u64, count: usize) -> bool {
         self.by_age.range((from, 0)..).take(count).count() == count

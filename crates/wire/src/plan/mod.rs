@@ -13,10 +13,7 @@ pub(super) mod rules;
 mod shape;
 pub(super) mod table;
 
-use std::{
-    hash::{DefaultHasher, Hasher as _},
-    sync::{Arc, OnceLock},
-};
+use std::hash::{DefaultHasher, Hasher as _};
 
 pub(super) use self::rules::*;
 pub use self::{error::*, learned::*, shape::*};

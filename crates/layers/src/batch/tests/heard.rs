@@ -1,7 +1,10 @@
 //! Tests the samples that the limit's rule receives for each batch.
 
 use super::*;
-use crate::limit::{Rule, Sample};
+use crate::{
+    internal::LimitLayerExt as _,
+    limit::{Rule, Sample},
+};
 
 /// A rule with a constant limit, which records every sample.
 #[derive(Debug)]

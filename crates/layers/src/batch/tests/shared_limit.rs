@@ -3,7 +3,10 @@
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use super::*;
-use crate::limit::{Rule, Sample};
+use crate::{
+    internal::LimitLayerExt as _,
+    limit::{Rule, Sample},
+};
 
 /// An upstream whose `poll_ready` fails while the flag is set.
 #[derive(Clone)]

@@ -6,6 +6,7 @@ use tokio::time::timeout;
 use super::*;
 use crate::{
     clock::now,
+    internal::LimitViewExt as _,
     limit::{Bottleneck, Classify, Diagnosis, Outcome},
 };
 

@@ -174,7 +174,7 @@ fn answer(
 mod tests {
     use std::{collections::HashSet, time::Duration};
 
-    use ferry_layers::{internal::shed_error, batch::ShedReason};
+    use ferry_layers::{batch::ShedReason, internal::shed_error};
     use ferry_policy::{Guards, ShedAnswer};
     use http::HeaderValue;
     use tonic::Code;

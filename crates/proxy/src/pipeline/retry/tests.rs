@@ -12,7 +12,7 @@ use ferry_base::{
 };
 use ferry_layers::{
     batch::BatchLayer,
-    internal::{Scheduling, Callers, ClosedBy, HandedOver},
+    internal::{Callers, ClosedBy, HandedOver, Scheduling},
     limit::{Algorithm, LimitLayer, LimitSettings},
 };
 use ferry_policy::{Compression, Connections, OnError, Policy, Retry};
