@@ -102,8 +102,6 @@ pub(crate) struct ConnectionState {
     pub(super) is_crowded: AtomicBool,
     /// The reason, if ferry closed the connection because the upstream was dead.
     pub(super) closed_for: OnceLock<&'static str>,
-    /// The least time in which the upstream has acknowledged ferry's SETTINGS.
-    pub(super) round_trip: Mutex<Option<Duration>>,
     is_closed: AtomicBool,
     closing: Notify,
 }
@@ -118,12 +116,6 @@ impl ConnectionState {
 
     pub(super) fn is_closed(&self) -> bool {
         self.is_closed.load(Ordering::Acquire)
-    }
-
-    /// Returns an upper bound on the network's round-trip time, or `None` before the handshake has
-    /// ended.
-    pub(super) fn round_trip(&self) -> Option<Duration> {
-        *lock(&self.round_trip)
     }
 
     /// Waits until the connection is closed to new calls.
@@ -252,7 +244,6 @@ impl Connection {
             clients: Pinned::default(),
             is_crowded: AtomicBool::new(false),
             closed_for: OnceLock::new(),
-            round_trip: Mutex::default(),
             is_closed: AtomicBool::new(false),
             closing: Notify::new(),
         });

@@ -1,6 +1,6 @@
 //! The task that drives one connection to an upstream, spawned by `Connection::open`. It does the
-//! socket IO, sizes the flow-control windows, releases delayed resets, measures the round
-//! trip, and detects when the upstream sends GOAWAY or dies.
+//! socket IO, sizes the flow-control windows, releases delayed resets, and detects when the upstream
+//! sends GOAWAY or dies.
 
 use std::{
     future::Future,
@@ -29,11 +29,6 @@ use crate::http2::{GoAway, Windows};
 
 const LOG_EVERY: Duration = Duration::from_secs(10);
 const SILENT: &str = "it no longer answers PINGs";
-/// A round trip longer than this is measured again, since a busy server acknowledges SETTINGS late.
-/// Health checks would otherwise take that server's work for the network's delay.
-const SHORT_ROUND_TRIP: Duration = Duration::from_millis(10);
-/// The most repeats of that measurement. There is one for each liveness tick that follows a reply.
-const MAX_REPEATS: u32 = 30;
 
 /// The connection's state, the upstream's name, and the callback for when the connection closes to
 /// new calls.
@@ -51,12 +46,6 @@ pub(super) struct Driver<IO> {
     state: Arc<ConnectionState>,
     upstream: Arc<str>,
     ended: Box<dyn Fn() + Send>,
-    /// The SETTINGS whose acknowledgement is being timed: their position among those sent, from 1,
-    /// and when they were sent.
-    timed: Option<(u64, Instant)>,
-    repeats: u32,
-    /// The number of HEADERS and DATA frames that had arrived by the last liveness tick.
-    messages: u64,
     /// Whether the handshake has completed.
     is_open: bool,
     /// The last GOAWAY that was handled.
@@ -84,9 +73,6 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> Driver<IO> {
             state,
             upstream,
             ended,
-            timed: Some((1, Instant::now())),
-            repeats: 0,
-            messages: 0,
             is_open: false,
             go_away: None,
         }
@@ -115,18 +101,6 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> Driver<IO> {
         self.close();
     }
 
-    /// Sends SETTINGS to time their acknowledgement, if the round trip still seems long.
-    fn measure_again(&mut self, cx: &Context<'_>) {
-        let is_due = self.timed.is_none()
-            && self.repeats < MAX_REPEATS
-            && self.state.round_trip() > Some(SHORT_ROUND_TRIP);
-        if is_due && self.windows.send_settings(&mut self.machine) {
-            self.timed = Some((self.windows.settings_sent(), Instant::now()));
-            self.repeats += 1;
-            cx.waker().wake_by_ref();
-        }
-    }
-
     /// Runs one liveness tick, and sends any probe that is due. Returns `false` if the upstream is
     /// dead.
     fn look(&mut self, cx: &Context<'_>, (bytes, messages): (u64, u64)) -> bool {
@@ -138,10 +112,7 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> Driver<IO> {
             is_pinging: self.windows.is_pinging(),
             written: self.keep_alive.as_deref().map(KeepAlive::time),
         };
-        let has_new_message = std::mem::replace(&mut self.messages, messages) != messages;
         match self.liveness.look(look) {
-            // Tomcat closes a connection after about ten SETTINGS that no messages make up for.
-            None if has_new_message => self.measure_again(cx),
             None => {}
             Some(Probe::Settings) => {
                 self.windows.send_settings(&mut self.machine);
@@ -184,10 +155,6 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> Future for Driver<IO> {
             .filter(|new| this.go_away.as_ref() != Some(new))
             .cloned();
         drop(received);
-        if let Some((_, sent)) = this.timed.take_if(|(position, _)| acks >= *position) {
-            let (took, mut least) = (sent.elapsed(), lock(&this.state.round_trip));
-            *least = Some(least.map_or(took, |before| before.min(took)));
-        }
         if let Some(go_away) = go_away {
             this.on_go_away(go_away);
         }
@@ -241,7 +208,7 @@ mod tests {
 
     use http::{Request, Response};
     use tokio::{
-        io::duplex,
+        io::{DuplexStream, duplex},
         time::{sleep, timeout},
     };
 
@@ -257,12 +224,15 @@ mod tests {
     const REPLY: usize = 3 << 20;
 
     /// Returns a connection to a server that answers each call with [`REPLY`] bytes.
-    async fn connection(
-        (near, far): (tokio::io::DuplexStream, tokio::io::DuplexStream),
-    ) -> Connection {
+    async fn connection(path: (DuplexStream, DuplexStream)) -> Connection {
+        answering(path, REPLY).await
+    }
+
+    /// Returns a connection to a server that answers each call with `bytes` bytes.
+    async fn answering((near, far): (DuplexStream, DuplexStream), bytes: usize) -> Connection {
         tokio::spawn(async move {
             let mut server = h2::server::handshake(far).await.unwrap();
-            let reply = Bytes::from(vec![7; REPLY]);
+            let reply = Bytes::from(vec![7; bytes]);
             while let Some(Ok((_, mut respond))) = server.accept().await {
                 let mut body = respond.send_response(Response::new(()), false).unwrap();
                 body.send_data(reply.clone(), true).unwrap();
@@ -322,17 +292,13 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_long_path_is_timed_again_only_after_a_reply() {
-        let connection = connection(long_path()).await;
-        let acks = || lock(&connection.state.received).settings_acks;
-        sleep(Duration::from_secs(60)).await;
-        assert_eq!(acks(), 1);
-        let _unread = call(&connection).await;
-        sleep(Duration::from_secs(3)).await;
-        let after_reply = acks();
-        assert!(after_reply > 1);
-        sleep(Duration::from_secs(4)).await;
-        assert_eq!(acks(), after_reply);
+    async fn small_calls_on_a_long_path_cause_no_settings() {
+        let connection = answering(long_path(), 10).await;
+        for _ in 0..60 {
+            let _unread = call(&connection).await;
+            sleep(Duration::from_secs(1)).await;
+        }
+        assert_eq!(lock(&connection.state.received).settings_acks, 1);
     }
 
     #[tokio::test(start_paused = true)]

@@ -291,8 +291,7 @@ async fn poll_round(
     shared: &PolledServices,
     may_be_slow: bool,
 ) -> Round {
-    let (mut took, mut work) = (Duration::ZERO, Duration::ZERO);
-    let round_trip = connection.state.round_trip();
+    let mut took = Duration::ZERO;
     let mut is_serving = false;
     let (mut has_answer, mut is_silent) = (false, false);
     let (mut has_verdict, mut is_not_serving) = (false, false);
@@ -314,7 +313,6 @@ async fn poll_round(
         is_serving |=
             polled.answer == Answer::Verdict(ServingStatus::Serving) && !poller.has_stand_in();
         took += polled.took;
-        work += polled.work;
         match polled.answer {
             Answer::Absent | Answer::Refused => {}
             Answer::Silent => is_silent = true,
@@ -336,10 +334,8 @@ async fn poll_round(
         scope: RoundScope {
             connection: connection.id,
             services: services.len(),
-            round_trip,
         },
         took,
-        work,
         has_verdict,
         is_serving,
         is_not_serving,

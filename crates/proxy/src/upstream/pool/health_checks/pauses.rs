@@ -2,13 +2,16 @@
 //! clock or IO.
 //!
 //! A Check may do real work, and each sidecar of a fleet sends its own. So the pause is 30 times
-//! the server's *work*, between 1 s and 60 s. The work is the round's duration without the
-//! network's round trips: 250 ms of it are followed by a pause of 7.5 s. It includes the time in
-//! the server's queue, so a larger fleet polls less often.
+//! the round's duration, between 1 s and 60 s: a round of 250 ms is followed by a pause of 7.5 s.
+//! The duration includes the time in the server's queue, so a larger fleet polls less often.
+//!
+//! It also includes the network's round trips, so a distant replica is polled less often. ferry
+//! cannot subtract them: a busy server delays the frames by which ferry could time the path, and
+//! its cost would then pass for distance.
 //!
 //! A Check may also be slow only while its server is in trouble. So the pause is at most 200 times
-//! the work of the connection's quickest round that said SERVING. If that took 2 ms, a spell of 2 s
-//! Checks leaves the pause at 1 s.
+//! the connection's quickest round that said SERVING. If that took 2 ms, a spell of 2 s Checks
+//! leaves the pause at 1 s.
 
 use std::time::Duration;
 
@@ -20,9 +23,10 @@ pub(super) const POLL_RARELY: Duration = Duration::from_secs(60);
 /// The longest pause after the first round, which may have been slow only because the server was
 /// warming up.
 const MAX_FIRST_PAUSE: Duration = Duration::from_secs(16);
-/// The ratio of the pause to the round's work. One sidecar thus uses about 3 % of one server worker.
+/// The ratio of the pause to the round's duration. One sidecar thus uses about 3 % of one server
+/// worker.
 const PAUSE_PER_ROUND: u32 = 30;
-/// The maximum ratio of the pause to the work of the quickest round.
+/// The maximum ratio of the pause to the duration of the quickest round.
 const PAUSE_PER_QUICKEST_ROUND: u32 = 200;
 /// The maximum ratio of a pause to the previous one, so that a short stall of the server does not
 /// suspend the polls.
@@ -46,8 +50,6 @@ pub(super) struct RoundScope {
     pub(super) connection: u64,
     /// The number of polled services.
     pub(super) services: usize,
-    /// The estimate of a round trip when the round began. A higher one understated the work.
-    pub(super) round_trip: Option<Duration>,
 }
 
 /// The result of polling each service once at one address.
@@ -56,8 +58,6 @@ pub(super) struct Round {
     pub(super) outcome: Outcome,
     pub(super) scope: RoundScope,
     pub(super) took: Duration,
-    /// `took` without the network's round trips.
-    pub(super) work: Duration,
     /// Whether the address reported a status for any service.
     pub(super) has_verdict: bool,
     /// Whether the address reported any service as SERVING.
@@ -71,9 +71,9 @@ pub(super) struct Round {
 pub(super) struct Pauses {
     /// The upper bound on the next pause; `None` before the first round.
     ceiling: Option<Duration>,
-    /// The work of the last round without NOT_SERVING.
-    work_while_serving: Duration,
-    /// The scope of the latest rounds, and the least work of those that said SERVING.
+    /// The duration of the last round without NOT_SERVING.
+    took_while_serving: Duration,
+    /// The scope of the latest rounds, and the least duration of those that said SERVING.
     quickest: Option<(RoundScope, Duration)>,
 }
 
@@ -81,17 +81,17 @@ impl Pauses {
     /// Returns the pause after `round`, assuming that there are calls.
     pub(super) fn after(&mut self, round: Round) -> Duration {
         if !round.is_not_serving {
-            self.work_while_serving = round.work;
+            self.took_while_serving = round.took;
         }
         self.quickest.take_if(|(scope, _)| *scope != round.scope);
-        if round.is_serving && self.quickest.is_none_or(|(_, work)| round.work < work) {
-            self.quickest = Some((round.scope, round.work));
+        if round.is_serving && self.quickest.is_none_or(|(_, least)| round.took < least) {
+            self.quickest = Some((round.scope, round.took));
         }
         // A Check may be slow only while it reports NOT_SERVING. Do not lengthen the pause for
         // that, since the replica gets no calls until a later round shows that it has recovered.
-        let mut for_cost = PAUSE_PER_ROUND * round.work.min(self.work_while_serving);
-        if let Some((_, work)) = self.quickest {
-            for_cost = for_cost.min(PAUSE_PER_QUICKEST_ROUND * work);
+        let mut for_cost = PAUSE_PER_ROUND * round.took.min(self.took_while_serving);
+        if let Some((_, least)) = self.quickest {
+            for_cost = for_cost.min(PAUSE_PER_QUICKEST_ROUND * least);
         }
         let for_cost = for_cost.clamp(POLL_EVERY, POLL_RARELY);
         let wanted = match round.outcome {
@@ -116,10 +116,8 @@ mod tests {
             scope: RoundScope {
                 connection: 0,
                 services: 1,
-                round_trip: None,
             },
             took: Duration::from_millis(ms),
-            work: Duration::from_millis(ms),
             has_verdict: true,
             is_serving: false,
             is_not_serving,

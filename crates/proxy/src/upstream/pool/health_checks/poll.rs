@@ -31,15 +31,9 @@ impl Subject {
         let began = now();
         let reply = ask(&self.connection, &self.target, method, &self.service);
         let reply = timeout(POLL_TIMEOUT, reply).await;
-        let took = now() - began;
-        // No call is much quicker than a round trip. A longer sample includes a stall of the server, as
-        // when it listens before it has started.
-        let round_trip = self.connection.state.round_trip();
-        let round_trip = round_trip.filter(|time| *time <= 2 * took);
         Polled {
             answer: Answer::of(reply.ok().flatten()),
-            took,
-            work: took.saturating_sub(round_trip.unwrap_or_default()),
+            took: now() - began,
         }
     }
 }

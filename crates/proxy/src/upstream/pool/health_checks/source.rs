@@ -59,8 +59,6 @@ pub(super) struct Polled {
     pub(super) answer: Answer,
     /// The duration of those calls that the next poll will repeat. It determines the pause.
     pub(super) took: Duration,
-    /// The part of `took` that the server accounts for: each call's round trip is subtracted.
-    pub(super) work: Duration,
 }
 
 /// Where the verdicts on one service at one address come from.
@@ -240,7 +238,6 @@ impl Source {
                 }
                 Polled {
                     took: checked.took + watched.took,
-                    work: checked.work + watched.work,
                     ..watched
                 }
             }
@@ -297,11 +294,7 @@ mod tests {
         fn at(&mut self, second: u64, [check, watch]: [Answer; 2], calls: &[Method], is: Answer) {
             let now = self.1 + Duration::from_secs(second);
             let took = Duration::ZERO;
-            let [checked, watched] = [check, watch].map(|answer| Polled {
-                answer,
-                took,
-                work: took,
-            });
+            let [checked, watched] = [check, watch].map(|answer| Polled { answer, took });
             let (mut called, mut step) = (Vec::new(), self.0.begin(now, true));
             let polled = loop {
                 let (methods, event) = match step {

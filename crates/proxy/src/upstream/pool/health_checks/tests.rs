@@ -218,8 +218,7 @@ async fn watchers_that_come_and_go_do_not_hasten_a_costly_check() {
 
 #[tokio::test(start_paused = true)]
 async fn a_late_handshake_does_not_hide_the_cost_of_a_check() {
-    // A handshake that is about as late as the Check looks like distance, until it is timed again.
-    for (delay, most) in [(2 * SECOND, 12), (300 * MS, 15)] {
+    for delay in [2 * SECOND, 300 * MS, 250 * MS] {
         let replica = Replica::start(Does::Answer(250 * MS), ABSENT).await;
         for connection in replica.pool.open_connections() {
             replica.pool.lose(&connection);
@@ -232,7 +231,7 @@ async fn a_late_handshake_does_not_hide_the_cost_of_a_check() {
         replica.connect(near, far).await;
         replica.traffic(60 * SECOND).await;
         let checks = lock(&replica.service).checks;
-        assert!(checks < most, "{delay:?}: {checks}");
+        assert!(checks < 12, "{delay:?}: {checks}");
     }
 }
 
