@@ -452,8 +452,8 @@ async fn a_replica_returns_although_its_check_goes_on_failing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn distance_does_not_lengthen_the_pause() {
-    for (check, expected) in [(QUICK, 45..76), (Does::Answer(250 * MS), 6..11)] {
+async fn distance_counts_as_the_cost_of_a_check() {
+    for (check, expected) in [(QUICK, 26..40), (Does::Answer(250 * MS), 5..10)] {
         let replica = Replica::start(check, ABSENT).await;
         for connection in replica.pool.open_connections() {
             replica.pool.lose(&connection);
