@@ -111,7 +111,7 @@ impl Default for PoolSettings {
 
 /// Whether a pool can connect to its address.
 #[derive(Clone, Debug)]
-enum Health {
+enum Connectivity {
     /// The first attempt is in progress, or the first since the pool lost its last connection.
     Connecting,
     Up {
@@ -147,7 +147,7 @@ pub(crate) struct ConnectionPool {
     connections: ArcSwap<Vec<Arc<Connection>>>,
     uploads: uploads::Uploads,
     pinning: affinity::Pinning,
-    health: watch::Sender<Health>,
+    connectivity: watch::Sender<Connectivity>,
     /// Wakes [`maintain`] when a connection is lost or another one is needed.
     wakeup: Notify,
     /// Whether a call has asked for another connection.
@@ -179,7 +179,7 @@ impl ConnectionPool {
             connections: ArcSwap::default(),
             uploads: uploads::Uploads::default(),
             pinning: affinity::Pinning::default(),
-            health: watch::Sender::new(Health::Connecting),
+            connectivity: watch::Sender::new(Connectivity::Connecting),
             wakeup: Notify::new(),
             wants_more: AtomicBool::new(false),
             turn: AtomicUsize::new(0),
@@ -227,8 +227,8 @@ impl ConnectionPool {
             .collect()
     }
 
-    /// Returns whether some connection accepts calls. `health` is not used, because it may lag: the
-    /// [`maintain`] task may be waiting for an attempt to connect that hangs.
+    /// Returns whether some connection accepts calls. `connectivity` is not used, because it may
+    /// lag: the [`maintain`] task may be waiting for an attempt to connect that hangs.
     pub(super) fn is_open(&self) -> bool {
         self.connections
             .load()
@@ -274,9 +274,11 @@ impl ConnectionPool {
 
     /// Returns why the pool has no connection; `None` if it has one or is making its first attempt.
     pub(super) fn down(&self) -> Option<Arc<str>> {
-        match &*self.health.borrow() {
-            Health::Down { cause, .. } | Health::Retired(cause) => Some(Arc::clone(cause)),
-            Health::Connecting | Health::Up { .. } => None,
+        match &*self.connectivity.borrow() {
+            Connectivity::Down { cause, .. } | Connectivity::Retired(cause) => {
+                Some(Arc::clone(cause))
+            }
+            Connectivity::Connecting | Connectivity::Up { .. } => None,
         }
     }
 
@@ -324,21 +326,21 @@ impl ConnectionPool {
     /// Returns whether the pool may try to add a connection: it is not retired, and not backing off
     /// after a failure to add one.
     fn may_grow(&self) -> bool {
-        match &*self.health.borrow() {
-            Health::Up { growth_failed } => {
+        match &*self.connectivity.borrow() {
+            Connectivity::Up { growth_failed } => {
                 growth_failed.is_none_or(|since| since.elapsed() >= BACKOFF_MAX)
             }
-            Health::Connecting | Health::Down { .. } => true,
-            Health::Retired(_) => false,
+            Connectivity::Connecting | Connectivity::Down { .. } => true,
+            Connectivity::Retired(_) => false,
         }
     }
 
     /// Returns whether the pool is up, but its last attempt to add a connection failed.
     fn has_growth_failed(&self) -> bool {
-        let health = self.health.borrow();
+        let connectivity = self.connectivity.borrow();
         matches!(
-            *health,
-            Health::Up {
+            *connectivity,
+            Connectivity::Up {
                 growth_failed: Some(_)
             }
         )
@@ -347,10 +349,10 @@ impl ConnectionPool {
     /// Waits for a connection that can take a call. Fails if the pool is retired, or is down and
     /// backing off.
     pub(super) async fn connected(&self) -> Result<Arc<Connection>, Arc<str>> {
-        let mut health = self.health.subscribe();
+        let mut connectivity = self.connectivity.subscribe();
         let mut freed = false;
         loop {
-            let now = health.borrow_and_update().clone();
+            let now = connectivity.borrow_and_update().clone();
             if let Some(connection) = self.connection() {
                 if freed {
                     // Pass the notification on. Two calls that end together may wake only one
@@ -362,21 +364,23 @@ impl ConnectionPool {
             // After a failure to add a connection, wake up when the backoff ends. The pool makes
             // another attempt only if a call asks for one.
             let again = match &now {
-                Health::Up { growth_failed } => growth_failed.map(|since| since + BACKOFF_MAX),
+                Connectivity::Up { growth_failed } => {
+                    growth_failed.map(|since| since + BACKOFF_MAX)
+                }
                 _ => None,
             };
             let again = again.filter(|at| *at > Instant::now());
             match now {
-                Health::Down { cause, until } if Instant::now() < until => return Err(cause),
-                Health::Retired(cause) => return Err(cause),
+                Connectivity::Down { cause, until } if Instant::now() < until => return Err(cause),
+                Connectivity::Retired(cause) => return Err(cause),
                 // `Up` may be outdated: all connections may have just closed, before `maintain` has
                 // noticed.
-                Health::Down { .. } | Health::Up { .. } => self.wakeup.notify_one(),
-                Health::Connecting => {}
+                Connectivity::Down { .. } | Connectivity::Up { .. } => self.wakeup.notify_one(),
+                Connectivity::Connecting => {}
             }
             tokio::select! {
                 // This cannot fail, since the pool owns the sender.
-                _ = health.changed() => {}
+                _ = connectivity.changed() => {}
                 () = self.call_count.freed.notified() => freed = true,
                 () = sleep_until(again.unwrap_or_else(Instant::now)), if again.is_some() => {}
             }
@@ -385,7 +389,7 @@ impl ConnectionPool {
 
     /// Shortens the backoff of a pool that is down, because a call is waiting for a connection.
     pub(super) fn reconnect_soon(&self) {
-        if matches!(*self.health.borrow(), Health::Down { .. }) {
+        if matches!(*self.connectivity.borrow(), Connectivity::Down { .. }) {
             self.wakeup.notify_one();
         }
     }
@@ -395,7 +399,7 @@ impl ConnectionPool {
     /// own connection open.
     pub(super) fn retire(&self) {
         let cause = "the upstream's name no longer resolves to this address";
-        self.set_health(Health::Retired(cause.into()));
+        self.set_connectivity(Connectivity::Retired(cause.into()));
         self.connections.store(Arc::default());
         self.uploads.retire();
     }
@@ -403,17 +407,17 @@ impl ConnectionPool {
     /// Replaces the list of connections, unless the pool is retired.
     fn set_connections(&self, connections: Vec<Arc<Connection>>) {
         self.connections.store(Arc::new(connections));
-        if matches!(*self.health.borrow(), Health::Retired(_)) {
+        if matches!(*self.connectivity.borrow(), Connectivity::Retired(_)) {
             self.connections.store(Arc::default());
         }
     }
 
-    /// Changes the pool's health, unless it is retired.
-    fn set_health(&self, to: Health) {
-        self.health.send_if_modified(|health| {
-            let lives = !matches!(health, Health::Retired(_));
+    /// Changes the pool's connectivity, unless it is retired.
+    fn set_connectivity(&self, to: Connectivity) {
+        self.connectivity.send_if_modified(|connectivity| {
+            let lives = !matches!(connectivity, Connectivity::Retired(_));
             if lives {
-                *health = to;
+                *connectivity = to;
             }
             lives
         });
@@ -452,7 +456,7 @@ impl ConnectionPool {
             self.set_connections(connections);
         }
         if none && before > 0 {
-            self.set_health(Health::Connecting);
+            self.set_connectivity(Connectivity::Connecting);
         }
         none || is_short || wants_more && room
     }
@@ -476,7 +480,7 @@ impl ConnectionPool {
         self.set_connections(connections);
         // Waiting calls wake up, and ask again if this connection is not enough.
         self.wants_more.store(false, Ordering::Relaxed);
-        self.set_health(Health::Up {
+        self.set_connectivity(Connectivity::Up {
             growth_failed: None,
         });
         self.events.availability.send_replace(());
@@ -485,17 +489,17 @@ impl ConnectionPool {
     /// Records a failed attempt to connect. Existing connections stay in use. If there are none,
     /// the pool is down and calls fail at once until `until`.
     fn failed(&self, cause: String, until: Instant) {
-        let health = match self.is_open() {
-            true => Health::Up {
+        let connectivity = match self.is_open() {
+            true => Connectivity::Up {
                 growth_failed: Some(Instant::now()),
             },
-            false => Health::Down {
+            false => Connectivity::Down {
                 cause: cause.into(),
                 until,
             },
         };
-        let down = matches!(health, Health::Down { .. });
-        self.set_health(health);
+        let down = matches!(connectivity, Connectivity::Down { .. });
+        self.set_connectivity(connectivity);
         if down {
             self.events.lost.send_replace(());
         }

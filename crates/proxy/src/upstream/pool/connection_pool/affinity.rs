@@ -81,10 +81,10 @@ impl ConnectionPool {
             return self.pin(client, false);
         }
         let until = now + wait;
-        let mut health = self.health.subscribe();
+        let mut connectivity = self.connectivity.subscribe();
         loop {
             match self.pin(client, Instant::now() < until) {
-                Affinity::Pending => _ = timeout_at(until, health.changed()).await,
+                Affinity::Pending => _ = timeout_at(until, connectivity.changed()).await,
                 settled => return settled,
             }
         }
@@ -158,7 +158,7 @@ impl ConnectionPool {
         if missing == 0 {
             // No connection is needed any more, for example because a client has left. Wake the
             // waiting clients, so that they choose again.
-            self.health.send_modify(|_| {});
+            self.connectivity.send_modify(|_| {});
             return false;
         }
         let mut attempts: FuturesUnordered<_> =

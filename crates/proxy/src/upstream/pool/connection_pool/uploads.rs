@@ -19,7 +19,7 @@ use std::{
 use ferry_layers::internal::lock;
 use tokio::time::{Instant, timeout};
 
-use super::{super::connection::Connection, ConnectionPool, Health, SPREAD, connect};
+use super::{super::connection::Connection, ConnectionPool, Connectivity, SPREAD, connect};
 
 /// The maximum time for which an upload waits for a new upload connection.
 const PATIENCE: Duration = Duration::from_millis(250);
@@ -124,7 +124,7 @@ impl ConnectionPool {
                 }
             }
         }
-        if matches!(*self.health.borrow(), Health::Retired(_)) {
+        if matches!(*self.connectivity.borrow(), Connectivity::Retired(_)) {
             uploads.retire();
         }
     }
