@@ -172,13 +172,13 @@ impl AddressSet {
     pub(super) fn serves(&self, service: &str) -> bool {
         let pools = self.pools.load();
         let mut pools = pools.iter().map(|maintained| &maintained.pool);
-        pools.any(|pool| pool.down().is_none() && !pool.not_serving.covers(service))
+        pools.any(|pool| pool.down().is_none() && !pool.health.is_not_serving(service))
     }
 
     /// Returns whether there are addresses, and all report the service of `method` as NOT_SERVING.
     pub(super) fn refuses(&self, method: &str) -> bool {
         let pools = self.pools.load();
-        let says = |maintained: &Arc<MaintainedPool>| maintained.pool.not_serving.covers(method);
+        let says = |maintained: &Arc<MaintainedPool>| maintained.pool.health.is_not_serving(method);
         !pools.is_empty() && pools.iter().all(says)
     }
 
@@ -313,9 +313,9 @@ fn load(pool: &ConnectionPool, all: &[Arc<MaintainedPool>], method: &str) -> bal
     let mut load = pool.load(method);
     let is_served_elsewhere = |name: &str| {
         all.iter()
-            .any(|other| other.pool.is_open() && other.pool.serving.has(name))
+            .any(|other| other.pool.is_open() && other.pool.health.is_serving(name))
     };
-    if pool.unknown.any_covering(method, is_served_elsewhere) {
+    if pool.health.is_unknown(method, is_served_elsewhere) {
         load.ready = load.ready.min(Ready::NotServing);
     }
     load

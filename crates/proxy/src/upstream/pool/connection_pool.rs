@@ -37,7 +37,7 @@ use super::{
     balance::{Ejection, Load, Ready},
     connection::{CallCount, Connection},
     dial::Target,
-    health_checks::{PolledServices, Services, Staleness},
+    health_checks::{Health, PolledServices, Staleness},
     http1::Http1Client,
     keep_alive::KeepAlive,
     passive_health::{ErrorShare, Failures, HealthSignal},
@@ -159,11 +159,7 @@ pub(crate) struct ConnectionPool {
     ejection: ArcSwapOption<Ejection>,
     failures: Failures,
     pub(crate) errors: ErrorShare,
-    pub(super) not_serving: Services,
-    /// The watched services for which the address reports UNKNOWN or SERVICE_UNKNOWN.
-    pub(super) unknown: Services,
-    /// The services for which the address reports SERVING.
-    pub(super) serving: Services,
+    pub(super) health: Health,
     pub(super) staleness: Staleness,
     events: PoolEvents,
     pub(crate) call_count: Arc<CallCount>,
@@ -186,9 +182,7 @@ impl ConnectionPool {
             ejection: ArcSwapOption::empty(),
             failures: Failures::default(),
             errors: ErrorShare::default(),
-            not_serving: Services::default(),
-            unknown: Services::default(),
-            serving: Services::default(),
+            health: Health::default(),
             staleness: Staleness::default(),
             events,
             call_count: Arc::default(),
@@ -208,7 +202,7 @@ impl ConnectionPool {
         Load {
             ready: match self.is_open() {
                 false => Ready::No,
-                true if self.not_serving.covers(method) => Ready::NotServing,
+                true if self.health.is_not_serving(method) => Ready::NotServing,
                 true if self.ejection.load().as_ref().is_some_and(ejection) => Ready::Ejected,
                 true => Ready::Yes,
             },

@@ -10,13 +10,14 @@
 //! calls, and no call waits for the first one.
 
 mod ask;
+mod health;
 mod pauses;
 mod poll;
 mod source;
 mod staleness;
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     sync::{
         Arc, Mutex,
         atomic::{AtomicBool, AtomicUsize, Ordering},
@@ -24,7 +25,6 @@ use std::{
     time::Duration,
 };
 
-use arc_swap::ArcSwap;
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use tokio::{
     sync::watch,
@@ -33,13 +33,16 @@ use tokio::{
 use tonic::Code;
 use tonic_health::pb::health_check_response::ServingStatus;
 
-pub(super) use self::staleness::{Staleness, until_fresh};
 use self::{
     ask::{Method, ask},
     pauses::{Outcome, POLL_EVERY, POLL_RARELY, Pauses, Round, RoundScope},
     poll::{Poller, Subject},
     source::Answer,
     staleness::{MAX_WAIT, STALE_AFTER, refresh},
+};
+pub(super) use self::{
+    health::Health,
+    staleness::{Staleness, until_fresh},
 };
 use super::{connection::Connection, connection_pool::ConnectionPool};
 use ferry_layers::internal::lock;
@@ -134,74 +137,6 @@ impl PolledServices {
         self.awaits_use.store(true, Ordering::Release);
         used
     }
-}
-
-/// A set of services, which calls read without a lock.
-#[derive(Debug, Default)]
-pub(super) struct Services(ArcSwap<BTreeSet<Arc<str>>>);
-
-impl Services {
-    /// Returns whether the set has `service` or the whole server. `service` may also be a method's
-    /// path.
-    pub(super) fn covers(&self, service: &str) -> bool {
-        self.any_covering(service, |_| true)
-    }
-
-    /// Returns whether a name in the set covers `service`, and satisfies `is`.
-    pub(super) fn any_covering(&self, service: &str, is: impl Fn(&str) -> bool) -> bool {
-        let all = self.0.load();
-        let of_path = || Some(service.strip_prefix('/')?.split_once('/')?.0);
-        !all.is_empty()
-            && ["", of_path().unwrap_or(service)]
-                .into_iter()
-                .any(|name| all.contains(name) && is(name))
-    }
-
-    pub(super) fn has(&self, service: &str) -> bool {
-        self.0.load().contains(service)
-    }
-
-    /// Adds or removes `service`. Returns whether the set has changed.
-    fn set(&self, service: &Arc<str>, is_member: bool) -> bool {
-        if self.has(service) == is_member {
-            return false;
-        }
-        self.0.rcu(|all| {
-            let others = all.iter().filter(|known| *known != service);
-            let all = others.chain(is_member.then_some(service));
-            all.cloned().collect::<BTreeSet<_>>()
-        });
-        true
-    }
-}
-
-/// Stores what the address of `pool` says about `service`, and logs a change that diverts calls.
-///
-/// UNKNOWN and SERVICE_UNKNOWN count only if a client watches the service. Such a client would avoid
-/// the address (gRFC A17), while a probe may ask for a name that no server knows.
-fn store(pool: &ConnectionPool, service: &Arc<str>, answer: Answer, is_watched: bool) {
-    let says = |status| answer == Answer::Verdict(status);
-    let upstream = &pool.target;
-    let is_not_serving = says(ServingStatus::NotServing);
-    if pool.not_serving.set(service, is_not_serving) {
-        let what = match is_not_serving {
-            true => "an endpoint says NOT_SERVING, and gets no calls while another serves",
-            false => "an endpoint no longer says NOT_SERVING",
-        };
-        tracing::info!(%upstream, ?service, "{what}");
-    }
-    let is_unknown =
-        is_watched && (says(ServingStatus::Unknown) || says(ServingStatus::ServiceUnknown));
-    if pool.unknown.set(service, is_unknown) {
-        let what = match is_unknown {
-            true => {
-                "an endpoint does not know its health, and gets no calls while another says SERVING"
-            }
-            false => "an endpoint no longer says that its health is unknown",
-        };
-        tracing::info!(%upstream, ?service, "{what}");
-    }
-    pool.serving.set(service, says(ServingStatus::Serving));
 }
 
 /// Polls the `services` at the address of `pool`, one at a time, until the future is dropped.
@@ -306,7 +241,12 @@ async fn poll_round(
         } else {
             poller.check(subject).await
         };
-        store(pool, service, polled.answer, shared.has_watcher(service));
+        pool.health.store(
+            &pool.target,
+            service,
+            polled.answer,
+            shared.has_watcher(service),
+        );
         has_verdict |= polled.answer.is_verdict();
         is_not_serving |= polled.answer == Answer::Verdict(ServingStatus::NotServing);
         // A Check that fails quickly does not show what a working one costs.

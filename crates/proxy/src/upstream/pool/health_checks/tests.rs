@@ -151,7 +151,7 @@ impl Replica {
     }
 
     fn is_avoided(&self) -> bool {
-        self.pool.not_serving.covers("")
+        self.pool.health.is_not_serving("")
     }
 }
 
