@@ -1,4 +1,4 @@
-//! Computes how long `poll_health` pauses after a round of health checks at one address. It uses no
+//! Computes how long the `Poller` pauses after a round of health checks at one address. It uses no
 //! clock or IO.
 //!
 //! A Check may do real work, and each sidecar of a fleet sends its own. So the pause is 30 times

@@ -1,121 +1,239 @@
-//! Polls one service at one address for `poll_health`. It calls Check and Watch as its [`Source`]
-//! decides, and times the calls.
+//! Polls one service at one address for the `Poller`. It starts and cancels the calls that its
+//! [`Source`] asks for, and times them. PURE.
 
-use std::{
-    pin::{Pin, pin},
-    sync::Arc,
-};
+use std::{sync::Arc, time::Instant};
 
-use ferry_layers::internal::now;
-use futures_util::FutureExt as _;
-use tokio::{task::JoinHandle, time::timeout};
 use tonic_health::pb::health_check_response::ServingStatus;
 
 use super::{
-    ask::{Method, POLL_TIMEOUT, ask},
+    ask::Method,
+    messages::{Action, Actions, CallId},
     source::{Answer, Event, Polled, SLOW_CHECK, Source, Step},
 };
-use crate::upstream::pool::{Connection, Target};
 
-/// The service and the address that a poll asks.
-#[derive(Clone)]
-pub(super) struct Subject {
-    pub(super) connection: Arc<Connection>,
-    pub(super) target: Target,
-    pub(super) service: Arc<str>,
+/// A call that has not ended.
+#[derive(Clone, Copy, Debug)]
+struct Call {
+    id: CallId,
+    began: Instant,
 }
 
-impl Subject {
-    /// Calls `method` with a timeout, and measures how long the call takes.
-    async fn call(self, method: Method) -> Polled {
-        let began = now();
-        let reply = ask(&self.connection, &self.target, method, &self.service);
-        let reply = timeout(POLL_TIMEOUT, reply).await;
-        Polled {
-            answer: Answer::of(reply.ok().flatten()),
-            took: now() - began,
-        }
+impl Call {
+    fn ended(self, now: Instant, answer: Answer) -> Polled {
+        let took = now - self.began;
+        Polled { answer, took }
     }
 }
 
-/// The state that the polls of one service at one address share.
-#[derive(Debug, Default)]
-pub(super) struct Poller {
-    source: Source,
-    /// A slow Check that was still running when Watch answered. It ends within [`POLL_TIMEOUT`].
-    overtaken: Option<JoinHandle<Polled>>,
+/// What a poll is waiting for.
+#[derive(Clone, Copy, Debug)]
+enum Stage {
+    /// No poll is in progress.
+    Idle,
+    Checking {
+        check: Call,
+        beside: Beside,
+    },
+    /// `checked` is the result of the Check that this Watch follows, if there was one.
+    Watching {
+        watch: Call,
+        checked: Option<Polled>,
+    },
 }
 
-impl Poller {
+/// The Watch that runs beside a slow Check. It is also the Watch that follows that Check.
+#[derive(Clone, Copy, Debug)]
+enum Beside {
+    None,
+    DueAt(Instant),
+    Running(Call),
+    /// The Watch has ended without a verdict.
+    Ended(Polled),
+}
+
+/// The polls of one service at one address.
+#[derive(Debug)]
+pub(super) struct Service {
+    pub(super) name: Arc<str>,
+    source: Source,
+    stage: Stage,
+    /// Whether the current poll may call Watch.
+    may_watch: bool,
+    /// A slow Check that was still running when Watch answered.
+    overtaken: Option<CallId>,
+}
+
+impl Service {
+    pub(super) fn new(name: Arc<str>) -> Self {
+        Self {
+            name,
+            source: Source::default(),
+            stage: Stage::Idle,
+            may_watch: false,
+            overtaken: None,
+        }
+    }
+
     /// Returns whether a poll may return an earlier verdict of Watch, because Check is failing.
     pub(super) const fn has_stand_in(&self) -> bool {
         matches!(self.source, Source::StandIn { .. })
     }
 
-    /// Polls with Check only. That applies until one of ferry's clients has called Watch itself.
-    pub(super) async fn check(&mut self, subject: Subject) -> Polled {
-        let checked = subject.call(Method::Check).await;
-        self.source.next(now(), Event::Checked(checked));
-        checked
-    }
-
-    /// Polls with Check, and falls back on Watch. [`Source::begin`] explains `may_be_slow`.
-    pub(super) async fn poll(&mut self, subject: Subject, may_be_slow: bool) -> Polled {
-        let overtaken = self.overtaken.take_if(|check| check.is_finished());
-        if let Some(Ok(checked)) = overtaken.and_then(JoinHandle::now_or_never) {
-            self.source.on_late_check(checked.answer);
-        }
-        let call = |method| subject.clone().call(method);
-        // If this Watch has begun beside a slow Check, it is also the Watch that follows the Check.
-        let mut watch = pin!(call(Method::Watch));
-        let mut step = self.source.begin(now(), may_be_slow);
-        loop {
-            let event = match step {
-                Step::Done(polled) => return polled,
-                Step::Watch => Event::Watched(call(Method::Watch).await),
-                Step::WatchAfterCheck(checked) => {
-                    let watched = watch.as_mut().await;
-                    Event::WatchedAfterCheck { checked, watched }
-                }
-                Step::Check { watch_if_slow } => {
-                    let mut check = Box::pin(call(Method::Check));
-                    match first_of(check.as_mut(), watch.as_mut(), watch_if_slow).await {
-                        Event::Overtook(watched) if !watched.answer.is_verdict() => {
-                            return check.await;
-                        }
-                        Event::Overtook(watched) => {
-                            if watched.answer != Answer::Verdict(ServingStatus::NotServing) {
-                                self.overtaken = Some(tokio::spawn(check));
-                            }
-                            Event::Overtook(watched)
-                        }
-                        checked => checked,
-                    }
-                }
-            };
-            let was_watching = matches!(self.source, Source::Watch { .. });
-            step = self.source.next(now(), event);
-            if !was_watching && matches!(self.source, Source::Watch { .. }) {
-                let upstream = &subject.target;
-                tracing::debug!(%upstream, "the health Check is refused or slow: polling Watch");
+    /// Begins a poll. Without `may_watch`, it calls only Check. [`Source::begin`] explains
+    /// `may_be_slow`.
+    pub(super) fn begin(
+        &mut self,
+        now: Instant,
+        may_watch: bool,
+        may_be_slow: bool,
+        actions: &mut Actions,
+    ) {
+        self.may_watch = may_watch;
+        let step = if may_watch {
+            self.source.begin(now, may_be_slow)
+        } else {
+            Step::Check {
+                watch_if_slow: false,
             }
+        };
+        self.take_step(now, step, Beside::None, actions);
+    }
+
+    /// Returns when a Watch is due beside a slow Check.
+    pub(super) const fn timeout(&self) -> Option<Instant> {
+        match self.stage {
+            Stage::Checking {
+                beside: Beside::DueAt(due),
+                ..
+            } => Some(due),
+            _ => None,
         }
     }
-}
 
-/// Waits for `check`. With `watch_if_slow`, also starts `watch` after [`SLOW_CHECK`], and returns
-/// the result that comes first.
-async fn first_of(
-    mut check: Pin<&mut impl Future<Output = Polled>>,
-    watch: Pin<&mut impl Future<Output = Polled>>,
-    watch_if_slow: bool,
-) -> Event {
-    if let Ok(checked) = timeout(SLOW_CHECK, check.as_mut()).await {
-        return Event::Checked(checked);
+    /// Starts the Watch beside a slow Check, if it is due.
+    pub(super) fn on_time(&mut self, now: Instant, actions: &mut Actions) {
+        if let Stage::Checking { check, .. } = self.stage
+            && self.timeout().is_some_and(|due| due <= now)
+        {
+            let beside = Beside::Running(self.call(now, Method::Watch, actions));
+            self.stage = Stage::Checking { check, beside };
+        }
     }
-    tokio::select! {
-        biased; // after a stall of the server, both may be ready
-        checked = check => Event::Checked(checked),
-        watched = watch, if watch_if_slow => Event::Overtook(watched),
+
+    /// Handles the end of the call `id`, which may be another service's. Returns the result of the
+    /// poll if that ends it.
+    pub(super) fn on_answer(
+        &mut self,
+        now: Instant,
+        id: CallId,
+        answer: Answer,
+        actions: &mut Actions,
+    ) -> Option<Polled> {
+        if self.overtaken == Some(id) {
+            self.source.on_late_check(answer);
+            return None;
+        }
+        match self.stage {
+            Stage::Checking { check, beside } if check.id == id => self.decide(
+                now,
+                Event::Checked(check.ended(now, answer)),
+                beside,
+                actions,
+            ),
+            Stage::Checking {
+                check,
+                beside: Beside::Running(watch),
+            } if watch.id == id => {
+                let watched = watch.ended(now, answer);
+                if !answer.is_verdict() {
+                    let beside = Beside::Ended(watched);
+                    self.stage = Stage::Checking { check, beside };
+                    return None;
+                }
+                // Watch may be a stub that always says SERVING, so Check may still overrule it.
+                if answer == Answer::Verdict(ServingStatus::NotServing) {
+                    actions.push(Action::Cancel(check.id));
+                } else {
+                    self.overtaken = Some(check.id);
+                }
+                self.decide(now, Event::Overtook(watched), Beside::None, actions)
+            }
+            Stage::Watching { watch, checked } if watch.id == id => {
+                let watched = watch.ended(now, answer);
+                let event = match checked {
+                    Some(checked) => Event::WatchedAfterCheck { checked, watched },
+                    None => Event::Watched(watched),
+                };
+                self.decide(now, event, Beside::None, actions)
+            }
+            _ => None,
+        }
+    }
+
+    /// Reports `event` to the source, and takes the step that follows.
+    fn decide(
+        &mut self,
+        now: Instant,
+        event: Event,
+        beside: Beside,
+        actions: &mut Actions,
+    ) -> Option<Polled> {
+        let was_watching = matches!(self.source, Source::Watch { .. });
+        let step = self.source.next(now, event);
+        if !was_watching && matches!(self.source, Source::Watch { .. }) {
+            actions.push(Action::LogSwitchToWatch);
+        }
+        self.take_step(now, step, beside, actions)
+    }
+
+    /// Starts the call for `step`, or returns the result of the poll if it needs no further call.
+    fn take_step(
+        &mut self,
+        now: Instant,
+        step: Step,
+        beside: Beside,
+        actions: &mut Actions,
+    ) -> Option<Polled> {
+        self.stage = match step {
+            Step::Check { watch_if_slow } => Stage::Checking {
+                check: self.call(now, Method::Check, actions),
+                beside: if watch_if_slow {
+                    Beside::DueAt(now + SLOW_CHECK)
+                } else {
+                    Beside::None
+                },
+            },
+            Step::Watch => Stage::Watching {
+                watch: self.call(now, Method::Watch, actions),
+                checked: None,
+            },
+            Step::WatchAfterCheck(checked) if self.may_watch => {
+                let watch = match beside {
+                    Beside::None | Beside::DueAt(_) => self.call(now, Method::Watch, actions),
+                    Beside::Running(watch) => watch,
+                    Beside::Ended(watched) => {
+                        let event = Event::WatchedAfterCheck { checked, watched };
+                        return self.decide(now, event, Beside::None, actions);
+                    }
+                };
+                let checked = Some(checked);
+                Stage::Watching { watch, checked }
+            }
+            Step::WatchAfterCheck(polled) | Step::Done(polled) => {
+                if let Beside::Running(watch) = beside {
+                    actions.push(Action::Cancel(watch.id));
+                }
+                self.stage = Stage::Idle;
+                return Some(polled);
+            }
+        };
+        None
+    }
+
+    fn call(&self, now: Instant, method: Method, actions: &mut Actions) -> Call {
+        Call {
+            id: actions.call(method, &self.name),
+            began: now,
+        }
     }
 }

@@ -15,7 +15,7 @@ use tokio::{sync::watch, time::Instant};
 
 /// The maximum number of polled services, and the maximum length of a name. Clients choose the
 /// names, so both need a bound.
-pub(super) const MAX_SERVICES: usize = 8;
+const MAX_SERVICES: usize = 8;
 const MAX_NAME_BYTES: usize = 256;
 /// How long a service counts as watched after `on_watch`, which each open Watch repeats several times a
 /// second.

@@ -1,5 +1,5 @@
 //! Decides whether an address's verdict on one service comes from Check or from the first message
-//! of Watch. `poll.rs` makes the calls. Pure logic, with no clock or IO.
+//! of Watch. `poll.rs` orders the calls. Pure logic, with no clock or IO.
 //!
 //! gRPC clients with health checking call only Watch (gRFC A17), so a server may require
 //! credentials for Check, or let Check run long. But a handwritten Watch may ignore cancellation,

@@ -1,4 +1,4 @@
-//! Makes calls wait briefly for a fresh health verdict after a gap in the traffic. `poll_health`
+//! Makes calls wait briefly for a fresh health verdict after a gap in the traffic. The `Poller`
 //! marks a verdict as stale, and the `EndpointPicker` waits in [`until_fresh`].
 //!
 //! An idle ferry seldom polls, so a replica may have become a standby since its last verdict. The
@@ -6,7 +6,6 @@
 //! standby before that round ends.
 
 use std::{
-    pin::pin,
     sync::{
         Arc, Mutex,
         atomic::{AtomicUsize, Ordering},
@@ -17,7 +16,7 @@ use std::{
 use ferry_layers::internal::lock;
 use tokio::{
     sync::Notify,
-    time::{Instant, timeout, timeout_at},
+    time::{Instant, timeout_at},
 };
 
 use crate::upstream::pool::ConnectionPool;
@@ -67,19 +66,6 @@ impl Drop for StaleGuard<'_> {
         *lock(&self.staleness.round_time) = None;
         self.staleness.ended.notify_waiters();
     }
-}
-
-/// Runs `round`. Drops `guard`, which releases the waiting calls, when the round ends or after
-/// [`MAX_WAIT`]. A Check that hangs must not delay calls for its whole timeout.
-pub(super) async fn refresh<T>(guard: Option<StaleGuard<'_>>, round: impl Future<Output = T>) -> T {
-    let mut round = pin!(round);
-    if guard.is_some()
-        && let Ok(done) = timeout(MAX_WAIT, &mut round).await
-    {
-        return done;
-    }
-    drop(guard);
-    round.await
 }
 
 /// Waits for the rounds that refresh the stale verdicts of `pools`. Skips an address whose last

@@ -14,16 +14,18 @@ use http::{
 use prost::Message as _;
 use tokio::{
     io::{DuplexStream, duplex},
-    time::Instant,
+    time::{Instant, sleep},
 };
 use tonic::Status;
 use tonic_health::pb::HealthCheckResponse;
 
 use super::{
     super::{
+        connection::Connection,
         connection_pool::{PoolEvents, PoolSettings},
         dial::Address,
     },
+    staleness::MAX_WAIT,
     *,
 };
 use crate::http2::long_path::long_path;
