@@ -20,7 +20,10 @@ use bytes::Bytes;
 use ferry_base::transport::{ReadAhead, Stream, WriteBuffered};
 use ferry_layers::internal::lock;
 use h2::client::{Builder, SendRequest};
-use tokio::{sync::Notify, time::Instant};
+use tokio::{
+    sync::{Notify, Semaphore},
+    time::Instant,
+};
 
 use super::{
     backpressure::Backpressure,
@@ -54,9 +57,8 @@ const HEADER_BYTES: u32 = 256 << 10;
 const MAX_RESET_STREAMS: usize = 10_000;
 /// The limit on concurrent streams until the upstream's SETTINGS state its own.
 const FIRST_STREAMS: usize = 100;
-/// ferry's health checks may use at most 1/10 of the streams that the upstream allows, rounded
-/// down.
-const OWN_SHARE: usize = 10;
+/// Clients' health checks may use 1/10 of the streams that the upstream allows, but at least one.
+const CLIENT_CHECK_SHARE: usize = 10;
 
 static NEXT_ID: AtomicU64 = AtomicU64::new(0);
 
@@ -75,6 +77,9 @@ pub(crate) struct Connection {
     used: AtomicBool,
     /// The number of open health checks.
     own_calls: AtomicUsize,
+    /// Bounds the open health checks that are made for clients. ferry's polls need no permit, since
+    /// they are few, and one that waited behind clients' checks could lose its verdict.
+    pub(super) client_checks: Semaphore,
     /// When the connection was opened.
     made: Instant,
     /// A random factor from 0.9 to 1.1 on the maximum age, so that the sidecars of a fleet do not
@@ -192,11 +197,15 @@ impl Drop for CallGuard {
 
 /// Counts one open health check. It occupies a stream, but does not keep the connection from being
 /// closed as idle.
-pub(super) struct OwnCall(Arc<Connection>);
+pub(super) struct OwnCall<'a> {
+    connection: &'a Connection,
+    pool: &'a CallCount,
+}
 
-impl Drop for OwnCall {
+impl Drop for OwnCall<'_> {
     fn drop(&mut self) {
-        self.0.own_calls.fetch_sub(1, Ordering::Relaxed);
+        self.connection.own_calls.fetch_sub(1, Ordering::Relaxed);
+        self.pool.freed.notify_one();
     }
 }
 
@@ -265,6 +274,7 @@ impl Connection {
         .await?;
         driven.connection().on_open();
         tokio::spawn(driven);
+        let client_checks = calls.current_max_send_streams() / CLIENT_CHECK_SHARE;
         Ok(Self {
             id: NEXT_ID.fetch_add(1, Ordering::Relaxed),
             calls,
@@ -273,6 +283,7 @@ impl Connection {
             reflected: Mutex::default(),
             used: AtomicBool::new(true),
             own_calls: AtomicUsize::new(0),
+            client_checks: Semaphore::new(client_checks.clamp(1, Semaphore::MAX_PERMITS)),
             made: Instant::now(),
             age_jitter: 0.9 + fastrand::f64() / 5.0,
         })
@@ -328,11 +339,11 @@ impl Connection {
         self.carried() < self.streams()
     }
 
-    /// Returns the upstream's stream limit minus the open health checks, but at least 1.
+    /// Returns the upstream's stream limit, but at least 1, minus the open health checks.
     fn streams(&self) -> usize {
         let own = self.own_calls.load(Ordering::Relaxed);
         let all = self.calls.current_max_send_streams();
-        all.saturating_sub(own).max(1)
+        all.max(1).saturating_sub(own)
     }
 
     /// Returns whether the upstream could not accept the stream with this `id`, which was opened beside
@@ -344,13 +355,15 @@ impl Connection {
             || streams_before >= self.calls.current_max_send_streams()
     }
 
-    /// Reserves a stream for a health check, and returns the handle on which to send it. Returns
-    /// `None` if health checks have used up their share of the streams (`OWN_SHARE`).
-    pub(super) fn take_own(self: &Arc<Self>) -> Option<(SendRequest<Bytes>, OwnCall)> {
-        let before = self.own_calls.fetch_add(1, Ordering::Relaxed);
-        let call = OwnCall(Arc::clone(self));
-        let most = self.calls.current_max_send_streams() / OWN_SHARE;
-        (before < most).then(|| (self.calls.clone(), call))
+    /// Reserves a stream for a health check, and returns the handle on which to send it. If no
+    /// stream is free, the check queues inside h2, and gets the next one.
+    pub(super) fn take_own<'a>(&'a self, pool: &'a CallCount) -> (SendRequest<Bytes>, OwnCall<'a>) {
+        self.own_calls.fetch_add(1, Ordering::Relaxed);
+        let call = OwnCall {
+            connection: self,
+            pool,
+        };
+        (self.calls.clone(), call)
     }
 
     /// Reserves a stream for a call. Returns the handle on which to send it, and the guard that

@@ -57,6 +57,8 @@ const BACKOFF_MAX: Duration = Duration::from_secs(5);
 /// Each connection may hold a full flow-control window of unread replies. Without this bound,
 /// callers that never read could exhaust memory by causing ever more connections.
 const SPREAD: usize = 2;
+/// How long a health check waits for a connection with a free stream. It then queues on a full one.
+const CHECK_WAIT: Duration = Duration::from_millis(250);
 /// The minimum interval between warnings that an address cannot be reached.
 const LOG_EVERY: Duration = Duration::from_secs(60);
 /// The interval between checks for idle connections. `close_idle` drops those that were unused for
@@ -232,7 +234,7 @@ impl ConnectionPool {
 
     /// Waits until some connection accepts calls, and returns it. Does not trigger an attempt to
     /// connect.
-    pub(super) async fn first_connection(&self) -> Arc<Connection> {
+    async fn first_connection(&self) -> Arc<Connection> {
         let mut availability = self.events.availability.subscribe();
         loop {
             let connections = self.connections.load_full();
@@ -242,6 +244,19 @@ impl ConnectionPool {
             drop(connections);
             // This cannot fail, since the pool owns the sender.
             let _ = availability.changed().await;
+        }
+    }
+
+    /// Waits for a connection for health checks. That is the first one, unless it is at its stream
+    /// limit: its calls may be streams that stay open for days.
+    pub(super) async fn connection_for_checks(&self) -> Arc<Connection> {
+        let first = self.first_connection().await;
+        if first.has_stream() {
+            return first;
+        }
+        match timeout(CHECK_WAIT, self.connected()).await {
+            Ok(Ok(other)) => other,
+            Ok(Err(_)) | Err(_) => first,
         }
     }
 

@@ -70,8 +70,9 @@ pub(crate) async fn check_health(
 
 /// Sends one Check to the address of `pool`. Returns `None` if the call yields no status.
 async fn check(pool: &ConnectionPool, service: &str) -> Option<ServingStatus> {
-    let connection = pool.first_connection().await;
-    match ask(&connection, &pool.target, Method::Check, service).await? {
+    let connection = pool.connection_for_checks().await;
+    let _permit = connection.client_checks.acquire().await.ok()?;
+    match ask(pool, &connection, Method::Check, service).await? {
         Ok(said) => Some(said),
         Err(Code::NotFound) => Some(ServingStatus::ServiceUnknown),
         Err(Code::Unavailable) => Some(ServingStatus::NotServing),

@@ -1,6 +1,6 @@
 //! Makes one `grpc.health.v1` call on one connection, for the pollers and for `check_health`.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use bytes::BytesMut;
 use ferry_wire::frame::{HEADER, framed};
@@ -11,7 +11,7 @@ use tonic_health::pb::{
     HealthCheckRequest, HealthCheckResponse, health_check_response::ServingStatus,
 };
 
-use crate::upstream::pool::{Connection, Target, status_in};
+use crate::upstream::pool::{Connection, ConnectionPool, status_in};
 
 /// How long an address has to answer a poll. It is generous, since a server may keep working on a
 /// poll that ferry has cancelled.
@@ -38,17 +38,17 @@ impl Method {
 }
 
 /// Asks for the status of `service`, and returns that status or the call's error code. Returns
-/// `None` if no stream is available, the call breaks off, or the reply cannot be decoded.
+/// `None` if the call breaks off, or if the reply cannot be decoded.
 pub(super) async fn ask(
-    connection: &Arc<Connection>,
-    target: &Target,
+    pool: &ConnectionPool,
+    connection: &Connection,
     method: Method,
     service: &str,
 ) -> Option<Result<ServingStatus, Code>> {
-    let (mut calls, _taken) = connection.take_own()?;
+    let (mut calls, _taken) = connection.take_own(&pool.call_count);
     let uri = Uri::builder()
-        .scheme(target.scheme.clone())
-        .authority(target.authority.clone())
+        .scheme(pool.target.scheme.clone())
+        .authority(pool.target.authority.clone())
         .path_and_query(method.path());
     let request = Request::post(uri.build().ok()?)
         .header(header::CONTENT_TYPE, "application/grpc")

@@ -88,11 +88,11 @@ impl Driver<'_> {
         let (pool, services) = (self.pool, self.services);
         let upstream = &pool.target;
         match action {
-            Action::Connect => self.connecting = Some(pool.first_connection().boxed()),
+            Action::Connect => self.connecting = Some(pool.connection_for_checks().boxed()),
             Action::Call(id, method, service) => {
                 let connection = self.connection.clone().expect("a round has a connection");
                 let call = async move {
-                    let reply = ask(&connection, upstream, method, &service);
+                    let reply = ask(pool, &connection, method, &service);
                     Answer::of(timeout(POLL_TIMEOUT, reply).await.ok().flatten())
                 };
                 self.calls.push((id, call.boxed()));

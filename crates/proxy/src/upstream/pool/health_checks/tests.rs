@@ -50,6 +50,8 @@ struct Service {
     check: Does,
     watch: Does,
     status: ServingStatus,
+    /// The stream limit of new connections.
+    streams: u32,
     checks: usize,
     watches: usize,
     open_watches: usize,
@@ -87,6 +89,7 @@ impl Replica {
             check,
             watch,
             status: ServingStatus::Serving,
+            streams: u32::MAX,
             checks: 0,
             watches: 0,
             open_watches: 0,
@@ -110,14 +113,25 @@ impl Replica {
         self.connect(near, far).await;
     }
 
+    /// Replaces the pool's connection by one that allows this many `streams`.
+    async fn limit_to(&self, streams: u32) {
+        lock(&self.service).streams = streams;
+        self.reconnect().await;
+    }
+
     /// Serves at the `far` end of a socket, and gives the `near` end to the pool.
     async fn connect(&self, near: DuplexStream, far: DuplexStream) {
         let service = Arc::clone(&self.service);
         tokio::spawn(async move {
-            let mut server = h2::server::handshake(far).await.unwrap();
+            let mut server = h2::server::Builder::new();
+            server.max_concurrent_streams(lock(&service).streams);
+            let mut server = server.handshake::<_, Bytes>(far).await.unwrap();
             while let Some(Ok((request, respond))) = server.accept().await {
                 let service = Arc::clone(&service);
                 tokio::spawn(async move {
+                    if request.uri().path().ends_with("/Subscribe") {
+                        return std::future::pending().await;
+                    }
                     let is_watch = request.uri().path().ends_with("/Watch");
                     serve(&service, is_watch, respond).await;
                     drop(request);
@@ -490,4 +504,65 @@ async fn quick_failures_do_not_hasten_a_costly_check() {
         replica.traffic(60 * SECOND).await;
     }
     assert!(lock(&replica.service).checks < 14);
+}
+
+#[tokio::test(start_paused = true)]
+async fn checks_work_under_any_stream_limit() {
+    for streams in [1, 2, 9, 10] {
+        for check in [QUICK, Does::Fail(Code::Unauthenticated), HANGS] {
+            let replica = Replica::start(check, QUICK).await;
+            replica.limit_to(streams).await;
+            replica.stop_serving();
+            replica.traffic(8 * SECOND).await;
+            assert!(replica.is_avoided(), "{check:?} with {streams} streams");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn clients_checks_take_turns_and_displace_no_poll() {
+    for streams in [1, 8] {
+        let replica = Replica::start(Does::Answer(20 * MS), ABSENT).await;
+        replica.limit_to(streams).await;
+        replica.stop_serving();
+        replica.traffic(2 * SECOND).await;
+        for _ in 0..50 {
+            replica.services.on_use();
+            let checks = (0..4).map(|_| check_health(vec![Arc::clone(&replica.pool)], ""));
+            let said = futures_util::future::join_all(checks).await;
+            assert_eq!(said, [Some(ServingStatus::NotServing); 4]);
+            assert!(replica.is_avoided());
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_connection_is_not_used_for_checks() {
+    let replica = Replica::start(QUICK, ABSENT).await;
+    replica.limit_to(1).await;
+    replica.traffic(SECOND).await;
+    let full = replica.pool.connected().await.unwrap();
+    let (mut calls, _carried) = full.take(&replica.pool.call_count).unwrap();
+    let subscription = http::Request::post("http://replica/shop.Orders/Subscribe").body(());
+    let _open = calls.send_request(subscription.unwrap(), false).unwrap();
+    let (near, far) = duplex(1 << 16);
+    replica.connect(near, far).await;
+    replica.stop_serving();
+    replica.traffic(2 * SECOND).await;
+    assert!(replica.is_avoided());
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_call_queues_behind_a_check_that_has_the_only_stream() {
+    let replica = Replica::start(QUICK, ABSENT).await;
+    replica.limit_to(1).await;
+    sleep(5 * SECOND).await;
+    let full = replica.pool.open_connections().remove(0);
+    let check = full.take_own(&replica.pool.call_count);
+    assert!(replica.pool.connection().is_none());
+    let (connected, ()) = tokio::join!(replica.pool.connected(), async {
+        sleep(MS).await;
+        drop(check);
+    });
+    assert!(connected.unwrap().has_stream());
 }
