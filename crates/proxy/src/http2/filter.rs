@@ -5,6 +5,9 @@
 //! unchanged. A field that `h2` would reject is replaced or dropped (`fields.rs`). If the peer has
 //! added that field to its HPACK dynamic table, `h2`'s table no longer matches the peer's. All
 //! further blocks are then re-encoded without the table.
+//!
+//! The filter also moves the acknowledgement of a larger window ahead of any DATA that overtakes it
+//! (`announcement.rs`).
 
 use std::{
     borrow::Cow,
@@ -20,6 +23,7 @@ use h2::Reason;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::{
+    announcement::Announcement,
     fields::{self, Need},
     frames::{
         ACK, CONTINUATION, DATA, END_HEADERS, END_STREAM, FRAME_HEADER, FrameHeader, GOAWAY,
@@ -49,6 +53,7 @@ pub(crate) struct Received {
     pub(crate) messages: u64,
     pub(crate) has_settings: bool,
     pub(crate) settings_acks: u64,
+    pub(super) announcement: Announcement,
     pub(crate) go_away: Option<GoAway>,
     /// The id of the last stream that the peer may have processed, according to its latest GOAWAY.
     pub(crate) last_stream: Option<u32>,
@@ -84,6 +89,8 @@ struct Frames {
     state: State,
     /// The number of DATA frames since the last pause.
     turn: u32,
+    /// The number of acknowledgements that `h2` has got, and the peer has yet to send.
+    early_acks: u32,
     /// The latest cacheable block without END_STREAM, and the latest with it.
     last: [Option<Known>; 2],
 }
@@ -132,12 +139,26 @@ impl Frames {
         let length = header.length as usize;
         match header.kind {
             HEADERS => return self.block(bytes, received).or_else(|_| self.give_up()),
+            DATA if received.announcement.take() => {
+                self.early_acks += 1;
+                let mut ack = Vec::new();
+                put_frame(SETTINGS, ACK, 0, &[], &mut ack);
+                return Ok(Step::Replace(0, ack));
+            }
             DATA => {
                 received.data_bytes += u64::from(header.length);
                 received.messages += 1;
                 self.turn += 1;
             }
-            SETTINGS if header.flags & ACK != 0 => received.settings_acks += 1,
+            SETTINGS if header.flags & ACK != 0 => {
+                received.settings_acks += 1;
+                // `h2` must see a malformed acknowledgement, in order to close the connection.
+                if self.early_acks > 0 && length == 0 && header.stream == 0 {
+                    self.early_acks -= 1;
+                    return Ok(Step::Replace(FRAME_HEADER, Vec::new()));
+                }
+                received.announcement.take();
+            }
             SETTINGS | GOAWAY if length <= MAX_FRAME && rest.len() < length => {
                 return Ok(Step::Wait);
             }
@@ -330,6 +351,7 @@ impl<IO> FrameFilter<IO> {
                 skip: 0,
                 state: State::Passing,
                 turn: 0,
+                early_acks: 0,
                 last: [None, None],
             },
             received: Arc::default(),

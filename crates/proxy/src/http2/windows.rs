@@ -25,9 +25,11 @@ use tokio::{
     time::Instant,
 };
 
-use super::inbox::Unread;
+use super::{announcement::Announcement, filter::Received, inbox::Unread};
 use crate::memory;
 
+/// The window of a stream until the first SETTINGS change it (RFC 9113, 6.5.2).
+const DEFAULT_STREAM_WINDOW: u32 = 65_535;
 /// The window of a stream while memory is short.
 const SHORT_STREAM_WINDOW: u32 = 16 << 10;
 /// While the connection is crowded (see `Windows::is_crowded`), the stream windows share 1/16 of
@@ -87,6 +89,7 @@ pub(crate) struct Windows {
     /// The stream window that the network path needs. `advertised` is the one last sent to the peer.
     path: u32,
     advertised: u32,
+    announcement: Announcement,
     unread: Unread,
     /// The number of open streams, if they may belong to several clients.
     sharing: Option<u32>,
@@ -102,13 +105,24 @@ pub(crate) struct Windows {
 
 impl Windows {
     /// Creates the state for a connection whose initial windows are `stream` and `connection`, in
-    /// bytes.
-    pub(crate) fn new(stream: u32, connection: u32, pings: PingPong, unread: Unread) -> Self {
+    /// bytes. `received` is that of its filter. `h2` must not have read a frame yet.
+    pub(crate) fn new(
+        stream: u32,
+        connection: u32,
+        pings: PingPong,
+        unread: Unread,
+        received: &Received,
+    ) -> Self {
+        let announcement = received.announcement.clone();
+        if stream > DEFAULT_STREAM_WINDOW {
+            announcement.set();
+        }
         Self {
             first: (stream, connection),
             is_doubled: false,
             path: stream,
             advertised: stream,
+            announcement,
             unread,
             sharing: None,
             has_sole_client: false,
@@ -235,6 +249,9 @@ impl Windows {
         let window = self.stream_window();
         let is_sent = machine.set_stream_window(window);
         if is_sent {
+            if window > self.advertised {
+                self.announcement.set();
+            }
             self.advertised = window;
             self.settings_sent += 1;
         }

@@ -137,7 +137,13 @@ where
             let mut connection = ready!(Pin::new(handshake).poll(cx))?;
             let pings = connection.ping_pong().expect("it is taken once");
             let unread = around.requests.unread().clone();
-            let windows = Windows::new(this.window / UPLOADS, this.window, pings, unread);
+            let windows = Windows::new(
+                this.window / UPLOADS,
+                this.window,
+                pings,
+                unread,
+                &lock(&around.received),
+            );
             if this.is_leaving {
                 connection.graceful_shutdown();
             }

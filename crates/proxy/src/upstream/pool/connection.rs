@@ -258,7 +258,13 @@ impl Connection {
         });
         let pings = machine.ping_pong().expect("it is taken once");
         let unread = state.unread.clone();
-        let windows = Windows::new(STREAM_WINDOW, CONNECTION_WINDOW, pings, unread);
+        let windows = Windows::new(
+            STREAM_WINDOW,
+            CONNECTION_WINDOW,
+            pings,
+            unread,
+            &lock(&state.received),
+        );
         let own = (Arc::clone(&state), upstream, Box::new(ended) as _);
         let driver = Driver::new(machine, windows, barrier, keep_alive, own);
         let mut driven = socket.flush_after_poll(Box::new(driver));

@@ -217,6 +217,7 @@ mod tests {
         connected::Connected,
         http2::{
             Inbox,
+            hop::Hop,
             long_path::{ROUND_TRIP, long_path},
         },
     };
@@ -299,6 +300,22 @@ mod tests {
             sleep(Duration::from_secs(1)).await;
         }
         assert_eq!(lock(&connection.state.received).settings_acks, 1);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_larger_window_may_be_used_before_it_is_acknowledged() {
+        for ack_delay in [ROUND_TRIP / 10, 10 * ROUND_TRIP] {
+            let (hop, path) = Hop::on(long_path(), ack_delay);
+            let connection = connection(path).await;
+            for _ in 0..3 {
+                download(&connection).await;
+            }
+            sleep(ack_delay + ROUND_TRIP).await;
+            let acks = lock(&connection.state.received).settings_acks;
+            assert!(acks > 1, "the window has grown");
+            assert_eq!(acks, hop.settings.load(Relaxed) as u64);
+            assert!(download(&connection).await < 2 * ROUND_TRIP);
+        }
     }
 
     #[tokio::test(start_paused = true)]
