@@ -1,11 +1,15 @@
 //! Sizes a connection's receive windows to the bandwidth-delay product of its network path, as
 //! grpc-go does. Connections to both clients and upstreams use it.
 //!
-//! Once the connection has received a quarter of a stream window of data, ferry sends a PING. The
-//! *sample* is the data that arrives between the previous PING's acknowledgement and this one's. If
+//! Once the connection has received a quarter of a stream window of data, ferry sends a PING, which
+//! times the round trip. The *sample* is the data that has arrived when the PING is acknowledged. If
 //! the sample is at least 2/3 of the stream window, that window limits the sender, so it grows to
 //! twice the sample. With a window of 1 MiB, a sample of 0.75 MiB gives 1.5 MiB. The connection's
 //! window grows by twice the increase, here 1 MiB, out of one budget for the process.
+//!
+//! Peers limit PINGs: Apache Traffic Server takes 60 a minute. So after the first, ferry sends one
+//! only if it will make the window grow. That is when a sample reaches 2/3 of the window within one
+//! and a half round trips. A sample that takes longer is discarded.
 //!
 //! With large stream windows, a few slow readers could fill the connection's whole window. So while
 //! more than one stream window of data is unread, streams go back to their initial window. Hundreds
@@ -45,6 +49,9 @@ const MAX_STREAM_WINDOW: u32 = 16 << 20;
 const BUDGET: u32 = 256 << 20;
 /// The connection's window grows by this multiple of the stream window's growth.
 const STREAMS: u32 = 2;
+/// How many round trips a sample may last. A sender that the window limits sends a whole window in
+/// each, and the rest is a margin for jitter.
+const SAMPLE_ROUND_TRIPS: f64 = 1.5;
 /// The highest assumed bandwidth, in bytes per microsecond. It keeps windows small on a loopback
 /// interface, where any burst arrives before a PING's acknowledgement.
 const FASTEST: u128 = 1_000;
@@ -97,9 +104,13 @@ pub(crate) struct Windows {
     pings: PingPong,
     /// When the unacknowledged PING was sent, if there is one.
     pinged: Option<Instant>,
-    least_round_trip: Duration,
-    /// The total bytes of DATA that had arrived when the last PING was acknowledged.
-    sampled: u64,
+    /// `None` until a PING has been acknowledged.
+    least_round_trip: Option<Duration>,
+    /// The total bytes of DATA that had arrived at the last `follow`.
+    data_bytes: u64,
+    /// The bytes of DATA in the current sample, and when that began.
+    sample: u64,
+    sample_began: Instant,
     settings_sent: u64,
 }
 
@@ -128,8 +139,10 @@ impl Windows {
             has_sole_client: false,
             pings,
             pinged: None,
-            least_round_trip: Duration::MAX,
-            sampled: 0,
+            least_round_trip: None,
+            data_bytes: 0,
+            sample: 0,
+            sample_began: Instant::now(),
             settings_sent: 1,
         }
     }
@@ -150,15 +163,14 @@ impl Windows {
         machine: &mut impl Machine,
         data_bytes: u64,
     ) {
-        let sample = data_bytes - self.sampled;
+        let arrived = data_bytes - std::mem::replace(&mut self.data_bytes, data_bytes);
         if let Some(sent) = self.pinged {
+            self.sample += arrived;
             if let Poll::Ready(Ok(_)) = self.pings.poll_pong(cx) {
-                (self.pinged, self.sampled) = (None, data_bytes);
-                self.least_round_trip = self.least_round_trip.min(sent.elapsed());
-                self.grow(sample, machine);
+                self.on_pong(sent, machine);
             }
-        } else if sample >= u64::from(self.path / 4) && self.path < MAX_STREAM_WINDOW {
-            self.ping();
+        } else if arrived > 0 && self.path < self.ceiling() {
+            self.on_data(arrived);
         }
         if self.unread.bytes() > 0 {
             memory::intake();
@@ -168,20 +180,55 @@ impl Windows {
         }
     }
 
-    fn grow(&mut self, sample: u64, machine: &mut impl Machine) {
-        if sample < u64::from(self.path) * 2 / 3 {
-            return;
+    /// Adds the bytes that have `arrived` to the sample, and sends a PING if one is due.
+    fn on_data(&mut self, arrived: u64) {
+        if let Some(round_trip) = self.least_round_trip
+            && self.sample_began.elapsed() > round_trip.mul_f64(SAMPLE_ROUND_TRIPS)
+        {
+            self.begin_sample();
         }
-        let carried = self.least_round_trip.as_micros() * FASTEST;
-        let wanted = carried
-            .min(u128::from(2 * sample))
-            .min(MAX_STREAM_WINDOW.into()) as u32;
-        let budget = memory::limit().and_then(|limit| u32::try_from(limit / 8).ok());
-        let (budget, mut more) = (budget.map_or(BUDGET, |it| it.min(BUDGET)), 0);
+        self.sample += arrived;
+        let is_due = match self.least_round_trip {
+            Some(_) => self.is_limiting(),
+            None => self.sample >= u64::from(self.path / 4),
+        };
+        if is_due && affordable(GRANTED.load(Relaxed)) > 0 {
+            self.ping();
+        }
+    }
+
+    fn on_pong(&mut self, sent: Instant, machine: &mut impl Machine) {
+        let took = sent.elapsed();
+        self.pinged = None;
+        self.least_round_trip = Some(self.least_round_trip.map_or(took, |least| least.min(took)));
+        if self.is_limiting() {
+            self.grow(machine);
+        }
+        self.begin_sample();
+    }
+
+    fn begin_sample(&mut self) {
+        self.sample = 0;
+        self.sample_began = Instant::now();
+    }
+
+    /// Returns whether the sample shows that the stream window limits the sender.
+    fn is_limiting(&self) -> bool {
+        self.sample >= u64::from(self.path) * 2 / 3
+    }
+
+    /// Returns the largest stream window that the path could need.
+    fn ceiling(&self) -> u32 {
+        self.least_round_trip.map_or(MAX_STREAM_WINDOW, |time| {
+            (time.as_micros() * FASTEST).min(MAX_STREAM_WINDOW.into()) as u32
+        })
+    }
+
+    fn grow(&mut self, machine: &mut impl Machine) {
+        let wanted = (2 * self.sample).min(self.ceiling().into()) as u32;
+        let mut more = 0;
         let _ = GRANTED.fetch_update(Relaxed, Relaxed, |granted| {
-            more = wanted
-                .saturating_sub(self.path)
-                .min((budget - granted) / STREAMS);
+            more = wanted.saturating_sub(self.path).min(affordable(granted));
             Some(granted + STREAMS * more)
         });
         if more > 0 {
@@ -268,4 +315,12 @@ impl Drop for Windows {
     fn drop(&mut self) {
         GRANTED.fetch_sub(self.granted(), Relaxed);
     }
+}
+
+/// Returns by how many bytes a stream window may grow while connections hold `granted` bytes of the
+/// budget.
+fn affordable(granted: u32) -> u32 {
+    let of_memory = memory::limit().and_then(|limit| u32::try_from(limit / 8).ok());
+    let budget = of_memory.map_or(BUDGET, |bytes| bytes.min(BUDGET));
+    budget.saturating_sub(granted) / STREAMS
 }

@@ -251,8 +251,14 @@ mod tests {
 
     /// Makes a call, and returns how long the whole reply takes to arrive.
     async fn download(connection: &Connection) -> Duration {
-        let (began, mut bytes) = (Instant::now(), 0);
-        let mut inbox = call(connection).await;
+        let began = Instant::now();
+        assert_eq!(read_whole(call(connection).await).await, REPLY);
+        began.elapsed()
+    }
+
+    /// Reads a reply to its end, and returns its size.
+    async fn read_whole(mut inbox: Inbox) -> usize {
+        let mut bytes = 0;
         let mut next = |cx: &mut Context<'_>| {
             inbox.fill(cx);
             inbox.pop()
@@ -260,8 +266,7 @@ mod tests {
         while let Some(frame) = poll_fn(&mut next).await {
             bytes += frame.unwrap().into_data().unwrap().len();
         }
-        assert_eq!(bytes, REPLY);
-        began.elapsed()
+        bytes
     }
 
     /// Makes a call whose reply is never read. Returns its inbox, and how many bytes have arrived
@@ -316,6 +321,43 @@ mod tests {
             assert_eq!(acks, hop.settings.load(Relaxed) as u64);
             assert!(download(&connection).await < 2 * ROUND_TRIP);
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn pings_stop_once_the_window_no_longer_grows() {
+        for (path, bytes) in [
+            (long_path(), 100 << 10),
+            (long_path(), 1 << 20),
+            (duplex(1 << 20), 1 << 20),
+        ] {
+            let (hop, path) = Hop::on(path, Duration::ZERO);
+            let connection = answering(path, bytes).await;
+            let pings_after_downloads = async || {
+                for _ in 0..20 {
+                    read_whole(call(&connection).await).await;
+                    sleep(ROUND_TRIP).await;
+                }
+                hop.pings.load(Relaxed)
+            };
+            let pings = pings_after_downloads().await;
+            assert!((1..=4).contains(&pings), "{pings} for {bytes} bytes");
+            assert_eq!(pings_after_downloads().await, pings, "{bytes} bytes");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_window_grows_again_when_replies_need_it() {
+        let connection = answering(long_path(), 100 << 10).await;
+        for _ in 0..20 {
+            read_whole(call(&connection).await).await;
+            sleep(Duration::from_secs(1)).await;
+        }
+        let acks = || lock(&connection.state.received).settings_acks;
+        assert_eq!(acks(), 1);
+        let burst = (0..10).map(async |_| read_whole(call(&connection).await).await);
+        futures_util::future::join_all(burst).await;
+        sleep(Duration::from_secs(1)).await;
+        assert_eq!(acks(), 2);
     }
 
     #[tokio::test(start_paused = true)]
