@@ -15,10 +15,11 @@ use std::{
     pin::Pin,
     sync::{Arc, Mutex},
     task::{Context, Poll, ready},
+    time::{Duration, Instant},
 };
 
 use ferry_base::hpack::{Decoder, Undecodable};
-use ferry_layers::internal::lock;
+use ferry_layers::internal::{lock, now};
 use h2::Reason;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
@@ -27,7 +28,7 @@ use super::{
     fields::{self, Need},
     frames::{
         ACK, CONTINUATION, DATA, END_HEADERS, END_STREAM, FRAME_HEADER, FrameHeader, GOAWAY,
-        HEADERS, PADDED, PREFACE, PRIORITY, SETTINGS, put_frame,
+        HEADERS, PADDED, PING, PREFACE, PRIORITY, SETTINGS, put_frame,
     },
 };
 
@@ -42,6 +43,11 @@ const FRAMES_A_TURN: u32 = 4_096;
 const REPEATED_BYTES: usize = 1 << 10;
 /// The most bytes of a GOAWAY's debug data that are kept.
 const DEBUG_BYTES: usize = 200;
+/// A PING counts as a keepalive if ferry has written nothing but PING frames for this long. gRPC's
+/// libraries also send PINGs to measure the bandwidth, but those follow the data at once.
+const KEEPALIVE_AFTER: Duration = Duration::from_millis(500);
+/// The length of a PING frame, including its header.
+const PING_BYTES: usize = FRAME_HEADER + 8;
 
 /// Statistics and events of a connection's incoming frames, for the task that drives it.
 #[derive(Debug, Default)]
@@ -54,6 +60,8 @@ pub(crate) struct Received {
     pub(crate) has_settings: bool,
     pub(crate) settings_acks: u64,
     pub(super) announcement: Announcement,
+    /// Whether a keepalive PING has arrived. The connection's task clears this flag.
+    pub(crate) has_keepalive: bool,
     pub(crate) go_away: Option<GoAway>,
     /// The id of the last stream that the peer may have processed, according to its latest GOAWAY.
     pub(crate) last_stream: Option<u32>,
@@ -91,6 +99,8 @@ struct Frames {
     turn: u32,
     /// The number of acknowledgements that `h2` has got, and the peer has yet to send.
     early_acks: u32,
+    /// When ferry last wrote anything but a PING frame.
+    last_write: Instant,
     /// The latest cacheable block without END_STREAM, and the latest with it.
     last: [Option<Known>; 2],
 }
@@ -163,6 +173,9 @@ impl Frames {
                 return Ok(Step::Wait);
             }
             SETTINGS => received.has_settings = true,
+            PING if header.flags & ACK == 0 => {
+                received.has_keepalive |= now() - self.last_write >= KEEPALIVE_AFTER;
+            }
             GOAWAY => {
                 let payload = rest.get(..length);
                 received.go_away = payload.and_then(go_away);
@@ -316,6 +329,12 @@ fn framed(first: FrameHeader, mut block: &[u8]) -> Vec<u8> {
     frames
 }
 
+/// Returns whether `bytes` are exactly one PING, or one answer to a PING.
+fn is_one_ping(bytes: &[u8]) -> bool {
+    let is_ping = |header: &[u8; FRAME_HEADER]| FrameHeader::of(*header).kind == PING;
+    bytes.len() == PING_BYTES && bytes.first_chunk().is_some_and(is_ping)
+}
+
 fn go_away(payload: &[u8]) -> Option<GoAway> {
     let ([_, _, _, _, code @ ..], debug) = payload.split_first_chunk::<8>()?;
     let debug = &debug[..debug.len().min(DEBUG_BYTES)];
@@ -352,6 +371,7 @@ impl<IO> FrameFilter<IO> {
                 state: State::Passing,
                 turn: 0,
                 early_acks: 0,
+                last_write: now(),
                 last: [None, None],
             },
             received: Arc::default(),
@@ -462,6 +482,9 @@ impl<IO: AsyncWrite + Unpin> AsyncWrite for FrameFilter<IO> {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
+        if !is_one_ping(bytes) {
+            self.frames.last_write = now();
+        }
         Pin::new(&mut self.io).poll_write(cx, bytes)
     }
 

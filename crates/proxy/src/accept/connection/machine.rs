@@ -181,6 +181,9 @@ where
             around.monitor.explain(stream);
             around.requests.client().refuse_for(Refusal::Http2, &why);
         }
+        if std::mem::take(&mut received.has_keepalive) {
+            around.requests.client().connected.on_keepalive();
+        }
         windows.follow(cx, connection, received.data_bytes);
         ended
     }

@@ -255,3 +255,31 @@ fn a_repeated_block_follows_the_table() {
     let values: String = values.map(|it| it.to_str().unwrap()).collect();
     assert_eq!(values, "111222333111");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_ping_is_a_keepalive_unless_it_follows_data() {
+    let frame = |kind, flags| {
+        let mut frame = Vec::new();
+        put_frame(kind, flags, 0, &[0; 8], &mut frame);
+        frame
+    };
+    for (written, pause, flags, is_keepalive) in [
+        (DATA, Duration::ZERO, 0, false),
+        (DATA, KEEPALIVE_AFTER, 0, true),
+        (DATA, KEEPALIVE_AFTER, ACK, false),
+        (PING, Duration::ZERO, 0, true),
+    ] {
+        let (mut peer, socket) = duplex(1 << 10);
+        let mut filter = FrameFilter::of_server(socket, BOUND);
+        tokio::time::sleep(KEEPALIVE_AFTER).await;
+        filter.write_all(&frame(written, 0)).await.unwrap();
+        tokio::time::sleep(pause).await;
+        peer.write_all(&frame(PING, flags)).await.unwrap();
+        filter.read_exact(&mut [0; PING_BYTES]).await.unwrap();
+        assert_eq!(
+            lock(&filter.received).has_keepalive,
+            is_keepalive,
+            "{written} {pause:?}"
+        );
+    }
+}

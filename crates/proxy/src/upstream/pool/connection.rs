@@ -96,6 +96,8 @@ pub(crate) struct ConnectionState {
     pub(super) received: Arc<Mutex<Received>>,
     /// The number of open calls, without health checks.
     pub(super) carried: AtomicUsize,
+    /// How many of the open calls are of clients that are pinned to this connection.
+    pub(super) pinned_calls: AtomicUsize,
     /// Whether a call has started since the driver's last liveness tick.
     pub(super) has_new_call: AtomicBool,
     /// Whether a pinned client has ever found [`ROOM`] or more calls on the connection. The driver
@@ -166,9 +168,18 @@ pub(crate) struct CallGuard {
     pub(crate) streams_before: usize,
     /// When the call started. `None` once its response has begun, or after `on_left`.
     unanswered: Option<Began>,
+    is_pinned: bool,
 }
 
 impl CallGuard {
+    /// Records that the call's client is pinned to the connection, so that other clients' keepalive
+    /// PINGs do not concern this call.
+    pub(crate) fn count_as_pinned(&mut self) {
+        if !std::mem::replace(&mut self.is_pinned, true) {
+            self.connection.pinned_calls.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
     /// Records that the response has begun, and removes the call from the pool's load. A stream may
     /// stay open and silent for weeks, and must not steer other calls away from the pool.
     pub(super) fn on_answer(&mut self) {
@@ -188,6 +199,9 @@ impl CallGuard {
 impl Drop for CallGuard {
     fn drop(&mut self) {
         self.connection.carried.fetch_sub(1, Ordering::Relaxed);
+        if self.is_pinned {
+            self.connection.pinned_calls.fetch_sub(1, Ordering::Relaxed);
+        }
         if let Some(began) = self.unanswered {
             self.pool.unanswered.end(began);
         }
@@ -248,6 +262,7 @@ impl Connection {
             backpressure: Backpressure::default(),
             received,
             carried: AtomicUsize::new(0),
+            pinned_calls: AtomicUsize::new(0),
             has_new_call: AtomicBool::new(false),
             is_busy: AtomicBool::new(false),
             clients: Pinned::default(),
@@ -398,6 +413,7 @@ impl Connection {
             connection,
             streams_before: before + self.own_calls.load(Ordering::Relaxed),
             unanswered: Some(pool.unanswered.begin()),
+            is_pinned: false,
             pool,
         };
         (before, guard)

@@ -25,7 +25,10 @@ use super::{
     liveness::{Liveness, Look, Probe},
     resets::Barrier,
 };
-use crate::http2::{GoAway, Windows};
+use crate::{
+    connected::Connected,
+    http2::{GoAway, Windows},
+};
 
 const LOG_EVERY: Duration = Duration::from_secs(10);
 const SILENT: &str = "it no longer answers PINGs";
@@ -46,6 +49,8 @@ pub(super) struct Driver<IO> {
     state: Arc<ConnectionState>,
     upstream: Arc<str>,
     ended: Box<dyn Fn() + Send>,
+    /// The number of keepalive PINGs that all clients had sent by the last liveness tick.
+    keepalives: u64,
     /// Whether the handshake has completed.
     is_open: bool,
     /// The last GOAWAY that was handled.
@@ -73,6 +78,7 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> Driver<IO> {
             state,
             upstream,
             ended,
+            keepalives: Connected::keepalives(),
             is_open: false,
             go_away: None,
         }
@@ -101,6 +107,17 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> Driver<IO> {
         self.close();
     }
 
+    /// Returns whether a client that may have a call on this connection has sent a keepalive PING
+    /// since the last tick. That is a pinned client, or any client while the connection carries
+    /// other calls, such as a shared batch.
+    fn take_keepalive(&mut self) -> bool {
+        let state = &self.state;
+        let of_pinned = state.clients.take_keepalive();
+        let before = std::mem::replace(&mut self.keepalives, Connected::keepalives());
+        let carries_others = state.carried.load(Relaxed) > state.pinned_calls.load(Relaxed);
+        of_pinned || carries_others && self.keepalives != before
+    }
+
     /// Runs one liveness tick, and sends any probe that is due. Returns `false` if the upstream is
     /// dead.
     fn look(&mut self, cx: &Context<'_>, (bytes, messages): (u64, u64)) -> bool {
@@ -109,6 +126,7 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> Driver<IO> {
             messages,
             carries: self.state.carried.load(Relaxed) > 0,
             has_new_call: self.state.has_new_call.swap(false, Relaxed),
+            has_keepalive: self.take_keepalive(),
             is_pinging: self.windows.is_pinging(),
             written: self.keep_alive.as_deref().map(KeepAlive::time),
         };
@@ -213,13 +231,10 @@ mod tests {
     };
 
     use super::{super::connection::Connection, *};
-    use crate::{
-        connected::Connected,
-        http2::{
-            Inbox,
-            hop::Hop,
-            long_path::{ROUND_TRIP, long_path},
-        },
+    use crate::http2::{
+        Inbox,
+        hop::Hop,
+        long_path::{ROUND_TRIP, long_path},
     };
 
     const REPLY: usize = 3 << 20;
@@ -358,6 +373,41 @@ mod tests {
         futures_util::future::join_all(burst).await;
         sleep(Duration::from_secs(1)).await;
         assert_eq!(acks(), 2);
+    }
+
+    /// Keeps a call open and silent for ten minutes, and then cuts the path. `pinging` sends a
+    /// keepalive PING every 20 s. The call's client is `pinned`, if there is one. Returns the number
+    /// of probes in the silence, and whether the connection is closed a minute after the cut.
+    async fn after_silence(pinned: Option<&Connected>, pinging: &Connected) -> (usize, bool) {
+        let (hop, path) = Hop::on(duplex(1 << 20), Duration::ZERO);
+        let connection = answering(path, 0).await;
+        let (_, mut carried) = connection.take(&Arc::default()).unwrap();
+        if let Some(client) = pinned {
+            client.pin_to(&connection.state.clients);
+            carried.count_as_pinned();
+        }
+        let ping = async |times| {
+            for _ in 0..times {
+                sleep(Duration::from_secs(20)).await;
+                pinging.on_keepalive();
+            }
+        };
+        ping(30).await;
+        let probes = hop.settings.load(Relaxed) - 1 + hop.pings.load(Relaxed);
+        assert!(!connection.is_closed());
+        hop.is_dead.store(true, Relaxed);
+        ping(3).await;
+        (probes, connection.is_closed())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_the_keepalives_of_its_own_clients_keep_a_connection_probed() {
+        let (plain, pinging) = (Connected::new(), Connected::new());
+        assert_eq!(after_silence(Some(&plain), &pinging).await, (3, false));
+        for pinned in [Some(&pinging), None] {
+            let (probes, is_closed) = after_silence(pinned, &pinging).await;
+            assert!((30..=33).contains(&probes) && is_closed, "{probes}");
+        }
     }
 
     #[tokio::test(start_paused = true)]

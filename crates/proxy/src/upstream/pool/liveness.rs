@@ -3,10 +3,15 @@
 //! call is a *tick*.
 //!
 //! gRPC servers close a connection after three PINGs between which they sent nothing (gRFC A8).
-//! They must also acknowledge SETTINGS, and most do not count those (Tomcat does, but tolerates
-//! about ten). So by default, a connection in use is probed with SETTINGS after 8 s of silence, and
-//! with a PING after 10 s. It is dead if the PING is still unanswered 20 s later. Unanswered
-//! SETTINGS never close it, since a server may delay the acknowledgement until its next write.
+//! They must also acknowledge SETTINGS, and most do not count those. So by default, a connection in
+//! use is probed with SETTINGS after 8 s of silence, and with a PING after 10 s. It is dead if the
+//! PING is still unanswered 20 s later. Unanswered SETTINGS never close it, since a server may
+//! delay the acknowledgement until its next write.
+//!
+//! Tomcat counts both kinds of frame, and closes a connection after about ten that no calls make up
+//! for. So each answered probe uses up one of an *allowance* of three. A new call restores one, and
+//! so does a client's keepalive PING, which the server would have got without ferry. While the
+//! allowance is used up, the silence is not counted.
 //!
 //! If the policy sets `keep_alive`, a connection with open calls is instead pinged at that
 //! interval, even if it is not silent. The interval is also the timeout for the answer.
@@ -19,6 +24,9 @@ const SETTINGS_AFTER: Duration = Duration::from_secs(8);
 const PING_AFTER: Duration = Duration::from_secs(10);
 /// The timeout for a PING's answer, unless the policy sets `keep_alive`.
 const PATIENCE: Duration = Duration::from_secs(20);
+/// The initial and the largest allowance of probes. A call restores only one, since that is all that
+/// Tomcat forgives for a stream that gets one message and is then cancelled.
+const ALLOWANCE: u32 = 3;
 /// How many PINGs servers tolerate without having sent HEADERS or DATA in between.
 const FREE_PINGS: u32 = 2;
 /// The interval between further PINGs. Servers tolerate one every five minutes while calls are
@@ -44,6 +52,8 @@ pub(super) struct Look {
     pub(super) carries: bool,
     /// Whether a call has started since the last tick.
     pub(super) has_new_call: bool,
+    /// Whether a client of the connection has sent a keepalive PING since the last tick.
+    pub(super) has_keepalive: bool,
     /// Whether a PING is still unanswered.
     pub(super) is_pinging: bool,
     /// The policy's `keep_alive`, including any doubling.
@@ -60,6 +70,8 @@ pub(super) struct Liveness {
     /// How long the upstream has been silent while the connection was in use. With `keep_alive`,
     /// the time since the last PING was answered.
     silence: Duration,
+    /// How much of [`ALLOWANCE`] is used up.
+    spent: u32,
     /// How long the outstanding PING has been unanswered.
     waited: Option<Duration>,
     /// The number of PINGs since the last HEADERS or DATA frame.
@@ -101,6 +113,12 @@ impl Liveness {
             None => now.bytes != last.bytes,
         };
         self.is_in_use = self.is_in_use && !is_heard || now.carries || now.has_new_call;
+        if is_heard && now.written.is_none() && self.silence >= SETTINGS_AFTER {
+            self.spent += 1;
+        }
+        if now.has_new_call || now.has_keepalive {
+            self.spent = self.spent.saturating_sub(1);
+        }
         if is_heard {
             (self.silence, self.waited) = (Duration::ZERO, None);
             return None;
@@ -109,7 +127,7 @@ impl Liveness {
             *waited += self.period;
             return (*waited >= self.written.unwrap_or(PATIENCE)).then_some(Probe::Dead);
         }
-        if self.is_in_use || now.written.is_some() {
+        if self.is_in_use && self.spent < ALLOWANCE || now.written.is_some() {
             self.silence += self.period;
         }
         let may_ping = self.pings < FREE_PINGS || now.carries && self.since_ping >= FURTHER_PINGS;
@@ -165,9 +183,31 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_stream_gets_no_ping_while_its_server_lives_and_ends_soon_after_it_dies() {
+    fn a_silent_stream_gets_three_probes_and_one_for_each_new_call() {
         let all = probes(4_000, |second, probe, look| {
             look.carries = true;
+            look.has_new_call = [1, 1_000, 2_000].contains(&second);
+            look.bytes += u64::from(probe.is_some() && second < 1_500);
+        });
+        let mut expected = Vec::from([8, 17, 26, 1_007, 2_007].map(|at| (at, Probe::Settings)));
+        expected.extend([(2_009, Probe::Ping), (2_029, Probe::Dead)]);
+        assert_eq!(all, expected);
+    }
+
+    #[test]
+    fn messages_use_up_no_allowance() {
+        let all = probes(1_000, |second, _, look| {
+            look.carries = true;
+            look.bytes += u64::from(second % 5 == 0 && second <= 500);
+        });
+        assert_eq!(all.last(), Some(&(530, Probe::Dead)));
+    }
+
+    #[test]
+    fn a_stream_with_keepalive_gets_no_ping_while_its_server_lives_and_ends_soon_after_it_dies() {
+        let all = probes(4_000, |second, probe, look| {
+            look.carries = true;
+            look.has_keepalive = second % 5 == 0;
             look.bytes += u64::from(probe.is_some() && second < 3_600);
         });
         let [alive @ .., (_, Probe::Ping), (closed, Probe::Dead)] = &all[..] else {
@@ -181,6 +221,7 @@ mod tests {
     fn a_server_that_answers_only_pings_gets_two_and_then_one_in_five_minutes() {
         let all = probes(1_000, |second, probe, look| {
             look.carries = true;
+            look.has_keepalive = true;
             look.messages += u64::from(second == 700);
             look.bytes += u64::from(probe == Some(Probe::Ping) || second == 700);
         });
