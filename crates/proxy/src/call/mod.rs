@@ -215,6 +215,12 @@ impl<R> Classify<R, Status> for ByStatus {
             return Outcome::Success;
         };
         let failure = Failure::of(status);
+        // The upstream may have worked for the whole of a gateway's timeout, so that latency must
+        // count, whichever status the callers get. It is no timeout to the limit, since the
+        // gateway's may be far shorter than the callers'.
+        if failure.gateway_error() == Some(GatewayError::Timeout) {
+            return Outcome::Failed;
+        }
         match failure.topic() {
             Topic::Overload if !is_too_large(status) => Outcome::Exhausted,
             Topic::Time if status.code() == Code::DeadlineExceeded => Outcome::TimedOut,
@@ -237,6 +243,31 @@ mod tests {
             headers.append(*name, value.parse().expect("a header value"));
         }
         Identity::new(headers, b"").key
+    }
+
+    #[test]
+    fn a_gateways_timeout_is_a_failure_with_any_status() {
+        let outcome = |error, code| {
+            let failure = GatewayFailure {
+                error,
+                is_plain: false,
+                sent: None,
+                form: Asked::Shared,
+            };
+            ByStatus.classify(&Err::<(), _>(
+                Cause::Gateway(failure).of(Status::new(code, "")),
+            ))
+        };
+        for code in [
+            Code::Unavailable,
+            Code::Unknown,
+            Code::DeadlineExceeded,
+            Code::ResourceExhausted,
+        ] {
+            assert_eq!(outcome(GatewayError::Timeout, code), Outcome::Failed);
+        }
+        let outage = outcome(GatewayError::BadGateway, Code::Unavailable);
+        assert_eq!(outage, Outcome::Unavailable);
     }
 
     #[test]
