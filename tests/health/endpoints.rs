@@ -40,6 +40,10 @@ struct Replica {
 }
 
 async fn replica(name: &'static str) -> Replica {
+    replica_on(Server::builder(), name).await
+}
+
+async fn replica_on(server: Server, name: &'static str) -> Replica {
     let (listener, (stop, stopped)) = (TcpListener::bind(ANY).await.unwrap(), oneshot::channel());
     let (address, (health, service)) = (listener.local_addr().unwrap(), health_reporter());
     let named = tower::service_fn(move |_| async move {
@@ -58,7 +62,7 @@ async fn replica(name: &'static str) -> Replica {
             noted.lock().unwrap().extend(method.map(str::to_owned));
             request
         });
-    let serving = Server::builder().layer(note).add_routes(routes);
+    let serving = server.layer(note).add_routes(routes);
     let serving = serving.serve_with_incoming_shutdown(TcpIncoming::from(listener), async {
         let _ = stopped.await;
     });
@@ -239,6 +243,21 @@ async fn a_new_watch_hears_no_stale_status() {
         .unwrap()
         .unwrap();
     assert_eq!(first.status(), ServingStatus::Serving);
+}
+
+#[tokio::test]
+async fn replicas_with_few_streams_are_checked() {
+    for streams in [1, 8] {
+        let server = || Server::builder().max_concurrent_streams(streams);
+        let (a, b) = (
+            replica_on(server(), "a").await,
+            replica_on(server(), "b").await,
+        );
+        a.health.set_service_status("", NotServing).await;
+        let ferry = before([&a, &b], "").await;
+        until("a is checked", async || !a.asked.lock().unwrap().is_empty()).await;
+        until_reached(&ferry, &["b"]).await;
+    }
 }
 
 #[tokio::test]
