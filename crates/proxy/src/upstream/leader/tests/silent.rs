@@ -121,6 +121,11 @@ async fn a_batch_that_waits_for_room_at_a_leader_follows_when_another_leads() {
     other.speak(false);
     let (client, tracker) = upstream_at([full.address, other.address]);
     let remote = remote(client, &tracker, Duration::from_secs(60), None);
+    while !tracker.0.client.is_connected() {
+        yield_now().await;
+    }
+    // `full` completes no further handshake, so the client cannot open a second connection to it.
+    full.speak(false);
     let first = tokio::spawn({
         let remote = remote.clone();
         async move { write(&remote).await }
@@ -128,8 +133,6 @@ async fn a_batch_that_waits_for_room_at_a_leader_follows_when_another_leads() {
     while held.lock().expect("no holder panics").is_empty() {
         yield_now().await;
     }
-    // `full` completes no further handshake, so the client cannot open a second connection to it.
-    full.speak(false);
     other.speak(true);
     let mut second = pin!(write(&remote));
     assert!((&mut second).now_or_never().is_none(), "it waits for room");
