@@ -2,10 +2,10 @@
 //! grpc-go does. Connections to both clients and upstreams use it.
 //!
 //! Once the connection has received a quarter of a stream window of data, ferry sends a PING, which
-//! times the round trip. The *sample* is the data that has arrived when the PING is acknowledged. If
-//! the sample is at least 2/3 of the stream window, that window limits the sender, so it grows to
-//! twice the sample. With a window of 1 MiB, a sample of 0.75 MiB gives 1.5 MiB. The connection's
-//! window grows by twice the increase, here 1 MiB, out of one budget for the process.
+//! times the round trip. The *sample* is the data that has arrived when the PING is acknowledged.
+//! If the sample is at least 2/3 of the stream window, that window limits the sender, so it grows
+//! to twice the sample. With a window of 1 MiB, a sample of 0.75 MiB gives 1.5 MiB. The
+//! connection's window grows by twice the increase, here 1 MiB, out of one budget for the process.
 //!
 //! Peers limit PINGs: Apache Traffic Server takes 60 a minute. So after the first, ferry sends one
 //! only if it will make the window grow. That is when a sample reaches 2/3 of the window within one

@@ -1,6 +1,6 @@
 //! The task that drives one connection to an upstream, spawned by `Connection::open`. It does the
-//! socket IO, sizes the flow-control windows, releases delayed resets, and detects when the upstream
-//! sends GOAWAY or dies.
+//! socket IO, sizes the flow-control windows, releases delayed resets, and detects when the
+//! upstream sends GOAWAY or dies.
 
 use std::{
     future::Future,
@@ -376,8 +376,9 @@ mod tests {
     }
 
     /// Keeps a call open and silent for ten minutes, and then cuts the path. `pinging` sends a
-    /// keepalive PING every 20 s. The call's client is `pinned`, if there is one. Returns the number
-    /// of probes in the silence, and whether the connection is closed a minute after the cut.
+    /// keepalive PING every 20 s. The call's client is `pinned`, if there is one. Returns the
+    /// number of probes in the silence, and whether the connection is closed a minute after the
+    /// cut.
     async fn after_silence(pinned: Option<&Connected>, pinging: &Connected) -> (usize, bool) {
         let (hop, path) = Hop::on(duplex(1 << 20), Duration::ZERO);
         let connection = answering(path, 0).await;

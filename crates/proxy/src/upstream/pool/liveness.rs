@@ -24,8 +24,8 @@ const SETTINGS_AFTER: Duration = Duration::from_secs(8);
 const PING_AFTER: Duration = Duration::from_secs(10);
 /// The timeout for a PING's answer, unless the policy sets `keep_alive`.
 const PATIENCE: Duration = Duration::from_secs(20);
-/// The initial and the largest allowance of probes. A call restores only one, since that is all that
-/// Tomcat forgives for a stream that gets one message and is then cancelled.
+/// The initial and the largest allowance of probes. A call restores only one, since that is all
+/// that Tomcat forgives for a stream that gets one message and is then cancelled.
 const ALLOWANCE: u32 = 3;
 /// How many PINGs servers tolerate without having sent HEADERS or DATA in between.
 const FREE_PINGS: u32 = 2;

@@ -11,7 +11,7 @@
 //! |---|---|
 //! | the pause (`pauses.rs`) is over, and there has been a use | calls depend on the verdicts |
 //! | about a minute has passed | an idle or refusing address is still polled |
-//! | a service was added, or has got its first watcher | it has no verdict yet, or Watch may give one |
+//! | a service was added, or has got its first watcher | a new poll may give a verdict |
 //! | the connection has closed | the next one may reach another replica |
 
 use std::time::{Duration, Instant};

@@ -17,8 +17,8 @@ use tokio::{sync::watch, time::Instant};
 /// names, so both need a bound.
 const MAX_SERVICES: usize = 8;
 const MAX_NAME_BYTES: usize = 256;
-/// How long a service counts as watched after `on_watch`, which each open Watch repeats several times a
-/// second.
+/// How long a service counts as watched after `on_watch`, which each open Watch repeats several
+/// times a second.
 const WATCH_LASTS: Duration = Duration::from_secs(3);
 
 /// The state that the pollers of an `AddressSet` share: the services to poll, and whether any call
