@@ -66,7 +66,7 @@ def test_a_silent_stream_stays_open(servers, tmp_path):
                 caller = client(front.address, "Subscribe", [SILENT_SECONDS])
                 callers[name, way] = stack.enter_context(caller)
         seen = {key: lines(caller, SILENT_SECONDS) for key, caller in callers.items()}
-    assert seen == dict.fromkeys(callers, [digest(1), digest(2), "OK"])
+    assert seen == {key: [digest(1), digest(2), "OK"] for key in callers}
 
 
 def test_a_client_with_keepalive_notices_a_dead_path_after_a_long_silence(servers, tmp_path):
