@@ -64,7 +64,7 @@ pub(super) struct Machine<IO, F, Fut> {
 
 enum State<IO> {
     Greeting(Handshake<IO, Bytes>),
-    Serving(Connection<IO, Bytes>, Windows),
+    Serving(Connection<IO, Bytes>, Box<Windows>),
 }
 
 impl<IO, F, Fut> Unpin for Machine<IO, F, Fut> {}
@@ -147,7 +147,7 @@ where
             if this.is_leaving {
                 connection.graceful_shutdown();
             }
-            this.state = State::Serving(connection, windows);
+            this.state = State::Serving(connection, Box::new(windows));
         }
         let State::Serving(connection, windows) = &mut this.state else {
             unreachable!("the handshake is over");
