@@ -42,7 +42,7 @@ pub(crate) struct Controls {
     pub(crate) separating: Box<dyn Fn() -> Vec<SeparatingKey> + Send + Sync>,
     /// Returns reports of the calls that ended unsent while waiting for the limit.
     pub(crate) unsent: Box<dyn Fn() -> Vec<UnsentReport> + Send + Sync>,
-    /// Returns the methods whose calls are currently failing, with the causes.
+    /// Returns the causes for which calls are currently failing.
     pub(crate) incidents: Box<dyn Fn() -> Vec<Incident> + Send + Sync>,
     /// Returns the statistics of the method with the given path.
     pub(crate) counts: Box<dyn Fn(&str) -> MethodCounts + Send + Sync>,
@@ -113,7 +113,7 @@ async fn drain(State(controls): State<Shared>) -> &'static str {
 }
 
 /// Handles `POST /mode`, whose body is a method and a mode, such as `package.Service/Method off`.
-/// The mode holds until the text of the policy file changes.
+/// The method may omit its service. The mode holds until the text of the policy file changes.
 async fn mode(State(controls): State<Shared>, told: String) -> Response {
     let mut words = told.split_whitespace();
     let (Some(selector), Some(name), None) = (words.next(), words.next(), words.next()) else {
@@ -125,7 +125,11 @@ async fn mode(State(controls): State<Shared>, told: String) -> Response {
         let why = format!("mode \"{name}\": must be one of {names}\n");
         return (StatusCode::UNPROCESSABLE_ENTITY, why).into_response();
     };
-    let (live, method) = (Arc::clone(&controls.live), selector.to_owned());
+    let selector = match controls.live.selector_named(selector) {
+        Ok(selector) => selector,
+        Err(why) => return (StatusCode::UNPROCESSABLE_ENTITY, format!("{why}\n")).into_response(),
+    };
+    let (live, method) = (Arc::clone(&controls.live), selector.clone());
     // Spawn a task, so that the switch does not stop halfway if the client disconnects.
     let switch = tokio::spawn(async move { live.switch(&method, mode).await });
     let switched = switch.await;
@@ -135,7 +139,7 @@ async fn mode(State(controls): State<Shared>, told: String) -> Response {
             let rule = in_force
                 .methods
                 .iter()
-                .find(|rule| rule.path[1..] == policy::selector(selector));
+                .find(|rule| rule.path[1..] == selector);
             let mut answer = format!("{selector}: mode {name}, until the policy's file changes\n");
             for warning in rule
                 .iter()

@@ -190,7 +190,7 @@ impl Sidecar {
     }
 }
 
-/// Periodically logs warnings about unsent calls. Also warns, once per method, if calls queue
+/// Periodically logs the causes of failing calls. Also warns, once per method, if calls queue
 /// behind a hot key.
 async fn keep_warning(assembly: &Weak<Assembly>, live: &ReloadablePolicy) {
     let mut warned = HashSet::new();
@@ -199,7 +199,7 @@ async fn keep_warning(assembly: &Weak<Assembly>, live: &ReloadablePolicy) {
         let Some(assembly) = assembly.upgrade() else {
             return;
         };
-        assembly.warn_of_unsent();
+        assembly.log_causes();
         for method in &live.policy().methods {
             if !warned.contains(&method.path)
                 && assembly.obstacles(&method.path).queues_on_key

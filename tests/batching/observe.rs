@@ -222,7 +222,7 @@ async fn what_would_share_a_batch_is_counted_and_what_would_not_with_its_reason(
     let refused = admin::fetch(served.admin(), "/plan?format=xml").await;
     let (code, why) = refused.expect("it answers");
     assert!(code == 400 && why.contains("format=text"), "{why}");
-    let told = admin::fetch(served.admin(), "/plan?format=text").await;
+    let told = admin::fetch(served.admin(), "/plan?format=full").await;
     let (_, told) = told.expect("it answers");
     for sentence in [
         "  mode       observe: calls are forwarded one by one",

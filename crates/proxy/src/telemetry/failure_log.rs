@@ -1,7 +1,7 @@
 //! Logs why a method's calls fail, at a bounded rate. `MethodMetrics` has one log for each method.
 //!
-//! The first failure is logged at once. Later failures are counted by kind, and logged every
-//! [`LOG_EVERY`].
+//! The first failure of a kind is logged at once. Later ones are counted, and logged at the growing
+//! intervals of an [`Episode`]. Those that remain at its end are no longer a warning.
 
 use std::{
     collections::BTreeMap,
@@ -9,11 +9,13 @@ use std::{
     time::Duration,
 };
 
-use ferry_layers::internal::lock;
+use ferry_layers::internal::{lock, now};
 use tokio::runtime::Handle;
 
-/// How often the failures of one method are logged.
-const LOG_EVERY: Duration = Duration::from_secs(10);
+use super::episode::Episode;
+
+/// How often a current episode is checked for its end.
+const POLL_EVERY: Duration = Duration::from_secs(1);
 
 /// The key by which failures are grouped. Each kind gets its own log line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -22,9 +24,13 @@ pub(super) struct Kind {
     pub(super) may_be_applied: bool,
 }
 
-/// Failed entries of one kind that have not been logged yet.
-#[derive(Debug)]
+/// The failures of one kind.
+#[derive(Debug, Default)]
 struct Held {
+    episode: Episode,
+    /// Whether a task waits for the end of the episode.
+    is_watched: bool,
+    /// The number of failed entries that have not been logged yet.
     entries: u64,
     /// The error that the caller of the first of these entries received.
     told: String,
@@ -34,8 +40,7 @@ struct Held {
 #[derive(Clone, Debug)]
 pub(super) struct FailureLog {
     method: Arc<str>,
-    /// The failures that wait to be logged. `None` if the next failure may be logged at once.
-    held: Arc<Mutex<Option<BTreeMap<Kind, Held>>>>,
+    held: Arc<Mutex<BTreeMap<Kind, Held>>>,
 }
 
 impl FailureLog {
@@ -46,44 +51,43 @@ impl FailureLog {
         }
     }
 
-    /// Logs that this number of `entries` failed, or only counts them if a failure was logged
-    /// recently. `told` returns the error that their callers received.
+    /// Logs that this number of `entries` failed, or only counts them if no warning is due. `told`
+    /// returns the error that their callers received.
     pub(super) fn on_failed(&self, kind: Kind, entries: u32, told: impl FnOnce() -> String) {
-        let mut held = lock(&self.held);
-        if let Some(held) = &mut *held {
-            let held = held.entry(kind).or_insert_with(|| Held {
-                entries: 0,
-                told: told(),
-            });
-            held.entries += u64::from(entries);
+        let mut kinds = lock(&self.held);
+        let held = kinds.entry(kind).or_default();
+        if held.entries == 0 {
+            held.told = told();
+        }
+        held.entries += u64::from(entries);
+        if held.episode.on_seen(now()) {
+            let (entries, told) = (std::mem::take(&mut held.entries), &*held.told);
+            tracing::warn!(method = &*self.method, entries, told, "calls failed");
+        }
+        if !held.is_watched
+            && let Ok(runtime) = Handle::try_current()
+        {
+            held.is_watched = true;
+            runtime.spawn(self.clone().log_end(kind));
+        }
+    }
+
+    /// Waits for the end of the episode of `kind`, and logs the failures that remain.
+    async fn log_end(self, kind: Kind) {
+        loop {
+            tokio::time::sleep(POLL_EVERY).await;
+            let mut kinds = lock(&self.held);
+            let held = kinds.entry(kind).or_default();
+            if held.episode.take_end(now()).is_none() {
+                continue;
+            }
+            held.is_watched = false;
+            if let entries @ 1.. = std::mem::take(&mut held.entries) {
+                let (method, told) = (&*self.method, &*held.told);
+                tracing::info!(method, entries, told, "calls failed before the recovery");
+            }
             return;
         }
-        self.log(u64::from(entries), &told());
-        if let Ok(runtime) = Handle::try_current() {
-            *held = Some(BTreeMap::new());
-            runtime.spawn(self.clone().log_held());
-        }
-    }
-
-    /// Logs the held failures every [`LOG_EVERY`], until a whole interval passes without a failure.
-    async fn log_held(self) {
-        loop {
-            tokio::time::sleep(LOG_EVERY).await;
-            let mut held = lock(&self.held);
-            match held.take() {
-                Some(kinds) if !kinds.is_empty() => {
-                    for Held { entries, told } in kinds.into_values() {
-                        self.log(entries, &told);
-                    }
-                    *held = Some(BTreeMap::new());
-                }
-                _ => return,
-            }
-        }
-    }
-
-    fn log(&self, entries: u64, told: &str) {
-        tracing::warn!(method = &*self.method, entries, told, "calls failed");
     }
 }
 
@@ -103,30 +107,28 @@ mod tests {
     #[tokio::test]
     async fn unsent_calls_do_not_count_as_lost() {
         let log = FailureLog::of("/s.S/M");
-        for (kind, entries) in [(LOST, 1), (LOST, 2), (UNSENT, 200)] {
+        for (kind, entries) in [(LOST, 1), (LOST, 2), (UNSENT, 1), (UNSENT, 200)] {
             log.on_failed(kind, entries, String::new);
         }
-        let held = lock(&log.held).take().unwrap();
+        let held = lock(&log.held);
         assert_eq!([held[&LOST].entries, held[&UNSENT].entries], [2, 200]);
     }
 
     #[tokio::test(start_paused = true)]
     async fn what_fails_while_the_log_is_quiet_is_held_until_it_speaks_again() {
         let log = FailureLog::of("/s.S/M");
-        let held = || {
-            lock(&log.held)
-                .as_ref()
-                .map(|kinds| kinds.values().map(|held| held.entries).sum::<u64>())
-        };
+        let held = || lock(&log.held)[&LOST].entries;
         log.on_failed(LOST, 1, || "reset".into());
-        assert_eq!(held(), Some(0), "the first was logged at once");
-        for _ in 0..3 {
-            log.on_failed(UNSENT, 2, || "refused".into());
+        assert_eq!(held(), 0, "the first was logged at once");
+        for second in 1..=35 {
+            tokio::time::sleep(POLL_EVERY).await;
+            log.on_failed(LOST, 2, || "reset".into());
+            assert_eq!(held() == 0, matches!(second, 10 | 30), "{second}");
         }
-        assert_eq!(held(), Some(6));
-        tokio::time::sleep(LOG_EVERY * 3 / 2).await;
-        assert_eq!(held(), Some(0), "the others were logged, too");
-        tokio::time::sleep(LOG_EVERY).await;
-        assert_eq!(held(), None);
+        assert_eq!(held(), 10);
+        tokio::time::sleep(7 * POLL_EVERY).await;
+        assert_eq!(held(), 0, "the others were logged at the end");
+        log.on_failed(LOST, 1, || "reset".into());
+        assert_eq!(held(), 0);
     }
 }

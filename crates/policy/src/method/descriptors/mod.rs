@@ -27,7 +27,10 @@ use prost_reflect::{
 use ferry_wire::{Field, Kind, Message, NonPortable, Require};
 
 use self::files::{pool, reflected};
-use crate::yaml::{At, Found, Position, fault, nearest};
+use crate::{
+    sections::KnownMethods,
+    yaml::{At, Found, Position, fault, nearest},
+};
 pub use editions::is_of_edition;
 pub use fields::unlike;
 pub(crate) use fields::{alike, field, is_choice, kind, own_default};
@@ -117,6 +120,10 @@ impl Descriptors {
         all.pools.insert(all.own, reflected);
         all.own += 1;
         all
+    }
+
+    pub(crate) fn known_methods(&self) -> KnownMethods {
+        KnownMethods::of(&self.pools)
     }
 
     /// Returns the services that are not built in, without duplicates.
