@@ -1,6 +1,6 @@
 //! Serves `/plan`, which shows what the current policy does with each method, why entries were
-//! unbatched, and what batching would have done for observed methods. The response is JSON, or
-//! plain text with `?format=text`.
+//! unbatched, and what batching would have done for observed methods. The response is JSON. With
+//! `?format=text`, it is each method's state as plain text, and `?format=full` adds the whole plan.
 
 use std::{collections::BTreeMap, fmt::Write as _, sync::Arc};
 
@@ -19,6 +19,19 @@ use ferry_proxy::{
 use serde::{Serialize, Serializer};
 
 use super::controls::{Controls, Shared, bearer};
+
+/// The topics of a method's plan that say which calls may share a batch. The short text shows them,
+/// since they are reasons why calls do not merge.
+const SHARING_TOPICS: [&str; 3] = ["partition", "key", "apart"];
+
+/// How much the text shows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Detail {
+    /// Each method's state, and why its calls do not merge.
+    Short,
+    /// Also the latest batch, the audits, the counts behind a forecast, the plans and the routes.
+    Full,
+}
 
 /// The run-time statistics of one method. Fields that are not serialized feed the descriptions in
 /// `MethodPlan`.
@@ -83,7 +96,8 @@ fn as_map<S: Serializer>(plan: &[(&'static str, String)], to: S) -> Result<S::Ok
 
 impl MethodPlan {
     /// Formats the report as text, with one item on each line.
-    fn text(&self) -> String {
+    fn text(&self, detail: Detail) -> String {
+        let is_full = detail == Detail::Full;
         let mut text = format!("{}\n", self.method);
         let mut line = |name: &str, what: &str| {
             let name = format!("{name} ");
@@ -96,10 +110,14 @@ impl MethodPlan {
             .as_ref()
             .map(|why| format!("{verdict}: {why}"));
         line("merging", why_not.as_deref().unwrap_or("yes"));
-        if let Some(last) = &self.last_batch {
+        if let Some(last) = &self.last_batch
+            && is_full
+        {
             line("last", last);
         }
-        if let Some(audits) = &self.audits {
+        if let Some(audits) = &self.audits
+            && is_full
+        {
             let all: Vec<_> = audits
                 .iter()
                 .map(|(result, n)| format!("{n} {result}"))
@@ -125,7 +143,7 @@ impl MethodPlan {
         }
         if let Some(observed) = &counts.observed {
             line("observed", &observed.line());
-            if !observed.sizes.is_empty() {
+            if is_full && !observed.sizes.is_empty() {
                 let sizes = observed.sizes.iter();
                 let sizes: Vec<_> = sizes
                     .map(|(size, n)| format!("{n} with up to {size}"))
@@ -137,9 +155,11 @@ impl MethodPlan {
                 line("refusal", &format!("the last one: {refusal}"));
             }
         }
-        self.plan
-            .iter()
-            .for_each(|(name, what)| line(policy::plan_heading(name), what));
+        for (topic, what) in &self.plan {
+            if is_full || SHARING_TOPICS.contains(topic) {
+                line(policy::plan_heading(topic), what);
+            }
+        }
         text
     }
 }
@@ -150,10 +170,16 @@ struct Route {
     route: String,
 }
 
+impl Route {
+    fn text(&self) -> String {
+        format!("{}\n  route      {}\n", self.methods.join("\n"), self.route)
+    }
+}
+
 /// The response of `/plan`.
 #[derive(Serialize)]
 struct Plans {
-    /// Why calls are currently failing: one line for each affected method, as in the log.
+    /// Why calls are currently failing: one line for each cause, with the methods that it affects.
     causes: Vec<String>,
     /// Whether the bypass is on. If so, `states` lists the rules that stay enforced.
     bypassed: bool,
@@ -172,7 +198,7 @@ struct Plans {
 }
 
 impl Plans {
-    fn text(&self) -> String {
+    fn text(&self, detail: Detail) -> String {
         let mut head = String::from_iter(self.causes.iter().map(|line| format!("cause: {line}\n")));
         head += &(self.states.join("\n") + "\n");
         head.extend(
@@ -188,15 +214,19 @@ impl Plans {
                 lines.collect::<String>()
             ));
         }
-        parts.extend(self.methods.iter().map(MethodPlan::text));
-        let route = |it: &Route| format!("{}\n  route      {}\n", it.methods.join("\n"), it.route);
-        parts.extend(self.routes.iter().map(route));
+        parts.extend(self.methods.iter().map(|method| method.text(detail)));
+        if detail == Detail::Full {
+            parts.extend(self.routes.iter().map(Route::text));
+        }
         if !self.separating_keys.is_empty() {
             let keys = self.separating_keys.iter().map(|it| format!("  {it}\n"));
             parts.push(format!(
                 "Metadata that keeps calls apart\n{}",
                 keys.collect::<String>()
             ));
+        }
+        if detail == Detail::Short {
+            parts.push("/plan?format=full has the whole plan.\n".to_owned());
         }
         parts.join("\n")
     }
@@ -229,7 +259,7 @@ fn plans(controls: &Controls, token: Option<&[u8]>) -> Plans {
         };
         let is_beyond_tuning = incidents
             .iter()
-            .any(|incident| incident.path == method.path && incident.is_beyond_tuning);
+            .any(|incident| incident.paths.contains(&method.path) && incident.is_beyond_tuning);
         // Report both reasons: a suspension for one identity must not hide the hot key of other
         // identities.
         let why_not_merging = match (held, &hot_key) {
@@ -287,10 +317,12 @@ pub(super) async fn plan(
 ) -> Response {
     let plans = plans(&controls, bearer(&headers));
     match asked.as_deref() {
-        Some("format=text") => plans.text().into_response(),
+        Some("format=text") => plans.text(Detail::Short).into_response(),
+        Some("format=full") => plans.text(Detail::Full).into_response(),
         None | Some("format=json") => Json(plans).into_response(),
         Some(other) => {
-            let why = format!("{other}: must be format=text or format=json, or nothing\n");
+            let why =
+                format!("{other}: must be format=text, format=full or format=json, or nothing\n");
             (StatusCode::BAD_REQUEST, why).into_response()
         }
     }

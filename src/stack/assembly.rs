@@ -34,8 +34,8 @@ use ferry_proxy::{
         router::{Guarded, Router},
     },
     telemetry::{
-        ForwardedMetrics, Incident, LimitMetrics, MethodMetrics, Metrics, ObservedMetrics, Recent,
-        SeparatingKey, SeparatingKeys, Traces, UnsentCalls, UnsentReport,
+        CauseLine, ForwardedMetrics, Incident, LimitMetrics, MethodLabels, MethodMetrics, Metrics,
+        ObservedMetrics, Recent, SeparatingKey, SeparatingKeys, Traces, UnsentCalls, UnsentReport,
     },
 };
 use ferry_wire::KeyUse;
@@ -63,6 +63,7 @@ pub(super) struct Assembly {
     counters: MethodCounters,
     forwarded: ForwardedMetrics,
     calls: IntCounterVec,
+    labels: MethodLabels,
     retries: IntCounterVec,
     validation_failures: IntCounterVec,
     limited_calls: IntCounterVec,
@@ -122,6 +123,7 @@ impl Assembly {
             counters: MethodCounters::new(metrics.clone()),
             forwarded: metrics.forwarded()?,
             calls: metrics.calls()?,
+            labels: MethodLabels::default(),
             retries: metrics.retries()?,
             validation_failures: metrics.validation_failures()?,
             limited_calls: metrics.limited_calls()?,
@@ -164,6 +166,7 @@ impl Assembly {
         let Lanes { services, keys, .. } = lanes;
         let plain: Vec<_> = methods.iter().map(|state| &state.method).collect();
         let requests = Arc::clone(lock(&self.unsent).requests());
+        requests.set_known_methods(&policy.known_methods);
         let is_remote = !policy.upstream.is_embedded();
         for method in &resolved.methods {
             let may_have_profile = is_remote && method.mode == Mode::Enforce;
@@ -286,6 +289,7 @@ impl Assembly {
         Ok(Dispatcher {
             router: Router::of(resolved.routes.clone(), &self.validation_failures)
                 .counting(self.calls.clone())
+                .labelling(self.labels.for_methods(&policy.known_methods))
                 .limiting(admission)
                 .guarded(guarded)
                 .reporting_to(requests)
@@ -403,20 +407,26 @@ impl Assembly {
         self.collect_unsent().totals(now())
     }
 
-    /// Logs any due warnings about unsent calls and their causes.
-    pub(super) fn warn_of_unsent(&self) {
+    /// Logs the lines that are due about failing calls, their causes and their recovery.
+    pub(super) fn log_causes(&self) {
         let mut unsent = self.collect_unsent();
-        let reports = unsent.warnings(now());
-        let causes = unsent.new_causes(now());
+        let (lines, has_causes) = (unsent.log_lines(now()), !unsent.incidents().is_empty());
         drop(unsent);
-        for warning in reports.iter().map(ToString::to_string).chain(causes) {
-            tracing::warn!("{warning}");
+        for line in lines {
+            match line {
+                CauseLine::Failing(text) => tracing::warn!("{text}"),
+                CauseLine::Recovered(text) => tracing::info!("{text}"),
+            }
+        }
+        // At a silent upstream, no batch ends, so none is slow either.
+        if !has_causes {
+            self.recent.log_recovery(now());
         }
     }
 
-    /// Returns the methods whose calls are failing now, each with the cause.
+    /// Returns the causes for which calls are failing now.
     pub(super) fn incidents(&self) -> Vec<Incident> {
-        self.collect_unsent().incidents(now())
+        self.collect_unsent().incidents()
     }
 
     /// Updates the counts of unsent calls from each shard's queue, and returns them locked.

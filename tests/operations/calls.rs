@@ -1,11 +1,12 @@
 //! Tests that the metrics and `/debug/recent` report how calls ended for their callers.
 
 use ferry_base::telemetry::names;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::support::{
     admin,
-    client::{CREATE, batch_form, grpc, old_form, with},
+    client::{CREATE, Line, batch_form, grpc, old_form, with},
+    scripted::{BY_KEY, GET, Server},
     served::Served,
     until,
     upstream::{Upstream, refusal},
@@ -54,6 +55,28 @@ async fn each_call_counts_once_by_its_status() {
     assert_eq!(calls(&served, CREATE, "failed_precondition").await, 2.0);
     assert_eq!(calls(&served, "other", "failed_precondition").await, 2.0);
     assert_eq!(total(names::CALLS).await, 6.0);
+}
+
+#[tokio::test]
+async fn an_unlisted_method_has_a_label_if_the_descriptors_have_it() {
+    let server = Server::of_records(|_, _| Ok(json!({}))).await;
+    let ferry = server.behind(&[GET, BY_KEY]).await;
+    let line = Line::open(ferry.address).await;
+    let create = "/records.Records/Create";
+    for _ in 0..2 {
+        for path in [create, "/records.Records/Invented"] {
+            line.ask(grpc(path), batch_form(&[])).await;
+        }
+        assert_eq!(admin::post(ferry.admin, "/reload", "").await.0, 200);
+    }
+    for method in [create, "other"] {
+        let label = format!(r#"method="{method}""#);
+        assert_eq!(admin::metric(ferry.admin, names::CALLS, &label).await, 2.0);
+    }
+    let (_, metrics) = admin::fetch(ferry.admin, "/metrics").await.unwrap();
+    for method in ["Invented", "CreateAll"] {
+        assert!(!metrics.contains(method), "{method} has a series");
+    }
 }
 
 #[tokio::test]

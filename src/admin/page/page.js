@@ -402,14 +402,15 @@
 
   function methods(before, after) {
     const called = values(after.series, "ferry_calls_total", "method").filter((method) => sum(after.series, "ferry_calls_total", { method }) > 0);
-    const names = called.concat(["ferry_entries_total", "ferry_observed_calls_total"].flatMap((name) => values(after.series, name, "method")));
+    const ruled = ["ferry_entries_total", "ferry_observed_calls_total"].flatMap((name) => values(after.series, name, "method"));
+    const names = called.concat(ruled);
     const all = [...new Set(names)].map((method) => {
       const of = figures(before, after, { method });
       const unbatched = rate(before, after, "ferry_entries_alone_total", { method }) + rate(before, after, "ferry_observed_calls_total", { method });
       const total = ["ferry_entries_total", "ferry_entries_alone_total", "ferry_observed_calls_total"].reduce((total, name) => total + sum(after.series, name, { method }), 0);
       const calls = Math.max(of.ended, of.carried);
       // Unbatched calls are counted by their entries.
-      return { method, of, unbatched: method === "other" ? calls : Math.min(unbatched, calls), calls, total };
+      return { method, of, unbatched: ruled.includes(method) ? Math.min(unbatched, calls) : calls, calls, total };
     }).sort((a, b) => b.calls - a.calls || b.total - a.total);
     rows("method-rows", all.map(({ method, of, unbatched, calls }) => {
       const closed = values(after.series, "ferry_batches_total", "closed_by")

@@ -26,6 +26,7 @@ use super::{admission::Ticket, caller::Caller, table::MethodRoute, turn::Turn};
 use crate::{
     clients::ClientConnection,
     forward::{ForwardedBody, OnLost, Sending},
+    http2::field,
     upstream::RemoteClient,
 };
 
@@ -147,14 +148,27 @@ impl MethodRoute {
             (None, Some(admission)) => admission.on_forwarded(),
             _ => None,
         };
+        let unlimited = self.unlimited.as_ref().filter(|_| turn.is_none());
+        let measured = unlimited.and_then(|requests| requests.on_forwarded(request.uri().path()));
         drop(self);
         let response = std::pin::pin!(to.forward(request, sending, from));
-        match (turn, forwarded) {
+        let response = match (turn, forwarded) {
             (Some(turn), _) => turn.during(response).await,
             (None, Some(forwarded)) => counted(forwarded, deadline, response).await,
             (None, None) => response.await,
+        };
+        if let Some(call) = measured
+            && begins_without_error(&response)
+        {
+            call.succeeded();
         }
+        response
     }
+}
+
+fn begins_without_error<B>(response: &Response<B>) -> bool {
+    let status = field(response.headers(), &Status::GRPC_STATUS);
+    response.status().is_success() && status.is_none_or(|code| code == "0")
 }
 
 /// Awaits `response`, and counts the `forwarded` call as in flight until the response begins, or

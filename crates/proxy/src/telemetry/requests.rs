@@ -1,9 +1,10 @@
-//! Tracks the upstream requests that hold a permit, to detect three causes of failing calls that the
+//! Tracks the upstream requests that hold a permit, to detect the causes of failing calls that the
 //! limit cannot distinguish from overload:
 //!
 //! - *silence*: requests are in flight, but the upstream answers none;
 //! - *bisection*: more than half of the requests are halves of failed batches;
-//! - *burst*: batches get RESOURCE_EXHAUSTED at a size that has never succeeded.
+//! - *burst*: batches get RESOURCE_EXHAUSTED at a size that has never succeeded;
+//! - *load*: forwarded calls or costly batches take up the upstream's time (`upstream_load.rs`).
 //!
 //! A *loss* is a call that failed behind the limit, or a request that was given up. `unsent.rs`
 //! reports the causes. They do not affect how calls are handled.
@@ -15,9 +16,14 @@ use std::{
 };
 
 use ferry_layers::internal::{lock, now};
+use ferry_policy::KnownMethods;
 use tonic::Code;
 
-use super::cause::IncidentCause;
+use super::{
+    cause::{Depth, IncidentCause, method_names},
+    forwarded_load::{ForwardedCall, ForwardedLoad},
+    upstream_load::{BatchOrigin, Delays, EndedRequest, UpstreamLoad},
+};
 
 /// The shortest silence that is reported if there were recent losses.
 const SILENCE_WITH_LOSSES: Duration = Duration::from_secs(3);
@@ -35,6 +41,8 @@ const LOSSES_COUNT_FOR: Duration = Duration::from_secs(10);
 const PERIOD: Duration = Duration::from_secs(5);
 /// The fewest requests in those two periods for which bisection is reported.
 const MIN_REQUESTS: u32 = 10;
+/// How long a loss shows that the method is still failing. It covers two polls.
+const FAILING_FOR: Duration = Duration::from_secs(1);
 
 /// The limit sends no scouts if a call takes more than one part in this number of its timeout. It
 /// then needs a profile to know what an entry costs.
@@ -45,11 +53,26 @@ const PROFILE_ADVICE: &str = "Calls take over a fifth of their timeout, which ca
 
 /// The request history of each method, by path. It outlives reloads.
 #[derive(Debug, Default)]
-pub struct Requests(Mutex<BTreeMap<String, Arc<MethodRequests>>>);
+pub struct Requests {
+    methods: Mutex<BTreeMap<String, Arc<MethodRequests>>>,
+    forwarded: ForwardedLoad,
+    known: Mutex<KnownMethods>,
+}
 
 impl Requests {
     pub(crate) fn of(&self, path: &str) -> Arc<MethodRequests> {
-        Arc::clone(lock(&self.0).entry(path.to_owned()).or_default())
+        Arc::clone(lock(&self.methods).entry(path.to_owned()).or_default())
+    }
+
+    /// Records that a call of the method with this `path` is being sent without a permit.
+    pub(crate) fn on_forwarded(&self, path: &str) -> Option<ForwardedCall> {
+        self.forwarded.on_sent(path)
+    }
+
+    /// Sets the methods of the policy's descriptors. A stream cannot be limited, so no cause names
+    /// one.
+    pub fn set_known_methods(&self, known: &KnownMethods) {
+        lock(&self.known).clone_from(known);
     }
 
     /// Records whether the method with this `path` could have a profile, but has none.
@@ -57,27 +80,43 @@ impl Requests {
         lock(&self.of(path).0).lacks_profile = lacks_profile;
     }
 
-    /// Returns the advice for the method with this `path`, whose calls fail because of `cause`.
-    pub(super) fn advice(&self, path: &str, cause: IncidentCause) -> String {
-        if lock(&self.of(path).0).needs_profile() {
+    /// Returns the advice for the methods at `paths`, whose calls fail because of `cause`.
+    pub(super) fn advice(&self, paths: &[&str], cause: &IncidentCause) -> String {
+        let needs_profile = |path: &&str| lock(&self.of(path).0).needs_profile();
+        // Under others' load, slow calls do not show that the method is slow.
+        if cause.depth() != Depth::Load && paths.iter().any(needs_profile) {
             format!("{}. {PROFILE_ADVICE}", cause.advice())
         } else {
-            cause.advice().to_owned()
+            cause.advice()
         }
     }
 
-    /// Returns `cause` and its advice as one line, for the method with this `path`.
-    pub(super) fn line(&self, path: &str, cause: IncidentCause) -> String {
-        let method = path.trim_start_matches('/');
-        format!("{method}: {cause}. {}", self.advice(path, cause))
+    /// Returns `cause` and its advice as one line, for the methods at `paths`.
+    pub(super) fn line(&self, paths: &[&str], cause: &IncidentCause) -> String {
+        let (methods, advice) = (method_names(paths), self.advice(paths, cause));
+        format!("{methods}: {cause}. {advice}")
+    }
+
+    /// Returns whether the method with this `path` is failing at this moment. Its cause may outlast
+    /// that by several seconds.
+    pub(super) fn is_failing(&self, path: &str, now: Instant) -> bool {
+        lock(&self.of(path).0).is_failing(now)
     }
 
     /// Returns the current cause for each method that has one, by path.
     pub(super) fn causes(&self, now: Instant) -> BTreeMap<String, IncidentCause> {
+        self.forwarded.forget_idle(now);
+        let known = lock(&self.known).clone();
+        let backlog = self.forwarded.backlog(|path| !known.is_streaming(path));
+        let methods = lock(&self.methods);
+        let mut load = UpstreamLoad::new(backlog, self.forwarded.last_success());
+        for (path, method) in &*methods {
+            load.add(path, &lock(&method.0).delays, now);
+        }
         let cause = |(path, method): (&String, &Arc<MethodRequests>)| {
-            Some((path.clone(), lock(&method.0).cause(now)?))
+            Some((path.clone(), lock(&method.0).cause_under(&load, now)?))
         };
-        lock(&self.0).iter().filter_map(cause).collect()
+        methods.iter().filter_map(cause).collect()
     }
 }
 
@@ -107,7 +146,8 @@ impl MethodRequests {
         OpenRequest {
             method: Arc::clone(self),
             sent,
-            is_answered: false,
+            batch: None,
+            code: Code::Cancelled,
         }
     }
 
@@ -135,6 +175,11 @@ impl MethodRequests {
     pub(crate) fn on_lost(&self, now: Instant) {
         lock(&self.0).lost_at = Some(now);
     }
+
+    /// Records that calls have failed behind the limit, and not just because a caller has left.
+    pub(super) fn on_starved(&self, now: Instant) {
+        lock(&self.0).delays.on_starved(now);
+    }
 }
 
 /// A request in flight. If it is dropped without [`end`](Self::end), it counts as given up.
@@ -142,25 +187,45 @@ impl MethodRequests {
 pub(crate) struct OpenRequest {
     method: Arc<MethodRequests>,
     sent: Instant,
-    is_answered: bool,
+    /// Set if the request is a batch's first attempt.
+    batch: Option<BatchOrigin>,
+    code: Code,
 }
 
 impl OpenRequest {
+    /// Marks the request as the first attempt of `batch`.
+    pub(crate) const fn of_batch(mut self, batch: BatchOrigin) -> Self {
+        self.batch = Some(batch);
+        self
+    }
+
     /// Ends the request with `code`. After a timeout or a cancellation, it counts as given up
     /// instead of answered.
     pub(crate) fn end(mut self, code: Code) {
-        self.is_answered = !matches!(code, Code::Cancelled | Code::DeadlineExceeded);
+        self.code = code;
     }
 }
 
 impl Drop for OpenRequest {
     fn drop(&mut self) {
         let now = now();
+        let took = now - self.sent;
+        let is_given_up = matches!(self.code, Code::Cancelled | Code::DeadlineExceeded);
         let mut history = lock(&self.method.0);
-        if self.is_answered {
-            history.on_answered(now, now - self.sent);
-        } else {
+        if is_given_up {
             history.on_given_up(now);
+        } else {
+            history.on_answered(now, took);
+        }
+        // An error's latency shows nothing, since the upstream may have skipped the work.
+        if is_given_up || self.code == Code::Ok {
+            let timeout = history.timeout;
+            let request = EndedRequest {
+                batch: self.batch,
+                took,
+                has_succeeded: !is_given_up,
+            };
+            history.delays.on_ended(now, request, timeout);
         }
     }
 }
@@ -191,6 +256,7 @@ struct History {
     accepted: Size,
     /// The latest shared batch that exceeded `accepted` and got RESOURCE_EXHAUSTED, and when it did.
     exhausted: Option<(Size, Instant)>,
+    delays: Delays,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -269,6 +335,30 @@ impl History {
         self.lost_at.is_some_and(|at| now < at + LOSSES_COUNT_FOR)
     }
 
+    fn is_failing(&self, now: Instant) -> bool {
+        let latest = self.lost_at.max(self.exhausted.map(|(_, at)| at));
+        let is_silent = self.open > 0 && self.silent_for >= SILENCE_WITH_LOSSES;
+        is_silent || latest.is_some_and(|at| now < at + FAILING_FOR)
+    }
+
+    /// Returns the method's cause. The upstream's `load` can explain a silence, and then replaces
+    /// it.
+    fn cause_under(&mut self, load: &UpstreamLoad, now: Instant) -> Option<IncidentCause> {
+        let own = self.cause(now);
+        self.delays.on_diagnosis(load, self.silent_for);
+        let is_starved = match own {
+            Some(IncidentCause::Bisection { .. }) => false,
+            Some(IncidentCause::Silence(_)) => true,
+            _ => self.delays.is_starved(now),
+        };
+        if is_starved {
+            load.explain(&self.delays, self.silent_for, now).or(own)
+        } else {
+            own
+        }
+    }
+
+    /// Returns the cause that the method's own requests show.
     fn cause(&mut self, now: Instant) -> Option<IncidentCause> {
         self.advance(now);
         let has_losses = self.has_losses(now);
@@ -370,7 +460,7 @@ mod tests {
             method.on_batch(SECOND);
             lock(&method.0).on_sent(now(), None);
             lock(&method.0).on_answered(now(), latency * SECOND);
-            let line = requests.line("/a.B/C", IncidentCause::Silence(SECOND));
+            let line = requests.line(&["/a.B/C"], &IncidentCause::Silence(SECOND));
             let command = "ferry verify --upstream STAGING_URL --write";
             assert_eq!(line.contains(command), is_advised, "{line}");
         }

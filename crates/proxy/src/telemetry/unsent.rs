@@ -8,37 +8,31 @@
 
 use std::{
     collections::BTreeMap,
-    fmt,
-    mem::{Discriminant, discriminant},
     sync::Arc,
     time::{Duration, Instant},
 };
 
 use ferry_layers::{
-    internal::{Diagnosis, LimitViewExt as _, Queue, Unsent},
+    internal::{Diagnosis, LimitViewExt as _, Queue},
     limit::LimitView,
 };
-use serde::Serialize;
 
 use super::{
     Requests, UNBATCHED_SUFFIX,
-    cause::{Depth, IncidentCause},
+    cause::{CAUSE_LASTS, Depth, IncidentCause},
+    cause_log::{CauseLine, CauseLog, Sign},
+    unsent_report::{Losses, Lost, UnsentReport},
 };
 
-/// Minimum time between two warnings about one kind of call.
-const WARN_EVERY: Duration = Duration::from_secs(10);
-/// How long a warning is delayed after its first failed call, so that an outage can be recognized
+/// How long failed calls are gathered before they are reported, so that an outage can be recognized
 /// as the cause.
 const GATHER_FOR: Duration = Duration::from_millis(500);
-/// How long a warning is current. The margin lets the next warning about unsent calls come first.
-const WARNING_LASTS: Duration = WARN_EVERY.saturating_add(GATHER_FOR.saturating_mul(2));
-/// The fewest cancellations within [`WARN_EVERY`] that cause a warning without other failures.
+/// The fewest cancellations within [`CANCELLED_WITHIN`] that are reported without other failures.
 /// Callers also leave for reasons of their own.
 const MIN_CANCELLED: u64 = 5;
-
-/// How long a cause still applies after it was last seen. Calls that waited through a stall still
-/// fail just after it ends.
-const CAUSE_LASTS: Duration = Duration::from_secs(3);
+const CANCELLED_WITHIN: Duration = Duration::from_secs(10);
+/// A cause that is found within this time after a kind's last failed call also explains that call.
+const EXPLAINED_WITHIN: Duration = Duration::from_secs(10);
 
 /// The counts and causes of all methods' unsent calls. It outlives reloads.
 #[derive(Debug, Default)]
@@ -48,33 +42,21 @@ pub struct UnsentCalls {
     /// The current cause for each method whose calls are failing, by path. `diagnose` derives it, and
     /// the log, `/plan` and the live page read it.
     causes: BTreeMap<String, IncidentCause>,
-    /// For each method's path, when the log last reported a cause, and which cause.
-    named: BTreeMap<String, (Instant, Discriminant<IncidentCause>)>,
+    /// The latest cause that each method's requests have shown, and when they did, by path. Calls that
+    /// expire in the queue may be counted only after it has ended.
+    shown: BTreeMap<String, (Instant, IncidentCause)>,
+    log: CauseLog,
 }
 
-/// The reason why a method's calls are failing now.
+/// One reason why calls are failing now.
 #[derive(Clone, Debug)]
 pub struct Incident {
-    /// The method's path.
-    pub path: String,
-    /// The method's name, the cause and the advice, as one line.
+    /// The paths of the methods whose calls fail.
+    pub paths: Vec<String>,
+    /// The methods' names, the cause and the advice, as one line.
     pub line: String,
-    /// Whether no setting of the window or the limit can help.
+    /// Whether neither a linger nor a setting of the limit can help.
     pub is_beyond_tuning: bool,
-}
-
-/// The numbers of calls that failed behind the limit.
-#[derive(Clone, Copy, Debug, Default)]
-struct Lost {
-    unsent: Unsent,
-    late: u64,
-}
-
-impl Lost {
-    fn add(&mut self, more: Self) {
-        self.unsent += more.unsent;
-        self.late += more.late;
-    }
 }
 
 /// The history of one kind of call.
@@ -87,35 +69,14 @@ struct Record {
     cause: IncidentCause,
     /// When `cause` was last seen.
     cause_seen: Instant,
-    /// The calls for the next warning, and when the first of them was added.
+    /// The calls that the log has not been given yet, and when the first of them was added.
     pending: Option<(Lost, Instant)>,
-    /// The time and the cause of the last warning.
-    warned: Option<(Instant, IncidentCause)>,
-}
-
-/// A report of one method's unsent calls, with the limit's state when the latest of them were
-/// collected.
-#[derive(Clone, Debug, Serialize)]
-pub struct UnsentReport {
-    method: String,
-    /// Whether the report is about the method's `limited` calls, which have a limit of their own.
-    limited: bool,
-    shed: u64,
-    expired: u64,
-    cancelled: u64,
-    /// Calls that were sent too late. Unlike the unsent calls, they may have been applied.
-    sent_late: u64,
-    seconds_ago: u64,
-    limit: u32,
-    in_flight: u32,
-    least_latency_seconds: Option<f64>,
-    present_latency_seconds: Option<f64>,
-    cause: String,
-    advice: String,
+    /// When the log was last given calls.
+    reported: Option<Instant>,
 }
 
 impl UnsentCalls {
-    /// How often to call [`collect`](Self::collect) and [`warnings`](Self::warnings).
+    /// How often to call [`collect`](Self::collect) and [`log_lines`](Self::log_lines).
     pub const POLL_EVERY: Duration = GATHER_FOR;
 
     /// Returns the history to which the pipeline and the routes report their upstream requests.
@@ -137,7 +98,6 @@ impl UnsentCalls {
                 bottleneck: diagnosis.bottleneck,
                 may_declare_alone: limit.may_declare_alone(),
             };
-            self.requests.of(path_of(&kind.name)).on_lost(now);
             self.add(now, kind.name, calls, diagnosis, cause);
         }
         for kind in queue.waiting_kinds() {
@@ -150,19 +110,24 @@ impl UnsentCalls {
     fn diagnose(&mut self, now: Instant) {
         // What the requests show replaces the limit as the cause, since the limit only reacts to it.
         self.causes = self.requests.causes(now);
+        for (path, cause) in &self.causes {
+            self.shown.insert(path.clone(), (now, cause.clone()));
+        }
         for (kind, record) in &mut self.by_kind {
-            if let Some(cause) = self.causes.get(path_of(kind))
-                && now < record.latest + WARN_EVERY
+            if let Some(cause) = self.causes.get_mut(path_of(kind))
+                && now < record.latest + EXPLAINED_WITHIN
             {
-                record.on_cause(now, *cause);
+                record.on_cause(now, cause.clone());
+                cause.clone_from(&record.cause);
             }
         }
         for (kind, record) in &self.by_kind {
-            if let Some((at, cause @ IncidentCause::Limit { .. })) = record.warned
-                && now < at + WARNING_LASTS
-                && now < record.latest + CAUSE_LASTS
-            {
-                self.causes.entry(path_of(kind).to_owned()).or_insert(cause);
+            // The other causes end with their evidence, as a silence does with the first answer.
+            let outlasts_evidence = matches!(record.cause, IncidentCause::Limit { .. })
+                || record.cause.depth() == Depth::Load;
+            if outlasts_evidence && record.reported.is_some_and(|at| now < at + CAUSE_LASTS) {
+                let cause = self.causes.entry(path_of(kind).to_owned());
+                cause.or_insert_with(|| record.cause.clone());
             }
         }
     }
@@ -175,73 +140,91 @@ impl UnsentCalls {
         diagnosis: Diagnosis,
         cause: IncidentCause,
     ) {
+        let requests = self.requests.of(path_of(&kind));
+        requests.on_lost(now);
+        let shown = self.shown.get(path_of(&kind));
         let record = self.by_kind.entry(kind).or_insert(Record {
             total: Lost::default(),
-            cause,
+            cause: cause.clone(),
             cause_seen: now,
             latest: now,
             diagnosis,
             pending: None,
-            warned: None,
+            reported: None,
         });
         record.total.add(calls);
+        if let Some((at, shown)) = shown
+            && now < *at + CAUSE_LASTS
+        {
+            record.on_cause(*at, shown.clone());
+        }
         record.on_cause(now, cause);
         record.latest = now;
         record.diagnosis = diagnosis;
         let (pending, _) = record.pending.get_or_insert((Lost::default(), now));
         pending.add(calls);
+        if is_significant(*pending) {
+            requests.on_starved(now);
+        }
     }
 
-    /// Returns the warnings that are due. Each counts the calls since the previous warning for its
-    /// kind.
-    pub fn warnings(&mut self, now: Instant) -> Vec<UnsentReport> {
-        let mut warnings = Vec::new();
+    /// Returns the lines that the log is due after the last [`collect`](Self::collect).
+    pub fn log_lines(&mut self, now: Instant) -> Vec<CauseLine> {
+        let mut signs = Vec::new();
         for (kind, record) in &mut self.by_kind {
             if let Some(calls) = record.take_due(now) {
-                warnings.push(record.report(now, kind, calls, &self.requests));
-                let named = (now, discriminant(&record.cause));
-                self.named.insert(path_of(kind).to_owned(), named);
+                signs.push(Sign {
+                    path: path_of(kind).to_owned(),
+                    cause: record.cause.clone(),
+                    losses: Some(record.losses(kind, calls)),
+                });
             }
         }
-        warnings
-    }
-
-    /// Returns a warning for each method whose requests showed a cause at the last
-    /// [`collect`](Self::collect), unless the log has reported that cause recently.
-    pub fn new_causes(&mut self, now: Instant) -> Vec<String> {
-        let mut lines = Vec::new();
         for (path, cause) in &self.causes {
-            let is_named = self.named.get(path).is_some_and(|(at, named)| {
-                *named == discriminant(cause) && now < *at + WARNING_LASTS
-            });
-            // `warnings` reports the limit, together with its numbers.
-            if !is_named && !matches!(cause, IncidentCause::Limit { .. }) {
-                lines.push(self.requests.line(path, *cause));
-                self.named.insert(path.clone(), (now, discriminant(cause)));
+            // The limit is reported only together with the calls that it has failed.
+            if !matches!(cause, IncidentCause::Limit { .. }) && self.requests.is_failing(path, now)
+            {
+                signs.push(Sign {
+                    path: path.clone(),
+                    cause: cause.clone(),
+                    losses: None,
+                });
             }
         }
-        lines
+        let has_cause = |path: &str| self.causes.contains_key(path);
+        self.log.on_poll(now, &signs, has_cause, &self.requests)
     }
 
-    /// Returns the methods whose calls were failing at the last [`collect`](Self::collect), each with
-    /// the cause that the log reports.
+    /// Returns the causes for which calls were failing at the last [`collect`](Self::collect), each
+    /// of them once.
     #[must_use]
-    pub fn incidents(&self, _now: Instant) -> Vec<Incident> {
-        let incident = |(path, cause): (&String, &IncidentCause)| Incident {
-            line: self.requests.line(path, *cause),
-            is_beyond_tuning: cause.depth() > Depth::Limit,
-            path: path.clone(),
-        };
-        self.causes.iter().map(incident).collect()
+    pub fn incidents(&self) -> Vec<Incident> {
+        let mut incidents = Vec::new();
+        let mut rest = Vec::from_iter(&self.causes);
+        while let Some(&(_, first)) = rest.first() {
+            let alike = Vec::from_iter(rest.extract_if(.., |(_, cause)| cause.is_like(first)));
+            let paths = Vec::from_iter(alike.iter().map(|(path, _)| path.as_str()));
+            let cause = IncidentCause::common(alike.iter().map(|(_, cause)| *cause));
+            incidents.push(Incident {
+                line: self.requests.line(&paths, cause.unwrap_or(first)),
+                is_beyond_tuning: first.depth() > Depth::Limit,
+                paths: paths.into_iter().map(String::from).collect(),
+            });
+        }
+        incidents
     }
 
     /// Returns a report for each kind of call, with its totals since ferry started.
     #[must_use]
     pub fn totals(&self, now: Instant) -> Vec<UnsentReport> {
-        let records = self.by_kind.iter();
-        records
-            .map(|(kind, record)| record.report(now, kind, record.total, &self.requests))
-            .collect()
+        let report = |(kind, record): (&String, &Record)| {
+            let paths = [path_of(kind)];
+            let losses = record.losses(kind, record.total);
+            let age = now.saturating_duration_since(record.latest);
+            let advice = self.requests.advice(&paths, &record.cause);
+            UnsentReport::new(&paths, losses, age, &record.cause, advice)
+        };
+        self.by_kind.iter().map(report).collect()
     }
 }
 
@@ -256,43 +239,36 @@ impl Record {
         }
     }
 
-    /// Takes the pending calls if a warning about them is due.
+    /// Takes the pending calls if they are due to be reported.
     fn take_due(&mut self, now: Instant) -> Option<Lost> {
         let (calls, since) = self.pending?;
-        let unsent = calls.unsent;
-        if unsent.shed + unsent.expired + calls.late == 0 && unsent.cancelled < MIN_CANCELLED {
-            if now >= since + WARN_EVERY {
+        if !is_significant(calls) {
+            if now >= since + CANCELLED_WITHIN {
                 self.pending = None;
             }
             return None;
         }
-        if now < since + GATHER_FOR || self.warned.is_some_and(|(at, _)| now < at + WARN_EVERY) {
+        if now < since + GATHER_FOR {
             return None;
         }
         self.pending = None;
-        self.warned = Some((now, self.cause));
+        self.reported = Some(now);
         Some(calls)
     }
 
-    fn report(&self, now: Instant, kind: &str, calls: Lost, requests: &Requests) -> UnsentReport {
-        let path = path_of(kind);
-        let latencies = self.diagnosis.latencies;
-        UnsentReport {
-            method: path.trim_start_matches('/').to_owned(),
-            limited: path != kind,
-            shed: calls.unsent.shed,
-            expired: calls.unsent.expired,
-            cancelled: calls.unsent.cancelled,
-            sent_late: calls.late,
-            seconds_ago: now.saturating_duration_since(self.latest).as_secs(),
-            limit: self.diagnosis.limit,
-            in_flight: self.diagnosis.in_flight,
-            least_latency_seconds: latencies.map(|known| known.least.as_secs_f64()),
-            present_latency_seconds: latencies.map(|known| known.present.as_secs_f64()),
-            cause: self.cause.to_string(),
-            advice: requests.advice(path, self.cause),
+    fn losses(&self, kind: &str, calls: Lost) -> Losses {
+        Losses {
+            calls,
+            are_limited: kind.ends_with(UNBATCHED_SUFFIX),
+            diagnosis: self.diagnosis,
         }
     }
+}
+
+/// Returns whether `calls` are more than a few callers who have left.
+const fn is_significant(calls: Lost) -> bool {
+    let cancelled = calls.unsent.cancelled;
+    calls.total() > cancelled || cancelled >= MIN_CANCELLED
 }
 
 /// Returns the path of the method that a `kind` of call belongs to.
@@ -300,58 +276,9 @@ fn path_of(kind: &str) -> &str {
     kind.trim_end_matches(UNBATCHED_SUFFIX)
 }
 
-impl fmt::Display for UnsentReport {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self {
-            method,
-            shed,
-            expired,
-            cancelled,
-            sent_late,
-            seconds_ago,
-            limit,
-            in_flight,
-            ..
-        } = self;
-        let calls = if self.limited {
-            "limited calls"
-        } else {
-            "calls"
-        };
-        write!(f, "{method}: {}", self.cause)?;
-        if shed + expired + cancelled > 0 {
-            write!(
-                f,
-                "; {calls} failed unsent behind ferry's limit: {shed} shed, {expired} expired, \
-                 {cancelled} cancelled"
-            )?;
-        }
-        if *sent_late > 0 {
-            write!(
-                f,
-                "; {sent_late} {calls} were sent too late and may have been applied"
-            )?;
-        }
-        write!(
-            f,
-            ", the last {seconds_ago} s ago. Limit {limit}, {in_flight} in flight, "
-        )?;
-        match self.least_latency_seconds.zip(self.present_latency_seconds) {
-            Some((least, present)) => write!(
-                f,
-                "least latency {:.1} ms, present latency {:.1} ms",
-                least * 1e3,
-                present * 1e3
-            )?,
-            None => f.write_str("latency unknown")?,
-        }
-        write!(f, ". {}", self.advice)
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use ferry_layers::internal::{Bottleneck, Latencies};
+    use ferry_layers::internal::{Bottleneck, Latencies, Unsent};
 
     use super::*;
 
@@ -370,12 +297,18 @@ mod tests {
         may_declare_alone: true,
     };
 
-    /// Returns the warnings from two minutes of polls. During the first minute, `calls` are added
-    /// at every `nth` poll.
-    fn warnings(calls: Unsent, nth: u32) -> Vec<UnsentReport> {
+    const SHED: Unsent = Unsent {
+        shed: 3,
+        expired: 0,
+        cancelled: 0,
+    };
+
+    /// Returns the log's lines from two minutes of polls, each with its second. During the first
+    /// minute, `calls` are added to two methods at every `nth` poll.
+    fn log(calls: Unsent, nth: u32) -> Vec<(u32, CauseLine)> {
         let mut unsent = UnsentCalls::default();
         let began = ferry_layers::internal::now();
-        let mut warnings = Vec::new();
+        let mut lines = Vec::new();
         for poll in 0..240 {
             let now = began + poll * UnsentCalls::POLL_EVERY;
             if poll < 120 && poll % nth == 0 {
@@ -384,34 +317,77 @@ mod tests {
                     late: 0,
                 };
                 unsent.add(now, "/s.S/M".into(), calls, LOW, ESTIMATE);
+                unsent.add(now, "/s.S/N".into(), calls, LOW, ESTIMATE);
             }
-            warnings.extend(unsent.warnings(now));
+            unsent.diagnose(now);
+            assert!(unsent.incidents().len() <= 1);
+            lines.extend(
+                unsent
+                    .log_lines(now)
+                    .into_iter()
+                    .map(|line| (poll / 2, line)),
+            );
         }
-        warnings
+        lines
+    }
+
+    fn first_warning(unsent: &mut UnsentCalls, now: Instant) -> String {
+        match unsent.log_lines(now).remove(0) {
+            CauseLine::Failing(text) => text,
+            other => panic!("{other:?}"),
+        }
     }
 
     #[test]
-    fn few_warnings_count_every_call() {
-        let warnings = warnings(
-            Unsent {
-                shed: 3,
-                ..Unsent::default()
-            },
-            1,
-        );
-        assert_eq!(warnings.len(), 7);
-        assert_eq!(warnings.iter().map(|report| report.shed).sum::<u64>(), 360);
-        let text = warnings[0].to_string();
+    fn a_lasting_cause_is_logged_at_growing_intervals_and_at_its_end() {
+        let lines = log(SHED, 1);
+        let seconds = Vec::from_iter(lines.iter().map(|(second, _)| *second));
+        assert_eq!(seconds, [0, 10, 30, 64]);
+        let [
+            (_, CauseLine::Failing(first)),
+            ..,
+            (_, CauseLine::Recovered(last)),
+        ] = &lines[..]
+        else {
+            panic!("{lines:?}");
+        };
         for words in [
-            "6 shed",
+            "s.S/M, s.S/N: more calls arrive",
+            "12 shed",
             "Limit 1,",
             "least latency 1.0 ms, present latency 500.0 ms",
             "idle workers",
             "limit.min",
             "serial server",
         ] {
-            assert!(text.contains(words), "{words}: {text}");
+            assert!(first.contains(words), "{words}: {first}");
         }
+        assert!(
+            last.starts_with("s.S/M, s.S/N: recovered after 59 s"),
+            "{last}"
+        );
+        assert!(last.ends_with(": 720"), "{last}");
+    }
+
+    #[test]
+    fn a_method_that_fails_for_a_new_cause_has_not_recovered() {
+        let (mut unsent, began) = (UnsentCalls::default(), ferry_layers::internal::now());
+        let calls = Lost {
+            unsent: SHED,
+            late: 0,
+        };
+        let mut lines = Vec::new();
+        for poll in 0..60 {
+            let now = began + poll * UnsentCalls::POLL_EVERY;
+            let cause = match poll {
+                0..4 => ESTIMATE,
+                _ => IncidentCause::Burst { entries: 9 },
+            };
+            unsent.add(now, "/s.S/M".into(), calls, LOW, cause);
+            lines.extend(unsent.log_lines(now));
+        }
+        let failing = |line: &CauseLine| matches!(line, CauseLine::Failing(_));
+        assert!(lines.len() == 3 && lines.iter().all(failing), "{lines:?}");
     }
 
     #[test]
@@ -422,7 +398,7 @@ mod tests {
             ..Lost::default()
         };
         unsent.add(now, "/s.S/M".into(), calls, LOW, ESTIMATE);
-        let text = unsent.warnings(now + GATHER_FOR)[0].to_string();
+        let text = first_warning(&mut unsent, now + GATHER_FOR);
         assert!(
             text.contains("; 7 calls were sent too late") && !text.contains("0 shed"),
             "{text}"
@@ -437,17 +413,13 @@ mod tests {
             ..Lost::default()
         };
         unsent.add(now, "/s.S/M".into(), calls, LOW, ESTIMATE);
-        let warning = unsent.warnings(now + GATHER_FOR)[0].to_string();
+        let warning = first_warning(&mut unsent, now + GATHER_FOR);
         let start = format!("s.S/M: {ESTIMATE}");
         assert!(warning.starts_with(&start), "{warning}");
         unsent.diagnose(now + GATHER_FOR);
-        assert!(
-            unsent.incidents(now + GATHER_FOR)[0]
-                .line
-                .starts_with(&start)
-        );
-        unsent.diagnose(now + 2 * WARN_EVERY);
-        assert!(unsent.incidents(now + 2 * WARN_EVERY).is_empty());
+        assert!(unsent.incidents()[0].line.starts_with(&start));
+        unsent.diagnose(now + 2 * CAUSE_LASTS);
+        assert!(unsent.incidents().is_empty());
     }
 
     #[test]
@@ -462,13 +434,30 @@ mod tests {
             "/s.S/M".into(),
             calls,
             LOW,
-            IncidentCause::Silence(WARN_EVERY),
+            IncidentCause::Silence(EXPLAINED_WITHIN),
         );
-        for (later, words) in [(GATHER_FOR, "answered nothing"), (WARN_EVERY, "limit.min")] {
+        for (later, words) in [
+            (GATHER_FOR, "answered nothing"),
+            (EXPLAINED_WITHIN, "limit.min"),
+        ] {
             unsent.add(now + later, "/s.S/M".into(), calls, LOW, ESTIMATE);
             let text = unsent.totals(now + later)[0].to_string();
             assert!(text.contains(words), "{text}");
         }
+    }
+
+    #[test]
+    fn the_first_calls_that_fail_just_after_a_cause_are_counted_under_it() {
+        let (mut unsent, now) = (UnsentCalls::default(), ferry_layers::internal::now());
+        let silence = IncidentCause::Silence(CAUSE_LASTS);
+        unsent.shown.insert("/s.S/M".into(), (now, silence));
+        let calls = Lost {
+            unsent: SHED,
+            late: 0,
+        };
+        unsent.add(now + GATHER_FOR, "/s.S/M".into(), calls, LOW, ESTIMATE);
+        let text = first_warning(&mut unsent, now + 2 * GATHER_FOR);
+        assert!(text.contains("answered nothing"), "{text}");
     }
 
     #[test]
@@ -477,7 +466,7 @@ mod tests {
             cancelled: 1,
             ..Unsent::default()
         };
-        assert!(warnings(one, 10).is_empty());
-        assert!(!warnings(one, 1).is_empty());
+        assert!(log(one, 10).is_empty());
+        assert!(!log(one, 1).is_empty());
     }
 }
