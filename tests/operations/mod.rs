@@ -2,6 +2,7 @@
 
 mod bypass;
 mod calls;
+mod causes;
 mod command_line;
 mod debug_log;
 mod deploy;
@@ -11,6 +12,7 @@ mod memory;
 mod pace;
 mod page;
 mod prometheus;
+mod rule_changes;
 mod scrape;
 mod socket_handover;
 mod start_and_drain;

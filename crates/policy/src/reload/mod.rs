@@ -6,6 +6,7 @@
 //! force, and the log and the admin pages report why. A call finishes under the policy that
 //! accepted it, since a swap replaces the dispatcher only for later calls.
 
+mod changes;
 mod identity;
 mod releases;
 mod restart_only;
@@ -331,15 +332,33 @@ impl ReloadablePolicy {
         reload
     }
 
+    /// Returns the selector of the rule in force for the method `name`, which may omit its service.
+    ///
+    /// # Errors
+    /// Fails unless exactly one rule has that name.
+    pub fn selector_named(&self, name: &str) -> Result<String, String> {
+        let (policy, name) = (self.policy(), spelling::selector(name));
+        let known = Vec::from_iter(policy.methods.iter().map(|method| &method.path[1..]));
+        let mut named = known.clone();
+        named.retain(|known| *known == name || known.rsplit('/').next() == Some(&name));
+        let problem = match named[..] {
+            [selector] => return Ok(selector.to_owned()),
+            [] if known.is_empty() => "no rule is in force; /plan shows refused ones".to_owned(),
+            [] => format!("must be one of the policy's: {}", known.join(", ")),
+            _ => format!("must name its service: {}", named.join(" or ")),
+        };
+        Err(format!("method \"{name}\": {problem}"))
+    }
+
     /// Overrides the mode of one method in the current policy, until the policy file's text
-    /// changes.
+    /// changes. The `selector` may omit its service.
     ///
     /// # Errors
     /// Fails if the policy has no such method, if an incomplete rule would be enforced, or if the
     /// changed policy cannot be put into force.
     pub async fn switch(&self, selector: &str, mode: Mode) -> Result<(), String> {
         let _turn = self.turn.lock().await;
-        let selector = &spelling::selector(selector);
+        let selector = &self.selector_named(selector)?;
         let mut policy = Policy::clone(&self.policy());
         if mode == Mode::Enforce
             && let Some(why) = policy.incompleteness(&format!("/{selector}"))
@@ -347,18 +366,8 @@ impl ReloadablePolicy {
             return Err(why);
         }
         let mut methods = policy.methods.iter_mut();
-        let Some(method) = methods.find(|method| method.path[1..] == *selector) else {
-            if policy.methods.is_empty() {
-                return Err(format!(
-                    "method \"{selector}\": no rule is in force; /plan shows refused ones"
-                ));
-            }
-            let known: Vec<_> = policy.methods.iter().map(|m| &m.path[1..]).collect();
-            return Err(format!(
-                "method \"{selector}\": must be one of the policy's: {}",
-                known.join(", ")
-            ));
-        };
+        let method = methods.find(|method| method.path[1..] == *selector);
+        let method = method.expect("the policy changes only during a turn");
         let before = std::mem::replace(&mut method.mode, mode).name();
         (self.install)(&policy).map_err(|why| policy.redact(&why))?;
         self.in_force.store(Arc::new(policy));
@@ -418,6 +427,9 @@ impl ReloadablePolicy {
             *lock(&self.releases) = Releases::default();
         }
         self.in_force.store(Arc::new(new));
+        for change in changes::describe(&old, &self.policy()) {
+            tracing::info!("{change}");
+        }
         log_warnings(&old, &self.policy());
         Ok(())
     }
