@@ -84,7 +84,7 @@ impl FailureLog {
             held.is_watched = false;
             if let entries @ 1.. = std::mem::take(&mut held.entries) {
                 let (method, told) = (&*self.method, &*held.told);
-                tracing::info!(method, entries, told, "calls failed before the recovery");
+                tracing::info!(method, entries, told, "calls failed earlier");
             }
             return;
         }
