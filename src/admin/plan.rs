@@ -2,11 +2,11 @@
 //! unbatched, and what batching would have done for observed methods. The response is JSON. With
 //! `?format=text`, it is each method's state as plain text, and `?format=full` adds the whole plan.
 
-use std::{collections::BTreeMap, fmt::Write as _, sync::Arc};
+use std::{collections::BTreeMap, fmt::Write as _, net::SocketAddr, sync::Arc};
 
 use axum::{
     Json,
-    extract::{RawQuery, State},
+    extract::{ConnectInfo, RawQuery, State},
     http::{HeaderMap, StatusCode},
     response::{IntoResponse, Response},
 };
@@ -18,7 +18,7 @@ use ferry_proxy::{
 };
 use serde::{Serialize, Serializer};
 
-use super::controls::{Controls, Shared, bearer};
+use super::controls::{Controls, Shared};
 
 /// The topics of a method's plan that say which calls may share a batch. The short text shows them,
 /// since they are reasons why calls do not merge.
@@ -232,12 +232,8 @@ impl Plans {
     }
 }
 
-fn plans(controls: &Controls, token: Option<&[u8]>) -> Plans {
+fn plans(controls: &Controls, may_see_data: bool) -> Plans {
     let policy = controls.live.policy();
-    // An upstream's error text may contain a caller's data. If an admin token is configured, show
-    // that text only to clients that present the token.
-    let secret = policy.admin_token.as_ref();
-    let may_see_data = secret.is_none_or(|secret| token.is_some_and(|token| secret.is(token)));
     let separating_keys = (controls.separating)();
     let bypassed = (controls.bypass)(&policy);
     let incidents = (controls.incidents)();
@@ -312,10 +308,13 @@ fn plans(controls: &Controls, token: Option<&[u8]>) -> Plans {
 
 pub(super) async fn plan(
     State(controls): State<Shared>,
+    ConnectInfo(caller): ConnectInfo<SocketAddr>,
     RawQuery(asked): RawQuery,
     headers: HeaderMap,
 ) -> Response {
-    let plans = plans(&controls, bearer(&headers));
+    // An upstream's error text may contain a caller's data, so it is restricted as a change is.
+    let may_see_data = controls.admits(caller, &headers);
+    let plans = plans(&controls, may_see_data);
     match asked.as_deref() {
         Some("format=text") => plans.text(Detail::Short).into_response(),
         Some("format=full") => plans.text(Detail::Full).into_response(),

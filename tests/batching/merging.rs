@@ -193,10 +193,7 @@ async fn an_upstream_is_called_by_its_own_name_where_the_policy_ignores_hosts() 
 #[tokio::test]
 async fn metadata_of_every_day_does_not_part_calls() {
     let batches = gathered(&[
-        (
-            "a",
-            &[("user-agent", "grpc-java/1.2"), ("grpc-trace-bin", "AA")],
-        ),
+        ("a", &[("grpc-trace-bin", "AA")]),
         ("b", &[("traceparent", "00-1-2-01"), ("x-request-id", "7")]),
         (
             "c",

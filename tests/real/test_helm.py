@@ -76,11 +76,14 @@ def settings(objects, workload, root, pod_name=""):
             (folder / path).parent.mkdir(parents=True, exist_ok=True)
             (folder / path).write_bytes(moved(content))
     args = [moved(arg.replace("$(POD_NAME)", pod_name).encode()) for arg in container["args"]]
-    return run(harness.ferry_binary(), *args, "--print-config").partition("in force:")[2]
+    variables = [f"{one['name']}={one['value']}" for one in container["env"] if "value" in one]
+    command = ["env", *variables, harness.ferry_binary(), *args, "--print-config"]
+    return run(*command).partition("in force:")[2]
 
 
 GATEWAY = ("Deployment", "ferry-gateway")
 NODES = ("StatefulSet", "ferry")
+CLUSTER = "cluster.enabled=true,cluster.trustedNetwork=true"
 DIGEST = "sha256:" + "a" * 64
 POLICIES = sorted(path.stem for path in (harness.ROOT / "policies").glob("*.yaml"))
 
@@ -104,7 +107,7 @@ def test_a_shipped_policy_needs_only_endpoints(render, tmp_path, name):
         "x-to: &to {endpoints: 'a:1'}\nupstream: *to",
         "upstream: a:1\ndescriptors: reflection",
         "upstream: a:1\ndescriptors: [reflection]",
-        "upstream: a:1\nadmin: off",
+        "upstream: a:1\nadmin: of",
         "upstream: a:1\nlisten: 1229",
         "upstream: a:1\nlisten: [1229, 'unix:/run/ferry.sock']",
         "upstream: a:1\nlisten: {address: '127.0.0.1:1229'}",
@@ -132,7 +135,7 @@ def test_the_service_names_the_listeners_protocol(render, listen, protocol):
 )
 def test_the_usual_values_reach_the_pod_and_leave_the_selector(render, key, workload, image):
     spec = render(
-        "--set=cluster.enabled=true,image.pullPolicy=Always",
+        f"--set={CLUSTER},image.pullPolicy=Always",
         f"--set-string=image.tag=1,image.digest={DIGEST},image.clusterDigest={DIGEST[:-1]}b",
         f"--set={key}.podLabels.team=shop,{key}.envFrom[0].secretRef.name=tokens",
         f"--set={key}.env[0].name=TOKEN,{key}.env[0].value=word",
@@ -353,6 +356,38 @@ def test_each_node_has_its_file_and_the_gateway_calls_them(render, tmp_path):
         assert f"{pod}.ferry-peers:1328" in shown
 
 
+def test_nodes_on_a_trusted_network_keep_the_files_of_older_releases(render, tmp_path):
+    objects = render(f"--set={CLUSTER}")
+    assert "without TLS" in settings(objects, NODES, tmp_path, "ferry-0")
+    assert "trusted" not in json.dumps(objects["ConfigMap", "ferry-nodes"]["data"])
+
+
+CERTIFIED = (
+    "version: 2\nmethods: []\n"
+    "upstream: {endpoints: 'https://a:1', tls: {cert: FILES/tls.crt, key: FILES/tls.key}}\n"
+).replace("FILES", "/etc/ferry-secrets/own")
+
+
+@pytest.mark.parametrize(
+    "choice",
+    [
+        "--set=gateway.trustedNetwork=true",
+        f"--set-literal=policy={CERTIFIED}listen: {{address: 1229, trusted_network: true}}",
+    ],
+)
+def test_a_gateway_with_a_certificate_needs_a_trusted_network(render, tmp_path, choice):
+    flags = [f"--set-literal=policy={CERTIFIED}", "--set=secrets={own}"]
+    with pytest.raises(RuntimeError, match=r"gateway\.trustedNetwork"):
+        render(*flags)
+    assert "0.0.0.0:1229" in settings(render(*flags, choice), GATEWAY, tmp_path)
+
+
+def test_the_gateway_knows_the_names_of_its_service(render):
+    (container,) = render("--namespace=shop")[GATEWAY]["spec"]["template"]["spec"]["containers"]
+    variables = {one["name"]: one["value"] for one in container["env"]}
+    assert {"ferry-gateway", "ferry-gateway.shop.svc"} < {*variables["FERRY_OWN_HOSTS"].split(",")}
+
+
 def test_a_clusters_notes_give_the_manuals_readiness_check(render, tmp_path):
     # `helm template` omits the notes, so an object carries them.
     chart = shutil.copytree(CHART, tmp_path / "chart")
@@ -365,7 +400,7 @@ def test_a_clusters_notes_give_the_manuals_readiness_check(render, tmp_path):
         return render("--namespace=shop", *flags, chart=chart)["Notes", "notes"]["text"]
 
     check = "rollout status statefulset/ferry --timeout=10s\n"
-    shown = notes("--set=cluster.enabled=true")
+    shown = notes(f"--set={CLUSTER}")
     assert "only while all nodes are ready" in shown
     assert f"kubectl -n shop {check}" in shown
     assert f"kubectl {check}" in (harness.ROOT / "docs/store/kubernetes.md").read_text()
@@ -401,7 +436,7 @@ def assert_ids(workload, given):
 def test_the_values_set_or_remove_every_id(render, tmp_path, numbers):
     given = dict(zip(IDS, numbers, strict=True))
     (tmp_path / "own.json").write_text(json.dumps({"ids": given}))
-    objects = render("--set=cluster.enabled=true", f"--values={tmp_path}/own.json")
+    objects = render(f"--set={CLUSTER}", f"--values={tmp_path}/own.json")
     assert_ids(objects[GATEWAY], given)
     assert_ids(objects[NODES], given)
 
@@ -413,12 +448,12 @@ def test_the_values_set_or_remove_every_id(render, tmp_path, numbers):
 
 
 def test_null_removes_an_id(render):
-    objects = render("--set=cluster.enabled=true", *(f"--set=ids.{key}=null" for key in IDS))
+    objects = render(f"--set={CLUSTER}", *(f"--set=ids.{key}=null" for key in IDS))
     assert ids(objects[GATEWAY]) == ids(objects[NODES]) == {}
 
 
 def test_the_default_ids_are_the_images(render):
-    objects = render("--set=cluster.enabled=true")
+    objects = render(f"--set={CLUSTER}")
     for workload in (GATEWAY, NODES):
         assert_ids(objects[workload], dict.fromkeys(IDS, 65532))
 
@@ -432,9 +467,10 @@ def test_the_default_ids_are_the_images(render):
         ("--set=descriptors.protos.policy\\.yaml=text", "occurs twice"),
         ("--set=gateway.podLabels.app=shop", "podLabels"),
         ("--set=image.digest=latest", "digest"),
-        (f"--set=cluster.enabled=true,image.digest={DIGEST}", "clusterDigest"),
+        (f"--set={CLUSTER},image.digest={DIGEST}", "clusterDigest"),
+        ("--set=cluster.enabled=true", "cluster.trustedNetwork"),
         ("--set=gateway.port=9901", "admin port"),
-        ("--set=cluster.enabled=true,cluster.config.node=1", "set by the chart"),
+        (f"--set={CLUSTER},cluster.config.node=1", "set by the chart"),
         ("--set=ids.runAsUser=0", "runAsUser"),
         ("--set=gateway.replica=1", "replica"),
         # Without peers, a rule would admit everyone.

@@ -381,6 +381,7 @@ def nodes(monkeypatch):
     values = values_for(harness.shipped("cluster").read_text())
     values["cluster"] = {
         "enabled": True,
+        "trustedNetwork": True,
         "podSpec": {"affinity": {}},
         "resources": {"requests": {"cpu": "100m"}},
     }

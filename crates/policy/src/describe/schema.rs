@@ -145,7 +145,7 @@ mod tests {
         }});
         embedded["methods"] = json!([]);
         embedded["limited"] = json!([]);
-        embedded["listen"] = json!([{"unix": "/run/ferry.sock"}]);
+        embedded["listen"] = json!([{"unix": "/run/ferry.sock", "mode": "0660"}]);
         [remote, embedded]
     }
 

@@ -1,6 +1,6 @@
 //! Finds changes to the settings that need a restart, so that a reload can reject them. These are
-//! the sockets and whether they use TLS, the kind of upstream, and the embedded groups' directory
-//! and settings.
+//! the sockets, their modes and whether they use TLS, the kind of upstream, and the embedded
+//! groups' directory and settings.
 
 use std::fmt;
 
@@ -54,9 +54,10 @@ fn fixed(policy: &Policy) -> Vec<(&'static str, String)> {
 
 fn places(listen: &[Listen]) -> String {
     let tls = |listen: &Listen| if listen.tls.is_some() { " (TLS)" } else { "" };
-    let places = listen
-        .iter()
-        .map(|one| format!("{}{}", one.address, tls(one)));
+    let places = listen.iter().map(|one| {
+        let mode = one.mode.map(|mode| format!(" (mode {mode:04o})"));
+        format!("{}{}{}", one.address, mode.unwrap_or_default(), tls(one))
+    });
     let places: Vec<_> = places.collect();
     places.join(", ")
 }

@@ -3,6 +3,7 @@ version: 2
 listen:
   - address: 127.0.0.1:0
     tls: {cert: cert.pem, key: key.pem, client_ca: ca.pem}
+    trusted_network: true
 guards:
   max_connections: 100
   max_streams: 100

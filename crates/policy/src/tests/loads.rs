@@ -176,7 +176,6 @@ fn by_every_ready_policy_calls_still_batch_behind_a_mesh_and_only_with_their_own
             "l5d-dst-canonical",
             "grpc-trace-bin",
             "accept-encoding",
-            "user-agent",
             "te",
         ] {
             assert!(rules.role(name).may_differ(), "{name}, {path:?}");
@@ -185,6 +184,7 @@ fn by_every_ready_policy_calls_still_batch_behind_a_mesh_and_only_with_their_own
             "authorization",
             "x-forwarded-client-cert",
             "l5d-client-id",
+            "user-agent",
             "sw8-correlation",
         ] {
             assert!(rules.role(name).is_identity(), "{name}, {path:?}");
@@ -500,7 +500,7 @@ fn the_description_says_what_the_plan_does() {
         "listen       127.0.0.1:1229\n",
         "embedded Raft in ferry-data (1 group, pipelined, a log of at most 1GiB)",
         "1 to 256 batches in flight",
-        "authorization, l5d-client-id, token, x-forwarded-client-cert must be equal within a batch",
+        "authorization, l5d-client-id, token, user-agent, x-forwarded-client-cert must be equal within a batch",
         "meta.service.mqtt.MqttService/CreateSession\n  mode",
         "meta.service.mqtt.CreateSessionRequest: field 1 (sessions)",
         "meta.service.mqtt.OldCreateSession: field 2 (client_id) -> sessions[].client_id (1), \

@@ -32,9 +32,9 @@ impl Notices {
         }
     }
 
-    /// Logs `describe(true)`, which may include the upstream's error message. Logs nothing if the
-    /// same finding, or `MAX_LOGGED` others, were logged within `LOG_AGAIN`. Findings are compared
-    /// by `describe(false)`, which omits that message.
+    /// Warns with `describe(false)`, which omits the upstream's error message, since that may quote
+    /// a request. Logs `describe(true)`, which includes it, at debug level. Logs nothing if the same
+    /// finding, or `MAX_LOGGED` others, were logged within `LOG_AGAIN`.
     pub(crate) fn warn(&self, describe: impl Fn(bool) -> Option<String>) {
         let (Some(finding), Some(whole)) = (describe(false), describe(true)) else {
             return;
@@ -43,7 +43,10 @@ impl Notices {
         let mut logged = lock(&self.logged);
         logged.retain(|(_, at)| now < *at + LOG_AGAIN);
         if logged.len() < MAX_LOGGED && logged.iter().all(|(known, _)| *known != finding) {
-            tracing::warn!("{}: {whole}", self.method);
+            tracing::warn!("{}: {finding}", self.method);
+            if whole != finding {
+                tracing::debug!("{}: {whole}", self.method);
+            }
             logged.push((finding, now));
         }
     }

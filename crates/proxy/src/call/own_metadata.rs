@@ -1,8 +1,8 @@
 //! Decides which of its callers' own metadata a batch carries, and gives a shared batch its own
 //! call ids. The pipeline uses this to build a request's headers and to filter the reply's.
 //!
-//! A call's *own metadata* is the headers that may differ within a batch, such as trace context,
-//! call ids and `user-agent`.
+//! A call's *own metadata* is the headers that may differ within a batch, such as trace context
+//! and call ids.
 
 use std::ops::RangeInclusive;
 

@@ -3,7 +3,9 @@
 //!
 //! The caller of a batch of one gets all metadata except the framing headers. The callers of a
 //! shared batch have the same identity, so each gets a copy. That copy omits the keys that the
-//! policy drops, and keys that may echo one caller's ids.
+//! policy drops, cookies, and keys that may echo one caller's ids.
+
+use std::sync::Once;
 
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
@@ -35,13 +37,35 @@ impl DroppedKeys {
     pub(super) fn has(&self, name: &HeaderName) -> bool {
         // Always drop `date`: Rust servers add it to every response, and copying it for each caller
         // has a cost.
-        name == header::DATE
-            || !is_status(name)
-                && self.0.iter().any(|key| match key.strip_suffix('*') {
-                    Some(prefix) => name.as_str().starts_with(prefix),
-                    None => name == key.as_str(),
-                })
+        if name == header::DATE || self.lists(name) {
+            return true;
+        }
+        let is_cookie = name == header::SET_COOKIE;
+        if is_cookie {
+            warn_of_cookie();
+        }
+        is_cookie
     }
+
+    fn lists(&self, name: &HeaderName) -> bool {
+        !is_status(name)
+            && self.0.iter().any(|key| match key.strip_suffix('*') {
+                Some(prefix) => name.as_str().starts_with(prefix),
+                None => name == key.as_str(),
+            })
+    }
+}
+
+/// Warns of the first dropped cookie. A server that begins a session means it for one caller.
+fn warn_of_cookie() {
+    static WARNING: Once = Once::new();
+    WARNING.call_once(|| {
+        tracing::warn!(
+            "dropped set-cookie from the reply to a shared batch, since all its callers would get \
+             the same cookie. If callers need it, set mode: off for the method; otherwise list \
+             set-cookie under metadata.drop_from_replies"
+        );
+    });
 }
 
 fn is_status(name: &HeaderName) -> bool {

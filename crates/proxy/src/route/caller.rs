@@ -76,11 +76,11 @@ pub(crate) fn take_host<B>(request: &mut Request<B>) {
 /// Removes the parts of a call's head that must not be forwarded.
 ///
 /// `content-length` is optional in HTTP/2. It would be wrong for a lifted body, and Envoy closes
-/// the connection if the header is empty or repeated. If the policy ignores authorities, the
-/// authority is removed too, so that the upstream is addressed by its own name, as for a batch.
+/// the connection if the header is empty or repeated. An authority that the upstream must not get
+/// is removed too, so that the upstream is addressed by its own name, as for a batch.
 pub(crate) fn trim(head: &mut Parts, rules: &MetadataRules) {
     head.headers.remove(header::CONTENT_LENGTH);
-    if !rules.by_authority()
+    if rules.authority(&head.uri).is_none()
         && let Some(path) = head.uri.path_and_query().cloned()
     {
         head.uri = path.into();
@@ -102,7 +102,7 @@ pub(crate) struct AloneKey(pub(crate) HeaderName);
 pub(crate) struct Caller {
     /// The metadata and the client certificate that identify the caller.
     pub(crate) identity: Option<Arc<Identity>>,
-    /// The call's `:authority`, unless the policy ignores authorities.
+    /// The call's `:authority`, if the upstream gets it.
     pub(crate) authority: Option<Authority>,
     /// Whether the caller asks for an explanation of how its call was handled.
     pub(crate) wants_explain: bool,
@@ -124,8 +124,8 @@ pub(crate) fn caller(
     head: &Parts,
     is_write: bool,
 ) -> Result<Caller, AloneKey> {
-    let authority = head.uri.authority().filter(|_| rules.by_authority());
-    let (mut identity, mut own) = (None::<HeaderMap>, OwnMetadata::new());
+    let authority = rules.authority(&head.uri);
+    let mut own = OwnMetadata::new();
     let (mut wants_explain, mut trace, mut is_unrecorded) = (false, None, false);
     let mut accepts = None;
     for (name, value) in &head.headers {
@@ -135,11 +135,7 @@ pub(crate) fn caller(
             Role::Id if rules.keeps_unbatched(name.as_str(), is_write) => {
                 return Err(AloneKey(name.clone()));
             }
-            Role::Identity => {
-                let identity = identity.get_or_insert_default();
-                identity.append(name, value.clone());
-                continue;
-            }
+            Role::Identity => continue,
             Role::Dropped => {}
             Role::Ignored | Role::Own | Role::Id | Role::Trace | Role::Tags | Role::Baggage => {
                 // Allocate room for exactly one field at first: most calls have only one, and
@@ -158,23 +154,17 @@ pub(crate) fn caller(
             _ => {}
         }
     }
-    let mut previous = None;
+    let (mut baggage, mut previous) = (HeaderMap::new(), None);
     for (name, ..) in own.iter().filter(|field| field.2 == Role::Baggage) {
         // The values of one name are adjacent, and are read together.
         if previous.replace(name) != Some(name)
-            && let Some(baggage) = application_baggage(head.headers.get_all(name))
+            && let Some(members) = application_baggage(head.headers.get_all(name))
         {
-            identity.get_or_insert_default().insert(name, baggage);
+            baggage.insert(name, members);
         }
     }
-    let peer = head.extensions.get::<ClientCertificate>();
-    let peer = peer.filter(|_| rules.by_certificate());
-    if peer.is_some() {
-        identity.get_or_insert_default();
-    }
-    let of_peer = peer.map_or(&[][..], ClientCertificate::digest);
     Ok(Caller {
-        identity: identity.map(|headers| Identity::new(headers, of_peer).shared()),
+        identity: identity_with(rules, head, &baggage),
         authority: authority.cloned(),
         wants_explain,
         trace,
@@ -197,19 +187,29 @@ pub(crate) fn ids<'a>(
 
 /// Returns the identity of a call outside a batch, from its identity headers and client
 /// certificate. Unlike [`caller`], this ignores baggage.
-pub(crate) fn identity(rules: &MetadataRules, head: &Parts) -> Option<Identity> {
-    let is_own = |name: &HeaderName| rules.role(name.as_str()) == Role::Identity;
+pub(crate) fn identity(rules: &MetadataRules, head: &Parts) -> Option<Arc<Identity>> {
+    identity_with(rules, head, &HeaderMap::new())
+}
+
+/// Returns the identity made of a call's identity headers, its client certificate and `baggage`, or
+/// `None` if it has none of those.
+fn identity_with(
+    rules: &MetadataRules,
+    head: &Parts,
+    baggage: &HeaderMap,
+) -> Option<Arc<Identity>> {
+    let headers = || {
+        let all = head.headers.iter();
+        all.filter(|(name, _)| rules.role(name.as_str()) == Role::Identity)
+            .chain(baggage)
+    };
     let peer = head.extensions.get::<ClientCertificate>();
     let peer = peer.filter(|_| rules.by_certificate());
-    if peer.is_none() && !head.headers.keys().any(is_own) {
+    if peer.is_none() && headers().next().is_none() {
         return None;
     }
-    let own = head.headers.iter().filter(|(name, _)| is_own(name));
-    let own = own.map(|(name, it)| (name.clone(), it.clone())).collect();
-    Some(Identity::new(
-        own,
-        peer.map_or(&[], ClientCertificate::digest),
-    ))
+    let digest = peer.map_or(&[][..], ClientCertificate::digest);
+    Some(Identity::shared(headers, digest))
 }
 
 /// Returns the explanation for a call that was in no batch: `forwarded`, or `alone` with the

@@ -288,7 +288,7 @@ mod tests {
         assert!(credential.starts_with("authorization: nearly every call"));
         assert!(!credential.contains("ignore"));
         assert!(span.ends_with("metadata: {ignore: [x-span]}"), "{span}");
-        assert!(tenant.ends_with("{identity: [authorization, x-org, x-tenant]}"));
+        assert!(tenant.ends_with("{identity: [authorization, user-agent, x-org, x-tenant]}"));
     }
 
     #[test]

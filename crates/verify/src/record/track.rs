@@ -187,7 +187,11 @@ impl<'a> Track<'a> {
     /// those that keep a call unbatched.
     fn relevant(&self, headers: &HeaderMap) -> BTreeMap<String, String> {
         let mut relevant = BTreeMap::new();
-        for name in headers.keys() {
+        // Skip `user-agent`, or `verify` would demand it as it does a credential.
+        for name in headers
+            .keys()
+            .filter(|name| *name != http::header::USER_AGENT)
+        {
             let values = match self.policy.metadata.role(name.as_str()) {
                 Role::Identity | Role::Alone => {
                     Vec::from_iter(headers.get_all(name).iter().cloned())

@@ -40,7 +40,7 @@ pub(crate) struct Target {
     /// The endpoint as the policy names it, for messages.
     pub(crate) name: Arc<str>,
     pub(crate) scheme: Scheme,
-    /// The endpoint's own `:authority`. Calls use it if the caller sent none, and always with TLS.
+    /// The endpoint's own `:authority`. Calls use it unless the caller's is passed on.
     pub(crate) authority: Authority,
     /// The TLS configuration, and the name that the server's certificate must match.
     pub(super) tls: Option<(
