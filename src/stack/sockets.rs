@@ -28,9 +28,9 @@ impl Sockets {
     ) -> Result<Self, StackError> {
         let mut inherited = Listener::inherit().map_err(StackError::HandedOver)?;
         let mut listeners = Vec::with_capacity(listen.len());
-        for (i, Listen { address, tls }) in listen.iter().enumerate() {
-            let listener = inherited.listen(address).await?;
-            let tls = tls.clone().map(ServerTls::new).transpose();
+        for (i, listen) in listen.iter().enumerate() {
+            let listener = inherited.listen(&listen.address, listen.mode).await?;
+            let tls = listen.tls.clone().map(ServerTls::new).transpose();
             let tls = tls.map_err(|error| StackError::ServerTls { i, error })?;
             listeners.push((listener, tls));
         }

@@ -24,16 +24,14 @@ use listenfd::ListenFd;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
-    net::{TcpListener, TcpSocket, TcpStream, UnixListener},
+    net::{TcpListener, TcpSocket, TcpStream, UnixListener, UnixSocket},
 };
 
 /// A connection is dropped when its peer has acknowledged neither data nor keep-alive probes for
 /// this long.
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The file mode of a Unix socket. This is also systemd's default.
-const SOCKET_MODE: u32 = 0o666;
-/// The TCP listen backlog: how many connections may wait to be accepted. The kernel may cap it
+/// The listen backlog: how many connections may wait to be accepted. The kernel may cap it
 /// lower. A client that finds the queue full retries after a second.
 pub const BACKLOG: u32 = 4_096;
 /// The pause after a failed accept. Without it, the accept loop would spin while the process is out
@@ -141,6 +139,22 @@ fn file_id(path: &Path) -> io::Result<[u64; 2]> {
     Ok([file.dev(), file.ino()])
 }
 
+/// Logs the permissions of the socket at `path`. Warns if they are not the `wanted` ones, which
+/// happens only with an inherited socket.
+fn log_mode(path: &Path, wanted: Option<u32>) {
+    let Ok(file) = fs::metadata(path) else {
+        return;
+    };
+    let (path, mode) = (path.display(), file.mode() & 0o777);
+    match wanted {
+        Some(wanted) if wanted != mode => tracing::warn!(
+            "the inherited socket {path} has mode {mode:04o}, and not the policy's {wanted:04o}; \
+             set it where the socket is created, as with systemd's SocketMode"
+        ),
+        _ => tracing::info!("the socket {path} has mode {mode:04o}"),
+    }
+}
+
 /// A byte stream of any kind, such as a TCP, Unix or TLS connection.
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<IO: AsyncRead + AsyncWrite + Send + Unpin> Stream for IO {}
@@ -158,6 +172,12 @@ impl Listener {
     /// # Errors
     /// If the address is in use, is not permitted, or does not belong to this machine.
     pub async fn bind(address: &ListenAddress) -> Result<Self, BindError> {
+        Self::bind_with_mode(address, None).await
+    }
+
+    /// Listens as [`Listener::bind`] does. A Unix socket gets the permissions `mode`, or else those
+    /// that the umask leaves.
+    async fn bind_with_mode(address: &ListenAddress, mode: Option<u32>) -> Result<Self, BindError> {
         let bind = |error| BindError {
             address: address.clone(),
             error,
@@ -169,14 +189,17 @@ impl Listener {
             }
             ListenAddress::Unix(path) => {
                 remove_stale_socket(path).await.map_err(bind)?;
-                let socket = UnixListener::bind(path).map_err(bind)?;
-                // Override the umask, which is meant for ordinary files. The directory's
-                // permissions control who may connect.
-                fs::set_permissions(path, Permissions::from_mode(SOCKET_MODE)).map_err(bind)?;
+                let socket = UnixSocket::new_stream().map_err(bind)?;
+                socket.bind(path).map_err(bind)?;
+                let file = SocketFile::new(path).map_err(bind)?;
+                // Set the mode before listening, so that nobody can connect under a wider one.
+                if let Some(mode) = mode {
+                    fs::set_permissions(path, Permissions::from_mode(mode)).map_err(bind)?;
+                }
                 Ok(Self {
-                    socket: Socket::Unix(socket),
+                    socket: Socket::Unix(socket.listen(BACKLOG).map_err(bind)?),
                     address: address.clone(),
-                    _file: Some(SocketFile::new(path).map_err(bind)?),
+                    _file: Some(file),
                     inherited: false,
                 })
             }
@@ -303,14 +326,23 @@ pub struct InheritedSockets(Vec<Listener>);
 
 impl InheritedSockets {
     /// Returns the inherited socket for `address` if there is one, and otherwise binds a new one.
+    /// `mode` gives the permissions of a new Unix socket.
     ///
     /// # Errors
     /// As [`Listener::bind`].
-    pub async fn listen(&mut self, address: &ListenAddress) -> Result<Listener, BindError> {
-        match self.take(address) {
-            Some(listener) => Ok(listener),
-            None => Listener::bind(address).await,
+    pub async fn listen(
+        &mut self,
+        address: &ListenAddress,
+        mode: Option<u32>,
+    ) -> Result<Listener, BindError> {
+        let listener = match self.take(address) {
+            Some(listener) => listener,
+            None => Listener::bind_with_mode(address, mode).await?,
+        };
+        if let ListenAddress::Unix(path) = address {
+            log_mode(path, mode);
         }
+        Ok(listener)
     }
 
     /// Returns the inherited TCP socket for `address` if there is one, and otherwise binds a new

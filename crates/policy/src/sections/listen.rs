@@ -1,6 +1,9 @@
 //! Declares, reads and checks `listen` and `admin`: the addresses on which ferry accepts calls and
 //! serves its admin pages. `policy.rs` reads them, and the loader checks them.
 
+mod own_hosts;
+pub(crate) mod trust;
+
 use std::{
     fmt,
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
@@ -9,6 +12,7 @@ use std::{
 
 use ferry_base::transport::{ListenAddress, ServerFiles};
 
+pub(super) use self::own_hosts::OwnHosts;
 use crate::yaml::{At, Found, Key, Keys, Position, Section, Takes::*, Value, key, literal};
 
 pub(super) static LISTEN: Key = key("listen", Maps(&LISTENER))
@@ -24,10 +28,21 @@ static LISTENER: Keys = Keys::new(&[
     key("unix", Text)
         .example("/run/ferry/ferry.sock")
         .help("The path of a Unix socket, instead of an address."),
+    key("mode", Text)
+        .unset("what the umask leaves")
+        .example(r#""0660""#)
+        .help("The Unix socket's permissions, in octal. A client needs write permission."),
     key("tls", Map(&SERVER_TLS))
         .unset("no TLS")
         .example("{cert: tls.crt, key: tls.key}")
         .help("PEM files, relative to this file; without them, connections are not encrypted."),
+    key("trusted_network", Flag)
+        .default("false")
+        .example("true")
+        .help(
+            "Declares that only trusted hosts can reach the address. With upstream.tls.cert, an \
+             address off the loopback needs this or tls.client_ca.",
+        ),
 ])
 .one_of(&["address", "unix"]);
 
@@ -57,11 +72,11 @@ static ADMIN_LISTENER: Keys = Keys::new(&[
         .example(r#""0.0.0.0:9901""#)
         .help("IP:port."),
     key("token_file", Text)
-        .unset("no remote changes")
+        .unset("only this machine may make changes")
         .example("token")
         .help(
-            "The file with the token, of 16 characters or more, that a request from another \
-             machine needs to change anything.",
+            "The file with the token, of 16 characters or more, that every request needs to \
+             change anything or take a backup, even from this machine.",
         ),
 ]);
 
@@ -70,7 +85,9 @@ static ADMIN_LISTENER: Keys = Keys::new(&[
 pub(crate) struct ListenFile {
     address: Option<At<String>>,
     unix: Option<At<String>>,
+    mode: Option<u32>,
     tls: Option<ServerTlsFile>,
+    trusted_network: bool,
 }
 
 /// The `tls` key of a listener.
@@ -102,15 +119,21 @@ pub struct AddressOverrides {
 pub struct Listen {
     /// The TCP address or the Unix socket.
     pub address: ListenAddress,
+    /// The permissions of a Unix socket, or `None` to leave them to the umask.
+    pub mode: Option<u32>,
     /// The listener's TLS files, or `None` for unencrypted connections.
     pub tls: Option<ServerFiles>,
+    /// Whether the policy declares that only trusted hosts can reach the address.
+    pub trusted_network: bool,
 }
 
 impl From<SocketAddr> for Listen {
     fn from(address: SocketAddr) -> Self {
         Self {
             address: ListenAddress::Tcp(address),
+            mode: None,
             tls: None,
+            trusted_network: false,
         }
     }
 }
@@ -160,6 +183,12 @@ fn overlap(one: SocketAddr, other: SocketAddr) -> bool {
 impl fmt::Display for Listen {
     fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.address.fmt(to)?;
+        if let Some(mode) = self.mode {
+            write!(to, " (mode {mode:04o})")?;
+        }
+        if self.trusted_network {
+            to.write_str(" (trusted network)")?;
+        }
         match &self.tls {
             None => Ok(()),
             Some(tls) if tls.client_ca.is_some() => to.write_str(" (TLS, clients too)"),
@@ -181,9 +210,24 @@ pub(super) fn read(top: &Section<'_>, found: &mut Found) -> Option<Vec<ListenFil
         Some(ListenFile {
             address: listen.text("address", found),
             unix: listen.text("unix", found),
+            mode: socket_mode(listen, found),
             tls: server_tls(listen, found),
+            trusted_network: listen.flag("trusted_network", found),
         })
     }))
+}
+
+/// Reads a listener's `mode`. It must be text, since YAML's versions disagree on whether 0660 is
+/// octal.
+fn socket_mode(listen: &Section<'_>, found: &mut Found) -> Option<u32> {
+    let text = listen.text("mode", found)?;
+    if listen.node("unix").is_none() {
+        return listen.fault("mode", "applies only to a Unix socket; leave it out", found);
+    }
+    let mode = u32::from_str_radix(&text.value, 8).ok();
+    let what = r#"must be octal permissions up to "0777", such as "0660""#;
+    mode.filter(|mode| *mode <= 0o777)
+        .or_else(|| text.fault(listen.path_of("mode"), what, found))
 }
 
 fn server_tls(listen: &Section<'_>, found: &mut Found) -> Option<ServerTlsFile> {
@@ -246,11 +290,12 @@ pub(crate) fn check(
 }
 
 /// Returns a listener at `address` that replaces the `listed` ones. It takes the TLS files of the
-/// first that has any, since overriding the address must not turn encryption off.
+/// first that has any, since overriding the address must not turn encryption off. Its network is
+/// trusted if that of any listed one is.
 fn moved(listed: &[At<Listen>], address: SocketAddr) -> Listen {
-    let mut listed = listed.iter();
     Listen {
-        tls: listed.find_map(|listen| listen.value.tls.clone()),
+        tls: listed.iter().find_map(|listen| listen.value.tls.clone()),
+        trusted_network: listed.iter().any(|listen| listen.value.trusted_network),
         ..Listen::from(address)
     }
 }
@@ -284,7 +329,9 @@ fn listed(listed: Vec<ListenFile>, folder: &Path, found: &mut Found) -> Vec<At<L
         listen.push(At {
             value: Listen {
                 address: place,
+                mode: one.mode,
                 tls,
+                trusted_network: one.trusted_network,
             },
             at,
         });

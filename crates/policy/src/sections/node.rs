@@ -24,6 +24,7 @@ use http::uri::Authority;
 
 use super::{
     embedded::{GROUPS, LOG_MAX, PIPELINE, PIPELINES, RUNTIME, RUNTIMES, groups},
+    listen::trust,
     policy,
     secret::{Secret, TOKEN_CHARS},
 };
@@ -93,9 +94,9 @@ static ADMIN: Keys = Keys::new(&[
         .example(r#""0.0.0.0:9901""#)
         .help("IP:port."),
     key("token_file", Text)
-        .unset("no remote backups")
+        .unset("only this machine may take backups")
         .example("token")
-        .help("The file with the token, of 16 characters or more, that remote backups require."),
+        .help("The file with the token, of 16 characters or more, that every backup requires."),
 ]);
 
 static PEER: Keys = Keys::new(&[
@@ -107,6 +108,13 @@ static PEER: Keys = Keys::new(&[
         .unset("no TLS")
         .example("{cert: node.pem, key: node.key, ca: ca.pem}")
         .help("PEM files for mutual TLS between nodes, relative to this file."),
+    key("trusted_network", Flag)
+        .default("false")
+        .example("true")
+        .help(
+            "Declares that only trusted hosts can reach the address. An address off the loopback \
+             needs this, or tls with verify_clients.",
+        ),
 ]);
 
 static TLS: Keys = Keys::new(&[
@@ -190,7 +198,7 @@ pub struct NodeFile {
 pub struct NodeAdmin {
     /// The address to listen on.
     pub address: SocketAddr,
-    /// The token that callers from other machines need to make a backup.
+    /// The token that every caller needs to make a backup.
     pub token: Option<Secret>,
 }
 
@@ -221,8 +229,9 @@ impl NodeFile {
         Self::parse(yaml, origin, true)
     }
 
-    /// Reads the file at `path`, but not the admin token. The token's file may exist only while the
-    /// node runs, as with systemd's credentials.
+    /// Reads the file at `path` for a command that opens no listener. Skips the admin token, whose
+    /// file may exist only while the node runs, as with systemd's credentials. Does not need the
+    /// network to be trusted either.
     ///
     /// # Errors
     /// As [`NodeFile::read`].
@@ -235,21 +244,21 @@ impl NodeFile {
         tree::parse(yaml).is_ok_and(|root| policy::is_node(&root))
     }
 
-    fn parse(yaml: &str, origin: &Path, with_token: bool) -> Result<Self, Faults> {
+    fn parse(yaml: &str, origin: &Path, will_listen: bool) -> Result<Self, Faults> {
         let mut root =
             tree::parse(yaml).map_err(|fault| Faults::one(origin, fault).with_odd_space(yaml))?;
         let mut found = Found::default();
         tree::find_twice(&root, &mut found);
         spelling::normalize(&mut root, &NODE, &mut found);
         let folder = origin.parent().unwrap_or(Path::new(""));
-        let file = check(&root, folder, with_token, &mut found);
+        let file = check(&root, folder, will_listen, &mut found);
         found
             .finish(&origin.display().to_string(), file)
             .map_err(|faults| faults.with_odd_space(yaml))
     }
 }
 
-fn check(root: &Node, folder: &Path, with_token: bool, found: &mut Found) -> Option<NodeFile> {
+fn check(root: &Node, folder: &Path, will_listen: bool, found: &mut Found) -> Option<NodeFile> {
     found.top = Some(&NODE);
     let top = Section::open(root, "", &NODE, found)?;
     super::version::check(&top, 1, found);
@@ -258,9 +267,8 @@ fn check(root: &Node, folder: &Path, with_token: bool, found: &mut Found) -> Opt
     let data_dir = top.text("data_dir", found);
     let default_dir = NODE.key("data_dir").default_by(Some);
     let listen = address(&top.part("listen", found), found);
-    let admin = admin(&top, folder, with_token, found);
-    let peer = top.part("peer", found);
-    let (peer, tls) = (address(&peer, found), tls(&peer, folder, found));
+    let admin = admin(&top, folder, will_listen, found);
+    let (peer, tls) = peer(&top, folder, will_listen, found);
     let timing = election(&top, found);
     let groups = groups(&top, found);
     let runtime = top.chosen("runtime", &RUNTIMES, found);
@@ -360,6 +368,36 @@ fn admin(
         token.and_then(|file| Secret::read(TOKEN_CHARS, &file, folder, "admin.token_file", found));
     let address = address?;
     Some(NodeAdmin { address, token })
+}
+
+/// Reads the peer address and its TLS files. If the node `will_listen`, reports an address at which
+/// strangers could control the cluster.
+fn peer(
+    top: &Section<'_>,
+    folder: &Path,
+    will_listen: bool,
+    found: &mut Found,
+) -> (Option<SocketAddr>, Option<PeerTls>) {
+    let peer = top.part("peer", found);
+    let (address, tls) = (address(&peer, found), tls(&peer, folder, found));
+    let is_trusted = peer.flag("trusted_network", found);
+    let remedy = match &tls {
+        None if peer.node("tls").is_none() => Some("set peer.tls"),
+        Some(tls) if !tls.verify_clients => Some("set peer.tls.verify_clients: true"),
+        _ => None,
+    };
+    if let (Some(address), Some(remedy)) = (address, remedy)
+        && will_listen
+        && !is_trusted
+        && trust::is_exposed(address)
+    {
+        let what = format!(
+            "{address}: whoever connects there controls the cluster; {remedy}. {}",
+            trust::advice("peer")
+        );
+        peer.fault::<()>("address", what, found);
+    }
+    (address, tls)
 }
 
 fn tls(peer: &Section<'_>, folder: &Path, found: &mut Found) -> Option<PeerTls> {

@@ -3,13 +3,17 @@
 //!
 //! In whichever queue a call waits, its future is eventually dropped or answered, so this one place
 //! covers all queues.
+//!
+//! An upstream's error text is also logged only at debug level, by [`without_upstream_text`].
 
 use std::{cell::Cell, time::Instant};
 
-use ferry_layers::internal::now;
+use ferry_layers::{batch::BatchError, internal::now};
 use http::HeaderMap;
 use tonic::{Code, Status};
 use tracing::Span;
+
+use crate::call::{Cause, cause};
 
 /// The event for which a call is waiting.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -99,5 +103,34 @@ impl Drop for CallLog {
         if let Some(stage) = self.stage.get() {
             self.span.in_scope(|| self.log_dropped(stage));
         }
+    }
+}
+
+/// Returns a call's `error` as the default log may show it. The upstream's text may quote a request
+/// or a token, so this replaces it, and logs it at debug level.
+pub(super) fn without_upstream_text(error: &BatchError<Status>) -> BatchError<Status> {
+    let status = match error {
+        BatchError::Upstream(status) if has_upstream_text(status) => status,
+        own => return own.clone(),
+    };
+    let code = status.code();
+    tracing::debug!(?code, text = status.message(), "the upstream failed a call");
+    let text = "the upstream's text is shown only by --log-level debug";
+    BatchError::Upstream(Status::new(code, text))
+}
+
+/// Returns whether a remote upstream wrote the text of `status`, and not ferry or its store.
+fn has_upstream_text(status: &Status) -> bool {
+    match cause(status) {
+        Some(Cause::Upstream { sent, .. }) => sent.is_some(),
+        Some(Cause::Gateway(gateway)) => gateway.sent.is_some(),
+        Some(
+            Cause::Entry(_)
+            | Cause::Unconfirmed(_)
+            | Cause::RejectedInReply
+            | Cause::NoBatchMethod
+            | Cause::NoOwnMethod(_),
+        ) => true,
+        _ => false,
     }
 }

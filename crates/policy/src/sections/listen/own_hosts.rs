@@ -1,0 +1,102 @@
+//! Recognises an `:authority` that only says how a client reached ferry. The upstream gets its
+//! endpoint's name instead. Any other host may select a tenant or a route, so ferry passes it on.
+
+use std::{env, net::Ipv4Addr};
+
+use http::uri::Authority;
+
+/// The environment variable that lists further names of ferry itself, separated by commas. The Helm
+/// chart lists the names of the gateway's Service there.
+const VARIABLE: &str = "FERRY_OWN_HOSTS";
+
+/// Names below `localhost` are not among these, since `red.localhost` may name a tenant.
+const LOOPBACK_NAMES: [&str; 4] = [
+    "localhost",
+    "localhost.localdomain",
+    "ip6-localhost",
+    "ip6-loopback",
+];
+
+/// The hosts that stand for ferry itself: loopback names, IP addresses, sockets' paths, and the
+/// names in [`VARIABLE`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct OwnHosts {
+    /// The listed names. A name may end in `*`.
+    listed: Vec<String>,
+}
+
+impl OwnHosts {
+    pub(crate) fn from_environment() -> Self {
+        Self::listing(&env::var(VARIABLE).unwrap_or_default())
+    }
+
+    fn listing(names: &str) -> Self {
+        let listed = names.split(',').map(|name| name.trim().to_owned());
+        Self {
+            listed: listed.collect(),
+        }
+    }
+
+    pub(crate) fn contains(&self, authority: &Authority) -> bool {
+        let host = authority.host().trim_end_matches('.');
+        let matches = |name: &str| match name.strip_suffix('*') {
+            Some(prefix) => host
+                .get(..prefix.len())
+                .is_some_and(|start| start.eq_ignore_ascii_case(prefix)),
+            None => host.eq_ignore_ascii_case(name),
+        };
+        is_address(host)
+            || is_path(host)
+            || LOOPBACK_NAMES.into_iter().any(matches)
+            || self.listed.iter().any(|name| matches(name))
+    }
+}
+
+/// Returns whether `host` is an IP address, or a list of addresses as gRPC's C core sends it. In a
+/// list, the proxy has escaped `:` as `~3A`, and `[` as `~5B`.
+fn is_address(host: &str) -> bool {
+    let first = host.split_once("~3A").map_or(host, |(first, _)| first);
+    first.starts_with('[') || first.starts_with("~5B") || first.parse::<Ipv4Addr>().is_ok()
+}
+
+/// Returns whether `host` is the path of a Unix socket. The proxy has escaped `/` as `~2F`, and the
+/// `%2F` of gRPC's C core as `~252F`.
+fn is_path(host: &str) -> bool {
+    let is_escaped_path = host.contains('~') && (host.contains("~2F") || host.contains("~252F"));
+    is_escaped_path || host.ends_with(".sock") || host.ends_with(".socket")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_ways_to_reach_ferry_are_its_own() {
+        let own = OwnHosts::listing("gateway, gateway.shop.svc.*");
+        for host in [
+            "localhost",
+            "LocalHost.:1229",
+            "127.0.0.1:1229",
+            "10.1.2.3",
+            "[::1]:1229",
+            "127.0.0.1~3A1~2C127.0.0.1~3A2",
+            "~2Frun~2Fferry",
+            "run~252Fferry",
+            "ferry.sock",
+            "gateway:1229",
+            "gateway.shop.svc.cluster.local.:1229",
+        ] {
+            assert!(own.contains(&Authority::from_static(host)), "{host}");
+        }
+        for host in [
+            "red.example",
+            "orders:50051",
+            "red.localhost:1229",
+            "localhost.example",
+            "127.0.0.1.example",
+            "gateway.example",
+        ] {
+            assert!(!own.contains(&Authority::from_static(host)), "{host}");
+        }
+    }
+}
