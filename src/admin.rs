@@ -26,7 +26,7 @@ use prometheus::Registry;
 use serde::Serialize;
 use tokio::{net::TcpListener, sync::watch};
 
-use self::controls::IsToken;
+use self::controls::CurrentToken;
 pub(crate) use self::{about::About, bypass::Bypassed, controls::Controls, plan::MethodCounts};
 
 /// The process's state and callbacks that the admin pages use.
@@ -39,14 +39,13 @@ pub(crate) struct AdminView {
     pub(crate) refresh: Box<dyn Fn() + Send + Sync>,
     /// Returns why the process is not ready for calls, or `None` if it is ready.
     pub(crate) not_ready: Box<dyn Fn() -> Option<String> + Send + Sync>,
-    /// Checks the admin token, which clients on other machines need for the restricted pages.
-    pub(crate) is_token: IsToken,
+    /// Returns the admin token that the restricted pages need, if one is configured.
+    pub(crate) token: CurrentToken,
     /// Access to the proxy's policy and switches; `None` for a node.
     pub(crate) controls: Option<Arc<Controls>>,
     /// Counts the admin connections that could not be accepted.
     pub(crate) refusals: Arc<Refusals>,
-    /// The store's pages, if this process has a store. They are restricted to clients on this
-    /// machine or with the token.
+    /// The store's pages, if this process has a store. They are restricted.
     pub(crate) store: Option<Router>,
 }
 
@@ -62,8 +61,8 @@ impl Admin {
     #[must_use]
     pub(crate) fn on((listener, address): (TcpListener, SocketAddr), view: AdminView) -> Self {
         let (controls, store) = (view.controls.clone(), view.store.clone());
-        let (refusals, is_token) = (Arc::clone(&view.refusals), Arc::clone(&view.is_token));
-        let saving = store.map(|pages| controls::guarded(pages, is_token.clone()));
+        let (refusals, token) = (Arc::clone(&view.refusals), Arc::clone(&view.token));
+        let saving = store.map(|pages| controls::guarded(pages, token.clone()));
         let pages = Router::new()
             .route("/metrics", get(scrape::metrics))
             .route("/live", get(|| async { "live\n" }))
@@ -71,9 +70,9 @@ impl Admin {
             .route("/debug/recent", get(recent))
             .merge(page::routes())
             .with_state(Arc::new(view))
-            .merge(controls.map_or_else(Router::new, |own| controls::pages(own, is_token.clone())))
+            .merge(controls.map_or_else(Router::new, |own| controls::pages(own, token.clone())))
             .merge(saving.unwrap_or_default());
-        let pages = host::checked(pages, is_token);
+        let pages = host::checked(pages, token);
         let (stop, stopped) = watch::channel(());
         tokio::spawn(clients::serve(listener, address, pages, refusals, stopped));
         Self {

@@ -2,9 +2,9 @@
 //! `/plan` show the policy. POST requests to `/reload`, `/drain`, `/log-level`, `/mode` and
 //! `/bypass` change what ferry does.
 //!
-//! Only clients on this machine, or with the admin token, may change anything. A web page could
-//! make a local browser send such a request, so a request with an `origin` header always needs the
-//! token. So does one that came through an HTTP proxy.
+//! If an admin token is configured, every restricted request needs it. Otherwise only clients on
+//! this machine may make one. A web page could make a local browser send it, so a request with an
+//! `origin` header is refused then. So is one that came through an HTTP proxy.
 
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
@@ -21,7 +21,7 @@ use axum::{
 };
 use ferry_base::telemetry::log;
 use ferry_policy as policy;
-use ferry_policy::{Mode, Policy, ReloadCause, ReloadablePolicy};
+use ferry_policy::{Mode, Policy, ReloadCause, ReloadablePolicy, Secret};
 use ferry_proxy::telemetry::{Incident, SeparatingKey, UnsentReport};
 use tokio::{sync::Notify, task::JoinHandle};
 
@@ -51,16 +51,43 @@ pub(crate) struct Controls {
     pub(crate) bypass: BypassUnder,
 }
 
+impl Controls {
+    /// Returns whether the client at `caller` may use the restricted pages.
+    pub(super) fn admits(&self, caller: SocketAddr, headers: &HeaderMap) -> bool {
+        let token = Token::of(self.live.policy().admin_token.as_ref(), headers);
+        refusal(caller.ip(), headers, token).is_none()
+    }
+}
+
 /// Returns the effect of the bypass on the given policy, or `None` if the bypass is off.
 type BypassUnder = Box<dyn Fn(&Policy) -> Option<Bypassed> + Send + Sync>;
 
 pub(super) type Shared = Arc<Controls>;
 
-/// Returns whether the bytes that a client presented are the admin token.
-pub(super) type IsToken = Arc<dyn Fn(&[u8]) -> bool + Send + Sync>;
+/// Returns the admin token in force, if one is configured.
+pub(super) type CurrentToken = Arc<dyn Fn() -> Option<Secret> + Send + Sync>;
+
+/// How a request stands to the admin token.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Token {
+    NotConfigured,
+    /// The request has no token, or a wrong one.
+    Missing,
+    Presented,
+}
+
+impl Token {
+    pub(super) fn of(configured: Option<&Secret>, headers: &HeaderMap) -> Self {
+        match (configured, bearer(headers)) {
+            (None, _) => Self::NotConfigured,
+            (Some(secret), Some(presented)) if secret.is(presented) => Self::Presented,
+            (Some(_), _) => Self::Missing,
+        }
+    }
+}
 
 /// Returns the router for this module's pages. The pages that change something are [`guarded`].
-pub(super) fn pages(controls: Shared, is_token: IsToken) -> Router {
+pub(super) fn pages(controls: Shared, token: CurrentToken) -> Router {
     let changing = Router::new()
         .route("/reload", post(reload))
         .route("/drain", post(drain))
@@ -72,12 +99,12 @@ pub(super) fn pages(controls: Shared, is_token: IsToken) -> Router {
         .route("/policy", get(in_force))
         .route("/plan", get(plan::plan))
         .with_state(controls)
-        .merge(guarded(changing, is_token))
+        .merge(guarded(changing, token))
 }
 
-/// Restricts `pages` to clients on this machine or with the token.
-pub(super) fn guarded(pages: Router, is_token: IsToken) -> Router {
-    pages.layer(middleware::from_fn_with_state(is_token, guard))
+/// Restricts `pages` to clients with the token or, if none is configured, on this machine.
+pub(super) fn guarded(pages: Router, token: CurrentToken) -> Router {
+    pages.layer(middleware::from_fn_with_state(token, guard))
 }
 
 /// Handles `/policy`: returns a summary of the proxy, the current policy and the results of recent
@@ -168,23 +195,29 @@ async fn log_level(filter: String) -> Response {
 }
 
 async fn guard(
-    State(is_token): State<IsToken>,
+    State(current): State<CurrentToken>,
     ConnectInfo(caller): ConnectInfo<SocketAddr>,
     request: Request,
     next: Next,
 ) -> Response {
-    let token = bearer(request.headers());
-    let known = token.is_some_and(|token| is_token(token));
-    match refusal(caller.ip(), request.headers(), known) {
+    let token = Token::of(current().as_ref(), request.headers());
+    match refusal(caller.ip(), request.headers(), token) {
         None => next.run(request).await,
         Some(why) => (StatusCode::FORBIDDEN, format!("{why}\n")).into_response(),
     }
 }
 
 /// Returns why the client may not use a restricted page, or `None` if it may.
-fn refusal(caller: IpAddr, headers: &HeaderMap, knows_token: bool) -> Option<&'static str> {
-    if knows_token {
-        return None;
+fn refusal(caller: IpAddr, headers: &HeaderMap, token: Token) -> Option<&'static str> {
+    match token {
+        Token::Presented => return None,
+        Token::Missing => {
+            return Some(
+                "this request lacks the admin token: send it with `authorization: Bearer` and the \
+                 token in admin.token_file",
+            );
+        }
+        Token::NotConfigured => {}
     }
     if headers.contains_key(header::ORIGIN) {
         return Some(
@@ -214,7 +247,7 @@ const FORWARDED: [&str; 3] = ["forwarded", "x-forwarded-for", "via"];
 const BEARER: &[u8] = b"Bearer ";
 
 /// Returns the bearer token from the `authorization` header, if there is one.
-pub(super) fn bearer(headers: &HeaderMap) -> Option<&[u8]> {
+fn bearer(headers: &HeaderMap) -> Option<&[u8]> {
     let told = headers.get(header::AUTHORIZATION)?.as_bytes();
     let (scheme, token) = told.split_at_checked(BEARER.len())?;
     scheme.eq_ignore_ascii_case(BEARER).then_some(token)
@@ -229,23 +262,34 @@ mod tests {
     #[test]
     fn nobody_from_elsewhere_changes_anything_without_the_token() {
         let (here, mapped, elsewhere) = ("127.0.0.1", "::ffff:127.0.0.1", "192.0.2.7");
-        let refused = |caller: &str, headers: &HeaderMap, knows| {
+        let refused = |caller: &str, headers: &HeaderMap, token| {
             let caller = caller.parse().expect("an address");
-            refusal(caller, headers, knows).is_some()
+            refusal(caller, headers, token).is_some()
         };
         let none = HeaderMap::new();
-        assert!(!refused(here, &none, false));
-        assert!(!refused(mapped, &none, false));
-        assert!(!refused("::1", &none, false));
-        assert!(refused(elsewhere, &none, false));
-        assert!(refused("127.0.0.6", &none, false), "a mesh passed it on");
-        assert!(!refused(elsewhere, &none, true));
+        assert!(refused(here, &none, Token::Missing));
+        assert!(!refused(here, &none, Token::Presented));
+        assert!(!refused(here, &none, Token::NotConfigured));
+        assert!(!refused(mapped, &none, Token::NotConfigured));
+        assert!(!refused("::1", &none, Token::NotConfigured));
+        assert!(refused(elsewhere, &none, Token::NotConfigured));
+        assert!(
+            refused("127.0.0.6", &none, Token::NotConfigured),
+            "a mesh passed it on"
+        );
+        assert!(!refused(elsewhere, &none, Token::Presented));
         let page = HeaderMap::from_iter([(header::ORIGIN, HeaderValue::from_static("null"))]);
-        assert!(refused(here, &page, false), "a page that a browser shows");
+        assert!(
+            refused(here, &page, Token::NotConfigured),
+            "a page that a browser shows"
+        );
         let from = HeaderValue::from_static("203.0.113.9");
         let passed_on = HeaderMap::from_iter([(HeaderName::from_static("x-forwarded-for"), from)]);
-        assert!(refused(here, &passed_on, false), "a proxy passed it on");
-        assert!(!refused(here, &passed_on, true));
+        assert!(
+            refused(here, &passed_on, Token::NotConfigured),
+            "a proxy passed it on"
+        );
+        assert!(!refused(here, &passed_on, Token::Presented));
     }
 
     #[test]

@@ -14,7 +14,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 
-use super::controls::{IsToken, bearer};
+use super::controls::{CurrentToken, Token};
 
 /// The environment variable that lists further accepted names, separated by commas. `*.example.com`
 /// matches all subdomains of `example.com`.
@@ -31,14 +31,14 @@ const PRIVATE: [&str; 6] = [
 ];
 
 /// Adds the `Host` check to all `pages`. A request with the admin token always passes.
-pub(super) fn checked(pages: Router, is_token: IsToken) -> Router {
+pub(super) fn checked(pages: Router, token: CurrentToken) -> Router {
     let listed = env::var(VARIABLE).unwrap_or_default().to_ascii_lowercase();
-    let state = (Arc::<str>::from(listed), is_token);
+    let state = (Arc::<str>::from(listed), token);
     pages.layer(middleware::from_fn_with_state(state, check))
 }
 
 async fn check(
-    State((listed, is_token)): State<(Arc<str>, IsToken)>,
+    State((listed, current)): State<(Arc<str>, CurrentToken)>,
     request: Request,
     next: Next,
 ) -> Response {
@@ -47,7 +47,7 @@ async fn check(
     // not.
     let hosts = headers.get_all(header::HOST);
     if hosts.iter().all(|host| is_ours(host.as_bytes(), &listed))
-        || bearer(headers).is_some_and(|token| is_token(token))
+        || Token::of(current().as_ref(), headers) == Token::Presented
     {
         return next.run(request).await;
     }

@@ -8,7 +8,7 @@ use std::{
 
 use arc_swap::ArcSwap;
 use ferry_base::{telemetry::CertificateExpiry, transport::ServerTls};
-use ferry_policy::{Guards, Policy, ReloadablePolicy, Source};
+use ferry_policy::{Guards, Policy, ReloadablePolicy, Secret, Source};
 use ferry_proxy::{
     accept::request::Dispatcher,
     pipeline::WaitForReady,
@@ -150,14 +150,10 @@ impl Sidecar {
         dispatcher.is_some_and(|dispatcher| dispatcher.load().has_shared_answer(path))
     }
 
-    /// Returns a function that checks a token against the current policy's admin token.
-    pub(super) fn is_token(&self) -> impl Fn(&[u8]) -> bool + Send + Sync + use<> {
+    /// Returns a function that returns the current policy's admin token.
+    pub(super) fn admin_token(&self) -> impl Fn() -> Option<Secret> + Send + Sync + use<> {
         let live = Arc::clone(&self.live);
-        move |presented| {
-            let policy = live.policy();
-            let token = policy.admin_token.as_ref();
-            token.is_some_and(|token| token.is(presented))
-        }
+        move || live.policy().admin_token.clone()
     }
 
     /// Returns the callbacks through which the admin pages inspect and control the sidecar.

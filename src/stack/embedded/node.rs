@@ -83,9 +83,8 @@ impl Stack {
             metrics,
         )?;
         if let Some((NodeAdmin { token, .. }, socket)) = admin.zip(sockets.admin) {
-            let is_token =
-                move |presented: &[u8]| token.as_ref().is_some_and(|token| token.is(presented));
-            stack.admin = Some(stack.serve_admin(socket, || (), None, is_token)?);
+            let token = move || token.clone();
+            stack.admin = Some(stack.serve_admin(socket, || (), None, token)?);
         }
         Ok(stack)
     }
