@@ -1,11 +1,12 @@
 //! The TLS settings for connections between a cluster's nodes. The node file provides them, and the
 //! store builds its server and client configurations from them.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use rustls::{ClientConfig, ServerConfig};
 
-use super::tls::{ClientFiles, ReloadingTls, ServerFiles, TlsError};
+use super::tls::{ClientFiles, ReloadingTls, ServerFiles, TlsError, TlsFiles, forbid_resumption};
+use crate::telemetry::CertificateExpiry;
 
 /// The paths of a node's certificate, its key, and the CA that it trusts. All are PEM files.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,12 +23,8 @@ pub struct PeerTls {
 
 impl PeerTls {
     /// Loads the configuration for accepting connections.
-    pub fn server(&self) -> Result<ReloadingTls<ServerFiles, ServerConfig>, TlsError> {
-        ReloadingTls::new(ServerFiles {
-            cert: self.cert.clone(),
-            key: self.key.clone(),
-            client_ca: self.verify_clients.then(|| self.ca.clone()),
-        })
+    pub fn server(&self) -> Result<ReloadingTls<Self, ServerConfig>, TlsError> {
+        ReloadingTls::new(self.clone())
     }
 
     /// Loads the configuration for connecting to other nodes.
@@ -37,5 +34,23 @@ impl PeerTls {
             identity: Some((self.cert.clone(), self.key.clone())),
             server_name: None,
         })
+    }
+}
+
+impl TlsFiles<ServerConfig> for PeerTls {
+    fn paths(&self) -> Vec<&Path> {
+        vec![&self.cert, &self.key, &self.ca]
+    }
+
+    fn load(&self) -> Result<(ServerConfig, Option<CertificateExpiry>), TlsError> {
+        let files = ServerFiles {
+            cert: self.cert.clone(),
+            key: self.key.clone(),
+            client_ca: self.verify_clients.then(|| self.ca.clone()),
+        };
+        let (mut config, expiry) = files.load()?;
+        // Even without `verify_clients`, the calling node checks this node's certificate.
+        forbid_resumption(&mut config);
+        Ok((config, expiry))
     }
 }

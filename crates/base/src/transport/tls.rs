@@ -23,7 +23,7 @@ use rustls::{
     client::WebPkiServerVerifier,
     crypto::{CryptoProvider, ring::sign::any_supported_type},
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
-    server::WebPkiClientVerifier,
+    server::{NoServerSessionStorage, WebPkiClientVerifier},
     sign::{CertifiedKey, SingleCertAndKey},
 };
 use tokio::time::Instant;
@@ -384,8 +384,18 @@ impl TlsFiles<ServerConfig> for ServerFiles {
         let (identity, expiry) = identity(&self.cert, &self.key)?;
         let mut config = builder.with_cert_resolver(identity);
         config.alpn_protocols = vec![ALPN.to_vec()];
+        if self.client_ca.is_some() {
+            forbid_resumption(&mut config);
+        }
         Ok((config, expiry))
     }
+}
+
+/// Makes every connection do a full handshake. A resumed session skips the check of certificates,
+/// so one that has expired since would keep working.
+pub(super) fn forbid_resumption(config: &mut ServerConfig) {
+    config.session_storage = Arc::new(NoServerSessionStorage {});
+    config.send_tls13_tickets = 0;
 }
 
 impl TlsFiles<ClientConfig> for ClientFiles {

@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use ferry_base::transport::{ReloadingTls, ServerFiles};
+use ferry_base::transport::{PeerTls, ReloadingTls};
 use futures_util::{Stream, StreamExt as _};
 use rustls::ServerConfig;
 use tokio::{net::TcpStream, time::timeout};
@@ -23,7 +23,7 @@ const HANDSHAKE: Duration = Duration::from_secs(10);
 /// it succeeds. The others are dropped. Errors of the listener are passed on.
 pub(crate) fn secured<E>(
     incoming: impl Stream<Item = Result<TcpStream, E>>,
-    tls: ReloadingTls<ServerFiles, ServerConfig>,
+    tls: ReloadingTls<PeerTls, ServerConfig>,
 ) -> impl Stream<Item = Result<server::TlsStream<TcpStream>, E>> {
     incoming
         .map(move |socket| {
