@@ -37,9 +37,8 @@ impl MqttService for MetaService {
         request: Request<ListSessionRequest>,
     ) -> Result<Response<Listing<ListSessionReply>>, Status> {
         let consistency = ReadConsistency::of_request(&request)?;
-        let client_id = request.into_inner().client_id;
         Ok(Response::new(
-            sessions::list(self, consistency, client_id).await?,
+            sessions::list(self, consistency, request.into_inner()).await?,
         ))
     }
 

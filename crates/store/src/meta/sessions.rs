@@ -5,7 +5,7 @@ use ferry_base::{
     command::Kind,
     proto::mqtt::{
         CreateSessionRaw, CreateSessionRequest, DeleteSessionRaw, DeleteSessionRequest,
-        ListSessionReply,
+        ListSessionReply, ListSessionRequest,
     },
 };
 use futures_util::stream;
@@ -72,12 +72,19 @@ impl Write for DeleteSessionRequest {
     }
 }
 
-/// Streams the session of one client, or all sessions if `client_id` is empty.
+/// Streams the session of one client, or all sessions if the request names none. Refuses to list a
+/// tenant's sessions, since the store does not know whose a session is.
 pub(super) async fn list(
     service: &MetaService,
     consistency: ReadConsistency,
-    client_id: String,
+    ListSessionRequest { tenant, client_id }: ListSessionRequest,
 ) -> Result<Listing<ListSessionReply>, Status> {
+    if client_id.is_empty() && !tenant.is_empty() {
+        return Err(Status::invalid_argument(
+            "tenant: the store cannot list sessions by tenant; name a client_id, or leave the \
+             tenant out to list the sessions of all tenants",
+        ));
+    }
     if client_id.is_empty() {
         return service
             .list(consistency, |view, show| {
