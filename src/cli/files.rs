@@ -55,7 +55,7 @@ impl Files {
     }
 
     /// Returns the `ferry proxy` command line for this policy. It names even the default file,
-    /// because a bare `ferry proxy` runs the embedded store.
+    /// because a bare `ferry proxy` refuses to start beside the built-in store's data.
     pub(super) fn proxy_command(&self) -> String {
         let mut line = "ferry proxy".to_owned();
         add_flag(&mut line, "--policy", self.policy().display());

@@ -25,7 +25,7 @@ use sd_notify::NotifyState;
 use tokio::{signal::unix::Signal, time::Instant};
 
 use super::{
-    files::POLICY,
+    files::{NoFile, POLICY},
     settings::{Setting, effective},
     signals::{Signals, hangups, unless_interrupted_twice},
     stderr::say,
@@ -42,13 +42,14 @@ pub(super) const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Debug, clap::Args)]
 pub(super) struct Proxy {
     /// The policy file, which names the upstream and the methods to batch; `ferry init` writes one.
-    /// Without it the built-in policy applies, which batches writes into ferry's embedded store
+    /// The default is policy.yaml. Without that file, or with --data-dir, the built-in policy
+    /// applies, which batches writes into ferry's embedded store
     #[arg(long, visible_alias = "config", value_name = "FILE")]
     policy: Option<PathBuf>,
     /// The policy file, as an alternative to --policy
     #[arg(value_name = "FILE", conflicts_with = "policy")]
     file: Option<PathBuf>,
-    /// The store's data directory under the built-in policy (default: ferry-data)
+    /// Run the built-in policy, with its store in this directory (default: ferry-data)
     #[arg(long, value_name = "DIR", conflicts_with_all = ["file"])]
     data_dir: Option<PathBuf>,
     /// Listen at this address instead of the policy's, with the TLS settings of the
@@ -56,7 +57,12 @@ pub(super) struct Proxy {
     #[arg(long, value_name = "ADDRESS", value_parser = super::listen_address)]
     listen: Option<SocketAddr>,
     /// Send calls to this endpoint instead of the policy's; repeat it for several
-    #[arg(long, value_name = "URL", requires = "policy", value_delimiter = ',')]
+    #[arg(
+        long,
+        value_name = "URL",
+        conflicts_with = "data_dir",
+        value_delimiter = ','
+    )]
     upstream: Vec<String>,
     /// Serve metrics and probes at this address instead of the policy's
     #[arg(long, value_name = "ADDRESS", value_parser = super::listen_address)]
@@ -83,7 +89,12 @@ impl Proxy {
             self.data_dir.is_none() || self.policy.is_none(),
             "--data-dir cannot be used with a policy file; set upstream.embedded.data_dir in that file"
         );
-        let file = self.policy.or(self.file);
+        let named = self.policy.or(self.file);
+        let is_chosen = named.is_some() || self.data_dir.is_some();
+        // A broken link counts too: reading it fails, which is safer than starting the store.
+        let has_default = Path::new(POLICY).symlink_metadata().is_ok();
+        let file = named.or_else(|| (!is_chosen && has_default).then(|| POLICY.into()));
+        anyhow::ensure!(file.is_some() || self.upstream.is_empty(), NoFile::Policy);
         let overrides = AddressOverrides {
             listen: self.listen,
             admin: self.admin,
@@ -91,7 +102,8 @@ impl Proxy {
         let source = file.clone().map(|path| Source::new(path, overrides));
         let source = source.map(|source| source.with_endpoints(self.upstream));
         let policy = match &source {
-            Some(source) => source.read()?,
+            Some(source) if is_chosen => source.read()?,
+            Some(source) => read_default(source)?,
             None => built_in(overrides, self.data_dir)?,
         };
         if self.print_config {
@@ -123,9 +135,6 @@ impl Proxy {
         let stack =
             stack.map_err(|error| anyhow::anyhow!(policy.redact(&super::with_causes(&error))))?;
         announce("ferry proxy", &stack);
-        if file.is_none() && Path::new(POLICY).is_file() {
-            note_unused_policy();
-        }
         let asked = async {
             let asked_by = tokio::select! {
                 biased;
@@ -198,15 +207,26 @@ fn built_in(overrides: AddressOverrides, directory: Option<PathBuf>) -> Result<P
     Ok(policy)
 }
 
-/// Prints how to use the policy file in the working directory, which a bare `ferry proxy` ignores.
-fn note_unused_policy() {
-    let unused = Source::new(POLICY.into(), AddressOverrides::default()).read();
-    let address = unused.map(|policy| ferry_verify::client_address(&policy));
-    let clients = address.map(|address| format!("point clients at {address} and "));
-    say(format_args!(
-        "note: this is the embedded store; to use {POLICY}, {}run: ferry proxy --policy {POLICY}",
-        clients.unwrap_or_default()
-    ));
+/// Reads the working directory's policy file, for a command line that has chosen neither a policy
+/// nor the store. Fails if the built-in store has data there too, since either may be meant, and the
+/// wrong one would acknowledge writes that the other never sees.
+fn read_default(source: &Source) -> Result<Policy> {
+    let data_dir = |policy: &Policy| match &policy.upstream.destination {
+        Destination::Embedded { data_dir, .. } => data_dir.canonicalize().ok(),
+        Destination::Remote { .. } => None,
+    };
+    let policy = source.read();
+    if cfg!(feature = "store")
+        && let Some(existing) = data_dir(&Policy::embedded())
+    {
+        // There is no doubt if the file's own store is in that directory.
+        anyhow::ensure!(
+            policy.as_ref().ok().and_then(data_dir) == Some(existing),
+            "both {POLICY} and the built-in store's ferry-data are here; choose one with \
+             --policy {POLICY} or --data-dir ferry-data"
+        );
+    }
+    Ok(policy?)
 }
 
 /// The trigger of a drain, which determines how many further signals cut the drain short.
