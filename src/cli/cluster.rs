@@ -12,6 +12,7 @@ use std::{
 
 use anyhow::{Context, Result, anyhow};
 use comfy_table::{Cell, CellAlignment, Table, presets::UTF8_FULL_CONDENSED};
+use ferry_base::printable::printable;
 use ferry_base::proto::cluster::{
     AddRequest, Member, PromoteRequest, RemoveRequest, StatusReply, StatusRequest, TransferRequest,
     cluster_client::ClusterClient,
@@ -212,7 +213,7 @@ impl Cluster {
             // tonic returns CANCELLED when `Endpoint::timeout` expires.
             None if status.code() == Code::Cancelled => format!("gave no answer within {CHANGE:?}"),
             // The node itself returned this error, and its message needs no addition.
-            None => return anyhow!("{}", status.message()),
+            None => return anyhow!("{}", printable(status.message())),
         };
         let node = &self.node;
         match asked {
@@ -305,7 +306,7 @@ fn takes_writes(node_status: &StatusReply) -> Result<()> {
     let Some(group) = groups.find(|group| !group.obstacle.is_empty()) else {
         return Ok(());
     };
-    let (node, number, why) = (node_status.node, group.group, &group.obstacle);
+    let (node, number, why) = (node_status.node, group.group, printable(&group.obstacle));
     Err(anyhow!(
         "node {node} is not ready: Raft group {number} {why}"
     ))
@@ -396,7 +397,7 @@ impl Report {
             let who = || {
                 vec![
                     right(node.node.to_string()),
-                    Cell::new(&node.address),
+                    Cell::new(printable(&node.address)),
                     Cell::new(node.member),
                 ]
             };
@@ -415,7 +416,7 @@ impl Report {
                 let leader = group
                     .leader
                     .map_or_else(|| "none".into(), |node| node.to_string());
-                row.extend([right(group.group.to_string()), Cell::new(role)]);
+                row.extend([right(group.group.to_string()), Cell::new(printable(&role))]);
                 row.extend([right(group.term.to_string()), right(leader)]);
                 let places = [
                     group.last_log_index,
@@ -426,6 +427,7 @@ impl Report {
                 table.add_row(row);
             }
         }
-        format!("cluster {} ({id})\n{table}\n", self.cluster)
+        let heading = format!("cluster {} ({id})", self.cluster);
+        format!("{}\n{table}\n", printable(&heading))
     }
 }

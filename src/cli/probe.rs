@@ -3,6 +3,7 @@
 use std::{net::SocketAddr, process::ExitCode, time::Duration};
 
 use anyhow::{Context as _, Result, anyhow, bail};
+use ferry_base::printable::printable;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::TcpStream,
@@ -37,10 +38,11 @@ impl Probe {
         if !head.starts_with("HTTP/") || code == Some("505") {
             bail!("{} does not speak HTTP/1.1; {WHICH_ADDRESS}", self.admin);
         }
+        let body = printable(body.trim());
         if code != Some("200") {
-            bail!("{}{path}: {}", self.admin, body.trim());
+            bail!("{}{path}: {body}", self.admin);
         }
-        super::print_result(body.as_bytes())?;
+        super::print_line(body)?;
         Ok(ExitCode::SUCCESS)
     }
 }

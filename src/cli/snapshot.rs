@@ -15,6 +15,7 @@ use std::{
 
 use anyhow::{Context, Result, anyhow, bail};
 use bytes::Bytes;
+use ferry_base::printable::printable;
 use ferry_policy::NodeFile;
 use ferry_store::{
     DirectoryFault, Identity, OpenError,
@@ -76,7 +77,7 @@ pub(super) struct Save {
     /// missing
     #[arg(long, requires = "admin")]
     stale: bool,
-    /// The file with the admin address's token; needed to save from another machine
+    /// The file with the admin address's token; needed if admin.token_file is set there
     #[arg(long, value_name = "FILE", requires = "admin")]
     token_file: Option<PathBuf>,
 }
@@ -200,7 +201,11 @@ impl Save {
                 }
                 summary => summary,
             };
-            bail!("{admin}: {status}: {why}");
+            let advice = match (status, &self.token_file) {
+                (StatusCode::FORBIDDEN, None) => "; name the token's file with --token-file",
+                _ => "",
+            };
+            bail!("{admin}: {status}: {}{advice}", printable(why));
         }
         // Name the file in write errors, since the OS does not say which disk is full.
         let unwritable = || format!("{}: cannot be written", self.to.display());

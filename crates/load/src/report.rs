@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use comfy_table::{Table, presets::UTF8_FULL_CONDENSED};
+use ferry_base::printable::printable;
 use serde::Serialize;
 
 use super::{acknowledged::Acknowledged, plan::LoadPlan, tally::Tally};
@@ -123,7 +124,7 @@ impl Report {
             table.add_row([name.to_owned(), value]);
         }
         for (error, count) in &self.errors {
-            table.add_row([format!("error: {error}"), count.to_string()]);
+            table.add_row([format!("error: {}", printable(error)), count.to_string()]);
         }
         table
     }

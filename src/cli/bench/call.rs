@@ -1,9 +1,10 @@
 //! `ferry bench call`: generates load on any unary method from a JSON template. With `--compare`,
 //! it runs the same load against a second server and compares the results.
 
-use std::{num::NonZeroU32, path::PathBuf, process::ExitCode, sync::Arc, time::Duration};
+use std::{mem, num::NonZeroU32, path::PathBuf, process::ExitCode, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, Result, bail};
+use ferry_base::{printable::printable, redact::without_values};
 use ferry_load::{Calls, Content};
 use ferry_policy::Descriptors;
 use prost_reflect::MethodDescriptor;
@@ -95,7 +96,7 @@ impl Call {
             let report;
             (report, interrupted) =
                 until_interrupted(plan, Content::Calls(calls), method.name()).await?;
-            reports.push(report);
+            reports.push(self.redacted(report));
             if interrupted {
                 break;
             }
@@ -104,7 +105,7 @@ impl Call {
         for warning in reports.iter().flat_map(|it| &it.warnings) {
             say(format_args!(
                 "warning: {}",
-                warning.replace("sessions", "calls")
+                printable(&warning.replace("sessions", "calls"))
             ));
         }
         Ok(exit_code(&reports, interrupted))
@@ -178,6 +179,16 @@ impl Call {
             headers: headers.collect(),
             message: Arc::new(move |number| message(number).unwrap_or_default()),
         })
+    }
+
+    /// Removes the values of `--header` from the server's error texts in `report`.
+    fn redacted(&self, mut report: Report) -> Report {
+        let headers = service::headers(&self.header);
+        for (error, count) in mem::take(&mut report.errors) {
+            let error = without_values(&error, &headers);
+            *report.errors.entry(error).or_default() += count;
+        }
+        report
     }
 
     fn print(&self, selector: &str, reports: &[Report]) -> Result<()> {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
 use comfy_table::{Table, presets::UTF8_FULL_CONDENSED};
+use ferry_base::printable::printable;
 use ferry_base::proto::cluster::{
     HashReply, Marker, StatusReply, hash_reply::Event, replicas_client::ReplicasClient,
 };
@@ -140,7 +141,7 @@ async fn read(mut replies: Streaming<HashReply>) -> Result<State, String> {
 fn reason(status: &Status) -> String {
     match status.code() {
         Code::Unimplemented => "runs an older ferry; upgrade it".to_owned(),
-        _ => transport_error(status, "").unwrap_or_else(|| status.message().to_owned()),
+        _ => transport_error(status, "").unwrap_or_else(|| printable(status.message()).into()),
     }
 }
 

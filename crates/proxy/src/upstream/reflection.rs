@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use ferry_base::printable::printable;
+use ferry_base::{printable::printable, redact::without_values};
 use ferry_layers::internal::lock;
 use http::HeaderMap;
 use prost::Message as _;
@@ -95,7 +95,8 @@ impl RemoteClient {
             client: self,
             origin,
         };
-        replica.reflect(headers).await
+        let read = replica.reflect(headers).await;
+        read.map_err(|ReflectionError(text)| ReflectionError(without_values(&text, headers)))
     }
 
     /// Returns whether the upstream's v1 reflection answers a request for `symbol` with a file of
