@@ -135,6 +135,9 @@ spec:
               valueFrom:
                 fieldRef: {fieldPath: metadata.name}
             - {name: FERRY_LOG_FORMAT, value: json}
+            # The peer port has no TLS. That is safe only because the NetworkPolicy below admits
+            # nobody but the nodes there. Remove this variable if you set `tls`.
+            - {name: FERRY_TRUSTED_NETWORK, value: "true"}
             # Each thread takes memory, and without a CPU limit their number follows the machine.
             - {name: TOKIO_WORKER_THREADS, value: "4"}
             # Whom `ferry cluster` asks when it is run in this pod.

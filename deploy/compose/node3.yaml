@@ -8,7 +8,9 @@ listen: {address: "172.31.77.13:1228"}
 # On all addresses, so on loopback too: from there a backup can be made, as
 # compose.yaml shows.
 admin: {address: "0.0.0.0:9901"}
-peer: {address: "172.31.77.13:1328"}
+# Safe without TLS: the port is not published, and only compose.yaml's containers and their host are
+# on the network.
+peer: {address: "172.31.77.13:1328", trusted_network: true}
 members:
   1: 172.31.77.11:1328
   2: 172.31.77.12:1328

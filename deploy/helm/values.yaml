@@ -24,6 +24,7 @@ bindAddress: 0.0.0.0
 policy: |
   version: 2
   upstream: {endpoints: ["http://upstream.example:50051"]}
+  metadata: {ignore: [":authority"]}
   methods: []
 
 # Replaces the policy's endpoints. With cluster.enabled, the default is that cluster.
@@ -54,13 +55,17 @@ gateway:
   # keep theirs, in a snapshot (deploy/helm/README.md, "Upgrades and rollbacks").
   # With true, running pods reload it instead, and nothing checks it before the next pod starts.
   hotReload: false
+  # Declares that only trusted pods can reach the gateway. A policy with upstream.tls.cert needs this
+  # or a listener with client_ca, since whoever connects calls the upstream under that certificate.
+  trustedNetwork: false
   # No CPU limit, since throttling delays every call. The memory limit fits the default guards
   # and eight methods with default queues (docs/deployment.md, "Sizing").
   resources:
     requests: {cpu: 500m, memory: 128Mi}
     limits: {memory: 2Gi}
   # As in a container's spec, for example for the policy's ${NAME}. `env` overrides the chart's
-  # FERRY_LOG_FORMAT=json and TOKIO_WORKER_THREADS=4; with a CPU limit, the latter is not set.
+  # FERRY_LOG_FORMAT=json, FERRY_OWN_HOSTS and TOKIO_WORKER_THREADS=4; with a CPU limit, the last is
+  # not set.
   env: []
   envFrom: []
   # Any label but `app`, which is the selector.
@@ -91,6 +96,9 @@ cluster:
   # An existing Secret with tls.crt, tls.key and ca.crt, for mutual TLS between nodes. The
   # certificate must name every node, as in ferry-0.ferry-peers, for server and client use.
   tlsSecret: ""
+  # Declares that only the nodes can reach their peer port, which controls the cluster. That holds if
+  # your network plugin enforces networkPolicy. A cluster needs this or tlsSecret.
+  trustedNetwork: false
   # An upgrade cannot change these: resize the volume claims themselves.
   storage: {size: 20Gi, className: ""}
   # No CPU limit: to the other nodes, a throttled leader looks like a lost one.

@@ -293,10 +293,14 @@ fn the_load_of_the_compose_file_is_one_that_the_bench_takes() {
 
 #[test]
 fn each_pod_of_the_kubernetes_cluster_has_a_file_by_its_name_and_all_name_the_same_three() {
+    let declaration = r#"- {name: FERRY_TRUSTED_NETWORK, value: "true"}"#;
+    assert!(read("deploy/kubernetes-cluster.yaml").contains(declaration));
     let mut members = Vec::new();
     for pod in 0..3_u64 {
         let key = format!("ferry-{pod}.yaml");
         let text = block("kubernetes-cluster.yaml", &key);
+        // The pods declare this by a variable, which a test cannot set for its own process.
+        let text = text.replace("peer:\n", "peer:\n  trusted_network: true\n");
         let node = NodeFile::load(&text, Path::new(&key));
         let node = node.unwrap_or_else(|faults| panic!("{faults}"));
         assert_eq!(node.node, pod + 1, "pods count from 0 and nodes from 1");

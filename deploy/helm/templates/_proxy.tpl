@@ -88,7 +88,7 @@ args:
   {{- end }}
   {{- end }}
 {{- if .Values.gateway.enabled }}
-{{ include "ferry.env" (list .Values.gateway 4 list) }}
+{{ include "ferry.env" (list .Values.gateway 4 (include "ferry.gatewayEnv" . | fromYamlArray)) }}
 {{- else }}
 {{ include "ferry.env" (list .Values.sidecar 2 list) }}
 {{- end }}

@@ -9,6 +9,10 @@
 - {name: FERRY_CLUSTER_CERT, value: /etc/ferry-tls/tls.crt}
 - {name: FERRY_CLUSTER_KEY, value: /etc/ferry-tls/tls.key}
 {{- end }}
+{{- if .Values.cluster.trustedNetwork }}
+# Not in the nodes' files, which pods of an older release also read during a rollout.
+- {name: FERRY_TRUSTED_NETWORK, value: "true"}
+{{- end }}
 {{- end }}
 
 {{- define "ferry.nodePod" -}}
@@ -70,6 +74,9 @@ volumes:
 {{- $ordinals := until (int $cluster.replicas) }}
 {{- range list "version" "cluster" "node" "data_dir" "listen" "admin" "peer" "members" }}
 {{- if hasKey $cluster.config . }}{{ fail (printf "cluster.config.%s is set by the chart: remove it" .) }}{{ end }}
+{{- end }}
+{{- if not (or $cluster.tlsSecret $cluster.trustedNetwork) }}
+{{- fail "whoever reaches a node's peer port controls the cluster: set cluster.tlsSecret, or set cluster.trustedNetwork=true if a network policy admits only the nodes there" }}
 {{- end }}
 {{- if and .Values.image.digest (not .Values.image.clusterDigest) }}
 {{- fail "image.digest pins only the proxy's image: set image.clusterDigest for the nodes" }}

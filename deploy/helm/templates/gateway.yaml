@@ -1,3 +1,25 @@
+{{- define "ferry.gatewayEnv" -}}
+{{- $service := printf "%s-gateway" (include "ferry.name" .) -}}
+{{- $qualified := printf "%s.%s" $service .Release.Namespace -}}
+# The upstream gets its own name in place of these.
+- {name: FERRY_OWN_HOSTS, value: "{{ $service }},{{ $qualified }},{{ $qualified }}.svc,{{ $qualified }}.svc.*"}
+{{- if .Values.gateway.trustedNetwork }}
+- {name: FERRY_TRUSTED_NETWORK, value: "true"}
+{{- end }}
+{{- end }}
+
+{{/* Not empty if the policy would let any client use its certificate. ferry would refuse to start. */}}
+{{- define "ferry.lendsCertificate" -}}
+{{- $policy := fromYaml .Values.policy -}}
+{{- $lends := and (kindIs "map" $policy.upstream) (kindIs "map" $policy.upstream.tls) $policy.upstream.tls.cert -}}
+{{- range ternary $policy.listen (list $policy.listen) (kindIs "slice" $policy.listen) -}}
+  {{- if and (kindIs "map" .) (or .trusted_network (and (kindIs "map" .tls) .tls.client_ca)) -}}
+    {{- $lends = false -}}
+  {{- end -}}
+{{- end -}}
+{{- if $lends }}true{{ end -}}
+{{- end }}
+
 {{- define "ferry.gatewayPod" -}}
 automountServiceAccountToken: false
 enableServiceLinks: false
@@ -28,6 +50,9 @@ volumes: {{- include "ferry.volumes" . | nindent 2 }}
 {{- $metadata := include "ferry.metadata" (list . "-gateway") | nindent 2 }}
 {{- $pods := printf "{app: %s-gateway}" (include "ferry.name" .) }}
 {{- if eq (int $gateway.port) 9901 }}{{ fail "gateway.port is 9901, which is the admin port: choose another" }}{{ end }}
+{{- if and (include "ferry.lendsCertificate" .) (not $gateway.trustedNetwork) }}
+{{- fail "whoever reaches the gateway calls the upstream under the policy's upstream.tls.cert: give its listener a client_ca, or set gateway.trustedNetwork=true if a network policy admits only trusted pods" }}
+{{- end }}
 apiVersion: apps/v1
 kind: Deployment
 metadata: {{- $metadata }}
