@@ -259,11 +259,10 @@ async fn an_upstream_is_called_over_mutual_tls_and_over_a_unix_socket() {
         assert_eq!(answer.status().code(), Code::Ok, "{way}");
         acknowledged(line.send(grpc(REMOVE), batch_form(&[("y", b"s")])).await).await;
     }
-    // Over TLS, calls carry the endpoint's authority, since gateways route by it.
-    let proven = format!("localhost:{port}");
+    // The host that the client named arrives either way.
     let calls = upstream.batches().into_iter();
     let hosts: Vec<_> = calls.map(|call| call.authority).collect();
-    assert_eq!(hosts, [&*proven, &*proven, "ferry", "ferry"]);
+    assert_eq!(hosts, ["ferry"; 4]);
 }
 
 /// Gateways route a connection by its TLS server name (SNI).

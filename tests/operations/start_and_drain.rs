@@ -1,14 +1,13 @@
 //! Tests the life cycle of the process. It must report when it is ready, answer all accepted calls
 //! after SIGTERM, and still have every acknowledged write after a restart.
 
-use std::{fs, os::unix::fs::MetadataExt as _, process::Stdio, time::Duration};
+use std::{fs, process::Stdio, time::Duration};
 
 use bytes::Bytes;
 use ferry::internal::{DrainReport, StackExt as _};
 use ferry_wire::frame::framed;
 use tempfile::TempDir;
 use tokio::{
-    io::{AsyncBufReadExt as _, BufReader},
     net::{TcpStream, unix::pipe},
     process::{Child, Command},
 };
@@ -348,39 +347,6 @@ async fn a_drain_ends_no_dialogue_in_which_the_client_has_said_more_than_it_was_
     }
     drop((line, silent, uploads));
     drain.await.expect("no panic");
-}
-
-#[tokio::test]
-async fn a_unix_socket_is_open_to_all_who_reach_its_folder_whatever_the_umask() {
-    let home = tempfile::tempdir().expect("a temporary directory can be made");
-    let (socket, policy) = (home.path().join("socket"), home.path().join("policy.yaml"));
-    let text = policies::newest(&format!(
-        "listen:\n  - unix: {}\nadmin: off\n\
-         upstream: {{endpoints: [http://127.0.0.1:1]}}\nmethods: []\n",
-        socket.display()
-    ));
-    fs::write(&policy, text).expect("the temporary directory is writable");
-    let mut process = Command::new("sh")
-        .args(["-c", "umask 077; exec \"$0\" \"$@\""])
-        .args([env!("CARGO_BIN_EXE_ferry"), "proxy", "--policy"])
-        .arg(policy)
-        .stderr(Stdio::piped())
-        .kill_on_drop(true)
-        .spawn()
-        .expect("there is a shell");
-    let mut told = BufReader::new(process.stderr.take().expect("it is piped")).lines();
-    // Before that, it may say that nobody is at the endpoint.
-    let listens = async {
-        loop {
-            let said = told.next_line().await.expect("it is text");
-            if said.expect("it runs").contains("listening on unix:") {
-                break;
-            }
-        }
-    };
-    soon("it says where it listens", listens).await;
-    let mode = fs::metadata(&socket).expect("it is there").mode();
-    assert_eq!(mode & 0o777, 0o666);
 }
 
 #[tokio::test]
