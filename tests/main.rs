@@ -10,6 +10,7 @@ mod batching;
 mod breaker;
 mod forwarding;
 mod health;
+mod leaks;
 mod operations;
 mod policy;
 mod recovery;
