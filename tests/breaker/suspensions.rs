@@ -186,9 +186,7 @@ async fn a_wrong_twin_costs_three_batches() {
     server.same(&ferry, "Create", &keys("k", 1)).await;
     server.ask(ferry.address, "Create", &keys("k", 4)).await;
     server.same(&ferry, "Create", &keys("k", 4)).await;
-    ferry
-        .until_said("FAILED_PRECONDITION \"\"; see on_error")
-        .await;
+    ferry.until_said("FAILED_PRECONDITION; see on_error").await;
     *is_broken.lock().unwrap() = false;
     until("it merges again", async || {
         has_merged(&server.same(&ferry, "Create", &keys("k", 4)).await)

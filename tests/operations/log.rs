@@ -76,15 +76,15 @@ async fn an_endpoint_that_is_gone_is_in_the_log_and_the_metrics_although_another
 }
 
 #[tokio::test]
-async fn why_calls_fail_is_in_the_log_in_the_upstreams_words() {
+async fn the_status_of_failed_calls_is_in_the_log() {
     let upstream = Upstream::answering().await;
     upstream.refuse(Status::resource_exhausted("the database is full"));
     let sidecar = Sidecar::with_policy(&logged(&upstream)).await;
     let line = Line::open(sidecar.address).await;
     let answer = line.ask(grpc(CREATE), old_form("one", b"session")).await;
     assert_eq!(answer.status().code(), Code::ResourceExhausted);
-    let why = "ResourceExhausted: the database is full";
-    sidecar.until_said(why).await;
+    sidecar.until_said("ResourceExhausted: ").await;
+    assert!(!sidecar.said().contains("the database is full"));
 }
 
 #[test]

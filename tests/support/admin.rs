@@ -27,7 +27,8 @@ pub(crate) async fn post_with(address: SocketAddr, path: &str, headers: &str) ->
     answer.expect("admin answers")
 }
 
-async fn ask(
+/// Sends any request, and returns the reply's status code and body.
+pub(crate) async fn ask(
     address: SocketAddr,
     method: &str,
     path: &str,

@@ -151,11 +151,6 @@ impl Target {
         }
     }
 
-    /// Returns whether connections use TLS.
-    pub(crate) fn is_secure(&self) -> bool {
-        self.tls.is_some()
-    }
-
     /// Opens a socket for HTTP/2. `is_hasty` selects the short timeout for an unresponsive peer.
     pub(super) async fn dial(&self, is_hasty: bool) -> Result<Box<dyn Stream>, String> {
         self.dial_for(Version::HTTP_2, is_hasty).await
