@@ -153,19 +153,18 @@ async fn a_suspension_and_its_calls_are_logged() {
         }
     }
     let suspended = r#"scope="partition" cause="conflict""#;
+    let (failed, text) = ("recovery=Conflict", r#"ALREADY_EXISTS "one of them""#);
     logged
-        .expect(
-            "f",
-            &[BATCHED, "calls=2", SENT, "recovery=Conflict", suspended],
-        )
+        .expect("f", &[BATCHED, "calls=2", SENT, failed, suspended, text])
         .await;
     let again = with(CREATE, &[("x-request-id", "again")]);
     logged.line.ask(again, old_form("f", b"s")).await;
     let unbatched = r#"reason="suspended" cause="conflict""#;
+    let (failed, text) = ("recovery=Answer", r#"text="one of them""#);
     logged
         .expect(
             "again",
-            &[BATCHED, "calls=1", unbatched, SENT, "recovery=Answer"],
+            &[BATCHED, "calls=1", unbatched, SENT, failed, text],
         )
         .await;
 }

@@ -358,7 +358,9 @@ async fn a_method_that_was_switched_off_stays_so_until_the_policys_own_file_chan
         plan["methods"][0]["mode"].clone()
     };
     let off = format!("{} off", &CREATE[1..]);
-    assert_eq!(admin::post(served.admin(), "/mode", &off).await.0, 200);
+    let bearer = format!("authorization: Bearer {}\r\n", "x".repeat(40));
+    let switched = admin::ask(served.admin(), "POST", "/mode", &bearer, &off).await;
+    assert_eq!(switched.expect("it answers").0, 200);
     fs::write(&token, "y".repeat(41)).expect("writable");
     let reload = async || {
         let reload = served.stack.reload(ReloadCause::File).await;
