@@ -37,7 +37,7 @@ static LISTENER: Keys = Keys::new(&[
         .example("{cert: tls.crt, key: tls.key}")
         .help("PEM files, relative to this file; without them, connections are not encrypted."),
     key("trusted_network", Flag)
-        .default("false")
+        .unset("not trusted")
         .example("true")
         .help(
             "Declares that only trusted hosts can reach the address. With upstream.tls.cert, an \

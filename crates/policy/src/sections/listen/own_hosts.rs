@@ -3,7 +3,11 @@
 
 use std::{env, net::Ipv4Addr};
 
+use ferry_base::transport::ListenAddress;
 use http::uri::Authority;
+
+use super::Listen;
+use crate::yaml::At;
 
 /// The environment variable that lists further names of ferry itself, separated by commas. The Helm
 /// chart lists the names of the gateway's Service there.
@@ -23,17 +27,23 @@ const LOOPBACK_NAMES: [&str; 4] = [
 pub(crate) struct OwnHosts {
     /// The listed names. A name may end in `*`.
     listed: Vec<String>,
+    /// The file names of ferry's Unix sockets. A client may have mounted one in another folder.
+    sockets: Vec<String>,
 }
 
 impl OwnHosts {
-    pub(crate) fn from_environment() -> Self {
-        Self::listing(&env::var(VARIABLE).unwrap_or_default())
-    }
-
-    fn listing(names: &str) -> Self {
+    pub(crate) fn of(listeners: &[At<Listen>]) -> Self {
+        let names = env::var(VARIABLE).unwrap_or_default();
         let listed = names.split(',').map(|name| name.trim().to_owned());
+        let sockets = listeners
+            .iter()
+            .filter_map(|listen| match &listen.value.address {
+                ListenAddress::Unix(path) => path.file_name()?.to_str().map(str::to_owned),
+                ListenAddress::Tcp(_) => None,
+            });
         Self {
             listed: listed.collect(),
+            sockets: sockets.collect(),
         }
     }
 
@@ -46,9 +56,21 @@ impl OwnHosts {
             None => host.eq_ignore_ascii_case(name),
         };
         is_address(host)
-            || is_path(host)
+            || self.is_socket(host)
             || LOOPBACK_NAMES.into_iter().any(matches)
             || self.listed.iter().any(|name| matches(name))
+    }
+
+    /// Returns whether `host` is the path of a Unix socket, and not a name such as
+    /// `services/orders`. The proxy has escaped `/` as `~2F`, and the `%2F` of gRPC's C core as
+    /// `~252F`.
+    fn is_socket(&self, host: &str) -> bool {
+        let is_named = |socket: &String| {
+            host.strip_suffix(socket.as_str()).is_some_and(|folder| {
+                folder.is_empty() || folder.ends_with("~2F") || folder.ends_with("~252F")
+            })
+        };
+        host.starts_with("~2F") || host.ends_with(".sock") || self.sockets.iter().any(is_named)
     }
 }
 
@@ -59,20 +81,16 @@ fn is_address(host: &str) -> bool {
     first.starts_with('[') || first.starts_with("~5B") || first.parse::<Ipv4Addr>().is_ok()
 }
 
-/// Returns whether `host` is the path of a Unix socket. The proxy has escaped `/` as `~2F`, and the
-/// `%2F` of gRPC's C core as `~252F`.
-fn is_path(host: &str) -> bool {
-    let is_escaped_path = host.contains('~') && (host.contains("~2F") || host.contains("~252F"));
-    is_escaped_path || host.ends_with(".sock") || host.ends_with(".socket")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn only_ways_to_reach_ferry_are_its_own() {
-        let own = OwnHosts::listing("gateway, gateway.shop.svc.*");
+        let own = OwnHosts {
+            listed: vec!["gateway".into(), "gateway.shop.svc.*".into()],
+            sockets: vec!["grpc".into()],
+        };
         for host in [
             "localhost",
             "LocalHost.:1229",
@@ -81,7 +99,8 @@ mod tests {
             "[::1]:1229",
             "127.0.0.1~3A1~2C127.0.0.1~3A2",
             "~2Frun~2Fferry",
-            "run~252Fferry",
+            "run~252Fgrpc",
+            "grpc",
             "ferry.sock",
             "gateway:1229",
             "gateway.shop.svc.cluster.local.:1229",
@@ -91,6 +110,8 @@ mod tests {
         for host in [
             "red.example",
             "orders:50051",
+            "services~2Forders",
+            "orders-grpc",
             "red.localhost:1229",
             "localhost.example",
             "127.0.0.1.example",
