@@ -9,7 +9,6 @@ use std::{
 };
 
 use bytes::Bytes;
-use ferry_policy::Policy;
 use ferry_wire::{Scan, frame::framed};
 use futures_util::future::join_all;
 use prost::Message;

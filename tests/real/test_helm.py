@@ -107,7 +107,7 @@ def test_a_shipped_policy_needs_only_endpoints(render, tmp_path, name):
         "x-to: &to {endpoints: 'a:1'}\nupstream: *to",
         "upstream: a:1\ndescriptors: reflection",
         "upstream: a:1\ndescriptors: [reflection]",
-        "upstream: a:1\nadmin: of",
+        "upstream: a:1\nadmin: off",
         "upstream: a:1\nlisten: 1229",
         "upstream: a:1\nlisten: [1229, 'unix:/run/ferry.sock']",
         "upstream: a:1\nlisten: {address: '127.0.0.1:1229'}",

@@ -5,10 +5,7 @@ use ferry_wire::frame::STATUS_NAMES;
 use futures_util::future::join_all;
 use tonic::Code;
 
-use crate::support::{
-    policies,
-    scripted::{BY_POSITION, CREATE, GET, Server, echo, ids, keys},
-};
+use crate::support::scripted::{BY_POSITION, CREATE, GET, Server, echo, ids, keys};
 
 const BISECTS: &str = "on_error: {atomic: true, bisect: [INVALID_ARGUMENT, ALREADY_EXISTS]}";
 const RETRIES: &str = "on_error: {retry: {on: [UNAVAILABLE, ABORTED], idempotent: true}}";

@@ -11,7 +11,6 @@ use crate::support::{
     echo_sidecar::{
         Keys, LONE, PATIENT, SHARED, Sidecar, assert_echo, assert_error, item, send, skip_seconds,
     },
-    policies,
 };
 
 /// A policy without `batch_timeout`.

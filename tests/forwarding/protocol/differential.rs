@@ -19,7 +19,7 @@ use crate::support::{
     echo_sidecar::{
         FORWARDED, Keys, LONE, MANY, PATIENT, SHARED, SHARERS, Sidecar, assert_echo, item, send,
     },
-    policies, root,
+    root,
 };
 
 /// The seeds of the cases. Set `FERRY_PROTOCOL_SEEDS=FROM..TO` to repeat one case, or to search

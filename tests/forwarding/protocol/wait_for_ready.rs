@@ -13,7 +13,6 @@ use crate::support::{
         FORWARDED, Keys, PATIENT, Sidecar, USUAL, assert_echo, assert_error, item, send,
         skip_seconds,
     },
-    policies,
     ports::Kept,
     until,
 };
