@@ -138,7 +138,8 @@ def preset(name: str, home: Path) -> Path:
     policy = home / "preset.yaml"
     command = [harness.ferry_binary(), "init", "--preset", name, "--enforce"]
     policy.write_bytes(subprocess.run(command, capture_output=True, check=True).stdout)
-    return policy
+    # MLServer has no ModelConfig, so the rule must name the model.
+    return harness.with_models(policy, home, "linear") if name == "kserve" else policy
 
 
 def measure(kind, leg, seconds):

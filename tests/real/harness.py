@@ -233,6 +233,15 @@ def shipped(name):
     return ROOT / "policies" / f"{name}.yaml"
 
 
+def with_models(policy, home, *models):
+    """A copy of the KServe `policy` that may merge these models."""
+    rules = yaml.safe_load(policy.read_text())
+    rules["methods"][0]["models"] = list(models)
+    copy = home / f"models-{policy.name}"
+    copy.write_text(yaml.safe_dump(rules))
+    return copy
+
+
 def lingering(policy, home):
     """A copy of `policy` whose windows wait, so that concurrent calls must share batches."""
     rules = yaml.safe_load(policy.read_text())

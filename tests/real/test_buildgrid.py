@@ -189,62 +189,17 @@ def test_the_uploader_and_the_downloader_work(pair, rng):
     assert stored(pair.behind) == stored(pair.direct)
 
 
-def distinct_calls(rng):
-    """Uploads and reads that repeat no digest. BuildGrid reorders the corrupt uploads."""
-    blobs = [rng.randbytes(32) for _ in range(CALLS)]
-    entries = [{"digest": digest_of(blob), "data": blob} for blob in blobs]
-    for entry in entries[::10]:
-        entry["data"] = b"corrupt"
-    return {
-        "BatchUpdateBlobs": [
-            api.BatchUpdateBlobsRequest(instance_name="main", requests=[it]) for it in entries
-        ],
-        "BatchReadBlobs": [
-            api.BatchReadBlobsRequest(instance_name="main", digests=[digest_of(it)]) for it in blobs
-        ],
-    }
-
-
-def test_a_policy_without_match_gives_no_wrong_answer(rng, tmp_path, tmp_path_factory):
-    """A caller may get an error where ferry finds no part, but never another caller's part."""
-    descriptors = tmp_path / "cas.binpb"
-    descriptors.write_bytes(harness.descriptor_set([api.DESCRIPTOR]).SerializeToString())
-    methods = {"BatchUpdateBlobs": "requests", "BatchReadBlobs": "digests"}
-    rules = {
-        "version": harness.POLICY_VERSION,
-        "upstream": {"endpoints": ["http://127.0.0.1:50051"]},
-        "descriptors": [str(descriptors)],
-        "metadata": {"ignore": [REQUEST_METADATA]},
-        "methods": [
-            {
-                "selector": f"{SERVICE}/{method}",
-                "batched_field": field,
-                "reply": {"subresponse_field": "responses"},
-            }
-            for method, field in methods.items()
-        ],
-    }
-    policy = tmp_path / "positional.yaml"
+def test_a_policy_without_match_is_refused(tmp_path):
+    """BuildGrid reorders corrupt uploads, so positions would give callers each other's statuses."""
+    rules = yaml.safe_load(harness.shipped("bazel-cache").read_text())
+    for rule in rules["methods"]:
+        del rule["reply"]["match"], rule["reply"]["missing"]
+    policy = tmp_path / "unmatched.yaml"
     policy.write_text(yaml.safe_dump(rules))
-    blobs = some_blobs(rng, 1000)
-    calls = {
-        "BatchUpdateBlobs": updates(rng, blobs),
-        "BatchReadBlobs": lookups(rng, blobs, api.BatchReadBlobsRequest, "digests"),
-    }
-    with harness.pair(harness.buildgrid, policy, True, tmp_path_factory) as pair:
-        for method, requests in distinct_calls(rng).items():
-            assert len(codes(compare(pair, method, requests))) > 1
-        # BuildGrid answers a repeated digest once, which may suspend merging.
-        for method, requests in calls.items():
-            direct = answers(pair.direct, method, requests)
-            through = answers(pair.ferry, method, requests)
-            rows = zip(requests, direct, through, strict=True)
-            answered = [row for row in rows if row[2][0] == "OK"]
-            harness.assert_same(*zip(*answered, strict=True))
-            assert len(answered) > 0.8 * len(requests)
-            # Callers repeat what failed, so that both servers hold the same blobs.
-            retried = [row for row in zip(requests, through, strict=True) if row[1][0] != "OK"]
-            answers(pair.behind, method, [request for request, _ in retried])
+    command = [harness.ferry_binary(), "check", policy]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert done.returncode == 1
+    assert (done.stdout + done.stderr).count("match: position") == len(rules["methods"])
 
 
 def test_init_finds_the_preset_by_reflection_and_verify_passes_it(tmp_path):

@@ -39,7 +39,8 @@ SIGNATURES = [
 
 @pytest.fixture(scope="module")
 def pair(lingers, tmp_path_factory):
-    policy = harness.shipped("kserve")
+    home = tmp_path_factory.mktemp("policy")
+    policy = harness.with_models(harness.shipped("kserve"), home, "echo", "total")
     with harness.pair(harness.mlserver, policy, lingers, tmp_path_factory) as started:
         yield started
 
@@ -206,6 +207,24 @@ def test_a_reply_without_rows_is_not_split(pair):
     assert {status for status, _ in direct} == {"OK"}
 
 
+def test_a_model_that_the_rule_does_not_name_is_not_merged(pair):
+    """MLServer has no ModelConfig, so nothing promises that the rows are independent."""
+    tensors = [[("x", "FP32", [1, 16], [number] * 16)] for number in range(CALLS)]
+    requests = [typed({"model": "linear", "tensors": inputs}) for inputs in tensors]
+
+    def merged_entries():
+        entries, batches = (
+            pair.ferry.metric(f"ferry_batch_entries_{series}") for series in ("sum", "count")
+        )
+        return entries - batches
+
+    before, direct = merged_entries(), replies(pair.direct, requests)
+    harness.assert_same(requests, direct, replies(pair.ferry, requests))
+    assert {status for status, _ in direct} == {"OK"}
+    assert merged_entries() == before
+    assert "models: [" in pair.ferry.log.read_text()
+
+
 def test_a_recording_and_one_pasted_command_enforce_a_model(rng, tmp_path_factory):
     rows = [np.float32([[rng.random() for _ in range(16)]]) for _ in range(CALLS)]
 
@@ -221,6 +240,7 @@ def test_a_recording_and_one_pasted_command_enforce_a_model(rng, tmp_path_factor
         desk = recorded.Desk(tmp_path_factory.mktemp("ferry"), server)
         desk.init(check=False)
         desk.paste("--preset kserve")
+        desk.file.write_text(desk.file.read_text().replace("# models: [NAME]", "models: [linear]"))
         with desk.recording() as recorder:
             assert np.array_equal(scores(recorder), scores(server))
         desk.paste("Next:")

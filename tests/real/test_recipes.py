@@ -4,8 +4,6 @@ The descriptors of Qdrant, SpiceDB and Pub/Sub come from their official clients.
 imported on use, since `-k qdrant` also runs where only an older client of Qdrant is installed.
 """
 
-import copy
-import re
 import subprocess
 from importlib import import_module, metadata
 
@@ -69,19 +67,8 @@ def check(policy, warnings=0):
     assert said.count("warning:") == said.count("all calls of that batch fail") == warnings
 
 
-def for_installed_qdrant(recipe):
-    """Adds the lines that the recipe's comment gives for results with an `error`."""
-    recipe, result = copy.deepcopy(recipe), import_module("qdrant_client.grpc").BatchResult
-    if "error" in result.DESCRIPTOR.fields_by_name:
-        lines = re.findall(r"^# +(status\w*: .*)", FILES["qdrant"], re.MULTILINE)
-        recipe["methods"][0]["reply"] |= yaml.safe_load("\n".join(lines))
-    return recipe
-
-
 @pytest.mark.parametrize("recipe", RECIPES, ids=first_selector)
 def test_a_recipe_has_no_warning(recipe, tmp_path):
-    if first_selector(recipe).startswith("qdrant."):
-        recipe = for_installed_qdrant(recipe)
     rules = {
         "version": harness.POLICY_VERSION,
         "upstream": {"endpoints": ["http://127.0.0.1:50051"]},
@@ -148,14 +135,14 @@ def test_init_writes_the_recipe_in_observe_mode(name, tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("package", "modes"),
+    ("package", "names"),
     [
-        ("qdrant", {"Query": "observe", "Search": "observe", "Upsert": "observe"}),
-        ("authzed", {"CheckBulkPermissions": "observe", "CheckPermission": "observe"}),
-        ("google", {"Publish": "enforce", "Acknowledge": "enforce"}),
+        ("qdrant", ["Query", "Search", "Upsert"]),
+        ("authzed", ["CheckBulkPermissions", "CheckPermission"]),
+        ("google", ["Publish", "Acknowledge"]),
     ],
 )
-def test_init_infers_what_the_recipes_batch(package, modes, tmp_path):
+def test_init_infers_what_the_recipes_batch(package, names, tmp_path):
     """The services are renamed, so that no recipe applies."""
     files, compiled = OFFICIAL[package](), tmp_path / "client.binpb"
     for service in files.file[-1].service:
@@ -163,4 +150,4 @@ def test_init_infers_what_the_recipes_batch(package, modes, tmp_path):
     compiled.write_bytes(files.SerializeToString())
     methods = init(tmp_path, "--descriptors", compiled)
     found = {method["selector"].partition("/")[2]: method["mode"] for method in methods}
-    assert {name: found.get(name) for name in modes} == modes
+    assert {name: found.get(name) for name in names} == dict.fromkeys(names, "observe")
