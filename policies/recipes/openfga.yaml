@@ -16,7 +16,7 @@ upstream:
   endpoints: [http://127.0.0.1:8081]
 
 descriptors: reflection
-# Behind a proxy that routes by host, add ":authority" to metadata.ignore.
+# If the server does not know the host name that clients call, add ":authority" to metadata.ignore.
 metadata:
   # OpenFGA recognizes no retry by this header.
   call_ids: [x-request-id]

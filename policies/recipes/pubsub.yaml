@@ -1,7 +1,8 @@
 # A recipe for Google Pub/Sub's API v1, as in google-cloud-pubsub 2.44.
 # It has not been run against a server: try it with `ferry verify` before you enforce it.
 #
-# - Ignoring `:authority` makes ferry address Google's host, and not the one that the client dialled.
+# - Google routes by host. If clients call ferry by a DNS name, uncomment `ignore`, so that ferry
+#   sends the endpoint's name instead.
 # - One invalid message fails all calls of its batch with UNKNOWN, and `ferry check` warns of that.
 # - Leave `Acknowledge` out for subscriptions with exactly-once delivery: their errors concern
 #   single ids, and ferry withholds those details from the callers of a shared batch.
@@ -13,7 +14,7 @@ upstream:
 descriptors: reflection
 metadata:
   identity: [authorization, x-goog-request-params, x-goog-user-project]
-  ignore: [":authority"]
+  # ignore: [":authority"]
   # Pub/Sub recognizes no retry by this header.
   call_ids: [x-request-id]
 methods:

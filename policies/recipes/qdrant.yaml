@@ -12,7 +12,7 @@ upstream:
   endpoints: [http://127.0.0.1:6334]
 
 descriptors: reflection
-# Behind a proxy that routes by host, add ":authority" to metadata.ignore.
+# If the server does not know the host name that clients call, add ":authority" to metadata.ignore.
 metadata:
   identity: [authorization, api-key]
   # Qdrant only writes this header to its audit log.

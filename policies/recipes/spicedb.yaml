@@ -17,7 +17,7 @@ upstream:
   endpoints: [http://127.0.0.1:50051]
 
 descriptors: reflection
-# Behind a proxy that routes by host, add ":authority" to metadata.ignore.
+# If the server does not know the host name that clients call, add ":authority" to metadata.ignore.
 methods:
   - selector: authzed.api.v1.PermissionsService/CheckBulkPermissions
     read: true
