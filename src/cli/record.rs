@@ -49,7 +49,7 @@ impl Record {
             policy,
             descriptors,
             ..
-        } = Described::read(source, &self.header).await?;
+        } = Described::read(source.with_incomplete_rules(), &self.header).await?;
         // Fail early if the policy uses the embedded store, which has no endpoint to forward to.
         service::client(&policy)?;
         let mut recorder =

@@ -18,12 +18,12 @@ use crate::{
     edit::draft::Draft,
     host::Host,
     options::Options,
-    owner::promises::Promises,
+    owner::{flag::Statement, promises::Promises, questions, terminal::Interview},
     report::{
         checklist::Checklist,
         exit,
         findings::Findings,
-        next_steps::{ensure_withheld_headers, next_steps},
+        next_steps::{Outlook, ensure_withheld_headers, next_steps},
         summary::Summary,
     },
     samples::Samples,
@@ -76,7 +76,10 @@ pub struct Report {
 
 impl Verification<'_> {
     /// Runs the verification. If it returns an error, the policy file is unchanged.
-    pub async fn run(&self) -> Result<Report> {
+    ///
+    /// Returns `None` if the owner has answered questions in the `interview`. The trials depend on
+    /// those answers, so the caller must add them to the options, and run the verification again.
+    pub async fn run(&self, interview: &mut Interview) -> Result<Option<Report>> {
         let options = self.options;
         let name = options.policy.display().to_string();
         let text = fs::read_to_string(&options.policy);
@@ -84,8 +87,12 @@ impl Verification<'_> {
         if options.write {
             PolicyFile::ensure_writable(&options.policy)?;
         }
+        let original = Draft::new(self.source, PolicyFile::new(text), self.policy.clone());
+        let (promises, promised) =
+            Promises::read(&options.statements, &original, self.descriptors)?;
         let method = options.method.as_deref();
-        let mut samples = Samples::read(&options.samples, method, self.policy, self.descriptors)?;
+        let mut samples =
+            Samples::read(&options.samples, method, &promised.policy, self.descriptors)?;
         samples.override_headers(&options.headers);
         for (warning, line) in samples.warnings.iter().take(SHOWN_WARNINGS) {
             self.host.say(format_args!(
@@ -93,7 +100,7 @@ impl Verification<'_> {
                 options.samples.display()
             ));
         }
-        let promises = Promises::of(options, self.policy, self.descriptors)?;
+
         let server = Server {
             host: self.host.clone(),
             direct: self.client.clone(),
@@ -107,13 +114,6 @@ impl Verification<'_> {
             troubles: RefCell::default(),
         };
         ensure_withheld_headers(options, &samples)?;
-        let original = Draft::new(self.source, PolicyFile::new(text), self.policy.clone());
-        let mut promised = original.clone();
-        for flag in &options.call_ids {
-            promised = promised
-                .with_call_id(flag)
-                .with_context(|| format!("--call-id {flag}"))?;
-        }
         let usable;
         let filled;
         let mut session = Session {
@@ -127,7 +127,7 @@ impl Verification<'_> {
             refused_entries: RefCell::default(),
         };
         if session.has_work() {
-            let records = records::max_records(options, &samples.full(), self.policy);
+            let records = records::max_records(options, &samples.full(), &promised.policy);
             session
                 .announce(records + filling::max_records(&samples) + lifts::max_records(&session));
             usable = without_refused_drafts(&session).await?;
@@ -141,7 +141,19 @@ impl Verification<'_> {
             original: &lifts.draft,
             ..session
         };
-        let mut outcome = session.run().await?;
+        let mut compared = session.run().await?;
+        let asks = questions::open(&compared.verdict.findings, &compared.verdict.draft);
+        let check =
+            |answer: &[Statement]| Promises::read(answer, &promised, self.descriptors).map(drop);
+        if options.write && interview.hold(&*self.host, &asks, check) {
+            session.clean_up(&compared).await;
+            self.host
+                .say(format_args!("Repeating the trials with your answers."));
+            return Ok(None);
+        }
+        session.time(&mut compared).await?;
+        session.clean_up(&compared).await;
+        let mut outcome = compared.verdict;
         let revised = Box::pin(lifts.compare_again(&session, &outcome.draft)).await?;
         lifts.apply(&revised, &promised, options.write, &mut outcome)?;
         let difference = original.file.difference(&outcome.draft.file, &name);
@@ -149,12 +161,7 @@ impl Verification<'_> {
             original.file.save(&outcome.draft.file, &options.policy)?;
         }
 
-        let summary = Summary::of(
-            &outcome.findings,
-            self.policy,
-            &outcome.draft.policy,
-            &samples,
-        );
+        let summary = Summary::of(&outcome.findings, self.policy, &outcome.draft, &samples);
         let failures = exit::failures(&outcome, &summary, options);
         let is_ok = failures.is_empty() && exit::has_tested(&outcome);
         let is_brief = outcome.findings.len() > DETAILED_METHODS && !options.verbose;
@@ -188,10 +195,19 @@ impl Verification<'_> {
                 format!("Updated {name}.\n")
             };
         }
-        Ok(Report {
+        let outlook = Outlook {
+            options,
+            findings: &outcome.findings,
+            samples: &samples,
+            draft: &outcome.draft,
+            asks: &asks,
+            is_ok,
+            has_typed_answers: !interview.answers().is_empty(),
+        };
+        Ok(Some(Report {
             is_ok,
             text,
-            steps: next_steps(options, &outcome.findings, &samples, &outcome.draft, is_ok),
+            steps: next_steps(&outlook),
             hints: self.hints(&outcome.findings, &samples),
             json: json!({
                 "ok": is_ok,
@@ -199,9 +215,10 @@ impl Verification<'_> {
                 "limited": outcome.limited,
                 "summary": summary,
                 "failures": failures,
+                "questions": asks,
                 "difference": options.write.then_some(&difference),
             }),
-        })
+        }))
     }
 
     fn hints(&self, findings: &[Findings], samples: &Samples) -> Vec<&'static str> {

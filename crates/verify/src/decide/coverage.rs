@@ -114,7 +114,7 @@ impl Inquiry<'_, '_> {
             let Some(path) = sample.path_of(&pointer) else {
                 continue;
             };
-            let is_field = |key: &String| path == *key || path.ends_with(&format!(".{key}"));
+            let is_field = |key: &str| path == key || path.ends_with(&format!(".{key}"));
             let may_be_key = match self.case.keys.entry_key() {
                 Some(key) => is_field(key),
                 None => {
@@ -131,10 +131,9 @@ impl Inquiry<'_, '_> {
         }
     }
 
-    /// Keeps reads with an empty key unbatched if only their trial has a flaw, and returns whether
-    /// that is so. The answer to such a read looks like the empty part that stands for an absent
+    /// Keeps reads with an empty key unbatched if only their trial has a flaw. The answer to such a read looks like the empty part that stands for an absent
     /// record.
-    pub(super) fn empty_read(&mut self) -> bool {
+    pub(super) fn empty_read(&mut self) {
         let (baseline, flaws) = (self.case.baseline, &self.judgement.flaws);
         let is_only_failure =
             |trial: &&Trial| !flaws.is_empty() && flaws.iter().all(|flaw| flaw.trial == trial.name);
@@ -152,14 +151,13 @@ impl Inquiry<'_, '_> {
             _ => None,
         });
         let Some(path) = emptied else {
-            return false;
+            return;
         };
         self.unbatch_if_empty(
             &path,
             format!("a call with an empty {path} gets another answer in a batch"),
             Need::Required,
         );
-        true
     }
 
     fn unbatch_if_empty(&mut self, path: &str, why: String, need: Need) {

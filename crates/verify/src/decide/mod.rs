@@ -8,6 +8,7 @@
 //!   answers.
 //! - The *owner* is the user who knows the service's code. A *promise* is the owner's statement of
 //!   something that no trial can prove, such as that a batch is atomic.
+//! - A *gap* is something that the loader says a rule must state before it may be enforced.
 //! - To *judge* the trials under a rule is to work out, from the recorded replies, what each caller
 //!   would get. A *flaw* is a difference from a direct call that this shows.
 
@@ -15,6 +16,8 @@ pub(crate) mod advice;
 pub(crate) mod asks;
 mod atomicity;
 pub(crate) mod conclusion;
+pub(crate) mod conflicts;
+mod copies;
 mod coverage;
 pub(crate) mod keys;
 pub(crate) mod matching;

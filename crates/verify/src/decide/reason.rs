@@ -7,6 +7,7 @@ pub(crate) mod step;
 pub(crate) mod words;
 
 use ferry_draft::edit::Key;
+use ferry_policy::Gap;
 use serde::{Serialize, Serializer};
 use tonic::Code;
 
@@ -16,6 +17,7 @@ use crate::{
     trials::{
         flaw::{Flaw, FlawKind, SizeEvidence},
         lab::Unusable,
+        trial::Purpose,
     },
 };
 
@@ -128,24 +130,18 @@ pub(crate) enum Reason {
     /// `--write` could not set the method's mode.
     NotWritten(String),
 
-    /// Only the owner can confirm that keys have no aliases, by writing the YAML in `matching`.
-    KeyAliases {
-        matching: String,
-        wide_key: Option<String>,
+    /// The rule lacks these settings, without which it cannot be enforced.
+    Incomplete(Vec<&'static str>),
+    /// The owner has not said which calls of a write can affect each other.
+    NeedsConflicts,
+    /// The rule lets calls share a batch that affect each other, as `why` describes.
+    ConflictsRefuted {
+        why: String,
         severity: Severity,
     },
-    /// The guessed key has several fields, which the text lists. Only the owner can choose such a
-    /// key.
-    WideKey(String),
-    /// The rule's key lets writes of one record share a batch. `field` names that record.
-    RecordNotApart {
-        field: String,
-    },
-    /// The promise of atomicity is missing. `has_statuses` selects its wording. If the rule
-    /// `bisects`, it already relies on the promise.
+    /// The promise of atomicity is missing. `has_statuses` selects its wording.
     NeedsAtomic {
         has_statuses: bool,
-        bisects: bool,
     },
     AtomicDeclined,
     NeedsIndependence,
@@ -186,9 +182,8 @@ pub(crate) enum Unknown {
     },
     RefusedBatch,
     InnerLists(Vec<String>),
-    Counter {
-        field: String,
-    },
+    /// The trials pass only if a missing part means an empty answer.
+    MissingParts,
     /// Callers would not get `field`. `source` is a field of the batch's reply that might supply
     /// it.
     LackedField {
@@ -213,12 +208,29 @@ impl Reason {
         }
     }
 
+    /// Returns the reason for a rule with these `gaps`, or `None` if it has none.
+    pub(crate) fn of_gaps(gaps: &[Gap]) -> Option<Self> {
+        let mut settings = Vec::from_iter(gaps.iter().map(|gap| gap.setting));
+        settings.dedup();
+        (!settings.is_empty()).then_some(Self::Incomplete(settings))
+    }
+
+    /// Returns whether this reason names the cause of `flaw`, so that the flaw need not be a reason
+    /// too.
+    pub(crate) fn explains(&self, flaw: &Flaw) -> bool {
+        match self {
+            Self::KeyFindsNoParts => true,
+            Self::ConflictsRefuted { .. } => flaw.purpose == Purpose::Twice,
+            _ => false,
+        }
+    }
+
     pub(crate) const fn severity(&self) -> Severity {
         match self {
             Self::NotAtomic(severity)
             | Self::SettingRefuted { severity, .. }
             | Self::SettingsInvalid { severity, .. }
-            | Self::KeyAliases { severity, .. }
+            | Self::ConflictsRefuted { severity, .. }
             | Self::RefusalsUnreadable { severity, .. } => *severity,
             Self::Trial { kind, .. } if kind.is_failure() => Severity::Failure,
             Self::KeyFindsNoParts
@@ -251,7 +263,7 @@ impl Reason {
     /// might show more.
     pub(crate) const fn is_inconclusive(&self) -> bool {
         match self {
-            Self::Unknown(_) => true,
+            Self::Unknown(unknown) => !matches!(unknown, Unknown::LackedField { .. }),
             Self::Trial { kind, .. } => !kind.is_failure(),
             _ => false,
         }

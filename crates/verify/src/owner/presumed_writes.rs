@@ -33,10 +33,12 @@ pub(crate) fn after_trials(baseline: &Baseline<'_>, draft: &Draft<'_>) -> bool {
         && !is_answered(draft, baseline.selector())
 }
 
-/// Returns whether the owner has said in the policy what the method does, by `read` or
-/// `on_error.atomic`.
+/// Returns whether the owner has said in the policy what the method does, by `read` or by a
+/// promise about its writes.
 pub(crate) fn is_answered(draft: &Draft<'_>, selector: &str) -> bool {
-    draft.has(selector, Key::Read) || draft.has(selector, Key::Atomic)
+    [Key::Read, Key::Atomic, Key::ApartBy]
+        .into_iter()
+        .any(|key| draft.has(selector, key))
 }
 
 fn is_drafted_write(rule: &Method) -> bool {
@@ -44,7 +46,7 @@ fn is_drafted_write(rule: &Method) -> bool {
 }
 
 pub(crate) fn question(method: &str) -> String {
-    format!("Does {method} change anything?")
+    format!("Does {method} change anything? ferry takes it for a write only by its name.")
 }
 
 /// Returns the lines that ask about these `methods`, and say how to answer.
@@ -53,7 +55,7 @@ pub(crate) fn lines(methods: &[&str]) -> Vec<String> {
         return Vec::new();
     }
     vec![
-        format!("{} ferry takes it for a write only by its name.", question(&methods.join(" or "))),
-        "  If a method changes nothing, add `read: true` to its rule, and `deduplicate: false` unless equal calls may share one answer. ferry may then repeat its calls.".into(),
+        question(&methods.join(" or ")),
+        "  If a method changes nothing, add `read: true` to its rule, or give `ferry verify` --read METHOD. ferry may then repeat its calls.".into(),
     ]
 }

@@ -1,193 +1,244 @@
-//! Holds the owner's answers in this run: which batch methods are atomic, independent or
-//! sequential, and in which fields they report refusals. The answers come from flags, or from
-//! questions at the terminal. `steps::session` passes them to the checks in `decide`.
+//! Reads the owner's answers from their flags. A *promise* is an answer that trials may refute, so
+//! the checks in `decide` write it only once they pass. Any other answer edits the policy at once.
 
-use std::{
-    cell::RefCell,
-    collections::{BTreeMap, BTreeSet},
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context as _, Result, anyhow, ensure};
+use ferry_draft::edit::{Edit, Key};
 use ferry_policy::{Descriptors, Method, Policy};
-use prost_reflect::MessageDescriptor;
+use serde_json::Value;
 
-use crate::{
-    host::Host,
-    options::Options,
-    owner::refusal_answers::{self, OpenField, Sign, Stored},
+use super::{
+    flag::{Flag, Statement},
+    refusal_answers::{NONE, Sign, Stored},
 };
+use crate::edit::draft::Draft;
 
-/// Describes the refusals that no trial can notice, for the messages that leave them to the owner.
-pub(crate) const BLIND_SPOT: &str =
-    "a refusal that shows only as a zero id, an empty part or a varying text";
+/// The owner's promises about one rule's batch method. `None` means that there is no answer.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Promised {
+    pub(crate) is_atomic: Option<bool>,
+    pub(crate) is_independent: Option<bool>,
+    pub(crate) is_sequential: Option<bool>,
+    pub(crate) is_in_order: Option<bool>,
+    /// The paths of the entry's fields by which calls can conflict. Empty if no calls can.
+    pub(crate) apart_by: Option<Vec<String>>,
+    /// The value for `reply.missing`.
+    pub(crate) missing: Option<String>,
+    /// The fields that report refusals. The answer implies that no other field does.
+    pub(crate) refusals: Option<Vec<Sign>>,
+}
 
-/// The owner's answers, by the path of the batch method. `None` means that the question was asked
-/// and not answered, so it is not asked again.
+impl Promised {
+    /// Returns whether the owner has answered a question that is asked only about writes.
+    pub(crate) const fn is_about_writes(&self) -> bool {
+        self.is_atomic.is_some() || self.is_sequential.is_some() || self.apart_by.is_some()
+    }
+}
+
+/// The promises of this run, by the selectors of the rules that they concern.
 #[derive(Default)]
-pub(crate) struct Promises {
-    atomic: RefCell<BTreeMap<String, Option<bool>>>,
-    independent: RefCell<BTreeMap<String, Option<bool>>>,
-    sequential: BTreeSet<String>,
-    refusals: RefCell<BTreeMap<String, Option<Vec<Sign>>>>,
-}
-
-/// The kinds of rule that a flag may name.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum About {
-    Writes,
-    ReadsToo,
-}
-
-/// Returns the path of the batch method that `name`, the argument of `flag`, refers to. `name` may
-/// be a method of `policy` or its batch method, with or without the service.
-fn batch_method<'a>(
-    flag: &str,
-    name: &str,
-    policy: &'a Policy,
-    about: About,
-) -> Result<&'a String> {
-    let fits = |rule: &&Method| about == About::ReadsToo || !rule.plan.shape().read;
-    let rules = || policy.methods.iter().filter(fits);
-    let or_read = if about == About::ReadsToo {
-        ", a read"
-    } else {
-        ""
-    };
-    let listed =
-        |paths: &BTreeSet<&String>| Vec::from_iter(paths.iter().map(|path| &path[1..])).join(", ");
-    let ending = format!("/{}", ferry_policy::selector(name));
-    let named =
-        rules().filter(|rule| rule.path.ends_with(&ending) || rule.target.ends_with(&ending));
-    let targets = BTreeSet::from_iter(named.map(|rule| &rule.target));
-    ensure!(
-        rules().next().is_some(),
-        "{flag} {name}: the policy has no writes"
-    );
-    ensure!(
-        targets.len() < 2,
-        "{flag} {name}: must name its service: {}",
-        listed(&targets)
-    );
-    targets.first().copied().with_context(|| {
-        format!(
-            "{flag} {name}: must be a write of the policy{or_read}, or one of their batch methods: {}",
-            listed(&rules().map(|rule| &rule.target).collect())
-        )
-    })
-}
+pub(crate) struct Promises(BTreeMap<String, Promised>);
 
 impl Promises {
-    /// Reads the owner's answers from `--atomic`, `--independent`, `--sequential` and `--refusals`.
-    pub(crate) fn of(flags: &Options, policy: &Policy, descriptors: &Descriptors) -> Result<Self> {
+    /// Reads `statements`. Returns their promises, and `draft` with the edits that the others make.
+    pub(crate) fn read<'a>(
+        statements: &[Statement],
+        draft: &Draft<'a>,
+        descriptors: &Descriptors,
+    ) -> Result<(Self, Draft<'a>)> {
         let mut promises = Self::default();
-        for name in &flags.atomic {
-            let target = batch_method("--atomic", name, policy, About::Writes)?;
-            promises.atomic.get_mut().insert(target.clone(), Some(true));
+        let mut draft = draft.clone();
+        // `--read` comes first, since it decides which rules the other flags may name.
+        let mut statements = Vec::from_iter(statements);
+        statements.sort_by_key(|statement| statement.flag);
+        for statement in statements {
+            draft = promises
+                .add(statement, draft, descriptors)
+                .with_context(|| statement.to_string())?;
         }
-        for name in &flags.independent {
-            let target = batch_method("--independent", name, policy, About::Writes)?.clone();
-            promises.independent.get_mut().insert(target, Some(true));
+        Ok((promises, draft))
+    }
+
+    pub(crate) fn about(&self, selector: &str) -> Promised {
+        self.0.get(selector).cloned().unwrap_or_default()
+    }
+
+    fn add<'a>(
+        &mut self,
+        statement: &Statement,
+        draft: Draft<'a>,
+        descriptors: &Descriptors,
+    ) -> Result<Draft<'a>> {
+        let own = || own_rule(statement, &draft.policy);
+        match statement.flag {
+            Flag::Read => return draft.with_read(own()?, statement.is_yes()?),
+            Flag::CallId => return draft.with_call_id(own()?, statement.answer()?),
+            Flag::Lacks => return draft.with_lacking(own()?, &statement.fields()?),
+            Flag::Shared => return draft.with_shared(own()?, &statement.fields()?),
+            _ => {}
         }
-        for name in &flags.sequential {
-            promises
-                .sequential
-                .insert(batch_method("--sequential", name, policy, About::Writes)?.clone());
+        let rules = rules_of_batch_method(statement, &draft.policy)?;
+        if statement.flag == Flag::ApartBy {
+            self.add_apart_by(statement, &rules, &draft)?;
+            return Ok(draft);
         }
-        for flag in &flags.refusals {
-            let (name, answer) = flag.split_once('=').with_context(|| {
-                format!("--refusals {flag}: must be METHOD=none or METHOD=FIELD:VALUES")
-            })?;
-            let target = batch_method("--refusals", name, policy, About::ReadsToo)?;
-            let reply = descriptors
-                .method(&target[1..])
-                .map_err(|why| anyhow!(why))?
-                .output();
-            let sign = Sign::parse(answer, &reply).with_context(|| format!("--refusals {flag}"))?;
-            let signs = promises
-                .refusals
-                .get_mut()
-                .entry(target.clone())
-                .or_default();
-            add(signs.get_or_insert_default(), sign);
-        }
-        Ok(promises)
-    }
-
-    pub(crate) fn is_sequential(&self, rule: &Method) -> bool {
-        self.sequential.contains(&rule.target)
-    }
-
-    /// Returns the owner's answer on whether the batch method of `rule` is atomic, without asking.
-    pub(crate) fn about(&self, rule: &Method) -> Option<bool> {
-        self.atomic.borrow().get(&rule.target).copied().flatten()
-    }
-
-    /// Returns whether the batch method of `rule` is atomic. Asks the owner, unless a flag has
-    /// named the method or the question has already been asked.
-    pub(crate) fn ask(&self, host: &dyn Host, rule: &Method, has_statuses: bool) -> Option<bool> {
-        let mut answers = self.atomic.borrow_mut();
-        *answers
-            .entry(rule.target.clone())
-            .or_insert_with(|| host.confirm(&atomic_question(&rule.target[1..], has_statuses)))
-    }
-
-    pub(crate) fn is_independent(&self, rule: &Method) -> Option<bool> {
-        *self.independent.borrow().get(&rule.target)?
-    }
-
-    pub(crate) fn ask_independent(&self, host: &dyn Host, rule: &Method) -> Option<bool> {
-        let mut answers = self.independent.borrow_mut();
-        *answers
-            .entry(rule.target.clone())
-            .or_insert_with(|| host.confirm(&independent_question(&rule.target[1..])))
-    }
-
-    /// Returns the fields in which the batch method of `rule` reports refusals, if the owner has
-    /// answered.
-    pub(crate) fn refusals(&self, rule: &Method) -> Option<Vec<Sign>> {
-        self.refusals.borrow().get(&rule.target).cloned().flatten()
-    }
-
-    /// Asks which of these `fields` of `reply` report refusals, unless a flag or an earlier
-    /// question has covered the batch method. Repeats the prompt until the answer is valid. An
-    /// empty answer gives `None`.
-    pub(crate) fn ask_refusals(
-        &self,
-        host: &dyn Host,
-        rule: &Method,
-        reply: &MessageDescriptor,
-        fields: &[OpenField],
-    ) -> Option<Vec<Sign>> {
-        let ask = || {
-            let is_read = rule.plan.shape().read;
-            let prompt = refusal_answers::prompt(is_read);
-            let mut question = refusal_answers::question(&rule.target[1..], fields, is_read);
-            question.push(prompt.clone());
-            let mut question = question.join("\n");
-            loop {
-                let line = host.ask(&question).filter(|line| !line.trim().is_empty())?;
-                let line = line.replace(", ", ",");
-                let mut signs = Vec::new();
-                let mut words = line.split_whitespace();
-                match words
-                    .try_for_each(|word| Sign::parse(word, reply).map(|sign| add(&mut signs, sign)))
-                {
-                    Ok(()) => return Some(signs),
-                    Err(error) => question = format!("{error:#}\n{prompt}"),
+        for rule in rules {
+            let promised = self.0.entry(rule.path[1..].to_owned()).or_default();
+            match statement.flag {
+                Flag::Atomic => promised.is_atomic = Some(statement.is_yes()?),
+                Flag::Independent => promised.is_independent = Some(statement.is_yes()?),
+                Flag::Sequential => promised.is_sequential = Some(statement.is_yes()?),
+                Flag::InOrder => promised.is_in_order = Some(statement.is_yes()?),
+                Flag::Missing => promised.missing = Some(missing_value(statement)?),
+                _ => {
+                    let batch = descriptors.method(&rule.target[1..]);
+                    let reply = batch.map_err(|why| anyhow!(why))?.output();
+                    let sign = Sign::parse(statement.answer()?, &reply)?;
+                    add_sign(promised.refusals.get_or_insert_default(), sign);
                 }
             }
-        };
-        let mut answers = self.refusals.borrow_mut();
-        answers
-            .entry(rule.target.clone())
-            .or_insert_with(ask)
-            .clone()
+        }
+        Ok(draft)
     }
+
+    /// Gives the answer to each of the `rules` whose entries have all its fields. Fails if none has.
+    fn add_apart_by(
+        &mut self,
+        statement: &Statement,
+        rules: &[&Method],
+        draft: &Draft<'_>,
+    ) -> Result<()> {
+        let mut fields = statement.fields()?;
+        if fields == [NONE] {
+            fields.clear();
+        }
+        let mut errors = Vec::new();
+        for rule in rules {
+            let selector = &rule.path[1..];
+            let paths = fields
+                .iter()
+                .map(|field| entry_path(field, selector, rules, draft));
+            match Result::<Vec<_>>::from_iter(paths) {
+                Ok(paths) => {
+                    let promised = self.0.entry(selector.to_owned()).or_default();
+                    let all = promised.apart_by.get_or_insert_default();
+                    for path in paths {
+                        if !all.contains(&path) {
+                            all.push(path);
+                        }
+                    }
+                }
+                Err(error) => errors.push(error),
+            }
+        }
+        if errors.len() == rules.len() {
+            return Err(errors.remove(0));
+        }
+        Ok(())
+    }
+}
+
+/// Returns the path by which `apart_by` names `field` in the rule for `selector`.
+///
+/// The `rules` of one batch method may see its entries at different depths, because of `wrap` and
+/// `lift`. So `field` may be a path from the entry of any of them, or from the request.
+fn entry_path(field: &str, selector: &str, rules: &[&Method], draft: &Draft<'_>) -> Result<String> {
+    let below = |outer: &str| match field.strip_prefix(outer)? {
+        "" => Some(".".to_owned()),
+        rest => rest.strip_prefix('.').map(str::to_owned),
+    };
+    let mut others = Vec::new();
+    for rule in rules {
+        let written = |key| draft.file.get(&rule.path[1..], key).unwrap_or_default();
+        if let Value::String(wrap) = written(Key::Wrap) {
+            others.extend(below(&wrap));
+            others.push(format!("{wrap}.{field}"));
+        }
+        let lift = written(Key::Lift);
+        for (from, to) in lift["fields"].as_object().into_iter().flatten() {
+            match (below(from), to.as_str()) {
+                (Some(rest), _) if *to == written(Key::BatchedField) => others.push(rest),
+                (Some(_), Some(to)) => others.push(field.replacen(from, to, 1)),
+                _ => {}
+            }
+        }
+    }
+    let load = |path: &str| draft.with(selector, &[Edit::set(Key::ApartBy, [path])]);
+    match load(field) {
+        Ok(_) => Ok(field.to_owned()),
+        Err(error) => {
+            let mut others = others.into_iter();
+            others.find(|path| load(path).is_ok()).ok_or(error)
+        }
+    }
+}
+
+fn missing_value(statement: &Statement) -> Result<String> {
+    let value = statement.answer()?;
+    let is_error = ferry_wire::frame::STATUS_NAMES[1..].contains(&value);
+    ensure!(
+        is_error || ["empty", "alone"].contains(&value),
+        "must be empty, alone, or a status such as NOT_FOUND"
+    );
+    Ok(value.to_owned())
+}
+
+fn has_name(path: &str, name: &str) -> bool {
+    path.ends_with(&format!("/{}", ferry_policy::selector(name)))
+}
+
+/// Returns the selector of the one rule that `statement` names, with or without its service.
+fn own_rule<'a>(statement: &Statement, policy: &'a Policy) -> Result<&'a str> {
+    let selectors = |rules: &[&'a Method]| Vec::from_iter(rules.iter().map(|rule| &rule.path[1..]));
+    let all = Vec::from_iter(&policy.methods);
+    let mut named = all.clone();
+    named.retain(|rule| has_name(&rule.path, statement.method()));
+    if named.is_empty() {
+        named.extend(
+            all.iter()
+                .filter(|rule| has_name(&rule.target, statement.method())),
+        );
+    }
+    ensure!(
+        named.len() == 1,
+        "must name exactly one method of the policy: {}",
+        selectors(if named.is_empty() { &all } else { &named }).join(", ")
+    );
+    Ok(&named[0].path[1..])
+}
+
+/// Returns the rules that use the batch method which `statement` names. It may name a method of
+/// `policy` or its batch method, with or without the service.
+fn rules_of_batch_method<'a>(statement: &Statement, policy: &'a Policy) -> Result<Vec<&'a Method>> {
+    let (name, needs_write) = (statement.method(), statement.flag.is_about_writes());
+    let mut rules = Vec::from_iter(&policy.methods);
+    rules.retain(|rule| !needs_write || !rule.plan.shape().read);
+    ensure!(!rules.is_empty(), "the policy has no writes");
+    let all = BTreeSet::from_iter(rules.iter().map(|rule| &rule.target[1..]));
+    let named = rules
+        .iter()
+        .filter(|rule| has_name(&rule.path, name) || has_name(&rule.target, name));
+    let targets = Vec::from_iter(BTreeSet::from_iter(named.map(|rule| &rule.target[1..])));
+    ensure!(
+        targets.len() < 2,
+        "must name its service: {}",
+        targets.join(", ")
+    );
+    let target = *targets.first().with_context(|| {
+        format!(
+            "must be a write of the policy{}, or one of their batch methods: {}",
+            if needs_write { "" } else { ", a read" },
+            Vec::from_iter(all).join(", ")
+        )
+    })?;
+    rules.retain(|rule| rule.target[1..] == *target);
+    Ok(rules)
 }
 
 /// Adds `sign` to `signs`. Two lists of codes for one field are merged. Any other answer about a
 /// field replaces the earlier one.
-fn add(signs: &mut Vec<Sign>, sign: Option<Sign>) {
+fn add_sign(signs: &mut Vec<Sign>, sign: Option<Sign>) {
     let Some(sign) = sign else {
         return;
     };
@@ -201,30 +252,4 @@ fn add(signs: &mut Vec<Sign>, sign: Option<Sign>) {
         }
         (stored, later) => *stored = later,
     }
-}
-
-pub(crate) fn independent_question(batch_method: &str) -> String {
-    format!(
-        "If {batch_method} refuses one entry inside an OK reply, does it still store all the others?\n  Say no if it \
-         rolls back or stops there, or if it can report {BLIND_SPOT}. Say yes if it refuses only by failing the call."
-    )
-}
-
-/// Returns the question about atomicity. A method that `has_statuses` for its entries may skip some
-/// in an OK reply, so it is asked only about calls that fail as a whole.
-pub(crate) fn atomic_question(batch_method: &str, has_statuses: bool) -> String {
-    let (question, scope) = if has_statuses {
-        (
-            format!("If a call of {batch_method} fails as a whole, does it store nothing?"),
-            "also if it fails midway",
-        )
-    } else {
-        (
-            format!("Does {batch_method} store either all entries of a request or none?"),
-            "whatever the error",
-        )
-    };
-    format!(
-        "{question}\n  That must hold {scope}. Say no if it can report {BLIND_SPOT}, which verify cannot notice."
-    )
 }

@@ -6,6 +6,8 @@ use anyhow::{Context as _, Result, bail, ensure};
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 use serde::Serialize;
 
+use crate::samples::message::field_path;
+
 /// The answer that no field reports a refusal.
 pub(crate) const NONE: &str = "none";
 /// The answer for a field that is absent or empty unless the write was refused.
@@ -21,6 +23,15 @@ pub(crate) struct OpenField {
     pub(crate) path: String,
     /// A description of the field's values in the trials.
     pub(crate) seen: String,
+}
+
+impl OpenField {
+    pub(crate) fn unseen(path: &str) -> Self {
+        Self {
+            path: path.to_owned(),
+            seen: "no trial has seen it".to_owned(),
+        }
+    }
 }
 
 /// A field that reports refusals, with its values that mean stored.
@@ -58,23 +69,8 @@ pub(crate) fn is_code(kind: &Kind) -> bool {
 
 impl Sign {
     pub(crate) fn new(path: &str, reply: &MessageDescriptor, stored: Stored) -> Result<Self> {
-        let mut steps: Vec<FieldDescriptor> = Vec::new();
-        let mut outer = Kind::Message(reply.clone());
-        for name in path.split('.') {
-            let message = outer
-                .as_message()
-                .with_context(|| format!("{path}: the field before {name} is no message"))?;
-            let field = message.get_field_by_name(name).with_context(|| {
-                let names = Vec::from_iter(message.fields().map(|field| field.name().to_owned()));
-                format!(
-                    "{} has no field {name}; it has {}",
-                    message.full_name(),
-                    names.join(", ")
-                )
-            })?;
-            outer = field.kind();
-            steps.push(field);
-        }
+        let steps = field_path(&Kind::Message(reply.clone()), path)?.steps;
+        let outer = steps.last().context("must name a field")?.kind();
         let stored = match stored {
             Stored::Codes(codes) if !is_code(&outer) && codes == [0] => Stored::Empty,
             Stored::Codes(_) if !is_code(&outer) => Stored::Unlisted,
@@ -192,16 +188,16 @@ pub(crate) fn question(batch_method: &str, fields: &[OpenField], is_read: bool) 
     };
     let lines = fields
         .iter()
-        .map(|field| format!("  {}: {}", field.path, field.seen));
+        .map(|field| format!("{}: {}", field.path, field.seen));
     let explanation = if is_read {
         [
-            "  For example, an OK reply might have `denied: true` beside an empty record, where a single call would get an error.",
-            "  A list of the keys that were not found is no such flag, so answer none for it.",
+            "For example, an OK reply might have `denied: true` beside an empty record, where a single call would get an error.",
+            "A list of the keys that were not found is no such flag, so answer none for it.",
         ]
     } else {
         [
-            "  A refused entry is one for which a single call would get an error status.",
-            "  For example, an OK reply might have `accepted: false` or `code: 409` for that entry.",
+            "A refused entry is one for which a single call would get an error status.",
+            "For example, an OK reply might have `accepted: false` or `code: 409` for that entry.",
         ]
     };
     std::iter::once(head)

@@ -15,10 +15,8 @@ use std::{
 
 use anyhow::{Context as _, Result};
 use ferry_draft::Effect;
-use ferry_policy::{
-    Descriptors, Mode, Policy,
-    vocabulary::{is_idempotency_key, may_be_secret, may_hold_secret, only_routes},
-};
+use ferry_draft::vocabulary::{is_idempotency_key, may_be_secret, may_hold_secret, only_routes};
+use ferry_policy::{Descriptors, Mode, Policy};
 use ferry_proxy::accept::request::tap::Exchange;
 use ferry_wire::Plan;
 use serde_json::Value;

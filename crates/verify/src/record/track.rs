@@ -9,9 +9,9 @@ use std::{
 
 use bytes::Bytes;
 use ferry_draft::Effect;
+use ferry_draft::vocabulary::is_request_id;
 use ferry_policy::{
     Descriptors, Method, Policy, ReplyErrors, Role, application_baggage, compare::in_json,
-    vocabulary::is_request_id,
 };
 use ferry_proxy::accept::request::tap::{Exchange, has_single_form};
 use http::HeaderMap;

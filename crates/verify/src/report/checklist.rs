@@ -13,8 +13,8 @@ use crate::{
         reason::{Reason, step::Step},
     },
     options::Options,
-    owner::sequential,
     report::findings::{Findings, Warning},
+    samples::sharing::separating_fields,
     trials::flaw::FlawKind,
 };
 
@@ -284,7 +284,7 @@ impl fmt::Display for Checklist<'_> {
                 self.passed()
                     .join(if self.is_brief { "; " } else { "\n  ✓ " })
             )?;
-            if let Some(fields) = sequential::separating_fields(self.rule) {
+            if let Some(fields) = separating_fields(self.rule) {
                 writeln!(to, "  calls with the same {fields} do not share a batch")?;
             }
         }
@@ -304,6 +304,8 @@ impl fmt::Display for Checklist<'_> {
             writeln!(to, "  {timing}")?;
         }
         let mut advice = found.advice.iter().filter(|advice| match &advice.topic {
+            // Under `--write`, the verdict and the questions say what the rule still lacks.
+            Topic::Reason(Reason::Incomplete(_)) => !self.options.write,
             Topic::Reason(reason) => found.observed.as_ref() != Some(reason),
             // Under `--write`, the question at the end of the report replaces this advice.
             Topic::Bisection => !(self.options.write && found.asks.needs_atomicity()),

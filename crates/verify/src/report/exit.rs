@@ -97,6 +97,9 @@ pub(crate) fn failures(
     for (method, reason) in &verified.unwritten {
         add(method, Level::Always, vec![reason.clone()]);
     }
+    for (method, reason) in &summary.incomplete {
+        add(method, Level::Always, vec![reason.clone()]);
+    }
     for (method, why) in &summary.stopped {
         for level in [Level::Strict, Level::Complete] {
             add(method, level, vec![Reason::Stopped(why.clone())]);

@@ -205,6 +205,8 @@ impl Findings {
         self.open.extend(conclusion.open.iter().cloned());
         self.asks = conclusion.asks.clone();
         self.conclusion = Some(conclusion.clone());
+        self.warnings
+            .extend(conclusion.notes.iter().cloned().map(Warning::Note));
         if conclusion.is_atomicity_untested {
             self.warnings.push(Warning::Note(UNTESTED_PROMISE.into()));
         }
@@ -332,6 +334,13 @@ impl Findings {
     /// routes by host.
     pub(crate) const fn was_misrouted(&self) -> bool {
         self.was_misrouted
+    }
+
+    /// Returns whether any batch of the method was sent in a trial.
+    pub(crate) fn has_trials(&self) -> bool {
+        self.conclusion
+            .as_ref()
+            .is_some_and(|conclusion| conclusion.has_trials)
     }
 
     pub(crate) fn differs(&self) -> bool {
@@ -476,7 +485,6 @@ impl Findings {
     pub(crate) const fn lacking_promise(&self) -> Reason {
         Reason::NeedsAtomic {
             has_statuses: self.asks.has_statuses,
-            bisects: false,
         }
     }
 

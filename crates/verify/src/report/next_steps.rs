@@ -2,7 +2,7 @@
 //! next, with commands to paste. See "Next steps" in docs/dev/verify.md for the rules that they
 //! follow.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use anyhow::{Result, ensure};
 use ferry_draft::Effect;
@@ -10,20 +10,15 @@ use ferry_draft::edit::Key;
 use ferry_policy::{Method, Mode, Policy};
 
 use crate::{
-    decide::{
-        asks::{Atomicity, Independence},
-        conclusion::StoredCheck,
-    },
+    decide::{asks::Independence, conclusion::StoredCheck},
     edit::draft::{Draft, rule_of, short_name},
     options::{Options, address_line, client_address},
     owner::{
-        presumed_writes,
-        promises::{atomic_question, independent_question},
-        refusal_answers::{self, NONE, OpenField},
-        sequential,
+        flag::Flag,
+        questions::{self, Ask, Need},
     },
     report::{diagnosis::Refusal, findings::Findings},
-    samples::{Sample, Samples, sharing::Separator},
+    samples::{Sample, Samples},
 };
 
 /// Fails if a recorded write would be replayed without a header that `ferry record` withheld. That
@@ -48,15 +43,31 @@ fn lacking_headers<'a>(options: &Options, samples: impl Iterator<Item = &'a Samp
     Vec::from_iter(names.iter().map(|name| format!(" -H '{name}: VALUE'"))).concat()
 }
 
-/// Returns the last lines of the report. `draft` is the policy after any edits of `--write`, and
-/// `is_ok` says whether the verification has passed.
-pub(crate) fn next_steps(
-    options: &Options,
-    findings: &[Findings],
-    samples: &Samples,
-    draft: &Draft<'_>,
-    is_ok: bool,
-) -> Vec<String> {
+/// What the last lines of the report are about.
+pub(crate) struct Outlook<'a> {
+    pub(crate) options: &'a Options,
+    pub(crate) findings: &'a [Findings],
+    pub(crate) samples: &'a Samples,
+    /// The policy after any edits of `--write`.
+    pub(crate) draft: &'a Draft<'a>,
+    /// The open questions.
+    pub(crate) asks: &'a [Ask],
+    /// Whether the verification has passed.
+    pub(crate) is_ok: bool,
+    /// Whether the owner has answered any question at the terminal.
+    pub(crate) has_typed_answers: bool,
+}
+
+/// Returns the last lines of the report.
+pub(crate) fn next_steps(outlook: &Outlook<'_>) -> Vec<String> {
+    let Outlook {
+        options,
+        findings,
+        samples,
+        draft,
+        asks,
+        ..
+    } = *outlook;
     let mut steps = Steps {
         options,
         findings,
@@ -70,37 +81,27 @@ pub(crate) fn next_steps(
         steps.command("Next", &command);
         return steps.lines;
     }
-    let presumed = findings.iter().filter(|found| found.asks.may_be_read);
-    let names = Vec::from_iter(
-        presumed
-            .clone()
-            .map(|found| short_name(&draft.policy, &found.method)),
-    );
-    steps.lines.extend(presumed_writes::lines(&names));
+    let again = &options.commands.again;
+    steps
+        .lines
+        .extend(asks.iter().flat_map(|ask| ask.printed(again)));
+    steps.lines.extend(questions::all_at_once(asks, again));
     let mut gaps = steps.sample_gaps();
     gaps.needs_mode = steps.unreadable_writes();
-    let first_question = steps.lines.len();
-    steps.offer_atomic();
-    steps.offer_sequential();
-    let has_question = steps.questions();
-    let asked = steps.lines[first_question..].iter();
-    if asked.filter(|line| !line.starts_with(' ')).count() > 1 {
-        let note = "One run can take several answers: add each flag whose condition holds.";
-        steps.lines.insert(first_question, note.into());
-    }
-    steps.last_command(&gaps, has_question, is_ok);
-    // Offer the command for `read: true` only if the last command does not lead to another
-    // verification anyway.
-    if options.write
-        && options.allow_writes
-        && !gaps.needs_recording
-        && !gaps.needs_approval
-        && presumed
-            .clone()
-            .any(|found| found.diagnosis.reason().is_none())
+    if outlook.has_typed_answers
+        && findings
+            .iter()
+            .any(|found| !found.skipped && found.observed.is_some())
     {
-        steps.command("If you have added `read: true`", &options.commands.again);
+        steps.command("To verify again with your answers", again);
     }
+    // A question about a method without trials leaves the next step to its samples.
+    let holds_back = |ask: &Ask| {
+        let is_tried =
+            |found: &Findings| found.has_trials() && draft.rule(&found.method).target == ask.target;
+        ask.need != Need::Offered && (ask.flag == Flag::CallId || findings.iter().any(is_tried))
+    };
+    steps.last_command(&gaps, asks.iter().any(holds_back), outlook.is_ok);
     steps.lines
 }
 
@@ -274,192 +275,8 @@ impl<'a> Steps<'a> {
             ));
             self.lines
                 .push("  Its answers were compared, but not what it stores.".into());
-            let accepted = self.policy.accepted_fields(&rule.path).unwrap_or_default();
-            let lacks = &rule.plan.reply().lacks;
-            if lacks.iter().any(|field| !accepted.contains(field)) {
-                let fields = lacks.join(", ");
-                self.lines.push(format!("  Callers would not get {fields}. To accept that, also write under reply: lacks: [{fields}]"));
-            }
         }
         self.lines.len() > before
-    }
-
-    /// Offers `--atomic` for the writes that pass without bisection, since their entries have their
-    /// own statuses.
-    fn offer_atomic(&mut self) {
-        let policy = self.policy;
-        let target = |found: &Findings| Some(&rule_of(policy, &found.method)?.target[1..]);
-        let excluded = self
-            .findings
-            .iter()
-            .filter(|found| matches!(found.asks.atomicity, Atomicity::Refuted | Atomicity::Needed));
-        let mut settled = BTreeSet::from_iter(excluded.filter_map(target));
-        for found in self.findings {
-            let has_passed = found.observed.is_none() && !found.fails();
-            let awaits_owner =
-                found.asks.needs_independence() || !found.asks.open_fields.is_empty();
-            if found.asks.atomicity != Atomicity::Offered || !has_passed && !awaits_owner {
-                continue;
-            }
-            let Some(batch) = target(found) else {
-                continue;
-            };
-            if !settled.insert(batch) {
-                continue;
-            }
-            let method = short_name(policy, batch);
-            let again = &self.options.commands.again;
-            self.lines.extend([
-            atomic_question(method, true),
-            "  ferry could then resend its valid entries. A wrong yes applies writes twice. To decline, write `on_error: {atomic: false}`.".into(),
-            format!("  If so: {again} --atomic {method}"),
-        ]);
-        }
-    }
-
-    /// Offers `--sequential` for each batch method whose trials with a repeated key have passed.
-    fn offer_sequential(&mut self) {
-        let passed = self.findings.iter().filter(|found| {
-            found.asks.offers_sequential && found.observed.is_none() && !found.fails()
-        });
-        let rules = passed.filter_map(|found| rule_of(self.policy, &found.method));
-        for batch in BTreeSet::from_iter(rules.map(|rule| &rule.target[1..])) {
-            self.lines.extend(sequential::offer(
-                short_name(self.policy, batch),
-                &self.options.commands.again,
-            ));
-        }
-    }
-
-    /// Adds the questions that only the owner can answer. Returns whether any of them has a command
-    /// only for the answer yes, so that the last command must cover the answer no.
-    fn questions(&mut self) -> bool {
-        let again = &self.options.commands.again;
-        let before = self.lines.len();
-        for found in self.findings {
-            if let Some(field) = found
-                .diagnosis
-                .separators
-                .iter()
-                .find_map(Separator::call_id)
-            {
-                let method = short_name(self.policy, &found.method);
-                self.lines.extend([
-format!("Does the {field} of {method} only name a call?"),
-"  A batch could then have one for all its calls. Say no for an idempotency key.".into(),
-]);
-                self.lines
-                    .push(format!("  If so: {again} --call-id {method}={field}"));
-            }
-        }
-        let mut has_choice = self.lines.len() > before;
-        self.ask_refusals();
-        has_choice |= self.ask_independent();
-        let before = self.lines.len();
-        self.ask_atomic(false);
-        self.ask_atomic(true);
-        has_choice |= self.lines.len() > before;
-        has_choice
-    }
-
-    /// Asks in which fields each batch method reports refusals.
-    fn ask_refusals(&mut self) {
-        let again = &self.options.commands.again;
-        let mut methods: BTreeMap<&str, (Vec<OpenField>, bool)> = BTreeMap::new();
-        for found in self.findings {
-            let Some(rule) = rule_of(self.policy, &found.method) else {
-                continue;
-            };
-            let (fields, has_write) = methods
-                .entry(short_name(self.policy, &rule.target[1..]))
-                .or_default();
-            *has_write |= !rule.plan.shape().read;
-            for field in &found.asks.open_fields {
-                if fields.iter().all(|known| known.path != field.path) {
-                    fields.push(field.clone());
-                }
-            }
-        }
-        methods.retain(|_, (fields, _)| !fields.is_empty());
-        for (method, (fields, has_write)) in methods {
-            let success = refusal_answers::success(!has_write);
-            self.lines
-                .extend(refusal_answers::question(method, &fields, !has_write));
-            self.lines.extend([
-                format!("  If none can: {again} --refusals {method}={NONE}"),
-                format!("  Otherwise, name each such field and all its values that mean {success}: {again} --refusals {method}=FIELD:VALUES"),
-            ]);
-        }
-    }
-
-    /// Asks whether the other entries are stored when one is refused. Returns whether any method
-    /// needs that answer regardless of the answer about its fields.
-    fn ask_independent(&mut self) -> bool {
-        let again = &self.options.commands.again;
-        let mut is_needed: BTreeMap<&str, bool> = BTreeMap::new();
-        for found in self
-            .findings
-            .iter()
-            .filter(|it| it.asks.needs_independence())
-        {
-            if let Some(rule) = rule_of(self.policy, &found.method) {
-                *is_needed.entry(&rule.target[1..]).or_default() |=
-                    found.asks.independence == Independence::Needed;
-            }
-        }
-        for (batch, is_needed) in &is_needed {
-            let method = short_name(self.policy, batch);
-            let note = if *is_needed {
-                "  If it does not, its writes need `mode: observe`, or those that were not stored get OK."
-            } else {
-                "  This matters only if you name one of its fields above."
-            };
-            self.lines.extend([
-                independent_question(method),
-                note.into(),
-                format!("  If so: {again} --independent {method}"),
-            ]);
-        }
-        is_needed.into_values().any(|is_needed| is_needed)
-    }
-
-    /// Asks about atomicity: for the presumed writes if `may_be_read`, and otherwise for the known
-    /// writes. For a presumed write, the command has the further condition that the method writes
-    /// at all.
-    fn ask_atomic(&mut self, may_be_read: bool) {
-        let asked = self
-            .findings
-            .iter()
-            .filter(|found| found.asks.may_be_read == may_be_read);
-        let methods = BTreeMap::from_iter(asked.filter_map(|found| {
-            let method = short_name(self.policy, found.unconfirmed()?);
-            Some((method, found.asks.has_statuses))
-        }));
-        let again = &self.options.commands.again;
-        let condition = if may_be_read {
-            "If it writes, and does so"
-        } else {
-            "If so"
-        };
-        for (method, has_statuses) in methods {
-            self.lines.extend([
-                atomic_question(method, has_statuses),
-                format!("  {condition}: {again} --atomic {method}"),
-            ]);
-        }
-    }
-
-    /// Returns the methods whose rules bisect, and so resend writes, although the owner has not
-    /// promised atomicity.
-    fn bisecting_without_promise(&self) -> Vec<&'a str> {
-        let bisects = |found: &Findings| {
-            rule_of(self.policy, &found.method).is_some_and(|rule| !rule.on_error.bisect.is_empty())
-        };
-        self.findings
-            .iter()
-            .filter(|found| found.asks.needs_atomicity() && bisects(found))
-            .map(|found| short_name(self.policy, &found.method))
-            .collect()
     }
 
     /// Adds the final line: a command that makes progress if there is one, and otherwise what to
@@ -473,14 +290,19 @@ format!("Does the {field} of {method} only name a call?"),
         let would_change = |found: &Findings| {
             !found.skipped
                 && found.diagnosis.reason().is_none()
-                && (!is_enforced(found) || found.has_failed_trial())
+                && (!is_enforced(found)
+                    || found.has_failed_trial()
+                    || !self.draft.gaps(&found.method).is_empty())
         };
         let has_failed_check = !is_ok && (options.strict || options.complete);
-        let can_batch = findings.iter().any(is_enforced)
+        let would_load = policy
+            .enforced_rules()
+            .all(|(path, _)| policy.gaps(path).is_empty());
+        let can_batch = would_load
+            && findings.iter().any(is_enforced)
             && (is_ok || options.write && !has_failed_check)
             || findings.is_empty() && is_ok;
         let needs_writes = gaps.needs_approval || findings.iter().any(|found| found.skipped);
-        let unsafe_rules = self.bisecting_without_promise();
         let may_undo_writes = |found: &Findings| {
             found.asks.independence == Independence::Needed && is_enforced(found)
         };
@@ -494,11 +316,6 @@ format!("Does the {field} of {method} only name a call?"),
 
         if needs_writes && !options.allow_writes {
             self.command("Next", &format!("{} --allow-writes", commands.again));
-        } else if !unsafe_rules.is_empty() {
-            self.lines.push(format!(
-                "  If not: remove on_error from {}, or a write may be applied twice. Also set `mode: observe`, or one invalid call fails its whole batch.",
-                unsafe_rules.join(", ")
-            ));
         } else if gaps.needs_approval || policy.enforced_rules().any(|(_, stop)| stop.is_some()) {
             self.command("After the changes above", &commands.again);
         } else if !options.write && findings.iter().any(would_change) {
@@ -525,11 +342,7 @@ format!("Does the {field} of {method} only name a call?"),
             self.command(label, &commands.proxy);
         } else if gaps.needs_mode {
             self.command("After the changes above", &commands.again);
-        } else if !has_question
-            && findings
-                .iter()
-                .all(|found| found.asks.open_fields.is_empty())
-        {
+        } else if !has_question {
             self.lines.push("For the reasons above, change the samples, the policy or the server before you verify again.".into());
         }
     }

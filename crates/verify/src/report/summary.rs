@@ -10,7 +10,11 @@ use ferry_policy::{Mode, Policy};
 use serde::Serialize;
 
 use crate::{
-    edit::draft::rule_of, owner::promises::BLIND_SPOT, report::findings::Findings, samples::Samples,
+    decide::reason::Reason,
+    edit::draft::{Draft, rule_of},
+    owner::questions::BLIND_SPOT,
+    report::findings::Findings,
+    samples::Samples,
 };
 
 #[derive(Debug, Serialize)]
@@ -19,6 +23,8 @@ pub(crate) struct Summary {
     pub(super) unverified: Vec<String>,
     /// The stopped rules that were or are enforced, each with its explanation and remedy.
     pub(super) stopped: BTreeMap<String, String>,
+    /// The enforced rules that have gaps, and so keep the policy from loading.
+    pub(super) incomplete: BTreeMap<String, Reason>,
     open: Vec<Open>,
     /// The methods that are not left observed, and whose required advice has not been followed.
     unadvised: Vec<String>,
@@ -43,17 +49,31 @@ struct Open {
 }
 
 impl Summary {
-    /// Creates the summary. `policy` is the `original` with the edits of `--write`.
+    /// Creates the summary. `draft` is the `original` with the edits of `--write`.
     pub(crate) fn of(
         findings: &[Findings],
         original: &Policy,
-        policy: &Policy,
+        draft: &Draft<'_>,
         samples: &Samples,
     ) -> Self {
+        let policy = &*draft.policy;
         let rules = original.enforced_rules().chain(policy.enforced_rules());
         let stopped = rules
             .filter_map(|(path, _)| Some((path[1..].to_owned(), policy.stop(path)?.to_string())));
         let enforced = policy.methods.iter().filter(|it| it.mode == Mode::Enforce);
+        let mut stopped = BTreeMap::from_iter(stopped);
+        let mut incomplete = BTreeMap::new();
+        for selector in enforced.clone().map(|rule| &rule.path[1..]) {
+            if let Some(reason) = Reason::of_gaps(draft.gaps(selector)) {
+                incomplete.insert(selector.to_owned(), reason);
+            }
+            let fields = draft.unaccepted_fields(selector).join(", ");
+            if !fields.is_empty() {
+                stopped.entry(selector.to_owned()).or_insert_with(|| {
+                    format!("a batch cannot supply {fields} of the caller's reply, and reply.lacks does not accept that")
+                });
+            }
+        }
         let mut unverified = Vec::from_iter(enforced.map(|it| it.path[1..].to_owned()));
         unverified.retain(|own| !findings.iter().any(|it| it.method == *own && !it.skipped));
         let open = findings.iter().flat_map(|found| {
@@ -68,7 +88,8 @@ impl Summary {
         let services = Vec::from_iter(policy.methods.iter().map(|it| it.path.split('/').nth(1)));
         Self {
             unverified,
-            stopped: stopped.collect(),
+            stopped,
+            incomplete,
             open: open.collect(),
             unadvised: unadvised.map(|found| found.method.clone()).collect(),
             unfinished: samples.unfinished.clone(),
@@ -108,6 +129,15 @@ impl fmt::Display for Summary {
     fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (method, why) in &self.stopped {
             writeln!(to, "{} does not merge: {why}", self.name(method))?;
+        }
+
+        for (method, reason) in &self.incomplete {
+            let name = self.name(method);
+            writeln!(
+                to,
+                "ferry does not start with this policy, since {name} is enforced and {}",
+                reason.with_step()
+            )?;
         }
 
         if self.has_blind_spot {

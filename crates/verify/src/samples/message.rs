@@ -6,7 +6,10 @@ use std::sync::LazyLock;
 
 use anyhow::{Context as _, Result};
 use base64::{Engine as _, prelude::BASE64_STANDARD};
-use ferry_policy::json::{UNKNOWN_FIELDS, value_kind, whole};
+use ferry_policy::{
+    FieldPath,
+    json::{UNKNOWN_FIELDS, value_kind, whole},
+};
 use prost::{Message as _, encoding};
 use prost_reflect::{
     DescriptorPool, DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, SerializeOptions,
@@ -143,6 +146,29 @@ fn has_unknown_fields(value: &Value) -> bool {
 pub(crate) fn field_named(kind: &MessageDescriptor, name: &str) -> Option<FieldDescriptor> {
     kind.get_field_by_name(name)
         .or_else(|| kind.get_field_by_json_name(name))
+}
+
+/// Resolves the `dotted` path within a value of type `root`. Empty steps are skipped, so a dot is
+/// that value itself.
+pub(crate) fn field_path(root: &Kind, dotted: &str) -> Result<FieldPath> {
+    let mut steps = Vec::new();
+    let mut outer = root.clone();
+    for name in dotted.split('.').filter(|name| !name.is_empty()) {
+        let message = outer
+            .as_message()
+            .with_context(|| format!("{dotted}: the field before {name} is no message"))?;
+        let field = message.get_field_by_name(name).with_context(|| {
+            let names = Vec::from_iter(message.fields().map(|field| field.name().to_owned()));
+            format!(
+                "{} has no field {name}; it has {}",
+                message.full_name(),
+                names.join(", ")
+            )
+        })?;
+        outer = field.kind();
+        steps.push(field);
+    }
+    Ok(FieldPath { steps })
 }
 
 /// Calls `visit` with each field in `message` and its value, the innermost first. Does not descend

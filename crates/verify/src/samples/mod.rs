@@ -22,11 +22,10 @@ use std::{collections::BTreeMap, path::Path, rc::Rc};
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use bytes::Bytes;
+use ferry_draft::vocabulary::{names_attempt, names_quantity};
 use ferry_draft::{Effect, ReadKey};
-use ferry_policy::{
-    Descriptors, Policy, ReplyErrors, is_key_name,
-    vocabulary::{names_attempt, names_quantity},
-};
+use ferry_policy::is_key_name;
+use ferry_policy::{Descriptors, Policy, ReplyErrors};
 use http::{HeaderMap, HeaderName, HeaderValue};
 
 use prost_reflect::MethodDescriptor;

@@ -8,7 +8,9 @@
 use std::fmt;
 
 use ferry_draft::Effect;
-use ferry_policy::{is_key_name, json::UNKNOWN_FIELDS, vocabulary::is_range_word};
+use ferry_draft::vocabulary::is_range_word;
+use ferry_policy::is_key_name;
+use ferry_policy::json::UNKNOWN_FIELDS;
 use prost_reflect::Kind;
 use serde_json::{Value, json};
 

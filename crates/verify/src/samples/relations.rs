@@ -6,7 +6,10 @@
 //! For example, a `CreateBook` with the id `{{run}}-a` is a setup of a later `GetBook` with that
 //! id.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use ferry_draft::Effect;
 use serde_json::Value;
@@ -173,10 +176,17 @@ pub(crate) fn reads_in_scope<'a>(write: &Sample, all: &[&'a Sample]) -> Vec<&'a 
 }
 
 fn named_values(sample: &Sample) -> BTreeMap<String, String> {
-    let values = leaves(&sample.request).into_iter();
+    // Of two fields with one name, such as `account.id` and `id`, the outer one comes last and stays.
+    let mut values = leaves(&sample.request);
+    values.sort_by_key(|(pointer, _)| Reverse(depth(pointer)));
     values
+        .into_iter()
         .filter_map(|(pointer, value)| Some((plain_name(&pointer), as_text(value)?)))
         .collect()
+}
+
+fn depth(pointer: &str) -> usize {
+    pointer.matches('/').count()
 }
 
 /// Copies the placeholders of `write` to the fields of the same name in `read`, unless the read has
@@ -190,11 +200,20 @@ pub(crate) fn follow_key(read: &mut Value, write: &Value) {
     for (pointer, _) in leaves(&read.clone()) {
         let namesake = written
             .iter()
-            .find(|(own, _)| plain_name(own) == plain_name(&pointer));
+            .filter(|(own, _)| plain_name(own) == plain_name(&pointer))
+            .min_by_key(|(own, _)| (!own.ends_with(&pointer), depth(own)));
         if let Some(((_, value), slot)) = namesake.zip(read.pointer_mut(&pointer)) {
             slot.clone_from(value);
         }
     }
+}
+
+/// Returns whether the dotted `path` is `outer`, or lies inside it.
+pub(crate) fn is_within(path: &str, outer: &str) -> bool {
+    outer.is_empty()
+        || path
+            .strip_prefix(outer)
+            .is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
 }
 
 pub(crate) fn last_step(path: &str) -> &str {

@@ -8,10 +8,9 @@ use std::{
 
 use bytes::Bytes;
 use ferry_draft::Drafts;
-use ferry_policy::{
-    Descriptors, MetadataRules, Method, Role,
-    vocabulary::{is_idempotency_key, is_request_id, may_be_secret, only_routes},
-};
+use ferry_draft::vocabulary::{is_idempotency_key, is_request_id, may_be_secret, only_routes};
+use ferry_draft::{DraftedRule, edit::Key};
+use ferry_policy::{Descriptors, MetadataRules, Method, Role};
 use ferry_wire::{FieldState, KeyUse, Matching, OldReply, Piece, Reason, Scan};
 use prost_reflect::{Kind, MessageDescriptor};
 use serde_json::Value;
@@ -61,12 +60,12 @@ pub(crate) enum Separator {
     Message(String),
 }
 
-/// The setting by which a rule keeps calls with the same key in separate batches: `entry_key` or
-/// `reply.match`.
+/// The setting by which a rule keeps calls with the same key in separate batches: `apart_by`,
+/// `entry_key` or `reply.match`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct KeySetting {
     fields: String,
-    is_entry_key: bool,
+    setting: Key,
     /// Whether the rule has `sort`, which requires a key, and so has to be removed with it.
     sorts: bool,
     /// Whether the calls change existing records, whose keys cannot be invented.
@@ -74,33 +73,34 @@ pub(crate) struct KeySetting {
 }
 
 impl KeySetting {
-    /// Returns the setting of `rule` that keeps some of these `calls` apart. If the rule has both
-    /// settings, returns `entry_key` only if the calls repeat that key.
+    /// Returns the setting of `rule` that keeps some of these `calls` apart. If several do, returns
+    /// the one that the owner chose.
     pub(crate) fn of<'a>(
         rule: &Method,
         calls: impl IntoIterator<Item = &'a Piece>,
         are_existing: bool,
     ) -> Self {
-        let mut seen = BTreeSet::new();
-        let is_new = |piece: &Piece| {
-            let keys = BTreeSet::from_iter(piece.key_hashes());
-            keys.into_iter().all(|key| seen.insert(*key))
+        let (plan, calls) = (&rule.plan, Vec::from_iter(calls));
+        let repeat = |values_of: &dyn Fn(&Piece) -> Vec<u64>| {
+            let mut seen = BTreeSet::new();
+            let mut values = calls
+                .iter()
+                .flat_map(|piece| BTreeSet::from_iter(values_of(piece)));
+            !values.all(|value| seen.insert(value))
         };
-        let is_entry_key = rule.plan.keys() == KeyUse::Distinct && !calls.into_iter().all(is_new);
-        let fields = match &rule.plan.shape().matching {
-            Matching::Key(pairs) if !is_entry_key => {
-                Vec::from_iter(pairs.iter().map(|pair| pair.entry.name.clone()))
-            }
-            _ => rule.plan.entry_key().to_vec(),
+        let is_entry_key =
+            plan.keys() == KeyUse::Distinct && repeat(&|piece| piece.key_hashes().to_vec());
+        let (setting, fields) = match &plan.shape().matching {
+            _ if repeat(&|piece| plan.apart_values(piece)) => (Key::ApartBy, apart_fields(rule)),
+            Matching::Key(pairs) if !is_entry_key => (
+                Key::Match,
+                Vec::from_iter(pairs.iter().map(|pair| &*pair.entry.name)).join(" and "),
+            ),
+            _ => (Key::EntryKey, plan.entry_key().join(" and ")),
         };
-        let is_named = fields.iter().any(|field| !matches!(&field[..], "" | "."));
         Self {
-            fields: if is_named {
-                fields.join(" and ")
-            } else {
-                "key".to_owned()
-            },
-            is_entry_key,
+            fields: or_key(fields),
+            setting,
             sorts: !rule.plan.shape().sort_by.is_empty(),
             are_existing,
         }
@@ -118,39 +118,76 @@ impl KeySetting {
                  you can only enforce the rule by hand"
             );
         }
-        let (settings, without_key) = if self.is_entry_key {
-            (
-                "entry_key and on_duplicate_key",
-                ". If no two calls can affect each other, set on_duplicate_key: keep",
-            )
-        } else {
-            (
+        let (settings, also) = match self.setting {
+            Key::ApartBy => {
+                return format!(
+                    "give each sample its own {fields}, with {{{{run}}}} in it if the server accepts new values"
+                );
+            }
+            Key::EntryKey => ("entry_key and on_duplicate_key", ""),
+            _ => (
                 "reply.match",
                 ". Do so too if the server assigns that field",
-            )
+            ),
         };
         let sort = if self.sorts { ", and also sort," } else { "" };
         format!(
             "give each sample its own {fields}, with {{{{run}}}} in it. Keep that key if calls that share it can affect \
              each other, like withdrawals from one wallet. If they cannot, remove {settings}{sort} from the rule, and \
-             verify --write chooses again{without_key}"
+             run verify --write again{also}"
         )
     }
 }
 
 impl fmt::Display for KeySetting {
     fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let setting = if self.is_entry_key {
-            "entry_key"
-        } else {
-            "reply.match"
-        };
+        let Self {
+            fields, setting, ..
+        } = self;
         write!(
             to,
-            "they have the same {}, so {setting} keeps them apart",
-            self.fields
+            "they have the same {fields}, so {setting} keeps them apart"
         )
     }
+}
+
+fn apart_fields(rule: &Method) -> String {
+    let paths = rule.plan.shape().apart_by.iter();
+    Vec::from_iter(paths.map(|path| &*path.name)).join(" or ")
+}
+
+/// Returns `fields`, or a word for the key if that is the entry itself.
+fn or_key(fields: String) -> String {
+    if matches!(&*fields, "" | ".") {
+        "key".to_owned()
+    } else {
+        fields
+    }
+}
+
+/// Returns the fields in which two writes must differ to share a batch, worded to follow "calls
+/// with the same". Returns `None` if `rule` has no such fields.
+pub(crate) fn separating_fields(rule: &Method) -> Option<String> {
+    let (plan, shape) = (&rule.plan, rule.plan.shape());
+    let mut keys = Vec::new();
+    if !shape.apart_by.is_empty() {
+        keys.push(apart_fields(rule));
+    }
+    if plan.keys() == KeyUse::Distinct {
+        keys.push(plan.entry_key().join(" and "));
+    }
+    if let Matching::Key(pairs) = &shape.matching
+        && shape.generated_id.is_none()
+        && !shape.is_sequential
+    {
+        let key = Vec::from_iter(pairs.iter().map(|pair| &*pair.entry.name)).join(" and ");
+        if shape.apart_by.iter().all(|path| path.name != key) {
+            keys.push(key);
+        }
+    }
+    keys.dedup();
+    let keys = Vec::from_iter(keys.into_iter().map(or_key));
+    (!shape.read && !keys.is_empty()).then(|| keys.join(", or the same "))
 }
 
 /// Everything that decides whether calls of one method share a batch.
@@ -183,14 +220,16 @@ pub(crate) fn why_only_lists(
     if !calls.iter().any(has_no_entries) {
         return None;
     }
-    let selector = &rule.path[1..];
-    let (service, _) = selector.split_once('/')?;
-    let drafts = Drafts::of(descriptors, false, |name| name == service);
-    let drafted = drafts
-        .rules
-        .iter()
-        .find(|drafted| drafted.selector() == selector)?;
+    let drafted = drafted_rule(descriptors, &rule.path[1..])?;
     drafted.only_lists().map(str::to_owned)
+}
+
+/// Returns the rule that `ferry init` would draft for `selector`.
+pub(crate) fn drafted_rule(descriptors: &Descriptors, selector: &str) -> Option<DraftedRule> {
+    let (service, _) = selector.split_once('/')?;
+    let drafts = Drafts::of_services(descriptors, |name| name == service);
+    let mut rules = drafts.rules.into_iter();
+    rules.find(|drafted| drafted.selector() == selector)
 }
 
 /// Scans `message`, and returns its piece if it can merge under `rule`.

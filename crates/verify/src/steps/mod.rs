@@ -2,7 +2,6 @@
 //! lifts, and `run.rs` puts the others in order.
 
 pub(crate) mod filling;
-pub(crate) mod lacks;
 pub(crate) mod lifts;
 pub(crate) mod limited;
 pub(crate) mod passes;

@@ -4,6 +4,9 @@
 //! A *pass* sends every sample once. A *direct* pass sends them one at a time, straight to the
 //! server. A pass through the proxy sends the samples of each group at once, so that they merge.
 //! The comparison is repeated with the samples in several orders.
+//!
+//! Calls that are sent at once have no order. So if two samples conflict, as two withdrawals from
+//! one balance do, either may win. A pass through the proxy is right if any direct pass agrees.
 
 use std::collections::BTreeSet;
 
@@ -26,6 +29,8 @@ use crate::{
 
 /// The most calls that are sent at once.
 const AT_ONCE: usize = 100;
+/// The most further direct passes that look for the order in which the server took the writes.
+const MAX_REORDERINGS: usize = 5;
 
 /// The samples of each group, in the order in which one pass sends them.
 type Pass<'a> = Vec<Vec<&'a Sample>>;
@@ -41,10 +46,10 @@ pub(crate) struct Passes<'a> {
 
 impl Passes<'_> {
     /// Returns the most records that `compare` writes. Each of the `orders`, and one extra round,
-    /// takes up to three passes.
+    /// takes up to three passes and its reorderings.
     pub(crate) fn max_records(samples: &Samples, orders: u32) -> usize {
         let records: usize = samples.all().map(Sample::records).sum();
-        (3 * (orders as usize + 1)).saturating_mul(records)
+        ((3 + MAX_REORDERINGS) * (orders as usize + 1)).saturating_mul(records)
     }
 
     /// Makes one direct pass, with the samples in their written order.
@@ -99,6 +104,7 @@ impl Passes<'_> {
                     }
                 }
             }
+            let single = self.closest(findings, &pass, single, &batched).await?;
             for found in &mut *findings {
                 let selector = found.method.clone();
                 let reads = self
@@ -121,6 +127,41 @@ impl Passes<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Returns the answers of the direct pass that agrees best with the `batched` ones. That is
+    /// `single`, unless it differs, and the writes of `pass` do better in another order.
+    async fn closest(
+        &self,
+        findings: &[Findings],
+        pass: &Pass<'_>,
+        single: Answers,
+        batched: &Answers,
+    ) -> Result<Answers> {
+        let differing = |direct: &Answers| {
+            let mut lines = BTreeSet::new();
+            for found in findings {
+                for (line, one, other) in self.pairs(&found.method, direct, batched) {
+                    lines.extend(found.comparison.first(one, other).map(|_| line));
+                }
+            }
+            lines
+        };
+        let lines = differing(&single);
+        let mut fewest = lines.len();
+        let mut closest = single;
+        for reordered in reorderings(pass, findings, batched, &lines) {
+            if fewest == 0 {
+                break;
+            }
+            let direct = self.send(None, &reordered).await?;
+            let count = differing(&direct).len();
+            if count < fewest {
+                fewest = count;
+                closest = direct;
+            }
+        }
+        Ok(closest)
     }
 
     /// Returns the line and both answers of each sample of a method that was sent in both passes.
@@ -273,6 +314,53 @@ impl Passes<'_> {
         };
         Ok(answers.into_iter().map(masked).collect())
     }
+}
+
+/// Returns other orders of the batched writes in `pass` that could explain the `batched` answers,
+/// the likeliest first. `lines` are the samples whose answers differ from those in the given order.
+fn reorderings<'a>(
+    pass: &Pass<'a>,
+    findings: &[Findings],
+    batched: &Answers,
+    lines: &BTreeSet<usize>,
+) -> Vec<Pass<'a>> {
+    let among_differing = |samples: &mut [&'a Sample], reorder: fn(&mut [&'a Sample])| {
+        let is_differing = |sample: &&Sample| lines.contains(&sample.line);
+        let mut moved = Vec::from_iter(samples.iter().copied().filter(is_differing));
+        if !moved.is_empty() {
+            reorder(&mut moved);
+        }
+        let places = samples.iter_mut().filter(|sample| is_differing(sample));
+        places
+            .zip(moved)
+            .for_each(|(place, sample)| *place = sample);
+    };
+    let ways: [&dyn Fn(&mut [&'a Sample]); MAX_REORDERINGS] = [
+        &|samples| samples.sort_by_key(|sample| !has_succeeded(batched, sample)),
+        &|samples| among_differing(samples, <[_]>::reverse),
+        &|samples| among_differing(samples, |moved| moved.rotate_left(1)),
+        &|samples| among_differing(samples, |moved| moved.rotate_right(1)),
+        &|samples| samples.reverse(),
+    ];
+    let is_batched_write = |sample: &&Sample| {
+        !sample.is_declared_read && findings.iter().any(|found| found.method == sample.selector)
+    };
+    let order_of =
+        |pass: &Pass<'_>| Vec::from_iter(pass.iter().flatten().map(|sample| sample.line));
+    let mut seen = BTreeSet::from([order_of(pass)]);
+    let mut all = Vec::new();
+    for way in ways {
+        let mut reordered = pass.clone();
+        for samples in &mut reordered {
+            if samples.first().is_some_and(is_batched_write) {
+                way(samples);
+            }
+        }
+        if seen.insert(order_of(&reordered)) {
+            all.push(reordered);
+        }
+    }
+    all
 }
 
 /// Returns the samples of `group` as written for `order` 1, reversed for 2, and otherwise shuffled.

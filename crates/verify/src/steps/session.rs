@@ -8,27 +8,32 @@ use std::{
 
 use anyhow::Result;
 use ferry_draft::Effect;
+use ferry_draft::Style;
+use ferry_draft::edit::Edit;
+use ferry_policy::Mode;
 use ferry_policy::{Descriptors, Destination, Method};
 
 use crate::{
-    decide::{conclusion::Conclusion, keys::Keys, matching, reason::Reason},
+    decide::{conclusion::Conclusion, conflicts, keys::Keys, matching, reason::Reason},
     edit::draft::{Draft, rule_of, short_name},
     host::Host,
     options::Options,
     owner::{presumed_writes, promises::Promises},
     report::findings::Findings,
-    samples::{Sample, Samples, relations, template::Needs},
+    samples::{Sample, Samples, relations, sharing::drafted_rule, template::Needs},
     steps::{
-        lacks,
         passes::Passes,
         records::{max_records, timed_limited},
+        sequential,
         tried::Tried,
     },
     trials::{
+        answers::{Answers, has_succeeded},
         compare::Allowed,
         evidence::Evidence,
         lab::{Lab, MAX_SAMPLES},
         reply_values::{self, RefusedEntry},
+        sequences::Sequences,
         server::Server,
     },
 };
@@ -38,8 +43,8 @@ pub(crate) struct Session<'a> {
     pub(crate) server: &'a Server,
     pub(crate) samples: &'a Samples,
     pub(crate) descriptors: &'a Descriptors,
-    /// The policy before the trials add settings to it. It already has the edits of `--call-id`
-    /// and, once the forms have been compared, those of `Lifts::compare`.
+    /// The policy before the trials add settings to it. It already has the answers that need no
+    /// trial and, once the forms have been compared, those of `Lifts::compare`.
     pub(crate) original: &'a Draft<'a>,
     pub(crate) promises: &'a Promises,
     /// See [`Allowed::unordered`].
@@ -143,11 +148,21 @@ impl<'a> Session<'a> {
             let mut found = Findings::new(rule, count, is_skipped, self.allowed(rule));
             found.lacks_records = lacks_records;
             found.asks.may_be_read = presumed_writes::by_name(rule, &first.method)
-                && !presumed_writes::is_answered(self.original, &first.selector);
+                && !presumed_writes::is_answered(self.original, &first.selector)
+                && !self.promises.about(&first.selector).is_about_writes();
             found.is_timed = !self.flags.skip_timing;
             Some(found)
         };
         firsts.filter_map(blank).collect()
+    }
+
+    /// Returns whether clients seem not to call the observed method `selector`: other methods have
+    /// recordings that succeeded, given the direct `answers`, and it has none.
+    pub(crate) fn is_unused(&self, selector: &str, answers: &Answers) -> bool {
+        let mut recorded = self.samples.all().filter(|sample| sample.is_recorded);
+        self.original.rule(selector).mode != Mode::Enforce
+            && recorded.clone().all(|sample| sample.selector != selector)
+            && recorded.any(|sample| has_succeeded(answers, sample))
     }
 
     /// Returns whether `sample` depends on a write that may not be sent. Its records would be
@@ -183,13 +198,12 @@ impl<'a> Session<'a> {
         Allowed {
             audit,
             unordered: self.unordered.borrow().clone(),
-            lacks: lacks::accepted_by_owner(&self.original.policy, rule),
+            lacks: self.original.uncompared_fields(&rule.path[1..]),
         }
     }
 
     /// Runs the trials of a method, and judges them under `draft`. Repeats them with only the
-    /// recordings if drafted samples showed too little. With `--write`, asks the owner the open
-    /// questions.
+    /// recordings if drafted samples showed too little.
     ///
     /// The inner error says why the method has no usable sample.
     pub(crate) async fn try_method(
@@ -216,37 +230,29 @@ impl<'a> Session<'a> {
                     recorded.superseded = Some(Box::new(tried));
                     tried = recorded;
                 }
-                conclusion = tried.case().conclude(draft, None);
+                conclusion = tried.case().conclude(draft);
             }
         }
-        let has_question = conclusion.asks.needs_atomicity()
-            || conclusion.asks.needs_independence()
-            || !conclusion.asks.open_fields.is_empty();
-        let changes_nothing = || {
-            conclusion.asks.may_be_read
-                && self.host().confirm(&presumed_writes::question(selector)) == Some(false)
-        };
-        if has_question && self.flags.write && !changes_nothing() {
-            let rule = draft.rule(selector);
-            if let (Some((reply, _)), fields @ [_, ..]) =
-                (&tried.replies, &conclusion.asks.open_fields[..])
-            {
-                tried.refusals = self.promises.ask_refusals(self.host(), rule, reply, fields);
-                if tried.refusals.is_some() {
-                    conclusion = tried.case().conclude(draft, None);
-                }
-            }
-            if conclusion.asks.needs_independence() {
-                tried.is_independent = self.promises.ask_independent(self.host(), rule);
-                conclusion = tried.case().conclude(draft, None);
-            }
-            if conclusion.asks.needs_atomicity() {
-                let has_statuses = conclusion.asks.has_statuses;
-                tried.is_atomic = self.promises.ask(self.host(), rule, has_statuses);
-                conclusion = tried.case().conclude(draft, None);
-            }
+        if conclusion.failure().is_none()
+            && tried.case().needs_sequences(draft)
+            && let Some(assumed) = conclusion.assumed.clone()
+        {
+            tried.sequences = sequential::test(&tried, &draft.with_file(assumed)?).await?;
+            conclusion = tried.case().conclude(draft);
         }
         Ok(Ok((tried, conclusion)))
+    }
+
+    /// Returns the settings that `ferry init` suggests for the rule of `selector`. If its comments are
+    /// gone, drafts the rule again.
+    fn guesses(&self, selector: &str, draft: &Draft<'_>) -> Vec<Edit> {
+        let commented = ferry_draft::guesses(draft.file.text(), selector);
+        if !commented.is_empty() || !matching::is_match_open(draft, selector) {
+            return commented;
+        }
+        let drafted = drafted_rule(self.descriptors, selector);
+        let text = drafted.map(|rule| format!("methods:\n{}", rule.yaml(Style::Explained)));
+        ferry_draft::guesses(&text.unwrap_or_default(), selector)
     }
 
     /// Runs a method's trials with the samples that are `wanted`, and judges them under `draft`.
@@ -256,7 +262,14 @@ impl<'a> Session<'a> {
         draft: &Draft<'a>,
         wanted: fn(&Sample) -> bool,
     ) -> Result<Result<(Tried<'a>, Conclusion), Reason>> {
-        let rule = draft.rule(selector);
+        let promised = self.promises.about(selector);
+        let guesses = self.guesses(selector, draft);
+        let mut edits = conflicts::promised_edits(draft, selector, &promised);
+        edits.extend(matching::generated_ids(draft, selector, &guesses));
+        let sent = draft
+            .with(selector, &edits)
+            .unwrap_or_else(|_| draft.clone());
+        let rule = sent.rule(selector);
         if !rule.plan.shape().read {
             self.server.reset()?;
         }
@@ -267,23 +280,21 @@ impl<'a> Session<'a> {
                 Ok(lab) => lab,
                 Err(why) => return Ok(Err(Reason::NoUsableSample(why))),
             };
-        let is_among = |texts: &[&str]| {
-            let mut texts = texts.iter();
-            texts.any(|text| draft.file.has_rule_of(text, selector))
-        };
-        let is_preset = is_among(&self.flags.presets);
+        let is_preset = self.is_preset(selector, draft);
         if !is_preset {
             lab.find_existing_records();
         }
+        lab.keep_apart_values().await?;
         let mut evidence = Evidence::begin(&lab, self.samples).await?;
         if evidence.removes_records {
             self.host().say(format_args!("warning: {} removed an earlier record, so its trials stop. It may have removed others in the samples' scope", &rule.target[1..]));
         }
         let batch = self.descriptors.method(&rule.target[1..]).ok();
-        let keys = match evidence.trials.first().zip(batch.as_ref()) {
+        let mut keys = match evidence.trials.first().zip(batch.as_ref()) {
             Some((trial, batch)) => Keys::of(&lab, trial, &draft.file, batch),
             None => Keys::default(),
         };
+        keys.guesses = guesses;
         let is_open = matching::is_match_open(draft, selector);
         let mut matches = is_open.then(|| matching::matches(draft, selector, &keys));
         let others = matches.iter().flatten().map(|it| it.draft.rule(selector));
@@ -302,9 +313,10 @@ impl<'a> Session<'a> {
                 .await?;
         }
 
-        let is_shipped_read = lab.is_read() && is_among(&self.flags.shipped);
-        let refusals = self.promises.refusals(rule);
-        let needs_answer = !is_shipped_read || refusals.as_ref().is_some_and(|it| !it.is_empty());
+        let is_shipped_read = lab.is_read() && is_among(&self.flags.shipped, selector, draft);
+
+        let needs_answer =
+            !is_shipped_read || promised.refusals.as_ref().is_some_and(|it| !it.is_empty());
         let replies = batch.as_ref().filter(|_| needs_answer).map(|batch| {
             let refused = self
                 .refused_entries
@@ -317,19 +329,23 @@ impl<'a> Session<'a> {
         });
         let tried = Tried {
             replies,
-            refusals,
+            promised,
+            sequences: Sequences::default(),
             asks_again: self.flags.ask_again,
             superseded: None,
             lab,
             evidence,
             keys,
             batch,
-            is_atomic: self.promises.about(rule),
-            is_independent: self.promises.is_independent(rule),
             is_preset,
         };
-        let conclusion = tried.case().conclude(draft, matches);
+        let conclusion = tried.case().conclude(draft);
         Ok(Ok((tried, conclusion)))
+    }
+
+    /// Returns whether the rule of `selector` in `draft` comes from a tested preset.
+    pub(crate) fn is_preset(&self, selector: &str, draft: &Draft<'_>) -> bool {
+        is_among(&self.flags.presets, selector, draft)
     }
 
     pub(crate) fn progress(&self, selector: &str, place: usize, count: usize) {
@@ -341,4 +357,11 @@ impl<'a> Session<'a> {
     pub(crate) fn host(&self) -> &dyn Host {
         &*self.server.host
     }
+}
+
+/// Returns whether one of the policy `texts` has the rule of `selector` in `draft`.
+fn is_among(texts: &[&str], selector: &str, draft: &Draft<'_>) -> bool {
+    texts
+        .iter()
+        .any(|text| draft.file.has_rule_of(text, selector))
 }

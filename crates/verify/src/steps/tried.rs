@@ -10,11 +10,12 @@ use crate::{
         keys::Keys,
         refusals::Replies,
     },
-    owner::refusal_answers::Sign,
+    owner::promises::Promised,
     report::findings::Findings,
     samples::Sample,
     trials::{
         evidence::Evidence, judge::Judgement, lab::Lab, proxy::Proxy, reply_values::FieldValues,
+        sequences::Sequences,
     },
 };
 
@@ -24,12 +25,10 @@ pub(crate) struct Tried<'a> {
     pub(crate) evidence: Evidence,
     pub(super) keys: Keys,
     pub(super) batch: Option<MethodDescriptor>,
-    pub(super) is_atomic: Option<bool>,
-    pub(super) is_independent: Option<bool>,
+    pub(super) promised: Promised,
+    pub(super) sequences: Sequences,
     /// The type of the batch's reply, and the values that its fields had.
     pub(super) replies: Option<(MessageDescriptor, Vec<FieldValues>)>,
-    /// The fields that report refusals, or `None` if the owner has not answered that question.
-    pub(super) refusals: Option<Vec<Sign>>,
     pub(super) asks_again: bool,
     pub(crate) is_preset: bool,
     /// If the trials ran both with all samples and with only the recordings, the set that was not
@@ -83,11 +82,11 @@ impl Tried<'_> {
             replies: self.replies.as_ref().map(|(kind, fields)| Replies {
                 kind,
                 fields,
-                answer: self.refusals.as_deref(),
-                asks_again: self.asks_again,
+                answer: self.promised.refusals.as_deref(),
             }),
-            is_atomic: self.is_atomic,
-            is_independent: self.is_independent,
+            promised: &self.promised,
+            asks_again: self.asks_again,
+            sequences: &self.sequences,
             is_preset: self.is_preset,
             superseded: self
                 .superseded

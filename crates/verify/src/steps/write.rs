@@ -12,7 +12,7 @@ use crate::{
     decide::{
         asks::Atomicity,
         conclusion::{Conclusion, sentence},
-        reason::{Question, Reason, Severity},
+        reason::{Question, Reason, Severity, step::Step},
     },
     edit::draft::Draft,
     report::{
@@ -20,7 +20,7 @@ use crate::{
         findings::{Findings, Warning},
         verified::Verified,
     },
-    steps::{lacks, records::MAX_ROUNDS, sequential, session::Session, tried::Tried},
+    steps::{records::MAX_ROUNDS, session::Session, tried::Tried},
     trials::{
         answers::{Answers, has_succeeded},
         proxy::Proxy,
@@ -84,6 +84,30 @@ impl Subject<'_> {
         }
     }
 
+    /// Makes sure that the method has an obstacle if its rule in `draft` has gaps. That also holds
+    /// for a rule that was enforced, since the policy would not load with it.
+    fn require_complete(&mut self, draft: &Draft<'_>, selector: &str) {
+        let Some(incomplete) = Reason::of_gaps(draft.gaps(selector)) else {
+            return;
+        };
+        if self.obstacle.is_some() {
+            return;
+        }
+        let mut doubts = self.warnings.iter().filter_map(Warning::reason);
+        let question = doubts.find(|reason| reason.step() == Step::Answer);
+        let obstacle = question
+            .or(self.untried.as_ref())
+            .cloned()
+            .unwrap_or(incomplete);
+        self.warnings
+            .retain(|warning| warning.reason() != Some(&obstacle));
+        self.obstacle = Some(obstacle);
+        if self.was_enforced {
+            let note = "it was enforced, but ferry does not start with an enforced rule that is incomplete";
+            self.warnings.push(Warning::Note(note.to_owned()));
+        }
+    }
+
     async fn discard(self) -> Result<()> {
         match self.tried {
             Some((tried, _)) => tried.clean_up().await,
@@ -132,20 +156,8 @@ pub(crate) async fn run<'a>(
     let mut selectors = Vec::from_iter(called.map(|found| found.method.clone()));
     // Once there are recordings, an observed method without any is taken to be unused. It is no
     // error if the server refuses that method's drafted samples.
-    let has_recordings = session
-        .samples
-        .all()
-        .any(|sample| sample.is_recorded && has_succeeded(answers, sample));
-    let is_unused = |selector: &str| {
-        has_recordings
-            && draft.rule(selector).mode != Mode::Enforce
-            && !session
-                .samples
-                .of(selector)
-                .any(|sample| sample.is_recorded)
-    };
     let mut refused = selectors.clone();
-    refused.retain(|selector| !succeeds(selector) && !is_unused(selector));
+    refused.retain(|selector| !succeeds(selector) && !session.is_unused(selector, answers));
     // If no sample succeeds, the server or the credentials are the cause, so change no rule.
     if !selectors.iter().any(|selector| succeeds(selector)) {
         selectors.clear();
@@ -167,6 +179,7 @@ pub(crate) async fn run<'a>(
             answers,
         ));
         draft = subject.applied_to(&draft, selector)?;
+        subject.require_complete(&draft, selector);
         subjects.insert(selector.clone(), subject);
     }
     if withdraw_refuted(&draft, &mut subjects) {
@@ -174,6 +187,7 @@ pub(crate) async fn run<'a>(
         for selector in &selectors {
             if let Some(subject) = subjects.get_mut(selector) {
                 draft = subject.applied_to(&draft, selector)?;
+                subject.require_complete(&draft, selector);
             }
         }
     }
@@ -200,9 +214,6 @@ pub(crate) async fn run<'a>(
                         .filter(|it| it.1 == FieldState::Empty && !old.contains(it));
                     unbatched.extend(empty.map(|(path, _)| format!("an empty {path}")));
                     found.on_coverage(unbatched, tried.case().uncovered());
-                    found.warnings.extend(
-                        lacks::write(&mut draft, tried, subject.was_enforced).map(Warning::Note),
-                    );
                 }
             }
             None => found
@@ -341,10 +352,8 @@ async fn settle<'a>(
         draft = draft.with(selector, &conclusion.settings)?;
         subject.added.append(&mut conclusion.settings);
         subject.notes.append(&mut conclusion.warnings);
-        conclusion = tried.case().conclude(&draft, None);
+        conclusion = tried.case().conclude(&draft);
     }
-    let merging = sequential::settle(session, &tried, &draft, &mut conclusion).await?;
-    subject.added.extend(merging);
     for reason in conclusion.failure().into_iter().chain(conclusion.doubts()) {
         subject.on_reason(reason.clone());
     }

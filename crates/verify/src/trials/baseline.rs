@@ -98,12 +98,8 @@ pub(crate) struct Outcome {
 /// The fixed key by which the samples of a write name existing records.
 #[derive(Clone, Debug)]
 pub(crate) struct ExistingKey {
-    /// The JSON pointers to the key's fields in the first template.
-    pub(crate) fields: Vec<String>,
-    /// The one of `fields` that has the most distinct values in the samples.
+    /// The JSON pointer to the key's field that has the most distinct values in the samples.
     pub(crate) best: String,
-    /// Whether several samples all have the same value in `best`.
-    pub(crate) is_shared: bool,
 }
 
 impl ExistingKey {
@@ -131,6 +127,9 @@ pub(crate) struct Baseline<'a> {
 
     /// The key of the existing records that the valid writes change, if no read shows that change.
     pub(crate) existing: Option<ExistingKey>,
+    /// Whether the valid writes have fixed values under `apart_by`, so that a batch may have only one
+    /// call of each template.
+    pub(crate) has_fixed_apart_values: bool,
     /// Compares the method's own answers.
     pub(crate) answers: RefCell<Comparison>,
     /// Compares the answers of the reads that check what was stored.
@@ -155,6 +154,7 @@ impl<'a> Baseline<'a> {
             shared: Needs::default(),
             is_scoped: false,
             existing: None,
+            has_fixed_apart_values: false,
             answers: RefCell::new(Comparison::new(allowed.clone())),
             // `reply.lacks` excuses a field in the write's reply, but the field must still be
             // stored.
@@ -186,10 +186,43 @@ impl<'a> Baseline<'a> {
 
     /// Returns how many valid calls can be made that concern different records.
     pub(crate) fn distinct(&self) -> usize {
-        if self.is_fresh() && self.existing.is_none() {
+        if self.is_fresh() && self.existing.is_none() && !self.has_fixed_apart_values {
             usize::MAX
         } else {
             self.valid
+        }
+    }
+
+    fn remove_valid(&mut self, template: usize) {
+        self.templates.remove(template);
+        self.unapplied.remove(template);
+        self.applied.remove(template);
+        self.valid -= 1;
+    }
+
+    /// Keeps only valid templates whose calls `apart_by` lets share a batch, unless fewer than two
+    /// calls could. `values` has the values under that setting in two calls of each valid template.
+    pub(crate) fn keep_apart_values(&mut self, values: &[[BTreeSet<u64>; 2]]) {
+        let is_new = |template: &usize| values[*template][0].is_disjoint(&values[*template][1]);
+        let mut kept = Vec::from_iter((0..self.valid).filter(is_new));
+        if kept.is_empty() {
+            self.has_fixed_apart_values = true;
+            let mut seen = BTreeSet::new();
+            for (template, [own, _]) in values.iter().enumerate() {
+                if seen.is_disjoint(own) {
+                    seen.extend(own);
+                    kept.push(template);
+                }
+            }
+            if kept.len() < 2 {
+                return;
+            }
+        }
+        for template in (0..self.valid)
+            .rev()
+            .filter(|template| !kept.contains(template))
+        {
+            self.remove_valid(template);
         }
     }
 
@@ -215,9 +248,8 @@ impl<'a> Baseline<'a> {
         let count = |pointer: &&String| BTreeSet::from_iter(values(pointer)).len();
         // Prefer a key that differs between the samples to one that they share, such as their tenant.
         let keys = first.existing_keys().into_iter();
-        let with_best =
-            keys.filter_map(|fields| Some((fields.iter().max_by_key(count)?.clone(), fields)));
-        let Some((best, fields)) = with_best.min_by_key(|(best, _)| count(&best) == 1) else {
+        let best = keys.filter_map(|fields| fields.iter().max_by_key(count).cloned());
+        let Some(best) = best.min_by_key(|best| count(&best) == 1) else {
             return;
         };
         let is_shared = count(&&best) == 1 && self.valid > 1;
@@ -225,18 +257,11 @@ impl<'a> Baseline<'a> {
             let keys = values(&best);
             for place in (1..keys.len()).rev() {
                 if keys[..place].contains(&keys[place]) {
-                    self.templates.remove(place);
-                    self.unapplied.remove(place);
-                    self.applied.remove(place);
-                    self.valid -= 1;
+                    self.remove_valid(place);
                 }
             }
         }
-        self.existing = Some(ExistingKey {
-            fields,
-            best,
-            is_shared,
-        });
+        self.existing = Some(ExistingKey { best });
     }
 
     /// Returns the names of the reads by which the stored values of the valid writes are compared. A

@@ -24,6 +24,7 @@ use tonic::Status;
 use crate::samples::{
     Sample,
     message::visit_fields,
+    relations::is_within,
     run::{Run, as_text},
 };
 
@@ -36,17 +37,16 @@ pub(crate) struct Allowed {
     pub(crate) audit: Audit,
     /// The lists whose order varies between single calls, by the full names of their fields.
     pub(crate) unordered: BTreeSet<String>,
-    /// The top-level fields of the reply that batched callers need not get, from `reply.lacks`.
+    /// The fields of the reply that batched callers need not get, from `reply.lacks`.
     pub(crate) lacks: Vec<String>,
 }
 
 impl Allowed {
     /// Returns whether `path`, which starts at the top of an answer, lies in a field under `lacks`.
     fn may_lack(&self, path: &str) -> bool {
-        let field = path
-            .strip_prefix("reply.")
-            .and_then(|rest| rest.split(['.', '[']).next());
-        self.lacks.iter().any(|name| field == Some(name.as_str()))
+        let path = plain(path);
+        let field = path.strip_prefix("reply.").unwrap_or_default();
+        self.lacks.iter().any(|outer| is_within(field, outer))
     }
 
     /// Returns the differences that exceed the audit's tolerance. That tolerance is relative, but

@@ -6,7 +6,7 @@
 
 use anyhow::Result;
 use ferry_draft::Unaccounted;
-use ferry_policy::vocabulary::{is_log_position, may_be_same_value};
+use ferry_draft::vocabulary::{is_log_position, may_be_same_value};
 use prost_reflect::{MessageDescriptor, MethodDescriptor};
 
 use super::{

@@ -46,7 +46,7 @@ const ORDERED_CALLS: usize = 5;
 const EQUAL_READS: usize = 3;
 /// For `max_records`, upper bounds on the calls in the small trials: for each sample, for each
 /// oddity, and a fixed remainder.
-const CALLS_PER_SAMPLE: usize = 20;
+const CALLS_PER_SAMPLE: usize = 21;
 const CALLS_PER_ODDITY: usize = 14;
 const FURTHER_CALLS: usize = 50;
 
@@ -170,11 +170,15 @@ impl Evidence {
         if self.trials.is_empty() || self.no_batch.is_some() {
             return Ok(());
         }
+        let key_fields = lab.key_fields(&rules[1..]);
         let mut rules = rules.to_vec();
         rules.retain(|rule| judge::answers_all(lab, &self.trials[0], rule));
         // Fixed keys can fill a window only if the server accepts a key twice.
         let takes_equal = lab.is_fresh() || self.twice(lab, 2).await?;
-        if lab.is_scoped {
+        if lab.has_fixed_apart_values {
+            // A full window would repeat those values, which ferry never sends in one batch.
+            self.has_tried_window = true;
+        } else if lab.is_scoped {
             self.window_of_fixed_keys(lab, &rules).await?;
         } else if takes_equal {
             let mut repeating = repeating.to_vec();
@@ -187,7 +191,9 @@ impl Evidence {
         let assigns_keys = takes_equal
             && lab.existing.is_none()
             && lab.templates[0].sample.effect == Effect::Create;
-        if !lab.is_read() && !lab.is_scoped && !assigns_keys && lab.distinct() == lab.valid {
+        let has_fixed_keys =
+            !lab.is_read() && !lab.is_scoped && !assigns_keys && lab.distinct() == lab.valid;
+        if has_fixed_keys || lab.has_fixed_apart_values {
             self.bound_by_fixed_keys(lab, entries).await?;
         }
         let allowed = lab.rule.window.max_entries.get() as usize;
@@ -201,7 +207,7 @@ impl Evidence {
         if lab.is_read() {
             self.selectors(lab, room).await?;
         }
-        for pointer in lab.key_fields() {
+        for pointer in key_fields {
             for is_first in [true, false] {
                 let name = format!("two calls that differ only in {}", dotted(&pointer));
                 self.add(lab, (name, Purpose::Odd), async || {
@@ -721,8 +727,9 @@ pub(super) fn unusual_calls(baseline: &Baseline<'_>) -> Vec<(usize, Oddity)> {
         calls.push((0, Oddity::Repeated));
     }
     let valid = || baseline.templates[..baseline.valid].iter().enumerate();
-    // With existing records, vary the first template, whose record the valid calls of those trials omit.
-    let fresh = valid().filter(|(_, template)| template.is_fresh && baseline.existing.is_none());
+    // With fixed records, vary the first template, whose record the valid calls of those trials omit.
+    let fresh =
+        valid().filter(|(_, template)| template.is_fresh && baseline.distinct() == usize::MAX);
     let fullest = fresh.min_by_key(|(_, template)| Reverse(leaves(&template.sample.request).len()));
     let (place, template) = fullest.unwrap_or((0, &baseline.templates[0]));
     let shared = if baseline.is_scoped {

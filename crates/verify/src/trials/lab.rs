@@ -4,7 +4,7 @@
 //! call needs. It measures the [`Baseline`] by sending such calls directly, reads writes back, and
 //! deletes the records at the end. `baseline.rs` defines *template*, *scope* and *fresh*.
 
-use std::{cell::RefCell, ops::Deref, rc::Rc};
+use std::{cell::RefCell, collections::BTreeSet, ops::Deref, rc::Rc};
 
 use anyhow::Result;
 use bytes::Bytes;
@@ -178,6 +178,23 @@ impl<'a> Lab<'a> {
     /// See [`Baseline::find_existing_records`].
     pub(crate) fn find_existing_records(&mut self) {
         self.baseline.find_existing_records();
+    }
+
+    /// See [`Baseline::keep_apart_values`].
+    pub(crate) async fn keep_apart_values(&mut self) -> Result<()> {
+        if self.rule.plan.shape().apart_by.is_empty() {
+            return Ok(());
+        }
+        let mut values = vec![[BTreeSet::new(), BTreeSet::new()]; self.valid];
+        for (template, both) in values.iter_mut().enumerate() {
+            for own in both {
+                if let Some(call) = self.call(template, &Oddity::None).await? {
+                    own.extend(self.rule.plan.apart_values(&call.piece));
+                }
+            }
+        }
+        self.baseline.keep_apart_values(&values);
+        Ok(())
     }
 
     /// Finds and creates the scope: the placeholders of those values that change a call's
@@ -369,8 +386,14 @@ impl<'a> Lab<'a> {
     }
 
     /// Prepares `count` valid calls to fill a batch. None has the key of a further call of the
-    /// first template. If the keys are fixed, they repeat among the fillers.
+    /// first template. If the keys are fixed, they repeat among the fillers, unless `apart_by` keeps
+    /// them apart. There are then fewer fillers.
     pub(crate) async fn fillers(&self, count: usize) -> Result<Vec<Call>> {
+        if self.has_fixed_apart_values {
+            return self
+                .calls(1, count.min(self.valid - 1), &Oddity::None)
+                .await;
+        }
         if !self.is_scoped {
             return self.calls(0, count, &Oddity::None).await;
         }

@@ -1,10 +1,11 @@
-//! Tests whether a batch with two writes to one key behaves like the same calls sent one after the
-//! other. `steps/sequential.rs` runs these trials for `on_duplicate_key: sequential`.
+//! Tests whether a batch of two related writes behaves like the same calls sent one after the other,
+//! in either order. `steps/sequential.rs` runs these trials, which can refute `--sequential`.
 
 use std::rc::Rc;
 
 use anyhow::Result;
-use ferry_policy::{Method, vocabulary::is_clock};
+use ferry_draft::vocabulary::is_clock;
+use ferry_policy::Method;
 use ferry_wire::Scan;
 
 use super::{
@@ -22,103 +23,126 @@ use crate::samples::{
     sharing::dotted,
 };
 
-/// The most changed calls that are tried. Each is sent both before and after a valid call.
+/// The most changed calls with the valid call's key that are tried. Each is sent both before and
+/// after a valid call.
 const MAX_CHANGES: usize = 5;
-/// The most calls of one trial. It sends its pair twice directly and once as a batch, and each
-/// read-back may repeat one call. Two more calls may serve as a control.
-const CALLS_PER_TRIAL: usize = 3 * (2 + 1) + 2;
+/// The further changed calls that are tried, which have another key. They still share other values
+/// with the valid call, such as its account.
+const OTHER_KEYS: usize = 2;
+/// The most calls of one trial. It sends its pair as a batch, and twice directly in each order, and
+/// each read-back may repeat one call. Two more calls may serve as a control.
+const CALLS_PER_TRIAL: usize = 5 * (2 + 1) + 2;
 /// The most calls of all these trials, including those that are prepared only to compare their
 /// keys.
-pub(super) const MAX_CALLS: usize = (1 + 2 * MAX_CHANGES) * CALLS_PER_TRIAL + 4;
+pub(super) const MAX_CALLS: usize = (1 + 2 * (MAX_CHANGES + OTHER_KEYS)) * CALLS_PER_TRIAL + 4;
 
 /// Whether the server treats a batch like calls in sequence.
+#[derive(Default)]
 pub(crate) enum Sequences {
-    Agree,
-    /// The trials were inconclusive, for this reason.
-    Unknown(&'static str),
+    /// No trial has shown otherwise, or none could run.
+    #[default]
+    Unrefuted,
+    /// It does, but two calls with the same key cannot be told apart by their order, as the text
+    /// describes.
+    OutOfOrder(String),
     /// A trial differed, as the text describes.
     Differ(String),
 }
 
-/// A valid call, and a second call with the same key and this `oddity`.
+/// A valid call, and a second call that differs from it only by this `oddity`.
 #[derive(Clone, Copy)]
 struct Pair<'a> {
     template: usize,
     oddity: &'a Oddity,
     is_valid_first: bool,
+    has_one_key: bool,
 }
 
-/// Batches pairs of calls that the rule `apart` would keep apart, and judges the replies under the
-/// rule `merged`.
+/// Batches pairs of related calls, and judges the replies under the rule `merged`. The rule `keyed`
+/// says which calls have the same key.
 pub(crate) async fn run(
     lab: &Lab<'_>,
     evidence: &Evidence,
-    apart: &Method,
+    keyed: &Method,
     merged: &Method,
 ) -> Result<Sequences> {
+    let mut verdict = Sequences::Unrefuted;
+    if !lab.writes_new_records() || !lab.can_read_back() || lab.existing.is_some() {
+        return Ok(verdict);
+    }
     let fresh = [
         lab.call(0, &Oddity::None).await?,
         lab.call(0, &Oddity::None).await?,
     ];
-    let has_new_keys = lab.is_scoped
-        || matches!(&fresh, [Some(one), Some(other)] if !share_key(apart, one, other));
-    if !has_new_keys || !lab.can_read_back() || lab.existing.is_some() {
-        return Ok(Sequences::Unknown(
-            "that needs samples with {{run}} in the key, and a read of what they write",
-        ));
+    if !lab.is_scoped
+        && !matches!(&fresh, [Some(one), Some(other)] if !share_key(keyed, one, other))
+    {
+        return Ok(verdict);
     }
-    let mut verdict = Sequences::Unknown("the server accepted no two writes to one key");
-    for pair in pairs(lab, evidence, apart).await? {
-        let Some(trial) = lab
+    for pair in pairs(lab, evidence, keyed).await? {
+        let Some(mut trial) = lab
             .server
             .with_retries(async || pair.send(lab).await)
             .await?
         else {
             continue;
         };
+        let mut disorder = falling_counter(lab, &trial, merged);
         if let Some(how) = difference(lab, evidence, &trial, merged) {
-            return Ok(Sequences::Differ(how));
+            // Concurrent calls have no order, so the server may as well apply the later one first.
+            if !pair.expect_reversed(lab, &mut trial).await?
+                || difference(lab, evidence, &trial, merged).is_some()
+            {
+                return Ok(Sequences::Differ(how));
+            }
+            disorder = Some(how);
         }
-        if judge::answers_all(lab, &trial, merged) {
-            verdict = Sequences::Agree;
+        if let Some(how) = disorder
+            && pair.has_one_key
+        {
+            verdict = Sequences::OutOfOrder(how);
         }
     }
     Ok(verdict)
 }
 
 /// Returns the pairs to try: two identical calls, like a call and its retry, and then calls that
-/// differ outside the key.
-async fn pairs<'a>(lab: &Lab<'_>, evidence: &'a Evidence, apart: &Method) -> Result<Vec<Pair<'a>>> {
-    let mut pairs = vec![Pair {
+/// differ in one value.
+async fn pairs<'a>(lab: &Lab<'_>, evidence: &'a Evidence, keyed: &Method) -> Result<Vec<Pair<'a>>> {
+    let identical = Pair {
         template: 0,
         oddity: &Oddity::None,
         is_valid_first: true,
-    }];
-    let mut changes = evidence.changes();
+        has_one_key: true,
+    };
+    let changes = evidence.changes();
     // All changes derive from the same template.
     let Some(&(template, _)) = changes.first() else {
-        return Ok(pairs);
+        return Ok(vec![identical]);
     };
     let Some(call) = lab.call(template, &Oddity::None).await? else {
-        return Ok(pairs);
+        return Ok(vec![identical]);
     };
-    let pair = |oddity, is_valid_first| Pair {
-        template,
-        oddity,
-        is_valid_first,
+    let pair = |(_, oddity)| {
+        let mut pair = Pair {
+            template,
+            oddity,
+            ..identical
+        };
+        let [one, other] = pair.calls(lab, call.clone())?;
+        pair.has_one_key = share_key(keyed, &one, &other);
+        Some(pair)
     };
-    changes.retain(|(_, oddity)| {
-        let calls = pair(oddity, true).calls(lab, call.clone());
-        calls.is_some_and(|[one, other]| share_key(apart, &one, &other))
-    });
+    let changed = changes.into_iter().filter_map(pair);
+    let (mut tried, others): (Vec<_>, Vec<_>) = changed.partition(|pair| pair.has_one_key);
     // Keep the last change. Refused calls are sorted last, so one is tried if there is any.
-    if changes.len() > MAX_CHANGES {
-        changes.drain(MAX_CHANGES - 1..changes.len() - 1);
+    if tried.len() > MAX_CHANGES {
+        tried.drain(MAX_CHANGES - 1..tried.len() - 1);
     }
-    for (_, oddity) in changes {
-        pairs.extend([pair(oddity, true), pair(oddity, false)]);
-    }
-    Ok(pairs)
+    tried.extend(others);
+    tried.truncate(MAX_CHANGES + OTHER_KEYS);
+    let in_both_orders = tried.into_iter().flat_map(|pair| [pair, pair.reversed()]);
+    Ok([identical].into_iter().chain(in_both_orders).collect())
 }
 
 fn share_key(rule: &Method, one: &Call, other: &Call) -> bool {
@@ -151,6 +175,36 @@ impl Pair<'_> {
         // error is not taken for a problem of the server.
         valid.oddity = Oddity::Repeated;
         Some([other, valid])
+    }
+
+    fn reversed(self) -> Self {
+        // Two identical calls are the same in either order.
+        let is_valid_first = !self.is_valid_first || *self.oddity == Oddity::None;
+        Self {
+            is_valid_first,
+            ..self
+        }
+    }
+
+    /// Makes `trial` expect what direct calls get if its second call is sent first. Returns whether
+    /// such calls could be made.
+    async fn expect_reversed(self, lab: &Lab<'_>, trial: &mut Trial) -> Result<bool> {
+        let reversed = self.reversed();
+        let (Some(expected), Some(twins)) =
+            (reversed.directly(lab).await?, reversed.directly(lab).await?)
+        else {
+            return Ok(false);
+        };
+        for (entry, (expected, twin)) in trial
+            .entries
+            .iter_mut()
+            .rev()
+            .zip(expected.into_iter().zip(twins))
+        {
+            entry.expected = Some(expected);
+            entry.twin = Some(twin);
+        }
+        Ok(true)
     }
 
     fn valid_place(self) -> usize {
@@ -225,19 +279,12 @@ fn difference(lab: &Lab<'_>, evidence: &Evidence, trial: &Trial, rule: &Method) 
     if let Some(refusal) = judgement.refusals.first() {
         let code = judge::code(&refusal.status);
         let is_one_calls = direct.iter().any(|answer| !answer.is_ok());
-        return (!is_one_calls || !refusal.is_recovered)
-            .then(|| format!("{}: the batch fails with {code}", trial.name));
+        return (!is_one_calls).then(|| format!("{}: the batch fails with {code}", trial.name));
     }
-    // A varying field, such as an offset, has not been compared yet. It must not fall from the
-    // first part to the second. It must also differ between them, if it does between direct calls
+    // A varying field, such as an offset, has not been compared yet. It must differ between the
+    // parts, if it does between direct calls
     // and between the parts of distinct keys.
     let [one, other] = two_parts(lab, trial, rule)?;
-    if let Some(field) = falling_counter(trial, [&one, &other]) {
-        return Some(format!(
-            "{}: the later call gets the lower {field}",
-            trial.name
-        ));
-    }
     let distinct = two_parts(lab, evidence.trials.first()?, rule)?;
     let differs = |[one, other]: [&Answer; 2], pointer: &str| {
         one.reply().pointer(pointer) != other.reply().pointer(pointer)
@@ -255,13 +302,14 @@ fn difference(lab: &Lab<'_>, evidence: &Evidence, trial: &Trial, rule: &Method) 
     ))
 }
 
-/// Returns the path of a counter which shows that the server applied the two entries in reverse.
-/// For example, the direct calls got 10, 11, 12 and 13, and the two `parts` have 15 and 14.
-fn falling_counter(trial: &Trial, parts: [&Answer; 2]) -> Option<String> {
+/// Describes a counter which shows that the server applied the two entries in reverse.
+/// For example, the direct calls got 10, 11, 12 and 13, and the two parts have 15 and 14.
+fn falling_counter(lab: &Lab<'_>, trial: &Trial, rule: &Method) -> Option<String> {
+    let parts = two_parts(lab, trial, rule)?;
     let expected = trial.entries.iter().flat_map(|entry| &entry.expected);
     let twins = trial.entries.iter().flat_map(|entry| &entry.twin);
     let direct = expected.chain(twins).map(|outcome| &outcome.answer);
-    let answers = Vec::from_iter(direct.chain([parts[1], parts[0]]));
+    let answers = Vec::from_iter(direct.chain([&parts[1], &parts[0]]));
     let (pointer, _) = leaves(parts[0].reply()).into_iter().find(|(pointer, _)| {
         let number = |answer: &&Answer| {
             as_text(answer.reply().pointer(pointer)?)?
@@ -271,7 +319,11 @@ fn falling_counter(trial: &Trial, parts: [&Answer; 2]) -> Option<String> {
         Option::<Vec<_>>::from_iter(answers.iter().map(number))
             .is_some_and(|numbers| numbers.is_sorted_by(|one, next| one < next))
     })?;
-    Some(dotted(&pointer))
+    Some(format!(
+        "{}: the later call gets the lower {}",
+        trial.name,
+        dotted(&pointer)
+    ))
 }
 
 fn two_parts(lab: &Lab<'_>, trial: &Trial, rule: &Method) -> Option<[Answer; 2]> {

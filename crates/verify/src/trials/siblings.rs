@@ -5,6 +5,7 @@ use std::rc::Rc;
 
 use anyhow::Result;
 use ferry_draft::Effect;
+use ferry_policy::Method;
 use ferry_wire::Matching;
 
 use super::{
@@ -19,16 +20,18 @@ use crate::samples::{
 };
 
 impl Lab<'_> {
-    /// Returns the JSON pointers to the key's fields in the samples, if the rule has a guessed key
-    /// of several fields.
-    pub(super) fn key_fields(&self) -> Vec<String> {
-        let rules = self.rule.plan.shape();
-        let Matching::Key(pairs) = &rules.matching else {
+    /// Returns the JSON pointers to the key's fields in the samples, if one of the `candidates` for
+    /// the method's rule has a key of several fields.
+    pub(super) fn key_fields(&self, candidates: &[&Method]) -> Vec<String> {
+        let composite = candidates
+            .iter()
+            .find_map(|rule| match &rule.plan.shape().matching {
+                Matching::Key(pairs) if pairs.len() > 1 => Some(pairs),
+                _ => None,
+            });
+        let Some(pairs) = composite.filter(|_| self.is_read() || self.writes_new_records()) else {
             return Vec::new();
         };
-        if pairs.len() < 2 || !rules.is_inferred || !self.is_read() && !self.writes_new_records() {
-            return Vec::new();
-        }
         let pointer_to = |name: &str| {
             self.templates.iter().find_map(|template| {
                 let mut pointers = leaves(&template.sample.request)

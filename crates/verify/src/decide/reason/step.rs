@@ -30,7 +30,7 @@ fn change(text: impl Into<String>) -> Step {
 impl Reason {
     pub(crate) fn step(&self) -> Step {
         match self {
-            Self::MayWrite => change("add --allow-writes, or write read: true in the policy"),
+            Self::MayWrite => change("add --allow-writes, or --read if it changes nothing"),
             Self::NeedsRecords => change("add --allow-writes"),
             Self::Untested => change("add samples for it"),
             Self::SamplesRefused {
@@ -52,8 +52,7 @@ impl Reason {
                 ..
             }) => change(format!(
                 "each call needs a record of its own: {}. If no method can create one, verify cannot test this \
-                 write, and you can only enforce the rule by hand, with that key under entry_key and with \
-                 on_duplicate_key: next_batch",
+                 write, and you can only enforce the rule by hand, with that key under apart_by",
                 creating_records("its key")
             )),
             Self::NoUsableSample(Unusable::Refused { .. }) => change(
@@ -91,7 +90,9 @@ impl Reason {
                 ..
             }
             | Self::SampleDiffers { field, .. } => ignoring(field),
-            Self::KeyFindsNoParts => Unknown::Order.step(),
+            Self::KeyFindsNoParts => change(
+                "if the batch method answers in order, write `match: position` under reply. That is your promise",
+            ),
             Self::EqualReadsDiffer { fields } => change(format!(
                 "if callers may share one answer, pass {}",
                 ignore_flag(fields)
@@ -110,25 +111,15 @@ impl Reason {
             Self::CannotKeepApart { fields, .. } => {
                 change(format!("add a sample that sets {}", fields.join(", ")))
             }
-            Self::KeyAliases {
-                matching, wide_key, ..
-            } => {
-                let also = wide_key
-                    .iter()
-                    .map(|fields| format!(". Also, {}", choosing_key(fields)));
-                let also = String::from_iter(also);
-                change(format!(
-                    "if keys have no aliases, write {matching} and verify again{also}"
-                ))
-            }
-            Self::WideKey(fields) => change(choosing_key(fields)),
-            Self::RecordNotApart { field } => change(format!(
-                "write `entry_key: [{field}]` and `on_duplicate_key: next_batch` in its rule"
-            )),
+            Self::Incomplete(_) => change(
+                "run verify with --write and answer its questions, or add the lines that `ferry check` lists",
+            ),
             Self::RefusalsRefuted(_) => change("correct your answer to --refusals"),
-            Self::NeedsAtomic { .. } | Self::NeedsIndependence | Self::NeedsRefusals { .. } => {
-                Step::Answer
-            }
+            Self::NeedsAtomic { .. }
+            | Self::NeedsConflicts
+            | Self::ConflictsRefuted { .. }
+            | Self::NeedsIndependence
+            | Self::NeedsRefusals { .. } => Step::Answer,
             Self::SamplesApart(_)
             | Self::NeedsSettings { lines: None, .. }
             | Self::SettingsInvalid { .. }
@@ -175,13 +166,13 @@ impl Unknown {
                 ignore_flag(varying)
             )),
             Self::Order => change(
-                "if the batch method answers in order, write `match: position` under reply. That is your \
-                 promise. Only a sample that reads a record by the returned id can test it",
+                "if the batch method answers in order, promise that with --in-order, which writes `match: position`. \
+                 Only a sample that reads a record by the returned id can test it",
             ),
             Self::OrderOfEqualParts => change("add samples whose answers differ"),
             Self::BatchSize => change("put {{run}} into the samples' keys"),
             Self::StoredWhole { may_be_read: true } => {
-                change("if it changes nothing, write read: true")
+                change("if it changes nothing, pass --read, or write read: true")
             }
             Self::RefusedBatch => {
                 change("add a read for each sample that writes, with {{run}} in the key")
@@ -194,9 +185,6 @@ impl Unknown {
                 creating_records(key)
             )),
             Self::InnerLists(_) => change("add a sample with at least two"),
-            Self::Counter { field } => change(format!(
-                "if they may share it, pass --ignore {field}; otherwise set `mode: off`"
-            )),
             Self::LackedField {
                 source: Some(source),
                 ..
@@ -208,12 +196,12 @@ impl Unknown {
                 change("add it to reply.lacks if they do not read it")
             }
             Self::ReplyField(field) => change(format!(
-                "add samples that give it a fixed value, or pass --ignore {field} if callers do not read it"
+                "add samples that give it a fixed value, pass --ignore {field} if callers do not read it, or answer the question below"
             )),
             Self::RequestField(field) => change(format!(
                 "add {{field: {field}, is: present}} to unbatchable_if"
             )),
-            Self::Independence => Step::Answer,
+            Self::Independence | Self::MissingParts => Step::Answer,
             Self::Forms { .. } => change(COMPARABLE_FORMS),
         }
     }
@@ -251,13 +239,6 @@ fn creating_records(key: &str) -> String {
     format!(
         "create each record in an earlier sample, and add a read of it; or, if this write creates its record, put \
          {{{{run}}}} into {key}"
-    )
-}
-
-fn choosing_key(fields: &str) -> String {
-    format!(
-        "if writes draw on one balance or limit, set entry_key to the fields that they have in common; \
-         otherwise write `entry_key: [{fields}]`. Then add `on_duplicate_key: next_batch`"
     )
 }
 

@@ -106,24 +106,13 @@ impl fmt::Display for Reason {
                 "no sample set {}, and such calls cannot be kept apart: {error}",
                 fields.join(", ")
             ),
-            Self::KeyAliases { .. } => to.write_str(
-                "its parts do not line up with its entries, so a call that uses an alias of a key would be \
-                 applied and then fail",
-            ),
-            Self::WideKey(_) => to.write_str(
-                "writes whose keys agree only in part would share a batch, and might not see each other",
-            ),
-            Self::RecordNotApart { field } => {
-                write!(to, "its key lets writes of one {field} share a batch, and they might not see each other")
+            Self::Incomplete(settings) => write!(to, "its rule is incomplete: it lacks settings under {}", settings.join(", ")),
+            Self::NeedsConflicts => to.write_str("you have not said which of its calls can affect each other"),
+            Self::ConflictsRefuted { why, .. } => {
+                write!(to, "its rule lets calls share a batch that affect each other: {why}")
             }
-            Self::NeedsAtomic { has_statuses, bisects } => {
-                let risk = if *bisects {
-                    "on_error.bisect is not widened; if it is not one, remove on_error, which can then apply \
-                     writes twice"
-                } else {
-                    "its calls can share an error"
-                };
-                write!(to, "you have not confirmed that {}, so {risk}", atomicity(*has_statuses))
+            Self::NeedsAtomic { has_statuses } => {
+                write!(to, "you have not confirmed that {}, so its calls can share an error", atomicity(*has_statuses))
             }
             Self::AtomicDeclined => to.write_str("a batch is not atomic, so its calls can share an error"),
             Self::NeedsIndependence => write!(to, "you have not confirmed that {INDEPENDENCE}"),
@@ -163,11 +152,7 @@ impl fmt::Display for Unknown {
             Self::InnerLists(lists) => {
                 write!(to, "whether an entry has one part, whatever its number of {}", lists.join(" and "))
             }
-            Self::Counter { field } => write!(
-                to,
-                "whether callers need a {field} of their own: it counts requests, so the callers of a batch \
-                 share it"
-            ),
+            Self::MissingParts => to.write_str("what it means if a reply has no part for an entry"),
             Self::LackedField { field, source: Some(_) } => {
                 write!(to, "whether callers need {field}, which its parts lack")
             }
@@ -189,6 +174,7 @@ impl fmt::Display for Question {
             Reason::NeedsRefusals { fields, is_read } => {
                 to.write_str(&about_refusals(fields, *is_read))
             }
+            Reason::NeedsConflicts => to.write_str("which of its calls can affect each other"),
             other => other.fmt(to),
         }
     }

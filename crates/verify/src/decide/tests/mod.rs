@@ -2,13 +2,13 @@
 
 mod recorded;
 
+use ferry_draft::edit::{Key, flow};
 use tonic::Code;
 
 use self::recorded::Recorded;
 use super::{asks::Atomicity, conclusion::Conclusion};
 use crate::trials::flaw::FlawKind;
 
-const ALL: &str = "[ABORTED, ALREADY_EXISTS, FAILED_PRECONDITION, INVALID_ARGUMENT, NOT_FOUND, OUT_OF_RANGE, PERMISSION_DENIED]";
 const NARROW: &str = "on_error: {atomic: true, bisect: [INVALID_ARGUMENT]}";
 
 impl Conclusion {
@@ -51,23 +51,29 @@ fn no_trial_proves_atomicity() {
                 .advice
                 .iter()
                 .flat_map(|advice| &advice.lines)
-                .any(|lines| lines.contains(ALL))
+                .any(|lines| lines.contains("atomic: true"))
         );
     }
 }
 
 #[test]
-fn a_promise_bisects_every_status_of_an_entry() {
-    for recorded in [
-        promised(),
-        Recorded {
-            rule: "on_error: {atomic: true}",
-            ..refusing()
-        },
-        Recorded {
-            rule: NARROW,
-            ..promised()
-        },
+fn a_promise_needs_no_list_of_statuses() {
+    for (recorded, written) in [
+        (promised(), Some("true")),
+        (
+            Recorded {
+                rule: "on_error: {atomic: true}",
+                ..refusing()
+            },
+            None,
+        ),
+        (
+            Recorded {
+                rule: NARROW,
+                ..refusing()
+            },
+            None,
+        ),
     ] {
         let conclusion = recorded.conclusion();
         assert!(
@@ -75,19 +81,10 @@ fn a_promise_bisects_every_status_of_an_entry() {
             "{:?}",
             conclusion.reasons
         );
-        assert_eq!(conclusion.writes(Key::Bisect).as_deref(), Some(ALL));
+        assert!(!conclusion.asks.needs_atomicity());
+        assert_eq!(conclusion.writes(Key::Atomic).as_deref(), written);
+        assert_eq!(conclusion.writes(Key::Bisect), None);
     }
-}
-
-#[test]
-fn a_written_bisect_waits_for_a_new_promise() {
-    let conclusion = Recorded {
-        rule: NARROW,
-        ..refusing()
-    }
-    .conclusion();
-    assert_eq!(conclusion.writes(Key::Bisect).as_deref(), None);
-    assert!(conclusion.asks.needs_atomicity() && conclusion.passes());
 }
 
 #[test]
@@ -101,19 +98,6 @@ fn an_owner_who_said_no_is_not_asked() {
 }
 
 #[test]
-fn a_retried_status_is_not_bisected() {
-    let conclusion = Recorded {
-        rule: "on_error: {retry: {on: [ABORTED], idempotent: true}}",
-        ..promised()
-    }
-    .conclusion();
-    assert_eq!(
-        conclusion.writes(Key::Bisect).as_deref(),
-        Some(&*ALL.replace("ABORTED, ", ""))
-    );
-}
-
-#[test]
 fn a_stored_part_refutes_the_promise() {
     let conclusion = Recorded {
         keeps_part: true,
@@ -121,7 +105,7 @@ fn a_stored_part_refutes_the_promise() {
     }
     .conclusion();
     assert!(conclusion.asks.atomicity == Atomicity::Refuted && conclusion.failure().is_some());
-    assert!(conclusion.settings.is_empty() && !conclusion.asks.needs_atomicity());
+    assert!(conclusion.writes(Key::Atomic).is_none() && !conclusion.asks.needs_atomicity());
 }
 
 #[test]
@@ -149,7 +133,7 @@ fn a_status_that_may_follow_a_commit_stays_shared() {
         }
         .conclusion();
         assert!(conclusion.shares_errors && !conclusion.passes());
-        assert_eq!(conclusion.writes(Key::Bisect).as_deref(), Some(ALL));
+        assert_eq!(conclusion.writes(Key::Bisect), None);
     }
 }
 
@@ -192,26 +176,84 @@ fn swapped_lost_and_removed_records_are_failed_trials() {
 }
 
 #[test]
-fn a_new_rule_keeps_one_key_apart_unless_it_says_otherwise() {
-    for (rule, written) in [("", Some("next_batch")), ("on_duplicate_key: keep", None)] {
+fn only_the_owner_says_which_calls_conflict() {
+    for is_by_position in [false, true] {
         let conclusion = Recorded {
-            rule,
-            is_by_position: true,
+            omits_conflicts: true,
+            is_by_position,
             ..promised()
         }
         .conclusion();
-        assert_eq!(conclusion.writes(Key::OnDuplicateKey).as_deref(), written);
-        assert_eq!(
-            conclusion.writes(Key::EntryKey).as_deref(),
-            written.and(Some("[id]"))
-        );
+        let asked = conclusion.asks.conflicts.as_ref().unwrap();
+        assert!(asked.fields.contains(&"id".to_owned()) && asked.may_be_sequential);
+        assert!(!conclusion.passes() && conclusion.failure().is_none());
+        for key in [Key::ApartBy, Key::EntryKey, Key::OnDuplicateKey] {
+            assert_eq!(conclusion.writes(key), None, "{key}");
+        }
     }
+}
+
+#[test]
+fn the_answer_about_conflicts_is_written_as_given() {
+    for (apart_by, written) in [(&[][..], "[]"), (&["id", "tags.label"], "[id, tags.label]")] {
+        let conclusion = Recorded {
+            apart_by,
+            ..promised()
+        }
+        .conclusion();
+        assert!(conclusion.passes() && conclusion.asks.conflicts.is_none());
+        assert_eq!(conclusion.writes(Key::ApartBy).as_deref(), Some(written));
+    }
+}
+
+#[test]
+fn a_rule_that_states_its_conflicts_is_not_asked() {
+    for rule in [
+        "apart_by: [id]",
+        "apart_by: []",
+        "entry_key: [id]\non_duplicate_key: next_batch",
+    ] {
+        let conclusion = Recorded {
+            rule,
+            omits_conflicts: true,
+            ..promised()
+        }
+        .conclusion();
+        assert!(
+            conclusion.passes() && conclusion.asks.conflicts.is_none(),
+            "{rule}"
+        );
+        assert_eq!(conclusion.writes(Key::ApartBy), None, "{rule}");
+    }
+}
+
+#[test]
+fn a_refuted_sequence_leaves_the_conflicts_open() {
+    let sequential = Recorded {
+        omits_conflicts: true,
+        is_sequential: true,
+        ..promised()
+    };
+    let conclusion = sequential.conclusion();
+    assert!(conclusion.passes(), "{:?}", conclusion.reasons);
+    assert_eq!(conclusion.writes(Key::ApartBy).as_deref(), Some("[]"));
+
+    let conclusion = Recorded {
+        refutes_sequence: true,
+        ..sequential
+    }
+    .conclusion();
+    assert_eq!(conclusion.writes(Key::ApartBy), None);
+    assert!(!conclusion.passes() && !conclusion.asks.conflicts.unwrap().may_be_sequential);
 }
 
 #[test]
 fn only_a_failed_trial_narrows_an_enforced_rule() {
     let enforced = Recorded {
         is_enforced: true,
+        is_by_position: true,
+        omits_conflicts: true,
+        rule: "apart_by: [id]",
         ..refusing()
     };
     let conclusion = enforced.conclusion();
