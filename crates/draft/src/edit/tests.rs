@@ -159,10 +159,10 @@ fn selectors_match_in_any_spelling() {
 #[test]
 fn shorthands_are_expanded() {
     let old = "upstream: ${HOST}:1 # c\nversion: 2";
-    let new = "upstream:\n  endpoints: ${HOST}:1 # c\n  limit:\n    min: 4\nversion: 2";
-    check("", "upstream.limit.min", "4", old, new);
-    let new = "{upstream: {endpoints: a:1, limit: {min: 4}}}";
-    check("", "upstream.limit.min", "4", "{upstream: a:1}", new);
+    let new = "upstream:\n  endpoints: ${HOST}:1 # c\n  limit:\n    max: 4\nversion: 2";
+    check("", "upstream.limit.max", "4", old, new);
+    let new = "{upstream: {endpoints: a:1, limit: {max: 4}}}";
+    check("", "upstream.limit.max", "4", "{upstream: a:1}", new);
     let new = "methods:\n- {selector: a.B/Get, mode: off}";
     check(GET, "mode", "off", "methods:\n- a.B/Get", new);
 }
