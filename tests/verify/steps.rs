@@ -301,7 +301,7 @@ impl Scenario {
 #[tokio::test]
 #[ignore = "slow"]
 async fn each_step_cures_its_reason() {
-    let text = fs::read_to_string(root().join("tests/policy/verify/steps.yaml")).unwrap();
+    let text = fs::read_to_string(root().join("tests/verify/steps.yaml")).unwrap();
     let Scenarios { base, scenarios } = serde_yaml::from_str(&text).unwrap();
     let faults = stream::iter(&scenarios).map(|scenario| scenario.check(&base));
     let faults: Vec<_> = faults.buffered(2).collect().await;

@@ -1,5 +1,5 @@
 //! Gives each reason one *step*: the remedy that the report prints with it.
-//! `tests/policy/verify/steps.yaml` has scenarios that follow the steps.
+//! `tests/verify/steps.yaml` has scenarios that follow the steps.
 
 use std::fmt;
 
