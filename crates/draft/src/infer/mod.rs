@@ -205,7 +205,14 @@ fn best(method: &MethodDescriptor, descriptors: &Descriptors) -> Result<Candidat
             Err(why) => reasons.push(format!("init cannot map it to {}: {why}", batch.name())),
         }
     }
-    twins.sort_by_key(|(likeness, _, it)| (it.weakness, Reverse(*likeness), it.notes.len()));
+    // Of equally likely twins, prefer one in which a bad entry fails only itself.
+    twins.sort_by_key(|(likeness, _, it)| {
+        (
+            it.weakness,
+            Reverse(*likeness),
+            !it.plan.shape().has_entry_errors(),
+        )
+    });
     let mut twins = twins.into_iter();
     if let Some((_, _, mut accepted)) = twins.next() {
         let others: Vec<_> = twins.map(|(_, batch, _)| batch.name().to_owned()).collect();

@@ -158,3 +158,13 @@ fn a_servers_comment_cannot_forge_a_line() {
         assert!(!text.contains("\n    read:"), "{text}");
     }
 }
+
+#[test]
+fn a_twin_with_a_status_for_each_entry_is_preferred() {
+    let methods = "rpc PutUser(User) returns (User); rpc BatchPutUsers(Users) returns (Users);
+                   rpc BulkPutUsers(Users) returns (Out);";
+    let types = "message Part { User user = 1; google.rpc.Status status = 2; }
+                 message Out { repeated Part results = 1; }";
+    let keys = first(methods, types).unwrap();
+    assert!(keys.contains("call: s.S/BulkPutUsers"), "{keys}");
+}
