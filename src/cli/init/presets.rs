@@ -198,15 +198,20 @@ impl Preset {
     /// Returns the edits that move both listeners to the next port, if `endpoint` has ferry's
     /// default port. That upstream may be another ferry on this machine.
     pub(super) fn avoiding(&self, endpoint: &str) -> Vec<Edit> {
-        let is_default =
-            self.file().get_top(Key::Listen) == Some(json!([{"address": "127.0.0.1:1229"}]));
+        let file = self.file();
+        let default = json!([{"address": "127.0.0.1:1229"}]);
+        let is_default = file.get_top(Key::Listen).is_none_or(|own| own == default);
         if !is_default || !endpoint.ends_with(":1229") {
             return Vec::new();
         }
-        vec![
-            Edit::set(Key::Listen, json!([{"address": "127.0.0.1:1230"}])),
-            Edit::set(Key::AdminAddress, "127.0.0.1:9902"),
-        ]
+        let mut edits = vec![Edit::set(
+            Key::Listen,
+            json!([{"address": "127.0.0.1:1230"}]),
+        )];
+        if file.get_top(Key::Admin).is_some() {
+            edits.push(Edit::set(Key::AdminAddress, "127.0.0.1:9902"));
+        }
+        edits
     }
 }
 
@@ -219,11 +224,11 @@ mod tests {
     #[test]
     fn presets_load_and_no_recipe_is_enforced() {
         for (preset, enforce) in PRESETS.iter().flat_map(|it| [(it, false), (it, true)]) {
-            let mut edits = preset.avoiding("db:1229");
-            edits.push(Edit::set(Key::Endpoints, ["db:1229"]));
+            let mut edits = preset.avoiding("127.0.0.1:1229");
+            edits.push(Edit::set(Key::Endpoints, ["127.0.0.1:1229"]));
             let text = preset.policy(enforce, &edits).unwrap();
             let policy = Policy::load(&text, "p.yaml".as_ref()).unwrap();
-            assert!(text.contains("endpoints: [db:1229]"), "{text}");
+            assert!(text.contains("endpoints: [127.0.0.1:1229]"), "{text}");
             assert!(!text.contains("address: 127.0.0.1:1229"), "{text}");
             assert_eq!(
                 text.contains("mode: enforce"),
