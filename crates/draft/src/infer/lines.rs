@@ -3,6 +3,7 @@
 
 use std::fmt;
 
+use ferry_base::printable::printable;
 use ferry_policy::{Descriptors, LoadedRule, RuleError, load_rule};
 use serde_json::{Value, json};
 
@@ -90,7 +91,8 @@ fn add_item(items: &mut Vec<Value>, item: &Value) {
 
 impl fmt::Display for Line {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.name, flow(&self.value))
+        // A value may hold a server's name for an enum value. It is quoted, so escapes keep its meaning.
+        write!(f, "{}: {}", self.name, printable(&flow(&self.value)))
     }
 }
 
