@@ -71,7 +71,7 @@ data:
         - meta.service.nats.NatsService/ListNatsSubscribe
       # Leaves a member whose process stands still (docs/services/robustmq.md).
       connections: {keep_alive: 3s}
-    metadata: {ignore: [baggage]}
+    metadata: {ignore: [baggage, user-agent], call_ids: [x-request-id]}
     # Unfinished messages and unread answers must fit into the container's memory.
     guards: {max_unfinished_bytes: 32MiB}
     # RobustMQ's clients try again after UNAVAILABLE and give up on others.
@@ -87,6 +87,7 @@ data:
           from: OldCreateSession
           fields: {client_id: client_id, session: session}
         entry_key: [client_id]
+        on_duplicate_key: keep  # the server takes one client twice in a batch
         require: [client_id, session]
         reply: replicate
         # Resends a batch that was certainly not applied. That covers an election of ferry's own

@@ -19,7 +19,7 @@ upstream:
     - meta.service.common.MetaServiceService/GetPrefix
   # With this key, a node that is gone is given up after 8 s, within a batch's time.
   connections: {keep_alive: 3s}
-metadata: {ignore: [baggage]}
+metadata: {ignore: [baggage, user-agent], call_ids: [x-request-id]}
 # Unfinished messages and unread answers must fit into the container's memory.
 guards: {max_unfinished_bytes: 128MiB}
 shed: {status: UNAVAILABLE, pushback: true}
@@ -32,6 +32,7 @@ methods:
       from: OldCreateSession
       fields: {client_id: client_id, session: session}
     entry_key: [client_id]
+    on_duplicate_key: keep  # the server takes one client twice in a batch
     require: [client_id, session]
     max_field_bytes: {client_id: 65535B}
     reply: replicate
