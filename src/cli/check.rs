@@ -11,7 +11,7 @@ use std::{
 
 use anyhow::Result;
 use ferry_policy as policy;
-use ferry_policy::{AddressOverrides, Fault, Faults, Mode, NodeFile, Policy, Source};
+use ferry_policy::{AddressOverrides, Fault, Faults, Mode, NodeFile, Policy, Source, Warning};
 
 use super::{
     files::{Files, POLICY, ensure_default_policy},
@@ -78,10 +78,8 @@ struct FoundFault {
 impl Checked {
     fn of(path: &Path, strict: bool) -> Self {
         let read = read(path);
-        let warnings = read
-            .as_ref()
-            .map(|it| it.warnings.clone())
-            .unwrap_or_default();
+        let warnings = read.iter().flat_map(|read| &read.warnings);
+        let warnings = Vec::from_iter(warnings.map(Warning::to_string));
         let faults = read.as_ref().err().map(|faults| &faults.faults[..]);
         let faults = faults.unwrap_or_default().iter();
         Self {
@@ -106,7 +104,7 @@ struct Read {
     next: Option<String>,
     summary: String,
     plan: String,
-    warnings: Vec<String>,
+    warnings: Vec<Warning>,
 }
 
 /// Loads and describes the policy or node file at `path`. If the policy uses reflection, this
@@ -161,11 +159,17 @@ fn read(path: &Path) -> Result<Read, Faults> {
             Err(error) => {
                 policy = load(source)?;
                 is_checked = false;
-                warnings.push(format!("the methods were not checked: {error}"));
+                warnings.push(Warning {
+                    selector: None,
+                    setting: "descriptors".to_owned(),
+                    risk: format!("the methods were not checked: {error}"),
+                    remedy: String::new(),
+                    line: None,
+                });
             }
         }
     }
-    warnings.extend(policy::warnings(&policy));
+    warnings.extend(policy::typed_warnings(&policy));
     let has = |mode| policy.methods.iter().any(|rule| rule.mode == mode);
     let is_draft = has(Mode::Observe) && !has(Mode::Enforce) && !policy.upstream.is_embedded();
     let files = Files::of(path);
@@ -183,21 +187,6 @@ fn read(path: &Path) -> Result<Read, Faults> {
         plan: policy::describe(&policy),
         warnings,
     })
-}
-
-/// Breaks `warning` into lines: the risk, the remedy, and the policy line to add, if the remedy has
-/// one.
-fn laid_out(warning: &str) -> String {
-    let Some((risk, remedy)) = warning.split_once("; ") else {
-        return warning.to_owned();
-    };
-    let line_at = remedy
-        .find(", add")
-        .and_then(|at| Some(at + remedy[at..].find(": ")? + 1));
-    match line_at.map(|at| remedy.split_at(at)) {
-        Some((when, line)) => format!("{risk};\n  {when}\n   {line}"),
-        None => format!("{risk};\n  {remedy}"),
-    }
 }
 
 /// Wraps the long lines of `plan`. Continuation lines are indented past the column of topics.
@@ -272,11 +261,7 @@ impl Check {
                     let verdict = if fails { "has warnings" } else { "ok" };
                     super::print_result(format!("{}: {verdict}\n", path.display()).as_bytes())?;
                     for warning in &read.warnings {
-                        say(format_args!(
-                            "{}: warning: {}",
-                            path.display(),
-                            laid_out(warning)
-                        ));
+                        say(format_args!("{}: warning: {warning:#}", path.display()));
                     }
                     let told = if self.verbose {
                         wrapped(&read.plan)

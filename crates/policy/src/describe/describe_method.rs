@@ -92,6 +92,7 @@ pub fn plan(policy: &Policy, method: &Method) -> Vec<(&'static str, String)> {
     }
     text.push(("alone if", alone_if(&method.plan)));
     if let retired @ [_, ..] = policy.retired(&method.path) {
+        let retired = Vec::from_iter(retired.iter().map(ToString::to_string));
         text.push(("retired", retired.join("; ")));
     }
     let max_reply = show_size(method.max_reply_bytes as u64);

@@ -141,25 +141,19 @@ fn matched(plan: &Plan) -> String {
     if rules.is_in_order {
         how += ", and by position if a key comes back in another form";
     }
-    let missing: &str = match (rules.missing, plan.wrap()) {
+    let missing: &str = match rules.missing {
         _ if matches!(rules.matching, Matching::Position(_)) && rules.missing.is_none() => {
             return how;
         }
-        (Some(Missing::Status(code)), _) if rules.legacy_reply.is_some() => &format!(
+        Some(Missing::Status(code)) if rules.legacy_reply.is_some() => &format!(
             "a reply without it, and a legacy caller {}",
             name(code.into())
         ),
-        (Some(Missing::Status(code)), _) => name(code.into()),
-        (None, None) if rules.legacy_reply.is_some() && rules.read => {
-            "a reply without it, and a legacy caller the answer to its own call"
-        }
-        (None, None) if rules.legacy_reply.is_some() => {
-            "a reply without it, and a legacy caller INTERNAL"
-        }
-        (Some(Missing::Empty), _) | (None, None) => "a reply without it",
-        (Some(Missing::Alone), _) => "the answer to its own call",
-        (None | Some(Missing::Unmatched), _) if rules.read => "the answer to its own call",
-        (None | Some(Missing::Unmatched), _) => "INTERNAL",
+        Some(Missing::Status(code)) => name(code.into()),
+        Some(Missing::Empty) => "a reply without it",
+        Some(Missing::Alone) => "the answer to its own call",
+        None | Some(Missing::Unmatched) if rules.read => "the answer to its own call",
+        None | Some(Missing::Unmatched) => "INTERNAL",
     };
     format!("{how}; a caller whose entry has no part gets {missing}")
 }

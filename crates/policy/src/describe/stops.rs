@@ -1,14 +1,17 @@
 //! Builds the messages about rules that do not fit the upstream's descriptors. The log,
 //! `ferry check` and the admin server's `/plan` show them.
 
-use crate::{method::gaps, sections::Policy};
+use crate::{
+    method::gaps,
+    sections::{Policy, Warning},
+};
 
-/// Returns a line for each enforced rule that is stopped, or may stop after a restart.
-pub(crate) fn notices(policy: &Policy) -> Vec<String> {
-    let line = |path: &str| Some(format!("{}: {}", &path[1..], notice(policy, path)?));
+/// Returns a warning for each enforced rule that is stopped, or may stop after a restart.
+pub(crate) fn notices(policy: &Policy) -> Vec<Warning> {
+    let warning = |path: &str| Some(Warning::new("reply", notice(policy, path)?, "").of_rule(path));
     policy
         .enforced_rules()
-        .filter_map(|(path, _)| line(path))
+        .filter_map(|(path, _)| warning(path))
         .collect()
 }
 

@@ -115,19 +115,28 @@ fn element_of(list: &str) -> String {
     }
 }
 
+/// Returns whether the way in which the rule matches parts requires `reply.missing`.
+pub(super) fn needs_missing(file: &MethodFile) -> bool {
+    let reply = &file.form.reply;
+    let is_part_status = reply.status.iter().any(|name| name.value == ".");
+    match reply.matching.as_ref().map(|matching| &matching.value) {
+        None | Some(MatchFile::Position) => false,
+        Some(MatchFile::Index(_)) => is_part_status,
+        Some(MatchFile::Key { .. } | MatchFile::Id(..)) => {
+            is_part_status || file.form.call.is_none()
+        }
+    }
+}
+
 fn missing(file: &MethodFile, findings: &Findings) -> Option<Gap> {
     let reply = &file.form.reply;
     let list = &reply.subresponse.as_ref()?.value;
     let is_part_status = reply.status.iter().any(|name| name.value == ".");
-    let is_needed = is_part_status || file.form.call.is_none();
-    let is_needed = match reply.matching.as_ref().map(|matching| &matching.value) {
-        Some(MatchFile::Position) => false,
-        Some(MatchFile::Index(_)) => is_part_status,
-        Some(MatchFile::Key { .. } | MatchFile::Id(..)) => is_needed,
-        // Ask at once if the likeliest answer about matching would raise this question.
-        None => is_needed && (findings.likely_key.is_some() || findings.is_map),
-    };
-    if !is_needed || reply.missing.is_some() {
+    // Ask at once if the likeliest answer about matching would raise this question.
+    let may_need = reply.matching.is_none()
+        && (findings.likely_key.is_some() || findings.is_map)
+        && (is_part_status || file.form.call.is_none());
+    if !needs_missing(file) && !may_need || reply.missing.is_some() {
         return None;
     }
     let answer =

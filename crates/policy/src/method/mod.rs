@@ -30,7 +30,7 @@ use self::{
     },
 };
 use crate::{
-    sections::{Gap, Method, MethodFile, ReplyField},
+    sections::{Gap, Method, MethodFile, ReplyField, Warning},
     yaml::{At, Found},
 };
 pub use descriptors::Descriptors;
@@ -52,6 +52,7 @@ struct Notes {
     reply_fields: Vec<ReplyField>,
     gaps: Vec<Gap>,
     cautions: Vec<Gap>,
+    warnings: Vec<Warning>,
     /// Whether the absence of a count means success from one running release, and failure from
     /// another.
     has_ambiguous_count: bool,
@@ -105,7 +106,7 @@ fn check(
     embedded: bool,
     found: &mut Found,
 ) -> Option<Checked> {
-    let warnings = retired::remove(&mut file, descriptors);
+    let retired = retired::remove(&mut file, descriptors);
     let selector = &file.selector;
     let mut called = std::iter::once(selector).chain(&file.form.call);
     if called.any(|name| descriptors.may_lack(&name.value)) {
@@ -153,7 +154,7 @@ fn check(
         let what = "the embedded group answers only the batch form; leave the key out";
         return name.fault(format_args!("{}.reply.legacy", file.path), what, found);
     }
-    let (plan, notes) = plan(&file, &method, &form, (descriptors, write), warnings, found)?;
+    let (plan, notes) = plan(&file, &method, &form, (descriptors, write), retired, found)?;
     let key_types = barrier::key_types(&file, &form);
     let is_split = file.form.reply.is_passed_whole
         || plan.reply().split.is_some()
@@ -191,7 +192,7 @@ fn plan(
     method: &MethodDescriptor,
     form: &Form,
     (descriptors, write): (&Descriptors, Option<Write>),
-    warnings: Vec<String>,
+    retired: Vec<Warning>,
     found: &mut Found,
 ) -> Option<(Plan, Notes)> {
     let whole = form.whole();
@@ -305,9 +306,11 @@ fn plan(
         mut rules,
         fields: reply_fields,
         findings,
+        warnings,
     } = reply?;
     let mut notes = Notes {
         reply_fields,
+        warnings: [warnings, retired].concat(),
         has_ambiguous_count: findings.has_ambiguous_count,
         ..Notes::default()
     };
@@ -321,7 +324,6 @@ fn plan(
         notes.cautions = cautions::of(file, &request, form, &rules);
         rules.cautions = notes.cautions.iter().map(cautions::compile).collect();
     }
-    rules.warnings.extend(warnings);
     rules.entry_numbers = Place::root(form.batched.kind()).number_wire();
     rules.lifts_element = lifts_element;
     rules.takes_both_forms = takes_both_forms;
@@ -337,7 +339,10 @@ fn plan(
     {
         types.forget(request_type, |number| number == id.request);
     }
-    alone_if.extend(columns::guard(form, &mut rules));
+    if let Some((condition, warning)) = columns::guard(form, &rules) {
+        alone_if.push(condition);
+        notes.warnings.push(warning);
+    }
     set_unbatching(file, form.target != *method, write, &mut rules);
     let entry_key = if !is_own_key {
         let path = |steps: &Vec<_>| [around_entry.as_slice(), &fields::numbers(steps)].concat();

@@ -15,7 +15,9 @@ use prost_reflect::{DescriptorPool, Kind, MessageDescriptor, MethodDescriptor};
 
 use super::{Checked, Descriptors, check, descriptors::Renames, gaps, request::retired};
 use crate::{
-    sections::{Gap, Limited, MethodFile, Mode, Rivals, Roots, Standing, StatusFile, Stop},
+    sections::{
+        Gap, Limited, MethodFile, Mode, Rivals, Roots, Standing, StatusFile, Stop, Warning,
+    },
     yaml::{At, Found},
 };
 
@@ -158,6 +160,7 @@ impl Judge<'_> {
         let notes = checked.as_ref().map(|checked| &checked.notes);
         standing.reply_fields = notes.map_or_else(Vec::new, |notes| notes.reply_fields.clone());
         standing.cautions = notes.map_or_else(Vec::new, |notes| notes.cautions.clone());
+        standing.warnings = notes.map_or_else(Vec::new, |notes| notes.warnings.clone());
         if standing.gaps.is_empty() {
             standing.gaps = notes.map_or_else(Vec::new, |notes| notes.gaps.clone());
         }
@@ -196,7 +199,7 @@ impl Judge<'_> {
     /// automatically, if there is one. Removal is harmful if the rule in force still merges calls
     /// that set the field. It is also harmful under `lift.from`: legacy calls would lose the field
     /// even at a replica that still stores it.
-    fn harmful_retirement<'s>(&self, path: &str, standing: &'s Standing) -> Option<&'s String> {
+    fn harmful_retirement<'s>(&self, path: &str, standing: &'s Standing) -> Option<&'s Warning> {
         let in_force = self.in_force.and_then(|rules| rules.get(path));
         standing.retired.iter().find(|field| {
             standing.roots.legacy_form.is_some()

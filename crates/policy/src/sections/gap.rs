@@ -127,7 +127,7 @@ pub struct Line {
 }
 
 /// A path of fields, resolved against the descriptors. It is displayed with dots.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct FieldPath {
     /// The fields, outermost first.
     pub steps: Vec<FieldDescriptor>,
@@ -224,6 +224,12 @@ impl fmt::Display for FieldPath {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let names = Vec::from_iter(self.steps.iter().map(FieldDescriptor::name));
         f.write_str(&names.join("."))
+    }
+}
+
+impl fmt::Debug for FieldPath {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "FieldPath({self})")
     }
 }
 

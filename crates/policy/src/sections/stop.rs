@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, fmt, sync::Arc};
 use ferry_wire::Plan;
 use prost_reflect::DescriptorPool;
 
-use super::{Gap, Mode, Policy};
+use super::{Gap, Mode, Policy, Warning};
 
 /// The reason why a rule is stopped: it does not fit the upstream's descriptors. Each load of the
 /// policy decides that anew.
@@ -134,6 +134,7 @@ pub(crate) struct Standing {
     pub(crate) gaps: Vec<Gap>,
     /// The questions whose answers would let more calls merge.
     pub(crate) cautions: Vec<Gap>,
+    pub(crate) warnings: Vec<Warning>,
     /// The latest reflected descriptors that the rule fitted. Renamed fields have the names that
     /// the rule uses.
     pub(crate) fitted: Option<DescriptorPool>,
@@ -144,7 +145,7 @@ pub(crate) struct Standing {
     pub(crate) renames: Vec<String>,
     /// Descriptions of the request fields that the rule names but the service has retired, and that
     /// the loader has therefore removed from the rule. See `method/request/retired.rs`.
-    pub(crate) retired: Vec<String>,
+    pub(crate) retired: Vec<Warning>,
     /// The roles that the rule's plan gives the fields of a batch's reply.
     pub(crate) reply_fields: Vec<super::ReplyField>,
 }
@@ -210,7 +211,7 @@ impl Policy {
 
     /// Returns descriptions of the retired request fields that were removed from the rule of the
     /// method at `path`.
-    pub(crate) fn retired(&self, path: &str) -> &[String] {
+    pub(crate) fn retired(&self, path: &str) -> &[Warning] {
         let standing = self.standings.get(path);
         standing.map_or(&[], |standing| &standing.retired)
     }

@@ -14,7 +14,7 @@ use self::{
     robustmq::{METHODS, Values},
     store::Names,
 };
-use crate::sections::{Layout, Method, Mode, Policy};
+use crate::sections::{Layout, Method, Mode, Policy, Warning};
 
 const MILVUS_UPSERT: &str = "/milvus.proto.milvus.MilvusService/Upsert";
 
@@ -152,15 +152,15 @@ impl Check {
 }
 
 /// Returns warnings about surprising ways in which a known service behaves under `policy`.
-pub(crate) fn warnings(policy: &Policy) -> Vec<String> {
+pub(crate) fn warnings(policy: &Policy) -> Vec<Warning> {
     let upserts = |it: &Method| it.mode != Mode::Off && it.path == MILVUS_UPSERT;
-    let why = "Milvus stores both rows if one batch has a primary key twice; remove this method \
-               unless concurrent upserts never share a key";
+    let risk = "Milvus stores both rows if one batch has a primary key twice";
+    let remedy = "remove this method unless concurrent upserts never share a key";
     let milvus = policy
         .methods
         .iter()
         .any(upserts)
-        .then(|| format!("{}: {why}", &MILVUS_UPSERT[1..]));
+        .then(|| Warning::new("selector", risk, remedy).of_rule(MILVUS_UPSERT));
     let mut warnings = Vec::from_iter(etcd::user(policy).or(milvus));
     // Only a remote store needs this warning. The embedded store checks each call before it joins a
     // batch.

@@ -5,7 +5,7 @@
 use ferry_base::command::{Kind, NAME_MAX};
 use ferry_wire::{Plan, Require, WireType, records};
 
-use crate::sections::Method;
+use crate::sections::{Line, Method, Warning};
 
 /// Returns the kind of store write that `method` batches. Returns `None` for any other method, and
 /// for a rule that calls another method or batches another field.
@@ -27,7 +27,7 @@ const fn required(write: Kind) -> &'static [u32] {
 /// Returns a warning if, under `method`, one entry with an empty field would fail its whole batch
 /// at a remote node. That happens if the rule neither requires those fields nor bisects on
 /// INVALID_ARGUMENT.
-pub(super) fn shared_error(method: &Method) -> Option<String> {
+pub(super) fn shared_error(method: &Method) -> Option<Warning> {
     let required = required(write_of(method)?);
     let fields = method.plan.entry_fields();
     let fields = Vec::from_iter(fields.filter(|field| required.contains(&field.number)));
@@ -40,12 +40,12 @@ pub(super) fn shared_error(method: &Method) -> Option<String> {
         return None;
     }
     let names = Vec::from_iter(fields.iter().map(|field| &*field.name));
-    Some(format!(
-        "{}: if one call has an empty {}, all calls of that batch fail; add: require: [{}]",
-        &method.path[1..],
-        names.join(" or "),
-        names.join(", ")
-    ))
+    let risk = format!(
+        "if one call has an empty {}, all calls of that batch fail",
+        names.join(" or ")
+    );
+    let line = Line::add("require", format!("[{}]", names.join(", ")));
+    Some(Warning::with_line(risk, "add", line).of_rule(&method.path))
 }
 
 /// The location of the record names in the requests of one store write. The store accepts names of

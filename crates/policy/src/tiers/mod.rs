@@ -10,7 +10,7 @@ mod batch_method;
 mod inherit;
 
 use ferry_layers::limit::Algorithm;
-use ferry_wire::Missing;
+use ferry_wire::{Matching, Missing};
 
 use crate::{
     Descriptors, Faults, Method, Mode, Policy, Source,
@@ -252,7 +252,8 @@ impl Tiers {
 /// also answers single calls, so it keeps its status.
 fn pass_on_missing_parts(rule: &mut Node, method: &Method) {
     let shape = method.plan.shape();
-    let fails = matches!(shape.missing, Some(Missing::Status(_) | Missing::Unmatched));
+    let fails = !matches!(shape.matching, Matching::Position(_))
+        && !matches!(shape.missing, Some(Missing::Empty | Missing::Alone));
     if fails && method.path == method.target && method.plan.lift().is_none() {
         *rule.entry("reply").entry("missing") = Node::of_text("empty");
     }

@@ -1,13 +1,16 @@
 //! Converts the [`Table`] of a reply into the [`Shape`] and the [`ReplyShape`] by which `wire`
 //! splits that reply and finds its errors.
 
-use ferry_wire::{KnownFields, Matching, Missing, OldReply, ReplyShape, Shape, SplitShape};
+use ferry_wire::{KnownFields, Missing, OldReply, ReplyShape, Shape, SplitShape};
 
 use super::{
     envelope::fields_of,
     table::{Role, Row, Split, Table},
 };
-use crate::{method::descriptors::Place, sections::MethodFile};
+use crate::{
+    method::{descriptors::Place, gaps},
+    sections::{MethodFile, RoleSource},
+};
 
 pub(super) fn rules(table: &Table, file: &MethodFile) -> Shape {
     let mut rules = Shape {
@@ -32,15 +35,19 @@ pub(super) fn rules(table: &Table, file: &MethodFile) -> Shape {
     };
     if let Some(split) = &table.layout.split {
         add_split(table, split, &mut rules);
-        // Only `reply.missing: empty` lets a list lack a part. A key already requires the setting.
-        if file.form.call.is_none()
-            && matches!(rules.matching, Matching::Index(_))
-            && file.form.reply.status.iter().all(|name| name.value != ".")
+        // A rule that lacks this setting sends only one call at a time, so the reply is that
+        // caller's own.
+        if file.form.call.is_none() && file.form.reply.legacy.is_none() && gaps::needs_missing(file)
         {
-            rules.missing.get_or_insert(Missing::Unmatched);
+            rules.missing.get_or_insert(Missing::Empty);
         }
     }
-    for row in table.rows.iter() {
+    // A standard status comes first, since it has a code and details for the caller.
+    let mut rows = Vec::from_iter(table.rows.iter());
+    rows.sort_by_key(|row| {
+        !(row.source == RoleSource::StandardType && row.role.entry_status().is_some())
+    });
+    for row in rows {
         add_row(row, &mut rules);
     }
     if rules.stream.is_some() {

@@ -43,7 +43,7 @@ use super::{
     request::form::Form,
 };
 use crate::{
-    sections::{MethodFile, ReplyField, ReplyFile},
+    sections::{MethodFile, ReplyField, ReplyFile, Warning},
     yaml::{At, Found, Position},
 };
 
@@ -54,6 +54,7 @@ pub(super) struct Reply {
     pub(super) rules: Shape,
     pub(super) fields: Vec<ReplyField>,
     pub(super) findings: Findings,
+    pub(super) warnings: Vec<Warning>,
 }
 
 /// Compiles the `reply` setting of the rule `whole` for `method`, whose batches have this `form`.
@@ -90,13 +91,10 @@ pub(super) fn check(
     table.layout.opened = opened;
     let findings = questions::of(&table, whole, form, &unnamed);
     suspects::add_provisional(&mut table, whole, &unnamed);
-    let rules = Shape {
-        warnings: warnings::of(&table, whole),
-        ..compile::rules(&table, whole)
-    };
     Some(Reply {
         shape: compile::shape(&table),
-        rules,
+        rules: compile::rules(&table, whole),
+        warnings: warnings::of(&table, whole),
         fields: listing::of(&table, &unnamed),
         findings,
     })

@@ -7,7 +7,7 @@ use ferry_wire::Tallied;
 use prost_reflect::Kind;
 
 use super::{
-    envelope::is_list,
+    envelope::{is_list, with_descendants},
     matching::Sides,
     status_type::{Candidate, is_rpc_status, named_successes},
     statuses::{Listed, in_field},
@@ -22,6 +22,8 @@ use crate::{
     vocabulary::loader,
 };
 
+/// The most values inside one unnamed message that get answers of their own.
+const MAX_INNER_VALUES: usize = 8;
 const HIDDEN_FAILURE: &str = "With a wrong answer, a call that failed gets OK.";
 
 /// What a batch's reply shows about the gaps of its rule.
@@ -38,7 +40,7 @@ pub(crate) struct Findings {
     pub(crate) likely_index: Option<String>,
     /// The statuses of single entries that ferry reads, or would once the rule names them.
     pub(crate) statuses: Vec<FieldPath>,
-    /// The suspects in the parts that callers read themselves.
+    /// The fields that are such statuses unless `reply.no_failure` lists them.
     pub(crate) shown_statuses: Vec<FieldPath>,
     /// Whether the absence of a count means success from one running release, and failure from
     /// another.
@@ -136,6 +138,13 @@ fn shown_statuses(table: &Table, unnamed: &[Unnamed]) -> Vec<FieldPath> {
     let failures = list.filter(|list| {
         loader::is_failure_name(list.name()) && !table.rows.reports_no_failure(list)
     });
+    // Ask at once about the fields that the owner may yet name as a status.
+    let open = unnamed.iter().filter(|field| {
+        field.kind == GapKind::DroppedField
+            && field.suspects.is_empty()
+            && (table.is_in_part(&field.place) || is_list(&field.place))
+    });
+    shown.extend(open.map(|field| field.place.clone()));
     shown
         .iter()
         .chain(failures)
@@ -229,7 +238,13 @@ impl Asker<'_> {
         let list = |setting| [Line::add(setting, format!("[{name}]"))];
         let mut failures = Vec::from_iter(self.only_failures(field));
         match &field.suspects[..] {
-            [] => failures.extend(self.failures(field, place)),
+            [] => {
+                let inner = with_descendants(place).into_iter().skip(1);
+                let values = inner.filter(|inner| inner.message().is_none());
+                for status in values.take(MAX_INNER_VALUES).chain([place.clone()]) {
+                    failures.extend(self.failures(field, &status));
+                }
+            }
             all => failures.extend(all.iter().flat_map(|suspect| self.failures(field, suspect))),
         }
         let (question, others, cost) = match field.kind {
@@ -253,12 +268,8 @@ impl Asker<'_> {
                 format!(
                     "The caller's part has {name}. Does a direct call fail where that shows a failure?"
                 ),
-                vec![Answer::new(
-                    Meaning::Harmless,
-                    "a direct call gets OK, with the same value",
-                    list("reply.no_failure"),
-                )],
-                "With a wrong answer, a call that failed gets OK, or one that succeeded gets an error.",
+                self.kept_in_part(&name),
+                "With a wrong answer, a call that failed gets OK. If one refusal can undo the other writes, the method must not merge.",
             ),
             _ => (
                 format!("No caller gets {name}. What is it?"),
@@ -278,9 +289,9 @@ impl Asker<'_> {
         } else {
             answers.extend(failures.into_iter().chain(others));
         }
-        if is_count.is_none() {
-            answers.extend(self.count(place, Tallied::Stored));
-        }
+        let counts = [Tallied::Stored, Tallied::Failed, Tallied::Processed].into_iter();
+        let counts = counts.filter(|of| Some(*of) != is_count);
+        answers.extend(counts.filter_map(|of| self.count(place, of)));
         Gap {
             kind: field.kind,
             setting: "reply",
@@ -289,6 +300,27 @@ impl Asker<'_> {
             answers,
             cost,
         }
+    }
+
+    /// Returns the answers by which callers get their part's field `name`, whatever its value.
+    fn kept_in_part(&self, name: &str) -> Vec<Answer> {
+        let listed = Line::add("reply.no_failure", format!("[{name}]"));
+        if self.file.form.read.is_some() {
+            let when = "a direct call gets OK, with the same value";
+            return vec![Answer::new(Meaning::Harmless, when, [listed])];
+        }
+        vec![
+            Answer::new(
+                Meaning::Harmless,
+                "it never marks a refusal",
+                [listed.clone()],
+            ),
+            Answer::new(
+                Meaning::Independent,
+                "it marks a refusal that a direct call returns with OK, and the other entries are then stored",
+                [listed, Line::set("reply.independent", "true")],
+            ),
+        ]
     }
 
     /// Returns the answer by which the field at `place` belongs to another setting, if it may.

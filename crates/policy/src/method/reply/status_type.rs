@@ -441,6 +441,14 @@ pub(super) fn named_successes(codes: &EnumDescriptor) -> Vec<String> {
     named.map(|value| value.name().to_owned()).collect()
 }
 
+/// Returns whether the enum's value 0 is named neither like a success nor like an unset field.
+pub(super) fn is_zero_a_reason(codes: &EnumDescriptor) -> bool {
+    codes.get_value(0).is_some_and(|zero| {
+        let name = short_name(codes, zero.name());
+        !(loader::is_success(&name) || loader::is_done(&name) || loader::is_unset(&name))
+    })
+}
+
 /// Returns the enum's first value that is named like a success.
 fn success_of(codes: &EnumDescriptor) -> Option<i32> {
     let mut values = codes.values();

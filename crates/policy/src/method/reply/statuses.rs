@@ -9,7 +9,7 @@ use super::{
     envelope::{fields_of, is_list},
     matching::{NO_POSITION, Sides, index_of, key_pair},
     parts::Parts,
-    status_type::{Candidate, is_rpc_status, numbers_of},
+    status_type::{Candidate, is_rpc_status, is_zero_a_reason, numbers_of},
     table::{Role, Rows, Split, Table},
 };
 use crate::{
@@ -158,13 +158,17 @@ fn written_in_part(
             .message
             .as_ref()
             .and_then(|text| super::accounts::follow(&holder, text));
-        if let Some(text) =
-            text.filter(|text| in_field(text).is_error() && (is_part || *text == place))
-        {
-            rows.add_guess(
-                &parts.locate(&text),
-                in_field(&text).guess().map(Role::Status),
-            );
+        // If an enum's 0 has a name such as OVER_QUOTA, a success must have no text at all.
+        let code = rule
+            .codes
+            .first()
+            .and_then(|code| super::accounts::follow(&holder, code));
+        let is_zero_a_reason =
+            code.is_some_and(|code| code.kind.as_enum().is_some_and(is_zero_a_reason));
+        let is_error = |text: &Place| is_zero_a_reason || in_field(text).is_error();
+        if let Some(text) = text.filter(|text| is_error(text) && (is_part || *text == place)) {
+            let rule = in_field(&text).rule(&StatusFile::default(), &mut Found::default());
+            rows.add_guess(&parts.locate(&text), rule.map(Role::Status));
         }
     }
     Some(())

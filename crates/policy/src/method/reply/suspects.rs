@@ -41,7 +41,12 @@ pub(super) fn within(table: &Table, field: &Place) -> Vec<Place> {
 
 fn is_suspect(table: &Table, place: &Place) -> bool {
     if is_list(place) && !table.is_in_part(place) {
-        return statuses::guess_list(place, table.layout.holder()).is_some();
+        // A list that is not beside the parts must also be named like statuses or failures. A status
+        // in each element is not enough: Jina's `routes` have one.
+        let is_named =
+            loader::is_failure_name(place.name()) || loader::is_status_text(place.name());
+        let list = statuses::guess_list(place, table.layout.holder());
+        return list.is_some_and(|list| is_named || list.holder.is_none());
     }
     in_field(place).guess().is_some() || names_refusal(place)
 }
@@ -172,7 +177,6 @@ fn guess_in_part(place: &Place) -> Option<StatusRule> {
 /// Adds the rows by which the `unnamed` fields fail a converted call.
 pub(super) fn add_provisional(table: &mut Table, file: &MethodFile, unnamed: &[Unnamed]) {
     let mut counts = Vec::new();
-    // With a status for each entry, a flag or a count outside the parts may only sum those up.
     let is_in_part = |field: &&Unnamed| table.is_in_part(&field.place);
     let (in_parts, outside): (Vec<_>, Vec<_>) = unnamed.iter().partition(is_in_part);
     for field in in_parts {
@@ -189,7 +193,10 @@ pub(super) fn add_provisional(table: &mut Table, file: &MethodFile, unnamed: &[U
         let list = statuses::guess_list(place, table.layout.holder());
         table.rows.add_guess(place, list.map(Role::StatusList));
     }
-    if table.rows.has_entry_statuses() {
+    let is_beside_parts =
+        |role: &Role| matches!(role, Role::StatusList(list) if list.holder.is_none());
+    // With a status for each entry, a flag or a count outside the parts may only sum those up.
+    if table.rows.has_part_statuses() || table.rows.has(is_beside_parts) {
         return;
     }
     for place in others {

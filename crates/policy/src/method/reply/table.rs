@@ -59,16 +59,6 @@ impl Table {
             .any(|row| matches!(row.role, Role::Dropped) && place.is_within(&row.place))
     }
 
-    /// Returns the name of the field at `place` for use in messages, such as `results[].error`.
-    pub(super) fn label(&self, place: &Place) -> String {
-        match &self.layout.split {
-            Some(Split { parts, .. }) if self.is_in_part(place) => {
-                format!("{}[].{}", parts.name.value, self.in_part(place).path().name)
-            }
-            _ => place.path().name,
-        }
-    }
-
     /// Returns the rows of the fields whose value for the whole batch is copied to every caller.
     pub(super) fn shared(&self) -> impl Iterator<Item = &Row> {
         self.rows.iter().filter(|row| {

@@ -7,28 +7,37 @@ use ferry_wire::OldReply;
 use super::{
     compile::old_reply,
     envelope::is_list,
-    table::{Role, Table},
+    table::{Role, Row, Table},
 };
-use crate::{method::gaps, sections::MethodFile};
+use crate::{
+    method::gaps,
+    sections::{Line, MethodFile, Warning},
+};
 
-pub(super) fn of(table: &Table, file: &MethodFile) -> Vec<String> {
+pub(super) fn of(table: &Table, file: &MethodFile) -> Vec<Warning> {
     let mut warnings = Vec::from_iter(of_old_answers(table, file));
     if table.layout.split.is_none() && file.form.reply.replicate.is_some() {
-        for row in table.shared().filter(|row| {
-            is_list(&row.place)
-                && !table
-                    .rows
-                    .has_at(&row.place, |role| matches!(role, Role::Shared))
-        }) {
-            warnings.push(format!(
-                "every caller gets all of {0}; if that has a result for each entry, add under reply: \
-                 subresponse_field: {0}",
-                table.label(&row.place)
+        let is_listed = |row: &&Row| {
+            table
+                .rows
+                .has_at(&row.place, |role| matches!(role, Role::Shared))
+        };
+        for row in table
+            .shared()
+            .filter(|row| is_list(&row.place) && !is_listed(row))
+        {
+            let name = row.place.path().name;
+            warnings.push(Warning::with_line(
+                format!("every caller gets all of {name}"),
+                "if that has a result for each entry, add",
+                Line::set("reply.subresponse_field", name),
             ));
         }
     }
     let unknown = table.layout.unknown_fields.iter();
-    warnings.extend(unknown.map(|(setting, what)| format!("{setting}: {what}")));
+    warnings.extend(
+        unknown.map(|(setting, what)| Warning::new(*setting, format!("{setting}: {what}"), "")),
+    );
     warnings.extend(of_shared_errors(table, file));
     warnings
 }
@@ -36,7 +45,7 @@ pub(super) fn of(table: &Table, file: &MethodFile) -> Vec<String> {
 /// Warns of reply fields from which legacy clients seem to read their answer, and that no batch
 /// fills. Deprecation alone is not enough for a warning, since such a field may have had any
 /// purpose.
-fn of_old_answers(table: &Table, file: &MethodFile) -> Option<String> {
+fn of_old_answers(table: &Table, file: &MethodFile) -> Option<Warning> {
     let is_evident = table.rows.has(|role| {
         matches!(
             role,
@@ -49,21 +58,24 @@ fn of_old_answers(table: &Table, file: &MethodFile) -> Option<String> {
     if !is_evident || file.lift.is_none() {
         return None;
     }
-    let (names, remedy) = match old_reply(table)? {
-        OldReply::Singular(name) => (name.clone(), format!("add under reply: legacy: {name}")),
-        OldReply::Unmappable(names) => (
-            names,
-            "ferry cannot map that reply, so remove lift if they do".into(),
-        ),
+    let risk = |names| {
+        format!("old clients may read their answer in {names}, which a batch does not fill")
     };
-    Some(format!(
-        "old clients may read their answer in {names}, which a batch does not fill; {remedy}"
-    ))
+    Some(match old_reply(table)? {
+        OldReply::Singular(name) => {
+            Warning::with_line(risk(name.clone()), "add", Line::set("reply.legacy", name))
+        }
+        OldReply::Unmappable(names) => Warning::new(
+            "lift",
+            risk(names),
+            "ferry cannot map that reply, so remove lift if they do",
+        ),
+    })
 }
 
 /// Warns if one caller's bad entry can fail the other calls of its batch. A batch method without a
 /// status for each entry can only reject the whole batch.
-fn of_shared_errors(Table { rows, .. }: &Table, file: &MethodFile) -> Option<String> {
+fn of_shared_errors(Table { rows, .. }: &Table, file: &MethodFile) -> Option<Warning> {
     let isolates = file.form.read.is_some()
         || !gaps::merges_entries(file)
         || rows.has_entry_statuses()
@@ -77,10 +89,12 @@ fn of_shared_errors(Table { rows, .. }: &Table, file: &MethodFile) -> Option<Str
         return None;
     }
     let call = file.form.call.as_ref().unwrap_or(&file.selector);
-    Some(format!(
-        "if {} rejects a batch because of one call, all calls of that batch fail; for a read, \
-         set read: true. For a write that then applies nothing, add: \
-         on_error: {{atomic: true}}",
-        call.value
+    Some(Warning::with_line(
+        format!(
+            "if {} rejects a batch because of one call, all calls of that batch fail",
+            call.value
+        ),
+        "for a read, set read: true. For a write that then applies nothing, add",
+        Line::set("on_error.atomic", "true"),
     ))
 }

@@ -7,7 +7,7 @@ use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor};
 use super::form::Form;
 use crate::{
     method::descriptors::{fields, is_integer, single},
-    sections::{ColumnsFile, MethodFile, ValuesFile},
+    sections::{ColumnsFile, MethodFile, ValuesFile, Warning},
     vocabulary::loader,
     yaml::{At, Found, Position},
 };
@@ -293,9 +293,9 @@ fn other_lists(layout: &mut Layout, message: &MessageDescriptor, may_hold_rows: 
 }
 
 /// Detects a request that seems to hold columns or tensors, although the policy merges its list as
-/// ordinary entries. The upstream would then read other rows than the callers sent. Adds a warning
-/// to `rules`, and returns a condition that keeps such calls unbatched.
-pub(crate) fn guard(form: &Form, rules: &mut Shape) -> Option<Condition> {
+/// ordinary entries. The upstream would then read other rows than the callers sent. Returns a
+/// condition that keeps such calls unbatched, and a warning.
+pub(crate) fn guard(form: &Form, rules: &Shape) -> Option<(Condition, Warning)> {
     if form.wrap.is_some() || rules.table.is_some() {
         return None;
     }
@@ -313,13 +313,17 @@ pub(crate) fn guard(form: &Form, rules: &mut Shape) -> Option<Condition> {
         None if is_tensor => (form.batched.clone(), "holds tensors"),
         None => return None,
     };
-    rules.warnings.push(format!(
-        "{} {what}, so appending {list} would corrupt a batch, and calls that have it are not \
-         batched; describe the rows with columns or tensors",
+    let risk = format!(
+        "{} {what}, so appending {list} would corrupt a batch, and calls that have it are not batched",
         field.name()
-    ));
+    );
+    let warning = Warning::new(
+        "batched_field",
+        risk,
+        "describe the rows with columns or tensors",
+    );
     let mut path = fields::numbers(&form.around);
     path.push(field.number());
     let is = FieldState::Present;
-    Some(Condition { path, is })
+    Some((Condition { path, is }, warning))
 }

@@ -254,6 +254,17 @@ pub(crate) fn discriminators(
         .map(|(i, name)| {
             let at = format!("{}.discriminator_fields[{i}]", file.path);
             let steps = path(request, name, &at, found)?;
+            // A list beside the entries is part of the partition, as is the field that holds it.
+            let list = form.around.iter().chain([&form.batched]);
+            let branch = steps
+                .iter()
+                .zip(list)
+                .position(|(own, listed)| own != listed);
+            if let (Some(depth), None) = (branch, &form.wrap)
+                && steps.last().is_some_and(FieldDescriptor::is_list)
+            {
+                return Some(numbers(&steps[..=depth]));
+            }
             for step in &steps {
                 one_of_none(step, name, &at, found)?;
             }

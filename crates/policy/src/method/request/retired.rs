@@ -15,7 +15,7 @@ use prost_reflect::{
 
 use crate::{
     method::descriptors::{Descriptors, alike, fields, is_choice},
-    sections::MethodFile,
+    sections::{MethodFile, Warning},
     yaml::{At, Found},
 };
 
@@ -72,7 +72,7 @@ fn field_at(message: &MessageDescriptor, path: &At<String>) -> Option<FieldDescr
 
 /// Removes from `file` the pairs of `lift` and `share` whose fields neither form has, and returns a
 /// warning for each. Removes nothing if `lift` would be left without a field.
-pub(crate) fn remove(file: &mut MethodFile, descriptors: &Descriptors) -> Vec<String> {
+pub(crate) fn remove(file: &mut MethodFile, descriptors: &Descriptors) -> Vec<Warning> {
     let Some(messages) = Messages::of(file, descriptors) else {
         return Vec::new();
     };
@@ -106,16 +106,18 @@ pub(crate) fn remove(file: &mut MethodFile, descriptors: &Descriptors) -> Vec<St
     form.discriminators.retain(applies);
     form.alone_if
         .retain(|(name, is)| applies(name) || *is != FieldState::Present);
-    let always_converts = file.lift.as_ref().is_some_and(|lift| lift.from.is_some());
-    let fate = if always_converts {
+    let fate = if file.converts_legacy_calls() {
         "lose it"
     } else {
         "go unbatched"
     };
     let warning = |name: &String| {
-        format!(
-            "neither form of the request has {name}, so calls that still set it {fate}; remove it from the rule \
-             once no client sets it"
+        let risk =
+            format!("neither form of the request has {name}, so calls that still set it {fate}");
+        Warning::new(
+            "lift",
+            risk,
+            "remove it from the rule once no client sets it",
         )
     };
     retired.iter().map(warning).collect()

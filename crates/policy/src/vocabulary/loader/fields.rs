@@ -1,5 +1,4 @@
-//! Recognizes the names of keys, positions, headers and counts for the policy loader. The word
-//! lists are frozen: see the parent module.
+//! Recognizes the names of keys, positions, headers and counts for the policy loader.
 
 use super::{has_word, words};
 
@@ -33,12 +32,6 @@ const COUNT_WORDS: [&str; 12] = [
     "entries",
     "items",
 ];
-/// Words which show that a flag summarizes the outcomes of individual entries, as in `has_errors`.
-/// A plain `success` or `failed` may instead mean that the whole batch was rolled back.
-const SOME_WORDS: [&str; 10] = [
-    "has", "have", "had", "any", "some", "all", "partial", "contains", "errors", "failures",
-];
-
 /// Returns whether a field called `name` may identify a record.
 pub fn is_key_name(name: &str) -> bool {
     let last = name.rsplit('_').next().unwrap_or(name);
@@ -58,10 +51,6 @@ pub fn describes_call(name: &str) -> bool {
     has_word(name, &HEADER_WORDS)
 }
 
-pub fn lists_statuses(name: &str) -> bool {
-    has_word(name, &["statuses"])
-}
-
 pub fn is_error_of_call(name: &str) -> bool {
     ERROR_NAMES.contains(&name)
 }
@@ -69,19 +58,6 @@ pub fn is_error_of_call(name: &str) -> bool {
 pub fn is_count(name: &str) -> bool {
     has_word(name, &COUNT_WORDS)
         && !has_word(name, &["code", "status", "errno", "at", "time", "index"])
-}
-
-/// Returns whether a flag called `name` may report that only some entries failed.
-pub fn is_flag_about_some(name: &str) -> bool {
-    has_word(name, &SOME_WORDS)
-}
-
-pub fn is_text_about_some(name: &str) -> bool {
-    has_word(name, &["partial", "first", "last"])
-}
-
-pub fn is_message_about_some(name: &str) -> bool {
-    has_word(name, &["partial", "summary"])
 }
 
 /// Returns whether a server may recognize a repeated write by a request's field called `name`, such

@@ -1,9 +1,9 @@
 //! The word lists by which the policy loader interprets the names of fields, messages and enum
 //! values.
 //!
-//! **These lists are frozen,** and so is the way in which names are split into words. They
-//! determine how released policies behave: one more word can make the loader read a field as a
-//! status, and so fail calls after an upgrade.
+//! A name decides nothing in a complete rule. It raises a question, suggests an answer, keeps a
+//! call unbatched, or has a read resent. One more word can still make a policy incomplete after an
+//! upgrade, so prefer a trial or a question to another word.
 
 mod fields;
 mod numbers;

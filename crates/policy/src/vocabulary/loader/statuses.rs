@@ -1,5 +1,5 @@
 //! Recognizes the names of status fields, and of codes that mean success or failure, for the policy
-//! loader. The word lists are frozen: see the parent module.
+//! loader.
 
 use super::{has_word, words};
 
@@ -166,10 +166,6 @@ pub fn mentions_code(name: &str) -> bool {
     has_word(name, &["code"])
 }
 
-pub fn is_zero_on_success(name: &str) -> bool {
-    has_word(name, &["code", "errno"])
-}
-
 pub fn is_none(name: &str) -> bool {
     has_word(name, &["none"])
 }
@@ -178,16 +174,8 @@ pub fn is_unset(name: &str) -> bool {
     has_word(name, &["unspecified", "none"])
 }
 
-pub fn is_partial_code(name: &str) -> bool {
-    has_word(name, &["partial", "partially", "some"])
-}
-
 pub fn is_status_number(name: &str) -> bool {
     CODE_NAMES[..6].contains(&name.trim_end_matches('s'))
-}
-
-pub fn is_code_field(name: &str) -> bool {
-    code_fields().contains(&name)
 }
 
 pub fn is_done(name: &str) -> bool {
