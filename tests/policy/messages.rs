@@ -15,7 +15,7 @@ fn policy(metadata: &str, rule: &str) -> String {
 descriptors: [t.proto]
 metadata: {{{metadata}}}
 methods:
-  - {{selector: t.S/Put, batched_field: items, reply: {{subresponse_field: items, match: position}}, {rule}}}
+  - {{selector: t.S/Put, batched_field: items, apart_by: [], reply: {{subresponse_field: items, match: position}}, {rule}}}
 "
     ))
 }
@@ -78,15 +78,12 @@ fn reads_and_request_ids_pass_a_strict_check() {
 #[test]
 fn a_plan_says_that_only_unbisected_conflicts_become_unknown() {
     for (rule, ending) in [
-        (ATOMIC, Some("ALREADY_EXISTS and NOT_FOUND become UNKNOWN")),
+        ("", Some("get UNKNOWN for INVALID_ARGUMENT, NOT_FOUND")),
         (
-            "on_error: {atomic: true, bisect: [NOT_FOUND]}",
-            Some("that ALREADY_EXISTS becomes UNKNOWN"),
+            "on_error: {atomic: true, bisect: []}",
+            Some("OUT_OF_RANGE, ABORTED"),
         ),
-        (
-            "on_error: {atomic: true, bisect: [NOT_FOUND, ALREADY_EXISTS]}",
-            None,
-        ),
+        (ATOMIC, None),
         ("read: true", None),
     ] {
         let (_, said) = check(&policy("", rule));
@@ -128,4 +125,24 @@ async fn the_proxy_warns_of_a_lost_idempotency_key_at_a_reload() {
     fs::write(ferry.policy(), first.replace("x-debug", "x-*")).unwrap();
     ferry.hang_up().await;
     ferry.until_said("x-* covers the idempotency key").await;
+}
+
+#[test]
+fn check_lists_what_an_enforced_rule_lacks() {
+    let incomplete = |rule| {
+        let policy = policy("", rule).replace("apart_by: [], ", "");
+        policy.replace(", match: position", "")
+    };
+    let (passes, said) = check(&incomplete(ATOMIC));
+    assert!(!passes, "{said}");
+    for text in [
+        "reply: {match: position}",
+        "apart_by: [.]",
+        "`ferry verify`",
+        "mode: observe",
+    ] {
+        assert!(said.contains(text), "{text}: {said}");
+    }
+    let (passes, said) = check(&incomplete(&format!("{ATOMIC}, mode: observe")));
+    assert!(passes && said.contains("to enforce Which"), "{said}");
 }

@@ -26,7 +26,7 @@ const REQUIRE: &str = "    require: [client_id, session]\n";
 fn policy(upstream: impl std::fmt::Display, keys: &str) -> String {
     format!(
         "version: 2\nupstream: {{endpoints: [http://{upstream}]}}\nmethods:\n  \
-         - selector: {}\n    batched_field: sessions\n{keys}",
+         - selector: {}\n    batched_field: sessions\n    apart_by: []\n{keys}",
         &CREATE[1..]
     )
 }

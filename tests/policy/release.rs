@@ -158,7 +158,7 @@ async fn a_rule_stays_stopped_while_old_and_new_replicas_answer() {
     let ferry = Sidecar::with_policy(&policies::newest(&format!(
         "upstream: {{endpoints: [http://{address}], connections: {{max_age: 1s}}}}\n\
          descriptors: reflection\n\
-         methods: [{{selector: t.S/Save, batched_field: keys, lift: {{from: Old, fields: {{id: id}}}}, \
+         methods: [{{selector: t.S/Save, batched_field: keys, apart_by: [], lift: {{from: Old, fields: {{id: id}}}}, \
          window: {{max_entries: {CALLS}, linger: 10s}}}}]"
     )))
     .await;
@@ -168,7 +168,7 @@ async fn a_rule_stays_stopped_while_old_and_new_replicas_answer() {
     assert_eq!(replicas.requests.swap(0, SeqCst), 1);
 
     replicas.is_rolling.store(true, SeqCst);
-    ferry.until_said("t.Saved.leases is a list").await;
+    ferry.until_said("Every caller would get the leases").await;
     let is_stopped = async || admin::metric(ferry.admin, "ferry_rule_stopped", "").await == 1.0;
     until("the stop is in force", is_stopped).await;
     for leases in [CALLS, 0, CALLS] {
@@ -189,7 +189,8 @@ async fn a_rule_stays_stopped_while_old_and_new_replicas_answer() {
 async fn a_stopped_rule_still_serves_callers_whose_own_method_is_absent() {
     let replicas = Arc::new(Replicas::default());
     let address = Arc::clone(&replicas).serve().await;
-    let rule = "batched_field: keys, reply: {subresponse_field: keys}";
+    let rule =
+        "batched_field: keys, apart_by: [], reply: {subresponse_field: keys, match: position}";
     let ferry = Sidecar::with_policy(&policies::newest(&format!(
         "upstream: {{endpoints: [http://{address}], connections: {{max_age: 1s}}}}\n\
          descriptors: reflection\n\
@@ -224,13 +225,13 @@ async fn a_legacy_write_has_an_unknown_outcome_if_the_releases_read_its_reply_di
     let ferry = Sidecar::with_policy(&policies::newest(&format!(
         "upstream: {{endpoints: [http://{address}], connections: {{max_age: 1s}}}}\n\
          descriptors: reflection\n\
-         methods: [{{selector: t.S/MarkAll, batched_field: keys, lift: {{from: Old, fields: {{id: id}}}}, \
-         reply: {{subresponse_field: keys}}}}]"
+         methods: [{{selector: t.S/MarkAll, batched_field: keys, apart_by: [], lift: {{from: Old, fields: {{id: id}}}}, \
+         reply: {{subresponse_field: keys, match: position}}}}]"
     )))
     .await;
     ferry.until_said("t.S/MarkAll: batching").await;
     replicas.is_rolling.store(true, SeqCst);
-    ferry.until_said("disagree on what shows a failure").await;
+    ferry.until_said("The caller's part has keys.success").await;
     let line = Line::open(ferry.address).await;
     let ask = async |request: &[u8]| {
         let answer = line.ask(grpc("/t.S/MarkAll"), framed(request)).await;
@@ -253,7 +254,7 @@ async fn a_legacy_write_has_an_unknown_outcome_if_the_releases_read_its_reply_di
 
 #[tokio::test]
 async fn a_reflected_rule_has_its_warning_logged_once() {
-    const RULE: &str = "{selector: t.S/Add, call: t.S/AddAll, batched_field: keys, reply: {subresponse_field: keys}}";
+    const RULE: &str = "{selector: t.S/Add, call: t.S/AddAll, batched_field: keys, apart_by: [], reply: {subresponse_field: keys, match: position}}";
     const WARNING: &str = "t.S/Add: if t.S/AddAll rejects a batch";
     let address = Arc::new(Replicas::default()).serve().await;
     let policy = policies::newest(&format!(
@@ -273,14 +274,19 @@ async fn a_reflected_rule_has_its_warning_logged_once() {
 /// Starts a proxy that merges `Touch` calls in pairs into the batch method `call`. Its descriptor
 /// file is the new release's, whose replies have a count.
 async fn counting_proxy(replicas: &Arc<Replicas>, call: &str) -> (Sidecar, NamedTempFile) {
+    let counts = if call == "TouchAll" {
+        "touched: stored"
+    } else {
+        "received: processed, saved: stored"
+    };
     let file = NamedTempFile::with_suffix(".pb").unwrap();
     std::fs::write(&file, descriptor_set(true)).unwrap();
     let address = Arc::clone(replicas).serve().await;
     let ferry = Sidecar::with_policy(&policies::newest(&format!(
         "upstream: {{endpoints: [http://{address}], connections: {{max: 1}}}}\n\
          descriptors: [{}]\n\
-         methods: [{{selector: t.S/Touch, call: t.S/{call}, batched_field: keys, \
-         window: {{max_entries: 2, linger: 10s}}}}]",
+         methods: [{{selector: t.S/Touch, call: t.S/{call}, batched_field: keys, apart_by: [], \
+         reply: {{counts: {{{counts}}}}}, window: {{max_entries: 2, linger: 10s}}}}]",
         file.path().display()
     )))
     .await;

@@ -4,25 +4,21 @@
 use std::{path::Path, sync::LazyLock};
 
 use bytes::{Bytes, BytesMut};
-use ferry_wire::{Divided, Failure, Findings, Piece, Scan, Trust};
+use ferry_wire::{Divided, Failure, Findings, Piece, Scan};
 use prost::Message as _;
 use prost_reflect::{DescriptorPool, DynamicMessage, MethodDescriptor, Value};
 
-use crate::sections::{Method, Policy};
+use crate::{AddressOverrides, Faults, Gap, Method, Policy, Source};
 
 static POOL: LazyLock<DescriptorPool> = LazyLock::new(|| {
-    let own = protox::compile(
-        ["store.proto", "envelopes.proto", "guessed_errors.proto"],
-        ["src/tests"],
-    )
-    .unwrap();
+    let own = protox::compile(["store.proto", "envelopes.proto"], ["src/tests"]).unwrap();
     let mut pool = DescriptorPool::decode(ferry_base::proto::SHIPPED).unwrap();
     pool.add_file_descriptor_set(own).unwrap();
     pool
 });
 
 /// The outcome of one call.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, PartialEq)]
 pub(crate) enum Answer {
     Reply(DynamicMessage),
     Status(i32),
@@ -31,21 +27,42 @@ pub(crate) enum Answer {
     Bisected,
 }
 
+/// Shows a reply in text format, since the derived form does not end for a recursive type.
+impl std::fmt::Debug for Answer {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Reply(reply) => write!(f, "Reply({reply})"),
+            Self::Status(code) => write!(f, "Status({code})"),
+            Self::Unmatched => f.write_str("Unmatched"),
+            Self::Alone => f.write_str("Alone"),
+            Self::Bisected => f.write_str("Bisected"),
+        }
+    }
+}
+
 /// One rule of a policy, with the descriptors of the callers' method (`own`) and of the batch
 /// method (`target`).
 pub(crate) struct Batched {
     pub(super) method: Method,
-    pub(super) trust: Trust,
+    /// The rule's gaps. The harness merges calls in spite of them, as `ferry verify` does.
+    pub(super) gaps: Vec<Gap>,
+    pub(super) warnings: Vec<String>,
     own: MethodDescriptor,
     target: MethodDescriptor,
 }
 
-pub(crate) fn policy(method: &str) -> Result<Policy, crate::yaml::Faults> {
+pub(crate) fn policy(method: &str) -> Result<Policy, Faults> {
     let yaml = format!(
         "version: 2\nupstream: {{endpoints: [http://127.0.0.1:1]}}\ndescriptors: [store.proto]\n\
          methods:\n  - {{{method}}}"
     );
-    Policy::load(&yaml, Path::new("src/tests/test.yaml"))
+    load_draft(&yaml, Path::new("src/tests/test.yaml"))
+}
+
+/// Loads a policy whose rules may be incomplete.
+pub(super) fn load_draft(yaml: &str, path: &Path) -> Result<Policy, Faults> {
+    let source = Source::new(path.to_owned(), AddressOverrides::default());
+    source.with_incomplete_rules().load(yaml)
 }
 
 impl Batched {
@@ -53,7 +70,7 @@ impl Batched {
     /// braces.
     pub(super) fn of(keys: &str) -> Self {
         let policy = policy(keys).unwrap_or_else(|faults| panic!("{faults}"));
-        Self::new(policy.methods[0].clone())
+        Self::new(&policy)
     }
 
     /// Loads the rule with the settings `keys`, or returns the policy's errors. `proto` declares
@@ -64,11 +81,12 @@ impl Batched {
         std::fs::write(folder.path().join("t.proto"), proto).unwrap();
         let yaml =
             format!("version: 2\nupstream: db:1\ndescriptors: t.proto\nmethods: [{{{keys}}}]");
-        let policy = Policy::load(&yaml, &folder.path().join("policy.yaml"))
+        let policy = load_draft(&yaml, &folder.path().join("policy.yaml"))
             .map_err(|faults| faults.to_string())?;
-        let set = protox::compile(["t.proto"], [folder.path()]).unwrap();
-        let pool = DescriptorPool::from_file_descriptor_set(set).unwrap();
-        Ok(Self::in_pool(policy.methods[0].clone(), &pool))
+        let descriptors = crate::Descriptors::of(&policy.descriptor_files, None).unwrap();
+        let method = descriptors.method(&policy.methods[0].path[1..]).unwrap();
+        let pool = method.parent_pool().clone();
+        Ok(Self::in_pool(&policy, &pool))
     }
 
     /// Merges `calls` into one batch, and returns each caller's answer if the server sends `reply`.
@@ -88,11 +106,12 @@ impl Batched {
         self.one(&Vec::from_iter(&pieces), &mut |_| vec![reply.to_owned()])
     }
 
-    pub(super) fn new(method: Method) -> Self {
-        Self::in_pool(method, &POOL)
+    pub(super) fn new(policy: &Policy) -> Self {
+        Self::in_pool(policy, &POOL)
     }
 
-    fn in_pool(method: Method, pool: &DescriptorPool) -> Self {
+    fn in_pool(policy: &Policy, pool: &DescriptorPool) -> Self {
+        let method = policy.methods[0].clone();
         let described = |path: &str| {
             let (service, name) = path[1..].split_once('/').unwrap();
             let service = pool.get_service_by_name(service).unwrap();
@@ -101,7 +120,8 @@ impl Batched {
         Self {
             own: described(&method.path),
             target: described(&method.target),
-            trust: Trust::by_names(method.plan.shape()),
+            gaps: policy.gaps(&method.path).to_vec(),
+            warnings: crate::warnings(policy),
             method,
         }
     }
@@ -125,7 +145,7 @@ impl Batched {
     }
 
     /// Groups `calls` into batches as a window would, and returns each call's answer. A batch holds
-    /// calls of one partition that have no match key in common. A call that cannot merge gets
+    /// calls of one partition that have no key in common. A call that cannot merge gets
     /// `Answer::Alone`.
     ///
     /// `server` takes a batch's request, and returns the messages of the reply.
@@ -141,7 +161,7 @@ impl Batched {
         while let Some((_, first)) = waiting.first().cloned() {
             let mut taken: Vec<u64> = Vec::new();
             let batch = waiting.extract_if(.., |(_, piece)| {
-                let keys = piece.match_keys().unwrap_or_default();
+                let keys = piece.apart_keys(false);
                 let fits = piece.partition() == first.partition();
                 let fits = fits && keys.iter().all(|key| !taken.contains(key));
                 taken.extend(keys.iter().filter(|_| fits));
@@ -182,10 +202,11 @@ impl Batched {
             Err(Failure::Alone) => Answer::Alone,
         };
         let findings = &mut Findings::default();
-        match plan.examine(&reply.freeze(), batch, true, self.trust, findings) {
+        match plan.examine(&reply.freeze(), batch, true, findings) {
             Ok(Divided::Each(parts)) => parts.into_iter().map(answer).collect(),
             Ok(Divided::Same(reply)) => vec![decoded(reply); batch.len()],
             Ok(Divided::Rejected(_)) => vec![Answer::Bisected; batch.len()],
+            Ok(Divided::Failed(status)) => vec![Answer::Status(status.code); batch.len()],
             Err(_) => vec![Answer::Unmatched; batch.len()],
         }
     }

@@ -33,7 +33,7 @@ fn unbatched_without(field: &str, keys: &str) -> (tempfile::TempDir, Source, Str
     let source = Source::new(folder.path().join("p.yaml"), AddressOverrides::default());
     let yaml = format!(
         "version: 2\nupstream: 127.0.0.1:1\ndescriptors: [store.proto]\n\
-         methods:\n- {{{keys}, unbatchable_if: [{{field: {field}, is: empty}}]}}\n"
+         methods:\n- {{{keys}, apart_by: [], unbatchable_if: [{{field: {field}, is: empty}}]}}\n"
     );
     (folder, source, yaml)
 }

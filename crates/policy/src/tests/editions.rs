@@ -98,7 +98,7 @@ fn load_compiled(edition: u64) -> Result<Policy, String> {
     let yaml = "version: 2\nupstream: {endpoints: [http://127.0.0.1:1]}\n\
                 descriptors: [shop.binpb]\n\
                 methods:\n- {selector: shop.Orders/PlaceAll, batched_field: orders}\n";
-    let policy = Policy::load(yaml, &folder.path().join("policy.yaml"));
+    let policy = super::batches::load_draft(yaml, &folder.path().join("policy.yaml"));
     policy.map_err(|faults| faults.to_string())
 }
 

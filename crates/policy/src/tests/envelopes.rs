@@ -2,7 +2,7 @@
 //! is a request or reply that nests its list inside other messages.
 
 use bytes::BytesMut;
-use ferry_wire::{Doubt, Findings, Trust, records};
+use ferry_wire::{Doubt, Findings, records};
 
 use super::{
     batches::{Answer, Batched},
@@ -19,8 +19,8 @@ fn batched(method: &str, reply: &str) -> Batched {
          - {{{method}, batched_field: data.docs, \
          reply: {{subresponse_field: body.result.docs, match: {{key: {{id: id}}}}, {reply}}}}}"
     );
-    let policy = Policy::load(&yaml, Path::new("src/tests/test.yaml")).unwrap();
-    Batched::new(policy.methods[0].clone())
+    let policy = batches::load_draft(&yaml, Path::new("src/tests/test.yaml")).unwrap();
+    Batched::new(&policy)
 }
 
 /// Returns the answers to the calls for `a` and `b` if the server replies to their shared batch
@@ -36,17 +36,26 @@ fn answers(batched: &Batched, messages: &[&str]) -> Vec<Answer> {
     })
 }
 
-fn warns(batched: &Batched, field: &str) -> bool {
-    let mut warnings = batched.method.plan.shape().warnings.iter();
-    warnings.any(|warning| warning.starts_with(field))
+fn asks_about(batched: &Batched, field: &str) -> bool {
+    let fields = batched
+        .gaps
+        .iter()
+        .filter(|gap| gap.setting == "reply")
+        .flat_map(|gap| &gap.fields);
+    fields
+        .map(ToString::to_string)
+        .any(|outer| field == outer || field.starts_with(&format!("{outer}.")))
 }
 
 #[test]
 fn a_call_id_is_replaced_in_place() {
     for id in ["header.request_id", "data.request_id"] {
         let own = batched(&format!("{OWN}, call_id: {id}"), "replicate: true");
-        let call = "header {request_id: 'r' tenant: 'acme'} data {request_id: 'r' docs {id: 'a'}}";
-        let piece = own.piece(call).unwrap();
+        let call = "header {HEADER tenant: 'acme'} data {DATA docs {id: 'a'}}";
+        let own_id = id.split_once('.').unwrap().0.to_uppercase();
+        let call = call.replace(&own_id, "request_id: 'r'");
+        let call = call.replace("HEADER", "").replace("DATA", "");
+        let piece = own.piece(&call).unwrap();
         for count in [1, 2] {
             let mut merged = BytesMut::new();
             own.method.plan.merge(vec![&piece; count], &mut merged);
@@ -106,7 +115,7 @@ fn errors_are_found_at_every_level() {
         for keys in [String::new(), format!("errors: [{{field: {field}}}]")] {
             let twin = batched(TWIN, &keys);
             assert_eq!(answers(&twin, &[&reply]), vec![Answer::Status(10); 2]);
-            assert_eq!(warns(&twin, field), keys.is_empty(), "{field}");
+            assert_eq!(asks_about(&twin, field), keys.is_empty(), "{field}");
         }
         let read = batched(&format!("{OWN}, read: true"), "replicate: true");
         assert_eq!(answers(&read, &[&reply]), vec![Answer::Bisected; 2]);
@@ -114,16 +123,17 @@ fn errors_are_found_at_every_level() {
 }
 
 #[test]
-fn an_ambiguous_status_only_warns() {
+fn an_ambiguous_status_only_raises_a_question() {
     let twin = batched(TWIN, "");
     let reply = format!("job {{status {{code: 10}}}} body {{result {{{DOCS}}}}}");
     assert_eq!(answers(&twin, &[&reply])[0], twin.reply("id: 'a'"));
-    assert!(warns(&twin, "job.status") && warns(&twin, "routes"));
+    assert!(asks_about(&twin, "job.status") && asks_about(&twin, "routes"));
 }
 
 #[test]
 fn an_error_is_copied_without_others_answers() {
-    let own = batched(OWN, "replicate: true");
+    let errors = "errors: [{field: header.status, ok: [0]}, {field: body.error, ok: [0]}]";
+    let own = batched(OWN, &format!("replicate: true, {errors}"));
     for reply in ["header {status {code: 10}}", "body {error {code: 10}}"] {
         assert_eq!(answers(&own, &[reply]), vec![own.reply(reply); 2]);
     }
@@ -145,7 +155,7 @@ fn failures_reach_only_their_callers() {
                 answers(&twin, &[&shared]),
                 [twin.reply("id: 'a'"), Answer::Status(6)]
             );
-            assert_eq!(warns(&twin, field), keys.is_empty(), "{field}");
+            assert_eq!(asks_about(&twin, field), keys.is_empty(), "{field}");
             let own = batched(OWN, &format!("replicate: true, {keys}"));
             let direct = [
                 reply("", "docs {id: 'a'}"),
@@ -195,13 +205,13 @@ fn an_unknown_outer_field_raises_doubt() {
     let mut findings = Findings::default();
     twin.method
         .plan
-        .examine(&reply, &[&piece], true, Trust::default(), &mut findings)
+        .examine(&reply, &[&piece], true, &mut findings)
         .unwrap();
     assert_eq!(findings.doubt, Some(Doubt::UnknownField(9)));
 }
 
 #[test]
-fn a_nested_guess_fails_only_clear_failures() {
+fn an_unnamed_nested_status_fails_only_clear_failures() {
     let twin = batched(&TWIN.replace("PutAll", "PutVague"), "");
     let answer = |meta| {
         answers(
@@ -228,6 +238,6 @@ fn a_nested_guess_fails_only_clear_failures() {
         assert_eq!(answer(meta), Answer::Status(2), "{meta}");
     }
     for field in ["meta.status", "meta.success", "meta.code"] {
-        assert!(warns(&twin, field), "{field}");
+        assert!(asks_about(&twin, field), "{field}");
     }
 }

@@ -48,7 +48,7 @@ const CASES: &[(&str, &str, &str)] = &[
     (
         "reply: replicate",
         "linger: 2ms",
-        "line 24, column 5: methods[0].linger: unknown key here; move it to methods[].window.linger (valid keys: selector, mode, call, lone_call, batched_field, columns, tensors, read, deduplicate, audit, wrap, share, lift, call_id, discriminator_fields, entry_key, on_duplicate_key, sort, barrier, require, unbatchable_if, reply, on_error, cheap_entries, profile, window, queue, priority, max_message_bytes, max_field_bytes)",
+        "line 24, column 5: methods[0].linger: unknown key here; move it to methods[].window.linger (valid keys: selector, mode, call, lone_call, batched_field, columns, tensors, models, read, deduplicate, audit, wrap, share, lift, call_id, discriminator_fields, apart_by, entry_key, on_duplicate_key, sort, barrier, require, unbatchable_if, reply, on_error, cheap_entries, profile, window, queue, priority, max_message_bytes, max_field_bytes)",
     ),
     (
         "shed:",
@@ -119,7 +119,7 @@ const CASES: &[(&str, &str, &str)] = &[
     (
         "pushback: true",
         "pushback: 1",
-        "line 9, column 39: shed.answer.pushback: 1: must be true or false",
+        "line 9, column 39: shed.pushback: 1: must be true or false",
     ),
     (
         "identity: [authorization]",

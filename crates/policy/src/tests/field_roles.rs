@@ -1,7 +1,7 @@
-//! Tests the role that each field of a batch's reply gets, the source that `ferry check -v` shows
-//! for it, and the warnings about guessed success values.
+//! Tests the role that each field of a batch's reply gets, and the source that `ferry check -v`
+//! shows for it.
 
-use super::batches::Batched;
+use super::batches::load_draft;
 use crate::{Policy, describe};
 
 /// Loads a policy for a write. `in_reply` and `in_part` declare the fields of the batch's reply and
@@ -19,7 +19,7 @@ pub(super) fn policy(in_reply: &str, in_part: &str, reply: &str) -> Result<Polic
         "version: 2\nupstream: db:1\ndescriptors: t.proto\n\
          methods: [{{selector: t.S/Put, call: t.S/PutAll, batched_field: rows, reply: {{{reply}}}}}]"
     );
-    Policy::load(&yaml, &folder.path().join("policy.yaml")).map_err(|faults| faults.to_string())
+    load_draft(&yaml, &folder.path().join("policy.yaml")).map_err(|faults| faults.to_string())
 }
 
 /// Returns the rows of the field table that `ferry check -v` prints, with ` | ` between the
@@ -53,10 +53,10 @@ fn check_shows_each_field_of_a_split_reply() {
             "results.row | passed on",
             "results.id | key, dropped | by the policy",
             "results.f3 | status of its entry | by its standard type",
-            "results.success | status of its entry | a GUESS from its name",
+            "results.success | status of its entry | by its name, as a precaution",
             "results.size | dropped",
             "zone | dropped",
-            "error_count | sums up failures, dropped | a GUESS from its name",
+            "error_count | dropped",
         ]
     );
 }
@@ -79,20 +79,27 @@ fn a_code_and_its_text_share_one_row() {
 fn check_shows_each_field_of_a_copied_reply() {
     let fields = "string id = 1; int32 saved = 2; google.protobuf.Timestamp f3 = 3; int64 offset = 4; string zone = 5;";
     assert_eq!(
-        table(&policy(fields, "", "drop: [zone]").unwrap()),
+        table(
+            &policy(
+                fields,
+                "",
+                "drop: [zone, f3], counts: {saved: stored}, shared: [id]"
+            )
+            .unwrap()
+        ),
         [
-            "id | passed on",
-            "saved | count of entries, dropped | a GUESS from its name",
-            "f3 | dropped | by its standard type",
-            "offset | dropped | a GUESS from its name",
+            "id | the same for all callers, passed on | by the policy",
+            "saved | count of entries, dropped | by the policy",
+            "f3 | dropped | by the policy",
+            "offset | dropped",
             "zone | dropped | by the policy",
         ]
     );
 }
 
 #[test]
-fn a_named_status_is_a_guess_until_its_successes_are_written() {
-    for (status, is_guess) in [("", true), ("status: {ok: [0]}", false)] {
+fn a_named_status_is_marked_until_its_successes_are_written() {
+    for (status, is_marked) in [("", true), ("status: {ok: [0]}", false)] {
         let reply =
             format!("subresponse_field: results, unwrap: row, status_field: code, {status}");
         let policy = policy(
@@ -105,82 +112,6 @@ fn a_named_status_is_a_guess_until_its_successes_are_written() {
             row.starts_with("results.code | status of its entry | by the policy"),
             "{row}"
         );
-        assert_eq!(row.contains("GUESS"), is_guess, "{row}");
-    }
-}
-
-/// Returns the warnings that advise listing the success values under `ok`. `fields` declares
-/// further fields of a part, and `keys` holds the rule's settings.
-fn guessed_successes(fields: &str, keys: &str) -> Vec<String> {
-    let proto = format!(
-        "service S {{ rpc Put(Row) returns (Row); rpc PutAll(Rows) returns (Reply); }}
-         message Row {{ string id = 1; }} message Rows {{ repeated Row rows = 1; }}
-         enum Outcome {{ OUTCOME_UNSPECIFIED = 0; CREATED = 1; UPDATED = 2; FAILED = 3; }}
-         enum Stored {{ STORED = 0; REJECTED = 1; }} enum Code {{ OK = 0; FULL = 1; }}
-         message Detail {{ Outcome result = 1; }}
-         message Part {{ Row row = 1; {fields} }}
-         message Reply {{ repeated Part results = 1; Outcome state = 2; }}"
-    );
-    let rule = Batched::of_proto(&proto, &format!("batched_field: rows, {keys}")).unwrap();
-    let mut warnings = rule.method.plan.shape().warnings.clone();
-    warnings.retain(|warning| warning.contains("set ok"));
-    warnings
-}
-
-#[test]
-fn a_write_warns_of_successes_by_exclusion() {
-    let write = |fields, reply: &str| {
-        let keys = format!(
-            "selector: t.S/Put, call: t.S/PutAll, reply: {{subresponse_field: results, unwrap: row, {reply}}}"
-        );
-        guessed_successes(fields, &keys)
-    };
-    let (status, errors) = ("reply.status", "reply.errors");
-    for (fields, reply, setting) in [
-        ("Outcome status = 2;", "status_field: status", status),
-        ("Stored status = 2;", "status_field: status", status),
-        ("Detail status = 2;", "status_field: status", status),
-        (
-            "Outcome kind = 2;",
-            "status_field: ., status: {code: kind}",
-            status,
-        ),
-        (
-            "Outcome kind = 2;",
-            "errors: [{field: results.kind}]",
-            errors,
-        ),
-        ("", "errors: [{field: state}]", errors),
-    ] {
-        let warnings = write(fields, reply);
-        assert!(
-            matches!(&warnings[..], [warning] if warning.contains(setting)),
-            "{fields} {reply}: {warnings:?}"
-        );
-    }
-    for (fields, reply) in [
-        (
-            "Outcome status = 2;",
-            "status_field: status, status: {ok: [CREATED]}",
-        ),
-        ("", "errors: [{field: state, ok: [CREATED]}]"),
-        ("Code status = 2;", "status_field: status"),
-        ("Stored code = 2;", "status_field: code"),
-        ("int32 status = 2;", "status_field: status"),
-    ] {
-        assert!(write(fields, reply).is_empty(), "{fields} {reply}");
-    }
-}
-
-#[test]
-fn successes_need_no_list_for_reads_or_callers_that_see_them() {
-    for keys in [
-        "selector: t.S/Put, call: t.S/PutAll, read: true, reply: {subresponse_field: results, unwrap: row, status_field: status}",
-        "selector: t.S/PutAll, reply: {subresponse_field: results, status_field: status, errors: [{field: state}]}",
-    ] {
-        assert!(
-            guessed_successes("Outcome status = 2;", keys).is_empty(),
-            "{keys}"
-        );
+        assert_eq!(row.contains("lacks its ok values"), is_marked, "{row}");
     }
 }

@@ -171,7 +171,8 @@ fn load_shop(folder: &TempDir, method: &str, keys: &str) -> Result<Policy, Strin
         "version: 2\nupstream: {{endpoints: [http://127.0.0.1:1]}}\ndescriptors: [shop.proto]\n\
          methods:\n- {{selector: shop.Orders/{method}, {keys}}}\n"
     );
-    Policy::load(&yaml, &folder.path().join("policy.yaml")).map_err(|faults| faults.to_string())
+    super::batches::load_draft(&yaml, &folder.path().join("policy.yaml"))
+        .map_err(|faults| faults.to_string())
 }
 
 const PLACE: &str = "call: shop.Orders/PlaceAll, batched_field: lines, wrap: order, \
@@ -264,33 +265,26 @@ fn with_status(fields: &str) -> Result<Policy, String> {
 }
 
 #[test]
-fn a_reply_with_a_list_is_copied_to_every_caller_only_where_the_policy_says_so() {
-    let policy = |method: &str, reply: &str| shop(method, &format!("batched_field: orders{reply}"));
-    for method in ["Move", "Hold"] {
-        for unsaid in ["", ", reply: {max_bytes: 1MiB}"] {
-            let faults = policy(method, unsaid).expect_err("callers would get others' results");
-            let told = "methods[0].reply: shop.Moved.results is a list, and each caller would get \
-                        all of it";
-            assert!(faults.contains(told), "{faults}");
-        }
-        for said in ["replicate", "{replicate: true, max_bytes: 1MiB}"] {
-            let said = format!(", reply: {said}");
-            policy(method, &said).unwrap_or_else(|faults| panic!("{faults}"));
-        }
-    }
-    policy("Count", "").expect("one value for all is all that there is");
-    // The fields outside `subresponse_field` are also copied to every caller.
-    let own = |rest: &str| {
-        policy(
+fn a_reply_is_copied_to_every_caller_only_where_the_policy_says_so() {
+    for (method, reply, unnamed) in [
+        ("Move", "", "results"),
+        ("Hold", "max_bytes: 1MiB", "of, moved"),
+        ("Count", "", "all, stamp"),
+        (
             "Sort",
-            &format!(", reply: {{subresponse_field: results{rest}}}"),
-        )
-    };
-    let faults = own("").expect_err("callers would get others' shelves");
-    let told = "methods[0].reply: shop.Shelves.numbers is a list, and each caller would get all of \
-                it: write replicate: true beside subresponse_field if that is right";
-    assert!(faults.contains(told), "{faults}");
-    own(", replicate: true").unwrap_or_else(|faults| panic!("{faults}"));
+            "subresponse_field: results, match: position",
+            "shelves",
+        ),
+    ] {
+        let asked = |more| {
+            let keys = format!("batched_field: orders, read: true, reply: {{{more} {reply}}}");
+            let policy = shop(method, &keys).unwrap_or_else(|faults| panic!("{faults}"));
+            let gaps = policy.gaps(&policy.methods[0].path).iter();
+            Vec::from_iter(gaps.map(|gap| gap.fields[0].to_string())).join(", ")
+        };
+        assert_eq!(asked(""), unnamed);
+        assert_eq!(asked("replicate: true,"), "");
+    }
 }
 
 #[test]
@@ -308,45 +302,15 @@ fn what_is_said_of_a_whole_batch_is_named() {
     // Fields that no caller gets are named, because they may say which entries failed.
     let parts = ", call: shop.Orders/PlaceAll, reply: {subresponse_field: receipts, \
                  fill: {stamp: stamp}, require: [{field: done, is: true}]}";
-    assert!(told("Place", parts).contains("shelf, text: no caller gets this;"));
+    assert!(told("Place", parts).contains("No caller gets shelf. What is it?"));
     // A request's other lists are named too, because they may hold one value per entry.
-    let notes = "notes is a list and is written once for the whole batch; if it has a value for \
-                 each entry, add unbatchable_if: [{field: notes, is: present}]";
+    let notes = "Calls that set notes stay unbatched";
     let (replicate, rule) = (
         ", reply: replicate",
         "unbatchable_if: [{field: notes, is: present}]",
     );
     assert!(told("PlaceAll", replicate).contains(notes));
     assert!(!told("PlaceAll", &format!("{replicate}, {rule}")).contains(notes));
-}
-
-#[test]
-fn what_a_part_has_beside_the_callers_reply_is_named_unless_ferry_reads_it() {
-    let told = |status: &str| {
-        let policy = shop("Place", &format!("{PLACE}{status}}}"));
-        describe(&policy.unwrap_or_else(|faults| panic!("{faults}")))
-    };
-    let unread = "text, results[].stamp, results[].many: no caller gets this;";
-    assert!(
-        told("").contains(unread),
-        "a status is read without being named"
-    );
-    assert!(told(", status_field: status").contains(unread));
-}
-
-#[test]
-fn a_field_that_names_a_single_call_is_named_with_the_rule_that_keeps_copies_apart() {
-    let folder = tempfile::tempdir().expect("a temporary directory can be made");
-    let named = "string shop = 2; optional string idempotency_key = 3;";
-    let proto = PROTO.replace("string shop = 2;", named);
-    fs::write(folder.path().join("shop.proto"), proto).expect("it is writable");
-    let told = |keys: &str| {
-        let policy = load_shop(&folder, "Count", &format!("batched_field: orders{keys}"));
-        describe(&policy.unwrap_or_else(|faults| panic!("{faults}")))
-    };
-    let rule = "unbatchable_if: [{field: idempotency_key, is: present}]";
-    assert!(told("").contains(&format!("both would be applied: add {rule}")));
-    assert!(!told(&format!(", {rule}")).contains("a single call"));
 }
 
 #[test]
@@ -364,7 +328,6 @@ fn forms_that_do_not_fit_are_faults_in_words() {
         ("Place", "call: shop.Orders/PlaceAll, batched_field: lines, wrap: ordr".into(), "wrap: ordr: shop.Line has no such field; did you mean order?"),
         ("Place", "call: shop.Orders/PlaceAll, batched_field: lines, wrap: to".into(), "wrap: to: must be one shop.Order"),
         ("Place", "call: shop.Orders/PlaceAll, batched_field: lines, wrap: many".into(), "wrap: many: must be one shop.Order"),
-        ("Place", "call: shop.Orders/PlaceAll, batched_field: lines, wrap: order".into(), "PlaceAll answers shop.Receipts, and callers of Place get shop.Receipt: name the field of its parts with reply.subresponse_field"),
         ("Place", "call: shop.Orders/PlaceAll, batched_field: lines, wrap: order, reply: {subresponse_field: result}".into(), "reply.subresponse_field: result: shop.Receipts has no such field; did you mean results?"),
         ("Place", "call: shop.Orders/PlaceAll, batched_field: lines, wrap: order, reply: {subresponse_field: stamp}".into(), "subresponse_field: stamp: must be a repeated message"),
         ("Place", "call: shop.Orders/PlaceAll, batched_field: lines, wrap: order, reply: {subresponse_field: results}".into(), "a part is shop.Result, and callers of Place get shop.Receipt: name the field that holds it with unwrap"),

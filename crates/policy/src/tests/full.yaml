@@ -64,6 +64,7 @@ methods:
       fill: {header: header}
       lacks: []
       drop: []
+      shared: []
       require: [{field: succeeded, is: true, else: INTERNAL}]
       max_bytes: 32MiB
     on_error:
@@ -81,6 +82,7 @@ methods:
   - selector: meta.service.mqtt.MqttService/CreateSession
     batched_field: sessions
     lift: {from: OldCreateSession, fields: {client_id: client_id, session: session}}
+    apart_by: [client_id]
     reply: replicate
   - selector: build.bazel.remote.execution.v2.ContentAddressableStorage/BatchReadBlobs
     read: true
@@ -100,8 +102,12 @@ methods:
       values: [{field: fields_data.vectors.binary_vector, width: fields_data.vectors.dim, bits: 1}]
     reply:
       columns: {count: [insert_cnt], values: [{field: IDs.int_id.data}], indexes: [succ_index]}
-      errors: [{field: status, code: [code], message: reason, bisect: true}]
+      errors: [{field: status, code: [code], message: reason, ok: [0], bisect: true}]
+      replicate: true
+    apart_by: []
     on_error: {atomic: true}
   - selector: inference.GRPCInferenceService/ModelInfer
     batched_field: inputs
     tensors: kserve
+    models: [resnet]
+    apart_by: []

@@ -1,7 +1,5 @@
 //! Tests when a batch method's rule inherits bisection from a single method's rule that calls it.
 
-use tonic::Code;
-
 use super::value_keys::policy_of;
 use crate::{describe::warnings, sections::Policy};
 
@@ -17,7 +15,7 @@ fn both(option: &str, of_single: &str, of_batch: &str) -> Policy {
          message None {{}} message Row {{ string name = 1; int64 lease = 2; bool allow_partial = 3; }}
          message Rows {{ repeated Row rows = 1; {option} }}"
     );
-    let batch = format!("selector: s.S/PutAll, batched_field: rows, {of_batch}");
+    let batch = format!("selector: s.S/PutAll, batched_field: rows, apart_by: [], {of_batch}");
     let single =
         format!("selector: s.S/Put, call: s.S/PutAll, batched_field: rows, {BISECTS}, {of_single}");
     policy_of(&proto, &[&batch, &single]).unwrap()
@@ -27,14 +25,11 @@ fn both(option: &str, of_single: &str, of_batch: &str) -> Policy {
 fn bisection_is_inherited_and_shown() {
     let policy = both("", "", "");
     let batch = &policy.methods[0];
-    assert_eq!(batch.on_error.bisect, [Code::InvalidArgument]);
+    assert_eq!(batch.on_error.bisect, crate::ENTRY_STATUSES);
     assert_eq!(batch.on_error.retry, None);
     assert_eq!(warnings(&policy), [""; 0]);
     let plan = format!("{:?}", crate::plan(&policy, batch));
-    assert!(
-        plan.contains("INVALID_ARGUMENT (inherited from s.S/Put)"),
-        "{plan}"
-    );
+    assert!(plan.contains("ABORTED (inherited from s.S/Put)"), "{plan}");
 }
 
 #[test]

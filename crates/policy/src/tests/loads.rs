@@ -93,7 +93,7 @@ fn every_write_that_a_node_takes_batches_before_it_and_is_held_to_its_bounds() {
 #[test]
 fn the_shipped_policies_say_what_the_defaults_are() {
     let least = "version: 2\nupstream: {endpoints: [http://127.0.0.1:1228]}\nmethods:\n  \
-                 - {selector: meta.service.mqtt.MqttService/CreateSession, batched_field: sessions}\n";
+                 - {selector: meta.service.mqtt.MqttService/CreateSession, batched_field: sessions, apart_by: []}\n";
     let default = load(least).expect("everything else has a default");
     let remote = load(ROBUSTMQ).expect("the shipped policy is sound");
     // RobustMQ's clients wait for 5 s.
@@ -104,7 +104,7 @@ fn the_shipped_policies_say_what_the_defaults_are() {
         assert_eq!(written.upstream.limit, default.upstream.limit);
         assert_eq!(
             written.upstream.batch_timeout,
-            default.upstream.batch_timeout
+            Some(Duration::from_secs(10))
         );
         assert_eq!(written.shed.answer.pushback, default.shed.answer.pushback);
         assert_eq!(written.metadata.identity(), default.metadata.identity());

@@ -2,7 +2,6 @@
 //! helpers that load it.
 
 mod batches;
-mod clues;
 mod composite_keys;
 mod conditions;
 mod editions;
@@ -10,11 +9,12 @@ mod envelopes;
 mod faults;
 mod field_roles;
 mod forms;
-mod guessed_errors;
+mod gaps;
 mod hostile;
 mod inherited;
 mod legacy;
 mod loads;
+mod matching;
 mod no_failure;
 mod numbers;
 mod old_replies;

@@ -1,12 +1,10 @@
 //! Tests the settings that declare which reply fields report failures, such as `no_failure`,
-//! `errors` and `counts`. Also tests the warning about a write's reply field that neither ferry nor
-//! a caller reads.
+//! `errors` and `counts`.
 
 use super::{
     batches::{Answer, Batched},
     field_roles::policy,
 };
-use crate::warnings;
 
 const CALLS: [&str; 2] = ["id: 'a'", "id: 'b'"];
 const PARTS: &str = "subresponse_field: results, match: position, unwrap: row";
@@ -69,20 +67,11 @@ fn a_listed_field_fails_no_call() {
             ["", "", "status {code: 3}"],
         ),
     ] {
-        let guessing = rule(in_part, in_reply, "").unwrap();
-        assert!(!successes(&guessing, values)[0], "{listed}");
+        let unnamed = rule(in_part, in_reply, "").unwrap();
+        assert!(!successes(&unnamed, values)[0], "{listed}");
         let told = rule(in_part, in_reply, &format!("no_failure: [{listed}]")).unwrap();
         assert_eq!(successes(&told, values), [true, true], "{listed}");
-        assert!(
-            !told
-                .method
-                .plan
-                .shape()
-                .warnings
-                .concat()
-                .contains("no_failure"),
-            "{listed}"
-        );
+        assert!(!told.warnings.concat().contains("no_failure"), "{listed}");
     }
 }
 
@@ -108,9 +97,9 @@ fn a_listed_field_of_a_copied_reply_is_neither_checked_nor_refused() {
         "no_failure: [saved, zone]",
     )
     .unwrap();
-    let known = &policy.methods[0].plan.shape().known;
-    assert!(known.counts.is_empty());
-    assert_eq!(known.dropped, [2, 3]);
+    let shape = policy.methods[0].plan.shape();
+    assert!(shape.tallies.is_empty());
+    assert_eq!(shape.removed, [[2], [3]]);
 }
 
 #[test]
@@ -138,7 +127,7 @@ fn any_field_of_a_part_can_be_a_further_status() {
             [false, true],
             "{field}"
         );
-        assert_eq!(rule.method.plan.shape().warnings, [""; 0], "{field}");
+        assert_eq!(rule.warnings, [""; 0], "{field}");
     }
 }
 
@@ -187,66 +176,9 @@ fn contradicting_or_misplaced_settings_are_named() {
         assert!(error.contains(expected), "{error}");
     }
     let rule = rule("int32 size = 2;", "", "no_failure: [results.siz]").unwrap();
-    let warnings = rule.method.plan.shape().warnings.concat();
-    assert!(
-        warnings.contains("did you mean size") && warnings.contains("no caller gets results.size"),
-        "{warnings}"
-    );
-}
-
-#[test]
-fn check_warns_of_a_writes_field_that_nobody_reads() {
-    let parts = "repeated Part results = 1;";
-    let header = "message Header { bool f1 = 1; int64 f2 = 2; } Header header = 2;";
-    for (in_reply, in_part, keys, overlooked) in [
-        (parts, "bool booked = 2;", PARTS, Some("results.booked")),
-        (parts, "google.rpc.Status f2 = 2;", PARTS, None),
-        (
-            parts,
-            "string id = 2;",
-            "subresponse_field: results, unwrap: row, match: {key: {id: id}}",
-            None,
-        ),
-        (
-            parts,
-            "int32 code = 2; bool held = 3;",
-            &format!("{PARTS}, status_field: ., status: {{code: code}}"),
-            Some("results.held"),
-        ),
-        (
-            &format!("{parts} google.protobuf.Timestamp at = 2;"),
-            "",
-            PARTS,
-            None,
-        ),
-        (&format!("{parts} {header}"), "", PARTS, Some("header")),
-        (
-            &format!("{parts} {header}"),
-            "",
-            &format!("{PARTS}, no_failure: [header.f2]"),
-            Some("header.f1"),
-        ),
-        ("string id = 1; uint64 offset = 2;", "", "", Some("offset")),
-        (
-            "string id = 1; uint64 offset = 2;",
-            "",
-            "drop: [offset]",
-            None,
-        ),
-    ] {
-        let policy = policy(in_reply, &format!("Row row = 1; {in_part}"), keys).unwrap();
-        let all = warnings(&policy);
-        let named = all.iter().find_map(|warning| {
-            Some(
-                warning
-                    .split_once("no caller gets ")?
-                    .1
-                    .split_once(", so")?
-                    .0,
-            )
-        });
-        assert_eq!(named, overlooked, "{in_reply} {in_part}");
-    }
+    assert_eq!(rule.gaps[0].fields[0].to_string(), "results.size");
+    let warnings = rule.warnings.concat();
+    assert!(warnings.contains("did you mean size"), "{warnings}");
 }
 
 #[test]
@@ -358,16 +290,6 @@ fn a_count_must_be_a_single_integer_with_a_known_meaning() {
             .err()
             .unwrap();
         assert!(fault.contains(expected), "{fault}");
-    }
-}
-
-#[test]
-fn an_enforced_rule_whose_entries_are_not_independent_gets_a_warning() {
-    for (promise, is_warned) in [("false", true), ("true", false)] {
-        let keys = format!("status_field: status, independent: {promise}");
-        let rule = rule("Status status = 2;", "", &keys).unwrap();
-        let mut all = rule.method.plan.shape().warnings.iter();
-        assert_eq!(all.any(|it| it.contains("reply.independent")), is_warned);
     }
 }
 

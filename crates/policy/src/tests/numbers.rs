@@ -54,7 +54,7 @@ proptest! {
     #[test]
     fn lists_of_numbers_join(lists in vec(btree_set(id(), 1..5), 2..6), by_key: bool) {
         let keys = match by_key {
-            true => "Absent, read: true, reply: {subresponse_field: ids, match: {key: {.: .}}}",
+            true => "Absent, read: true, reply: {subresponse_field: ids, match: {key: {.: .}}, missing: empty}",
             false => "GetAll, reply: {subresponse_field: counts}",
         };
         let batched = Batched::of(&format!("selector: store.Counts/{keys}, batched_field: ids, call_id: request_id"));

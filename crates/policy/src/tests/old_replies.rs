@@ -86,38 +86,42 @@ fn a_part_may_have_any_type() {
 #[test]
 fn a_failed_entry_fails_only_an_old_call() {
     let failed = "results {status {code: 6}}";
-    for status in ["", "status_field: status"] {
-        let rule = rule(BOTH, LIFT, &format!("{BY_POSITION}, {status}")).unwrap();
-        let answers = rule.split(&["id: 'a'", "ids: 'b'"], &failed.repeat(2));
-        assert_eq!(answers, [Answer::Status(6), rule.reply(failed)]);
-    }
+    let rule = rule(
+        BOTH,
+        LIFT,
+        &format!("{BY_POSITION}, status_field: status, status: {{ok: [0]}}"),
+    )
+    .unwrap();
+    let answers = rule.split(&["id: 'a'", "ids: 'b'"], &failed.repeat(2));
+    assert_eq!(answers, [Answer::Status(6), rule.reply(failed)]);
 }
 
 #[test]
-fn a_refused_write_fails_an_old_call() {
-    for (fields, keys, done, refused) in [
-        ("bool applied = 2;", "", "applied: true", ""),
+fn a_field_that_may_refuse_an_old_write_must_be_named() {
+    for (fields, keys, name) in [
+        ("Status status = 2;", "", "status"),
+        ("bool applied = 2;", "", "applied"),
+        ("string outcome = 2;", "", "outcome"),
         (
             "enum State { NEW = 0; REJECTED = 1; } State state = 2;",
             "",
-            "",
-            "state: REJECTED",
+            "state",
         ),
         (
             "bool success = 2; int32 status_code = 3;",
             "status_field: status_code",
-            "success: true",
-            "",
+            "success",
         ),
     ] {
         let reply = format!(
             "message Own {{ string id = 1; {fields} }} Own result = 1; repeated Own results = 2;"
         );
-        let rule = rule(&reply, LIFT, &format!("{BY_POSITION}, {keys}")).unwrap();
-        let parts = format!("results {{id: 'a' {done}}} results {{id: 'b' {refused}}}");
-        let own = rule.reply(&format!("result {{id: 'a' {done}}}"));
-        let expected = [own, Answer::Status(2)];
-        assert_eq!(rule.split(&OLD, &parts), expected, "{fields}");
+        let mut gaps = rule(&reply, LIFT, &format!("{BY_POSITION}, {keys}"))
+            .unwrap()
+            .gaps;
+        gaps.retain(|gap| gap.kind == crate::GapKind::FailureInPart);
+        let asked = Vec::from_iter(gaps.iter().map(|gap| gap.fields[0].to_string()));
+        assert_eq!(asked, [format!("results.{name}")]);
     }
 }
 
@@ -154,10 +158,8 @@ fn a_listed_status_ends_an_old_call() {
 #[test]
 fn an_absent_part_is_no_success() {
     for reply in ["results {id: 'b'}", "results {} results {id: 'b'}"] {
-        for keys in [BY_KEY, "legacy: result"] {
-            let answers = rule(BOTH, LIFT, keys).unwrap().split(&OLD, reply);
-            assert_eq!(answers[0], Answer::Unmatched, "{keys}: {reply}");
-        }
+        let answers = rule(BOTH, LIFT, BY_KEY).unwrap().split(&OLD, reply);
+        assert_eq!(answers[0], Answer::Unmatched, "{reply}");
         let lenient = rule(BOTH, LIFT, &format!("{BY_KEY}, missing: empty")).unwrap();
         assert_eq!(lenient.split(&OLD, reply)[0], lenient.reply(""));
     }
@@ -186,15 +188,9 @@ fn a_part_with_only_an_empty_record_is_a_placeholder() {
     let reply = "results {item {}} results {item {id: 'b'}}";
     for (read, expected) in [(true, Answer::Alone), (false, Answer::Unmatched)] {
         let keys = format!("{LIFT}, read: {read}");
-        for matching in [
-            "legacy: result",
-            "legacy: result, match: {key: {.: item.id}}",
-        ] {
-            let rule = rule(fields, &keys, matching).unwrap();
-            let answers = rule.split(&OLD, reply);
-            assert_eq!(answers[0], expected, "{matching}");
-            assert_eq!(answers[1], rule.reply("result {item {id: 'b'}}"));
-        }
+        let rule = rule(fields, &keys, "legacy: result, match: {key: {.: item.id}}").unwrap();
+        let answers = rule.split(&OLD, reply);
+        assert_eq!(answers, [expected, rule.reply("result {item {id: 'b'}}")]);
     }
 }
 
@@ -251,7 +247,7 @@ fn an_unmapped_old_reply_is_named() {
         .unwrap();
         let rules = rule.method.plan.shape();
         assert_eq!(rules.old_reply, expected);
-        assert!(rules.warnings.concat().contains(advice), "{field}");
+        assert!(rule.warnings.concat().contains(advice), "{field}");
     }
 }
 
@@ -270,7 +266,7 @@ fn a_deprecated_field_warns_only_if_a_part_has_its_like() {
     ] {
         let reply = format!("{fields} [deprecated = true]; repeated Part results = 2;");
         let rule = rule(&reply, LIFT, &format!("match: position, {keys}")).unwrap();
-        let warnings = rule.method.plan.shape().warnings.concat();
+        let warnings = rule.warnings.concat();
         assert_eq!(warnings.contains("old clients"), warns, "{fields}");
     }
 }

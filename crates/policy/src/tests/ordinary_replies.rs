@@ -2,6 +2,7 @@
 //! failures, and a Raft log index. Also tests the advice for a field that callers would lose.
 
 use super::batches::{Answer, Batched};
+use crate::GapKind;
 
 const CALLS: [&str; 2] = ["id: 'a'", "id: 'b'"];
 
@@ -56,7 +57,7 @@ fn a_written_code_of_zero_is_success() {
 fn an_error_text_needs_no_code() {
     let fields = "message Result { int32 code = 1; string error_message = 2; Row row = 3; } \
                   repeated Result results = 1;";
-    let reply = "results {row {id: 'a'} error_message: 'OK'} \
+    let reply = "results {row {id: 'a'}} \
                  results {row {id: 'b'} error_message: 'database is locked'}";
     for (status, reads_text) in [
         ("error_message, status: {code: [code], else: same}", true),
@@ -96,7 +97,7 @@ fn a_listed_failure_fails_an_old_client() {
             "service S {{ rpc Put(Keys) returns (Reply); }}
              message Key {{ string id = 1; }} message Old {{ string id = 1; }}
              message Keys {{ repeated Key keys = 2; }}
-             enum Reason {{ OVER_QUOTA = 0; STALE = 1; }} enum Done {{ APPLIED = 0; HELD = 1; }}
+             enum Reason {{ OVER_QUOTA = 0; STALE = 1; }}
              message Part {{ string id = 1; {kind} reason = 2; }}
              message Reply {{ repeated Part {list} = 1; }}"
         );
@@ -107,41 +108,21 @@ fn a_listed_failure_fails_an_old_client() {
         let rule = Batched::of_proto(&proto, &keys).unwrap();
         let old_calls = [b"\x0a\x01a", b"\x0a\x01b"].map(|call| &call[..]);
         let answers = rule.split_encoded(&old_calls, &format!("{list} {{id: 'b'}}"));
-        let warns = rule
-            .method
-            .plan
-            .shape()
-            .warnings
-            .concat()
-            .contains("missing: INTERNAL");
-        (
-            answers
-                .iter()
-                .map(|it| matches!(it, Answer::Reply(_)))
-                .collect::<Vec<_>>(),
-            warns,
-        )
+        assert!(rule.gaps.iter().any(|gap| gap.kind == GapKind::Missing));
+        Vec::from_iter(answers.iter().map(|it| matches!(it, Answer::Reply(_))))
     };
     for list in ["failures", "skipped", "skipped_results"] {
-        for kind in ["Reason", "int32"] {
-            assert_eq!(
-                rule(kind, list, ""),
-                (vec![true, false], list != "failures"),
-                "{list}"
-            );
-            let mapped = "codes: {0: RESOURCE_EXHAUSTED}, else: same";
-            assert_eq!(
-                rule(kind, list, mapped),
-                (vec![true, false], false),
-                "{list}"
-            );
+        for kind in ["Reason", "int32", "bool"] {
+            for status in ["", "codes: {0: RESOURCE_EXHAUSTED}, else: same", "ok: []"] {
+                assert_eq!(
+                    rule(kind, list, status),
+                    [true, false],
+                    "{list} {kind} {status}"
+                );
+            }
         }
     }
-    for (kind, status) in [("int32", "ok: [0]"), ("int32", "else: same"), ("Done", "")] {
-        assert_eq!(rule(kind, "skipped", status).0, [true, true], "{status}");
-    }
-    // A `bool` code is false in the listed part, so that call fails.
-    assert_eq!(rule("bool", "skipped", "").0, [true, false]);
+    assert_eq!(rule("int32", "skipped", "ok: [0]"), [true, true]);
 }
 
 #[test]
@@ -152,27 +133,23 @@ fn a_converted_rule_must_say_whether_its_list_has_every_entry() {
          enum Reason { REASON_UNSPECIFIED = 0; OVER_QUOTA = 1; }
          message Part { string id = 1; Reason reason = 2; int32 number = 3; }
          message Reply { repeated Part results = 1; }";
-    let warnings = |reply: &str| {
+    let asks = |reply: &str| {
         let keys = format!(
             "selector: t.S/Put, batched_field: keys, lift: {{from: Old, fields: {{id: id}}}}, \
              reply: {{subresponse_field: results, status_field: ., {reply}}}"
         );
         let rule = Batched::of_proto(proto, &keys).unwrap();
-        rule.method.plan.shape().warnings.concat()
+        rule.gaps.iter().any(|gap| gap.kind == GapKind::Missing)
     };
     for status in ["code: reason", "code: number", "code: number, ok: [0]"] {
         let by_key = format!("status: {{{status}}}, match: {{key: {{id: id}}}}");
-        let text = warnings(&by_key);
-        assert!(
-            text.contains("missing: empty") && !text.contains("ok: [0]"),
-            "{text}"
-        );
+        assert!(asks(&by_key), "{by_key}");
         for clear in [
             format!("{by_key}, missing: INTERNAL"),
             format!("{by_key}, missing: empty"),
             format!("status: {{{status}}}, match: position"),
         ] {
-            assert!(!warnings(&clear).contains("missing"), "{clear}");
+            assert!(!asks(&clear), "{clear}");
         }
     }
 }
@@ -295,35 +272,20 @@ fn a_read_may_list_only_its_failures() {
 }
 
 #[test]
-fn a_logs_index_leaves_an_absence_certain() {
-    let absent = |kind: &str, name: &str, value: &str| {
-        let keys = "read: true, reply: {subresponse_field: rows, match: {key: {id: id}}, missing: NOT_FOUND}";
-        let rule = rule(&format!("repeated Row rows = 1; {kind} {name} = 2;"), keys).unwrap();
-        rule.split(&CALLS, &format!("rows {{id: 'a'}} {name}: {value}"))
-            .remove(1)
-    };
-    for name in [
-        "applied_index",
-        "commitIndex",
-        "last_log_index",
-        "raft_applied_index",
+fn only_a_sign_of_more_parts_puts_an_absence_in_doubt() {
+    for (name, expected) in [
+        ("applied_index", Answer::Status(5)),
+        ("resume_index", Answer::Unmatched),
+        ("next_log_index", Answer::Unmatched),
     ] {
-        assert_eq!(absent("uint64", name, "7"), Answer::Status(5), "{name}");
+        let keys = format!(
+            "read: true, reply: {{subresponse_field: rows, match: {{key: {{id: id}}}}, \
+             missing: NOT_FOUND, no_failure: [{name}]}}"
+        );
+        let rule = rule(&format!("repeated Row rows = 1; uint64 {name} = 2;"), &keys).unwrap();
+        let answers = rule.split(&CALLS, &format!("rows {{id: 'a'}} {name}: 7"));
+        assert_eq!(answers[1], expected, "{name}");
     }
-    for name in [
-        "resume_index",
-        "resume_log_index",
-        "next_log_index",
-        "last_index",
-        "index",
-    ] {
-        assert_eq!(absent("uint64", name, "7"), Answer::Unmatched, "{name}");
-    }
-    assert_eq!(absent("string", "log_index", "'7'"), Answer::Unmatched);
-    assert_eq!(
-        absent("repeated uint64", "log_index", "[7]"),
-        Answer::Unmatched
-    );
 }
 
 #[test]

@@ -63,7 +63,8 @@ fn shop(method: &str, keys: &str) -> Result<Policy, String> {
         "version: 2\nupstream: {{endpoints: [http://127.0.0.1:1]}}\ndescriptors: [shop.proto]\n\
          methods:\n- {{selector: shop.Orders/{method}, {keys}}}\n"
     );
-    Policy::load(&yaml, &folder.path().join("policy.yaml")).map_err(|faults| faults.to_string())
+    super::batches::load_draft(&yaml, &folder.path().join("policy.yaml"))
+        .map_err(|faults| faults.to_string())
 }
 
 const PUT: &str = "call: shop.Orders/PutAll, batched_field: pairs";
@@ -110,7 +111,7 @@ fn a_plan_says_what_is_shared_lifted_and_left_empty() {
             check,
             &[
                 "each caller gets its own pairs[].item, by position; if it has no checked_at, it gets the reply's checked_at; if a part has a status of its own, its caller alone gets that status; callers do not get why; at most",
-                "  unread     pairs[].request: no caller gets this;",
+                "  to enforce No caller gets pairs.request. What is it?",
             ],
         ),
         (
@@ -167,7 +168,6 @@ fn what_cannot_share_a_batch_is_refused_with_what_can_be_done() {
         ("Write", "call: shop.Orders/Write, batched_field: many".into(), "call: shop.Orders/Write: is the method that clients call; leave call out"),
         ("Check", check("reply: {subresponse_field: pairs}"), "a part is shop.Checked, and callers of Check get shop.CheckResponse: name the field that holds it with unwrap"),
         ("Check", check("reply: {subresponse_field: pairs, unwrap: request}"), "CheckResponse has no such field as shop.Check.resource; unwrap must name a message whose fields callers know"),
-        ("Ping", "call: shop.Orders/PingAll, batched_field: pairs, lift: {fields: {key: key}}".into(), "callers of Ping get shop.Empty: it has no part for each entry; to be copied"),
     ];
     for (method, keys, words) in cases {
         let faults = shop(method, &keys).expect_err(words);

@@ -54,7 +54,7 @@ fn store(
         "version: 2\nupstream: {{endpoints: [http://127.0.0.1:1]}}\ndescriptors: [store.proto]\n\
          methods:\n- {{selector: store.Store/{method}, {keys}}}\n"
     );
-    let policy = Policy::load(&yaml, &folder.path().join("policy.yaml"));
+    let policy = super::batches::load_draft(&yaml, &folder.path().join("policy.yaml"));
     let set = protox::compile(["store.proto"], [folder.path()]).expect("it compiles");
     let pool = DescriptorPool::from_file_descriptor_set(set).expect("it is whole");
     (policy.map_err(|faults| faults.to_string()), pool)

@@ -12,7 +12,8 @@ use prometheus::{IntCounterVec, IntGauge, Opts};
 use prost::Message as _;
 
 use crate::{
-    AddressOverrides, ReloadCause, ReloadablePolicy, Source, Vantage, states, summary, warnings,
+    AddressOverrides, Mode, ReloadCause, ReloadablePolicy, Source, Vantage, states, summary,
+    warnings,
 };
 
 const PROTO: &str = "syntax = 'proto3'; package t;
@@ -33,8 +34,8 @@ upstream: 127.0.0.1:1
 descriptors: reflection
 methods:
   - {selector: t.S/Get, call: t.S/GetAll, batched_field: keys, read: true,
-     reply: {subresponse_field: parts, match: {key: {id: id}}}}
-  - {selector: t.S/Save, batched_field: keys, lift: {from: OldSave, fields: {name: id}}}
+     reply: {subresponse_field: parts, match: {key: {id: id}}, lacks: [host]}}
+  - {selector: t.S/Save, batched_field: keys, apart_by: [], lift: {from: OldSave, fields: {name: id}}}
 ";
 const GET: &str = "/t.S/Get";
 const SAVE: &str = "/t.S/Save";
@@ -51,7 +52,7 @@ const LEASES: Edit = [
 ];
 const RENAME: Edit = ["Part parts", "Part results"];
 const NO_BATCH_METHOD: Edit = ["rpc GetAll", "rpc Other"];
-const ACCEPT_HOST: Edit = ["reply: {", "reply: {lacks: [host], "];
+const HARMLESS_EDIT: Edit = ["read: true", "read: true, priority: 1"];
 const SUCCESS: Edit = ["message Part {", "message Part { bool success = 8;"];
 
 /// An upstream address, and the id of a connection to it.
@@ -148,13 +149,13 @@ impl Proxy {
 }
 
 #[tokio::test]
-async fn only_the_refuted_rule_stops_and_it_still_lifts() {
+async fn only_the_incomplete_rule_stops_and_it_still_lifts() {
     let running = Proxy::start(&[], &[]).await;
     running.reads(&[LEASES]).await;
     for proxy in [running, Proxy::start(&[], &[LEASES]).await] {
         assert!(proxy.accepts(&[]).await);
         assert_eq!(proxy.stopped(), [SAVE]);
-        assert!(proxy.says("t.Saved.leases is a list"));
+        assert!(proxy.says("shared: [leases]"));
         assert!(proxy.live.policy().methods[1].plan.lift().is_some());
     }
 }
@@ -178,33 +179,26 @@ async fn a_rule_without_a_plan_keeps_its_limit() {
 #[tokio::test]
 async fn a_new_reply_field_stops_a_rule_until_it_is_filled_or_accepted() {
     for cure in [
-        "reply: {fill: {zone: zone}, ",
-        "reply: {lacks: [host, zone], ",
+        "lacks: [host], fill: {zone: zone}",
+        "lacks: [host, zone], drop: [zone]",
     ] {
         let proxy = Proxy::start(&[], &[]).await;
         assert!(proxy.stopped().is_empty());
         proxy
             .keeps_reading(&[OWN_ZONE, BATCH_ZONE], &[("a", 1)])
             .await;
-        assert!(
-            proxy
-                .accepts(&[["read: true", "read: true, priority: 1"]])
-                .await
-        );
+        assert!(proxy.accepts(&[HARMLESS_EDIT]).await);
         assert_eq!(proxy.live.policy().stop(GET).unwrap().fields, ["zone"]);
         assert!(proxy.says("lacks: [host, zone]"));
-        assert!(proxy.accepts(&[["reply: {", cure]]).await);
+        assert!(proxy.accepts(&[["lacks: [host]", cure]]).await);
         assert!(proxy.stopped().is_empty(), "{cure}");
     }
 }
 
 #[tokio::test]
 async fn the_accepted_fields_outlive_a_restart() {
-    assert!(Proxy::start(&[ACCEPT_HOST], &[]).await.stopped().is_empty());
-    assert_eq!(
-        Proxy::start(&[ACCEPT_HOST], &[OWN_ZONE]).await.stopped(),
-        [GET]
-    );
+    assert!(Proxy::start(&[], &[]).await.stopped().is_empty());
+    assert_eq!(Proxy::start(&[], &[OWN_ZONE]).await.stopped(), [GET]);
 }
 
 #[tokio::test]
@@ -215,7 +209,7 @@ async fn a_rename_stops_no_running_rule_and_hides_no_other_change() {
         ["string host", "string node"],
         ["string name", "string key"],
     ] {
-        let proxy = Proxy::start(&[ACCEPT_HOST], &[]).await;
+        let proxy = Proxy::start(&[], &[]).await;
         proxy.reads(&[rename]).await;
         assert!(proxy.accepts(&[]).await);
         assert!(proxy.stopped().is_empty(), "{rename:?}");
@@ -245,17 +239,13 @@ async fn an_old_replica_ends_no_stop_but_a_rollback_does() {
 #[tokio::test]
 async fn a_mistake_in_the_file_neither_stops_a_rule_nor_keeps_one_merging() {
     let proxy = Proxy::start(&[], &[]).await;
-    assert!(
-        !proxy
-            .accepts(&[["reply: {", "reply: {lacks: [hots], "]])
-            .await
-    );
+    assert!(!proxy.accepts(&[["[host]", "[hots]"]]).await);
     assert!(!proxy.accepts(&[["field: parts", "field: prats"]]).await);
     assert!(proxy.stopped().is_empty());
     proxy.reads(&[LEASES]).await;
     assert_eq!(proxy.stopped(), [SAVE]);
     assert!(proxy.live.refusal()[0].contains("prats"));
-    assert!(proxy.accepts(&[ACCEPT_HOST]).await);
+    assert!(proxy.accepts(&[HARMLESS_EDIT]).await);
     assert_eq!(proxy.stopped(), [SAVE]);
 }
 
@@ -270,14 +260,15 @@ async fn incomplete_or_broken_descriptors_stop_nothing() {
 }
 
 #[test]
-fn check_names_lost_fields_and_warns_only_of_a_stop() {
+fn check_names_lost_fields_and_warns_of_a_stop() {
     let source = Source::new("policy.yaml".into(), AddressOverrides::default());
     let source = source.with_reflected(Some(descriptor_set(&[OWN_ZONE])));
     let policy = source.load(POLICY).unwrap();
-    assert!(summary(&policy).contains("do not get host, zone"));
-    assert!(!warnings(&policy).concat().contains("zone"));
-    let policy = source.load(&edited(POLICY, &[ACCEPT_HOST])).unwrap();
     assert!(warnings(&policy).concat().contains("cannot supply zone"));
+    let policy = source
+        .load(&POLICY.replace("[host]", "[host, zone]"))
+        .unwrap();
+    assert!(summary(&policy).contains("do not get host, zone"));
 }
 
 #[tokio::test]
@@ -326,7 +317,7 @@ async fn a_release_with_fewer_fields_makes_the_plan_if_it_has_a_new_one() {
 }
 
 #[tokio::test]
-async fn releases_that_show_failures_differently_stop_a_rule_until_one_is_gone() {
+async fn a_release_with_an_unnamed_field_stops_a_rule_until_it_is_gone() {
     for status in [
         SUCCESS,
         ["message Part {", "message Part { string error = 8;"],
@@ -339,11 +330,13 @@ async fn releases_that_show_failures_differently_stop_a_rule_until_one_is_gone()
         for [first, second] in [[&[][..], &[status]], [&[status], &[]]] {
             let proxy = Proxy::start(&[], first).await;
             proxy.reads_on(second, &[("b", 1), FIRST]).await;
-            assert!(proxy.accepts(&[ACCEPT_HOST]).await);
+            assert!(proxy.accepts(&[HARMLESS_EDIT]).await);
             assert_eq!(proxy.stopped(), [GET], "{status:?}");
-            assert!(proxy.says("disagree on what shows a failure"));
+            assert!(proxy.says("the rule is incomplete"));
             assert!(proxy.live.refusal().is_empty());
-            proxy.keeps_reading(first, &[("b", 2), FIRST]).await;
+            for _ in 0..3 {
+                proxy.keeps_reading(&[], &[("b", 2)]).await;
+            }
             assert!(proxy.stopped().is_empty(), "{status:?}");
         }
     }
@@ -359,13 +352,25 @@ async fn a_renamed_status_or_a_further_code_or_text_stops_nothing() {
         "message Part {",
         "enum Code { OK = 0; FAILED = 1; } message Part { Code code = 8;",
     ];
-    for edits in [
-        [SUCCESS, ["bool success", "bool ok"]],
-        [code, ["FAILED = 1;", "FAILED = 1; NOT_FOUND = 2;"]],
-        [status, ["code = 1;", "code = 1; string message = 2;"]],
+    let named = [
+        "reply: {",
+        "reply: {status_field: success, status: {ok: [1]}, ",
+    ];
+    let proxy = Proxy::start(&[named], &[SUCCESS]).await;
+    proxy.reads(&[SUCCESS, ["bool success", "bool ok"]]).await;
+    assert!(proxy.stopped().is_empty());
+    for (named, edits) in [
+        (
+            "reply: {status_field: code, status: {ok: [OK]}, ",
+            [code, ["FAILED = 1;", "FAILED = 1; NOT_FOUND = 2;"]],
+        ),
+        (
+            "reply: {status_field: status, status: {ok: [OK]}, ",
+            [status, ["code = 1;", "code = 1; string message = 2;"]],
+        ),
     ] {
         for [first, second] in [[&edits[..1], &edits], [&edits, &edits[..1]]] {
-            let proxy = Proxy::start(&[], first).await;
+            let proxy = Proxy::start(&[["reply: {", named]], first).await;
             proxy.reads(second).await;
             assert!(proxy.live.expects_release());
             assert!(proxy.stopped().is_empty(), "{second:?}");
@@ -374,19 +379,26 @@ async fn a_renamed_status_or_a_further_code_or_text_stops_nothing() {
 }
 
 #[tokio::test]
-async fn a_further_success_value_stops_nothing() {
+async fn a_further_value_of_a_status_stops_nothing() {
     let values = "enum Outcome { CREATED = 0; UPDATED = 1; FAILED = 2; }";
     let added = ["FAILED = 2;", "FAILED = 2; UNCHANGED = 3;"];
     let leaked = |text: String| &*text.leak();
     for (holder, field, keys) in [
-        ("Part", "Outcome status", ""),
-        ("Part", "Outcome status", "status_field: status, "),
+        (
+            "Part",
+            "Outcome status",
+            "status_field: status, status: {ok: [CREATED]}, ",
+        ),
         (
             "Parts",
             "repeated Outcome statuses",
-            "status_field: statuses, ",
+            "status_field: statuses, status: {ok: [CREATED]}, ",
         ),
-        ("Parts", "Outcome status", "errors: [{field: status}], "),
+        (
+            "Parts",
+            "Outcome status",
+            "errors: [{field: status, ok: [CREATED]}], ",
+        ),
     ] {
         let status = [
             leaked(format!("message {holder} {{")),
@@ -428,16 +440,24 @@ async fn a_value_whose_meaning_changes_stops_a_rule() {
         "message Part {",
         "enum Code { OK = 0; FAILED = 1; } message Part { Code code = 8;",
     ];
-    let proxy = Proxy::start(&[], &[status]).await;
+    let named = [
+        "reply: {",
+        "reply: {status_field: code, status: {ok: [OK]}, ",
+    ];
+    let proxy = Proxy::start(&[named], &[status]).await;
     proxy
-        .reads(&[status, ["FAILED = 1;", "CREATED = 1; FAILED = 2;"]])
+        .reads(&[status, ["OK = 0; FAILED = 1;", "FAILED = 0; OK = 1;"]])
         .await;
     assert_eq!(proxy.stopped(), [GET]);
+    assert!(proxy.says("disagree on what shows a failure"));
 }
 
 #[tokio::test]
 async fn a_release_without_the_named_status_has_its_own_verdict() {
-    let named = ["reply: {", "reply: {status_field: success, "];
+    let named = [
+        "reply: {",
+        "reply: {status_field: success, status: {ok: [1]}, ",
+    ];
     let proxy = Proxy::start(&[named], &[SUCCESS]).await;
     proxy.reads(&[]).await;
     assert_eq!(proxy.stopped(), [GET]);
@@ -463,7 +483,7 @@ async fn what_no_rule_reads_makes_no_release_but_a_new_rule_may_use_it() {
     assert_eq!(proxy.live.recent().len(), 1);
     let rule = [
         "methods:",
-        "methods:\n  - {selector: t.S/Drop, batched_field: keys}",
+        "methods:\n  - {selector: t.S/Drop, batched_field: keys, apart_by: []}",
     ];
     assert!(proxy.accepts(&[rule]).await);
     assert!(proxy.stopped().is_empty());
@@ -515,4 +535,37 @@ async fn a_field_that_the_plan_lacks_goes_with_its_release() {
     assert_eq!(unknown(), 1);
     proxy.keeps_reading(&[BATCH_ZONE], &[("a", 1)]).await;
     assert_eq!(unknown(), 0);
+}
+
+#[tokio::test]
+async fn an_incomplete_rule_can_be_observed_but_not_switched_to_enforce() {
+    let observed = ["apart_by: []", "mode: observe, apart_by: []"];
+    let proxy = Proxy::start(&[observed], &[]).await;
+    proxy.live.switch(&SAVE[1..], Mode::Enforce).await.unwrap();
+    proxy.reads(&[LEASES]).await;
+    assert_eq!(proxy.stopped(), [SAVE]);
+    proxy.live.switch(&SAVE[1..], Mode::Observe).await.unwrap();
+    assert!(proxy.stopped().is_empty());
+    let error = proxy
+        .live
+        .switch(&SAVE[1..], Mode::Enforce)
+        .await
+        .unwrap_err();
+    assert!(error.contains("shared: [leases]"), "{error}");
+}
+
+#[tokio::test]
+async fn an_edit_that_leaves_out_a_line_is_refused() {
+    let proxy = Proxy::start(&[], &[]).await;
+    assert!(!proxy.accepts(&[["apart_by: [], ", ""]]).await);
+    assert!(proxy.live.refusal().concat().contains("apart_by: []"));
+    assert!(proxy.stopped().is_empty());
+}
+
+#[tokio::test]
+async fn a_rule_may_name_a_field_before_its_release() {
+    let proxy = Proxy::start(&[["reply: {", "reply: {drop: [zone], "]], &[]).await;
+    assert!(!warnings(&proxy.live.policy()).concat().contains("zone"));
+    proxy.reads(&[BATCH_ZONE]).await;
+    assert!(proxy.stopped().is_empty());
 }

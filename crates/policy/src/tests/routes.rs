@@ -49,7 +49,7 @@ fn long_waits_need_no_further_setting() {
     ] {
         let policy = load(&format!(
             "version: 2\nupstream: {{endpoints: [http://127.0.0.1:1]}}\n\
-                 methods: [{{selector: {}, batched_field: sessions, {keys}}}]",
+                 methods: [{{selector: {}, batched_field: sessions, apart_by: [], {keys}}}]",
             &CREATE[1..]
         ));
         assert!(policy.is_ok(), "{keys}");

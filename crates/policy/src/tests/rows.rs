@@ -20,7 +20,7 @@ fn shipped(name: &str) -> Batched {
     )
     .read()
     .unwrap();
-    Batched::new(policy.methods[0].clone())
+    Batched::new(&policy)
 }
 
 fn list(message: &DynamicMessage, path: &str) -> Vec<Value> {

@@ -36,7 +36,7 @@ fn load_shop(folder: &Path, descriptors: &str, method: &str, lift: &str) -> Resu
         .replace("DESCRIPTORS", descriptors)
         .replace("METHOD", method)
         .replace("LIFT", lift);
-    Policy::load(&yaml, &folder.join("policy.yaml"))
+    super::batches::load_draft(&yaml, &folder.join("policy.yaml"))
 }
 
 #[test]
@@ -249,7 +249,7 @@ fn a_type_that_two_listed_files_share_is_one_type() {
              descriptors: [orders.proto, baskets.proto]\n\
              methods:\n- {{selector: shop.Orders/Place, call: shop.Baskets/PlaceAll, {form}}}\n"
         );
-        let policy = Policy::load(&yaml, &folder.path().join("policy.yaml"));
+        let policy = super::batches::load_draft(&yaml, &folder.path().join("policy.yaml"));
         policy.unwrap_or_else(|faults| panic!("{faults}"));
     }
 }
@@ -270,7 +270,7 @@ fn a_single_form_that_would_lose_a_field_is_refused_whichever_file_is_listed_fir
              methods:\n- {{selector: shop.Store/Put, batched_field: sets, \
              lift: {{from: SetRequest, fields: {{key: key}}}}}}\n"
         );
-        let policy = Policy::load(&yaml, &folder.path().join("policy.yaml"));
+        let policy = super::batches::load_draft(&yaml, &folder.path().join("policy.yaml"));
         let faults = policy.expect_err(listed).to_string();
         let told = "lift.fields: must fill shop.Set.ttl, or the upstream may not read";
         assert!(faults.contains(told), "{listed}: {faults}");
@@ -356,7 +356,7 @@ fn a_misspelt_name_hides_none_of_the_faults_behind_it() {
              call: shop.Orders/PlaceAl\n  batched_feild: order\n  require: [idd]\n  \
              reply: {{subresponse_field: receipt}}\n"
         );
-        let policy = Policy::load(&yaml, &folder.path().join("policy.yaml"));
+        let policy = super::batches::load_draft(&yaml, &folder.path().join("policy.yaml"));
         let faults = policy.expect_err("no name is right").faults.into_iter();
         let meant = faults.map(|fault| {
             let (_, meant) = fault.what.split_once("did you mean ").unwrap_or_default();
@@ -388,6 +388,6 @@ fn a_short_name_is_that_of_the_methods_own_package_whichever_file_is_listed_firs
                 descriptors: [plain.proto, shop.proto]\nmethods:\n\
                 - {selector: shop.Store/Put, batched_field: sets, \
                 lift: {from: Old, fields: {key: key}}}\n";
-    let policy = Policy::load(yaml, &folder.path().join("policy.yaml"));
+    let policy = super::batches::load_draft(yaml, &folder.path().join("policy.yaml"));
     policy.unwrap_or_else(|faults| panic!("{faults}"));
 }

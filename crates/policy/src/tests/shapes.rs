@@ -91,21 +91,21 @@ const INDEXED: Shape = Shape {
 };
 const PARALLEL: Shape = Shape {
     call: "Parallel",
-    reply: "subresponse_field: records, status_field: statuses",
+    reply: "subresponse_field: records, match: position, status_field: statuses",
     found: |entry| format!("{} statuses {{}}", listed(entry)),
     failed: Some(|_| format!("records {{}} statuses {{ {BAD} }}")),
     reorders: false,
 };
 const SURVIVORS: Shape = Shape {
     call: "Survivors",
-    reply: "subresponse_field: records, status_field: failed",
+    reply: "subresponse_field: records, match: position, status_field: failed, status: {index: key}",
     found: listed,
     failed: Some(|entry| format!("failed {{ key: {} value {{ {BAD} }} }}", entry.index)),
     reorders: false,
 };
 const LISTED: Shape = Shape {
     call: "Listed",
-    reply: "subresponse_field: records",
+    reply: "subresponse_field: records, match: {key: {.: name}}",
     found: listed,
     failed: None,
     reorders: true,
@@ -129,14 +129,11 @@ const KEYED: Shape = Shape {
     reorders: true,
 };
 
-const SHAPES: [Shape; 13] = [
+const SHAPES: [Shape; 10] = [
     LISTED,
     Shape {
-        reply: "subresponse_field: records, match: {key: {.: name}}",
-        ..LISTED
-    },
-    Shape {
         call: "Mapped",
+        reply: "subresponse_field: records, match: {key: {.: key}}",
         found: |e| {
             format!(
                 "records {{ key: 'k{}' value {{ {} }} }}",
@@ -159,23 +156,14 @@ const SHAPES: [Shape; 13] = [
         reorders: true,
     },
     PARALLEL,
-    // The reply has statuses, but the rule has no `status_field`.
-    Shape {
-        reply: "subresponse_field: records",
-        ..PARALLEL
-    },
     Shape {
         call: "Flagged",
-        reply: "subresponse_field: records, status_field: success, status: {else: INVALID_ARGUMENT}",
+        reply: "subresponse_field: records, match: position, status_field: success, status: {ok: [1], else: INVALID_ARGUMENT}",
         found: |entry| format!("{} success: true", listed(entry)),
         failed: Some(|_| "records {} success: false".into()),
         reorders: false,
     },
     SURVIVORS,
-    Shape {
-        reply: "subresponse_field: records",
-        ..SURVIVORS
-    },
     KEYED,
     Shape {
         call: "Correlated",
@@ -205,10 +193,12 @@ impl Shape {
             false => "Get, batched_field: names, lift: {fields: {name: names}}",
         };
         let Self { call, reply, .. } = self;
-        Batched::of(&format!(
-            "selector: store.Store/{own}, call: store.Store/{call}, read: {read}, \
-             reply: {{{reply}, missing: NOT_FOUND}}"
-        ))
+        let batched = Batched::of(&format!(
+            "selector: store.Store/{own}, call: store.Store/{call}, read: {read}, deduplicate: true, \
+             apart_by: [], reply: {{{reply}, missing: NOT_FOUND, independent: true}}"
+        ));
+        assert_eq!(batched.gaps, []);
+        batched
     }
 }
 
@@ -288,7 +278,7 @@ proptest! {
     ) {
         let batched = Batched::of(&format!(
             "selector: store.Store/Subset, batched_field: points, read: {read}, \
-             reply: {{subresponse_field: points, match: {{key: {{.: .}}}}}}"
+             reply: {{subresponse_field: points, match: {{key: {{.: .}}}}, missing: empty}}"
         ));
         let text = |keys: &[u64]| -> String {
             keys.iter().map(|key| format!("points {{ {} }} ", point(*key))).collect()
@@ -383,7 +373,7 @@ fn an_index_or_a_key_that_names_no_entry_is_never_a_success() {
         .answers(&calls, |_| vec![from_one.into()]);
     assert_eq!(answers, [Answer::Unmatched, Answer::Unmatched]);
     let strangers = "records { name: 'x' } records { name: 'y' }";
-    let answers = SHAPES[1]
+    let answers = LISTED
         .batched(false)
         .answers(&calls, |_| vec![strangers.into()]);
     assert_eq!(answers, [Answer::Unmatched, Answer::Unmatched]);

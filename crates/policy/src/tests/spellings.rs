@@ -143,7 +143,8 @@ fn descriptors_load_with_a_mark_with_gzip_and_without_googles_files() {
         let yaml = format!(
             "version: 2\nupstream: db:1\ndescriptors: {name}\nmethods: {{selector: s.O/P, batched_field: all}}"
         );
-        let policy = Policy::load(&yaml, &at("p.yaml")).unwrap_or_else(|all| panic!("{all}"));
+        let policy =
+            super::batches::load_draft(&yaml, &at("p.yaml")).unwrap_or_else(|all| panic!("{all}"));
         assert_eq!(policy.methods.len(), 1);
     }
 }

@@ -178,16 +178,48 @@ fn the_manual_shows_what_is_written() {
 #[test]
 fn a_listed_batch_method_gets_the_single_methods_error_handling_and_bounds() {
     let two = split("version: 2\nupstream: db:1\nmethods:
-  - {selector: etcdserverpb.KV/Txn, batched_field: success, reply: {subresponse_field: responses, match: position},
+  - {selector: etcdserverpb.KV/Txn, batched_field: success, apart_by: [],
+     reply: {subresponse_field: responses, match: position, replicate: true},
      on_error: {atomic: true, bisect: [ABORTED]}, window: {max_bytes: 64KiB}}
-  - {selector: etcdserverpb.KV/Put, call: etcdserverpb.KV/Txn, batched_field: success, wrap: request_put,
-     reply: {subresponse_field: responses, match: position, unwrap: response_put},
-     on_error: {atomic: true, bisect: [ALREADY_EXISTS, ABORTED]}, window: {max_entries: 20}}");
+  - {selector: etcdserverpb.KV/Put, call: etcdserverpb.KV/Txn, batched_field: success, wrap: request_put, apart_by: [key],
+     reply: {subresponse_field: responses, match: position, unwrap: response_put, no_failure: [header, succeeded]},
+     on_error: {atomic: true, bisect: [INTERNAL, ABORTED]}, window: {max_entries: 20}}");
     let batches = method(&two.gateway, "/Txn");
-    assert_eq!(batches.on_error.bisect.len(), 2);
+    assert_eq!(batches.on_error.bisect.len(), 8);
+    assert_eq!(batches.plan.shape().apart_by[0].name, "request_put.key");
     assert_eq!(
         (batches.window.max_entries.get(), batches.window.max_bytes),
         (20, 64 << 10)
     );
-    assert_eq!(method(&two.sidecar, "/Txn").on_error.bisect.len(), 1);
+    assert_eq!(method(&two.sidecar, "/Txn").on_error.bisect.len(), 7);
+}
+
+#[test]
+fn a_gateway_keeps_the_promises_and_passes_on_what_a_sidecar_needs() {
+    let folder = tempfile::tempdir().unwrap();
+    let proto = folder.path().join("t.proto");
+    fs::write(
+        &proto,
+        "syntax = 'proto3'; package t;
+         service S { rpc Put(Row) returns (Row); rpc PutAll(Rows) returns (Reply); }
+         message Row { string id = 1; string zone = 2; } message Rows { repeated Row rows = 1; }
+         message Part { Row row = 1; bool held = 2; string debug = 3; }
+         message Reply { repeated Part results = 1; string zone = 2; int64 took = 3; string error = 4; }",
+    )
+    .unwrap();
+    let two = split(&format!(
+        "version: 2\nupstream: db:1\ndescriptors: {}\nmethods:
+  - {{selector: t.S/Put, call: t.S/PutAll, batched_field: rows, apart_by: [id],
+     reply: {{subresponse_field: results, unwrap: row, match: {{key: {{id: row.id}}}}, status_field: held, status: {{ok: [0]}},
+       independent: true, fill: {{zone: zone}}, no_failure: [took], drop: [results.debug], errors: [{{field: error}}]}}}}",
+        proto.display()
+    ));
+    assert_eq!(two.changes, [""; 0]);
+    let shape = method(&two.gateway, "/PutAll").plan.shape();
+    assert_eq!(shape.apart_by[0].name, "id");
+    assert_eq!(shape.missing, Some(ferry_wire::Missing::Empty));
+    assert_eq!(shape.removed, [[3]]);
+    assert!(shape.statuses.is_empty());
+    assert!(!two.gateway.metadata.keeps_unbatched("x-request-id", true));
+    assert!(two.sidecar.metadata.keeps_unbatched("x-request-id", true));
 }

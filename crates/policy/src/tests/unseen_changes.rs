@@ -4,7 +4,7 @@
 use std::{fs, path::Path, sync::Arc};
 
 use bytes::Bytes;
-use ferry_wire::{Divided, Doubt, Findings, Scan, Trust};
+use ferry_wire::{Divided, Doubt, Findings, Scan};
 use prometheus::{IntCounterVec, IntGauge, Opts};
 use prost::Message as _;
 
@@ -24,10 +24,11 @@ upstream: 127.0.0.1:1
 descriptors: reflection
 methods:
   - {selector: t.S/TouchSession, call: t.S/Batch, batched_field: sessions, lift: {fields: {id: id, zone: zone}},
-     share: {realm: realm}, unbatchable_if: [{field: force, is: present}], KEYS}
+     share: {realm: realm}, unbatchable_if: [{field: force, is: present}], apart_by: [], KEYS}
 ";
 const PLAIN_CALL: &[u8] = b"\x0a\x01a";
 const CALL_WITH_ZONE: &[u8] = b"\x0a\x01a\x12\x01z";
+const COUNTED: &str = "reply: {counts: {touched: stored}}";
 const ZONE: &str = "string zone = 2;";
 
 fn with_reply(fields: &str) -> String {
@@ -113,24 +114,19 @@ fn outcome(policy: &Policy, reply: &'static str) -> Outcome {
         panic!("the call must merge");
     };
     let mut findings = Findings::default();
-    let divided = plan.examine(
-        &reply.into(),
-        &[&piece; 2],
-        true,
-        Trust::default(),
-        &mut findings,
-    );
+    let divided = plan.examine(&reply.into(), &[&piece; 2], true, &mut findings);
     let all_fail = matches!(&divided, Ok(Divided::Each(parts)) if parts.iter().all(Result::is_err));
     match (divided, findings.doubt) {
         (Ok(Divided::Same(reply)), None) => Outcome::Copy(reply),
-        (_, Some(Doubt::Count { .. })) if all_fail => Outcome::InDoubt,
+        (_, Some(Doubt::Tally { .. })) if all_fail => Outcome::InDoubt,
+        (Ok(Divided::Failed(_)), None) => Outcome::Failed,
         (divided, None) if all_fail || divided.is_err() => Outcome::Failed,
         other => panic!("{other:?}"),
     }
 }
 
 #[test]
-fn times_and_log_positions_are_stripped() {
+fn a_dropped_field_of_any_type_is_stripped() {
     for (field, reply) in [
         ("int32 took_ms", "\x08\x07"),
         ("uint64 raftIndex", "\x08\x07"),
@@ -139,7 +135,7 @@ fn times_and_log_positions_are_stripped() {
         ("float elapsed", "\x0d1234"),
         ("google.protobuf.Timestamp committed", "\x0a\x02\x08\x07"),
     ] {
-        let policy = load(&with_reply(&format!("{field} = 1")), "").unwrap();
+        let policy = load(&with_reply(&format!("{field} = 1")), "reply: {drop: [1]}").unwrap();
         assert_eq!(outcome(&policy, reply), EMPTY, "{field}");
     }
 }
@@ -148,7 +144,11 @@ fn times_and_log_positions_are_stripped() {
 fn a_stripped_number_does_not_become_the_callers_field() {
     let proto = with_reply("int32 touched = 1; int32 shard = 2")
         .replace(" Done {", " Done { int32 ttl = 1; int32 shard = 2;");
-    let policy = load(&proto, "").unwrap();
+    let policy = load(
+        &proto,
+        "reply: {counts: {touched: stored}, shared: [shard]}",
+    )
+    .unwrap();
     assert_eq!(
         outcome(&policy, "\x08\x02\x10\x07"),
         Outcome::Copy("\x10\x07".into())
@@ -158,25 +158,27 @@ fn a_stripped_number_does_not_become_the_callers_field() {
 
 #[test]
 fn a_count_must_show_that_all_entries_succeeded() {
-    let of_successes =
-        ["touched", "count", "sessions_saved", "success_count"].map(|name| (name, "\x08\x02"));
-    let of_failures = ["failed", "error_count", "num_skipped"].map(|name| (name, ""));
-    for (name, right) in of_successes.into_iter().chain(of_failures) {
-        let policy = load(&with_reply(&format!("int32 {name} = 1")), "").unwrap();
-        for reply in ["", "\x08\x01", "\x08\x02", "\x08\x03"] {
-            let expected = if reply == right {
-                EMPTY
-            } else {
-                Outcome::InDoubt
-            };
-            assert_eq!(outcome(&policy, reply), expected, "{name}: {reply:?}");
+    for (counted, right, wrong) in [
+        ("stored", "\x08\x02", ["", "\x08\x01"]),
+        ("processed", "\x08\x02", ["", "\x08\x01"]),
+        ("failed", "", ["\x08\x01", "\x08\x02"]),
+    ] {
+        let keys = format!("reply: {{counts: {{n: {counted}}}}}");
+        let policy = load(&with_reply("int32 n = 1"), &keys).unwrap();
+        assert_eq!(outcome(&policy, right), EMPTY, "{counted}");
+        for reply in wrong {
+            assert_eq!(
+                outcome(&policy, reply),
+                Outcome::InDoubt,
+                "{counted}: {reply:?}"
+            );
         }
     }
 }
 
 #[test]
 fn an_optional_count_may_be_unset_but_not_zero() {
-    let policy = load(&with_reply("optional int32 touched = 1"), "").unwrap();
+    let policy = load(&with_reply("optional int32 touched = 1"), COUNTED).unwrap();
     assert_eq!(outcome(&policy, ""), EMPTY);
     assert_eq!(outcome(&policy, "\x08\x00"), Outcome::InDoubt);
 }
@@ -185,22 +187,26 @@ fn an_optional_count_may_be_unset_but_not_zero() {
 async fn a_count_may_be_absent_only_while_a_release_lacks_it() {
     let new = with_reply("int32 touched = 1");
     for releases in [[PROTO, &new], [&new, PROTO]] {
-        let policy = running(&releases, "").await.unwrap();
+        let policy = running(&releases, COUNTED).await.unwrap();
         assert_eq!(outcome(&policy, ""), EMPTY);
         assert_eq!(outcome(&policy, "\x08\x02"), EMPTY);
         assert_eq!(outcome(&policy, "\x08\x01"), Outcome::InDoubt);
     }
-    let policy = running(&[&new], "").await.unwrap();
+    let policy = running(&[&new], COUNTED).await.unwrap();
     assert_eq!(outcome(&policy, ""), Outcome::InDoubt);
 }
 
 #[tokio::test]
 async fn a_new_count_stops_a_rule_if_a_balancer_hides_who_left_it_out() {
     for (field, keys, merges) in [
-        ("int32 touched = 1", "", false),
+        ("int32 touched = 1", COUNTED, false),
         ("int32 touched = 1", "reply: {drop: [touched]}", true),
-        ("optional int32 touched = 1", "", true),
-        ("int32 failed = 1", "", true),
+        ("optional int32 touched = 1", COUNTED, true),
+        (
+            "int32 failed = 1",
+            "reply: {counts: {failed: failed}}",
+            true,
+        ),
     ] {
         let new = with_reply(field);
         let policy = after_reads(&[(PROTO, 0), (&new, 1), (PROTO, 1)], keys).await;
@@ -212,15 +218,18 @@ async fn a_new_count_stops_a_rule_if_a_balancer_hides_who_left_it_out() {
 async fn a_rule_stops_while_its_plan_would_misread_another_releases_count() {
     let old = with_reply("int32 failed = 1");
     for new in ["int32 took_ms = 2", "int32 touched = 1"] {
-        let policy = running(&[&old, &with_reply(new)], "").await;
+        let keys = "reply: {counts: {failed: failed, touched: stored}, drop: [took_ms]}";
+        let policy = running(&[&old, &with_reply(new)], keys).await;
         assert!(policy.is_none(), "{new}");
     }
 }
 
 #[test]
-fn only_the_owner_drops_a_field_that_may_report_a_failure() {
+fn only_the_owner_drops_a_field() {
     for field in [
         "bool touched",
+        "int32 took_ms",
+        "int32 touched",
         "Outcome version",
         "string served_by",
         "int32 code",
@@ -237,14 +246,12 @@ fn only_the_owner_drops_a_field_that_may_report_a_failure() {
         "repeated int64 revision",
     ] {
         let proto = with_reply(&format!("{field} = 1"));
-        let key = format!("drop: [{}]", field.rsplit(' ').next().unwrap());
+        let key = format!("no_failure: [{}]", field.rsplit(' ').next().unwrap());
         let error = load(&proto, "").unwrap_err();
         assert!(error.contains(&key), "{error}");
         let policy = load(&proto, &format!("reply: {{{key}}}")).unwrap();
         assert_eq!(outcome(&policy, "\x08\x01"), EMPTY, "{field}");
     }
-    let error = load(&with_reply("int32 created = 1; int32 updated = 2"), "").unwrap_err();
-    assert!(error.contains("drop: [created, updated]"), "{error}");
 }
 
 #[test]
@@ -259,7 +266,7 @@ fn a_field_can_be_dropped_before_the_descriptors_have_it() {
 fn a_dropped_field_still_fails_calls_if_the_rule_reads_it() {
     for check in [
         "require: [{field: success, is: true}]",
-        "errors: [{field: success}]",
+        "errors: [{field: success, ok: [1]}]",
     ] {
         let keys = format!("reply: {{drop: [success], {check}}}");
         let policy = load(&with_reply("bool success = 1"), &keys).unwrap();
@@ -278,7 +285,9 @@ async fn a_running_rule_still_carries_a_retired_field() {
     ] {
         let next = PROTO.replace(old, new);
         let later = next.replace("AllDone {", "AllDone { int64 revision = 1;");
-        let policy = running(&[PROTO, &next, &later], "").await.expect(old);
+        let policy = running(&[PROTO, &next, &later], "reply: {drop: [revision]}")
+            .await
+            .expect(old);
         assert!(merges(&policy, CALL_WITH_ZONE), "{old}");
     }
 }
@@ -310,7 +319,7 @@ fn a_fresh_load_does_not_drop_a_retired_field_from_legacy_calls() {
         "message Old { string id = 7; string zone = 2; } service S",
     );
     let policy = "{version: 2, upstream: '127.0.0.1:1', descriptors: reflection, methods: [{selector: t.S/Batch, \
-                  batched_field: sessions, lift: {from: Old, fields: {id: id, zone: zone}}}]}";
+                  batched_field: sessions, apart_by: [], lift: {from: Old, fields: {id: id, zone: zone}}}]}";
     let load = |proto: &str| {
         Source::new("policy.yaml".into(), AddressOverrides::default())
             .with_reflected(Some(descriptor_set(proto)))

@@ -28,7 +28,8 @@ pub(super) fn policy_of(proto: &str, methods: &[&str]) -> Result<Policy, String>
         "version: 2\nupstream: db:1\ndescriptors: s.proto\nmethods: [{{{}}}]",
         methods.join("}, {")
     );
-    Policy::load(&yaml, &home.path().join("p.yaml")).map_err(|faults| faults.to_string())
+    super::batches::load_draft(&yaml, &home.path().join("p.yaml"))
+        .map_err(|faults| faults.to_string())
 }
 
 fn keys(policy: &Policy, method: usize, message: &'static [u8]) -> Result<Vec<u64>, Reason> {
@@ -104,6 +105,17 @@ fn the_plan_says_that_a_matched_key_keeps_entries_apart() {
     let proto = "syntax = 'proto3'; package s;
         service S { rpc PutAll(Rows) returns (Rows); }
         message Row { string name = 1; string group = 2; } message Rows { repeated Row rows = 1; }";
+    let wrapped = "syntax = 'proto3'; package s;
+        service S { rpc Put(Row) returns (Row); rpc PutAll(Ops) returns (Rows); }
+        message Row { string sku = 1; } message Op { Row put = 1; }
+        message Ops { repeated Op ops = 1; } message Rows { repeated Row rows = 1; }";
+    let rule = "selector: s.S/Put, call: s.S/PutAll, batched_field: ops, wrap: put, entry_key: [sku], \
+                reply: {subresponse_field: rows, match: {key: {sku: sku}}}";
+    let plan = crate::describe(&policy_of(wrapped, &[rule]).unwrap());
+    assert!(
+        plan.contains("sku; the second of two entries with the same key waits"),
+        "{plan}"
+    );
     for (key, matching, words) in [
         ("name", "{key: {name: name}}", "waits for the next batch"),
         (

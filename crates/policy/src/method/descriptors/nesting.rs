@@ -179,7 +179,7 @@ mod tests {
         std::fs::write(home.path().join("s.proto"), proto).unwrap();
         let policy = "version: 2\nupstream: {endpoints: ['http://127.0.0.1:1']}\n\
                       descriptors: [s.proto]\n\
-                      methods: [{selector: s.O/P, call: s.O/Q, batched_field: a}]\n";
+                      methods: [{selector: s.O/P, call: s.O/Q, batched_field: a, mode: observe}]\n";
         Policy::load(policy, &home.path().join("p.yaml")).map_err(|faults| faults.to_string())
     }
 
