@@ -32,8 +32,8 @@ pub(super) static CONNECTIONS: Keys = Keys::new(&[
         "How often ferry sends a PING on a connection that carries calls; it closes the connection \
          if no answer comes within the same time, or if TCP stalls for 8s. Servers in Go close a \
          connection that sends more than one PING in 5m, and etcd one that sends more than one in \
-         5s. Without this setting, ferry probes in a way that all servers take, and gives up after \
-         30s.",
+         5s. Without this setting, ferry probes only after a new call or a client's keepalive PING, \
+         and gives up after 30s.",
     ),
 ]);
 
