@@ -99,7 +99,7 @@ $(CARGO_DEB):
 
 ##: test-real    real servers with their own clients, such as etcd, PostgreSQL, Milvus and Triton; installs several GB
 .PHONY: test-real
-test-real: setup-real test-real-quick test-refusals $(addprefix $(REAL)-,milvus/.done milvus-server/.done kserve/.done triton/.done recipes/.done qdrant/.done init/.done mlmd/.done optuna/.done)
+test-real: setup-real test-real-quick test-refusals $(NODE)/.done $(addprefix $(REAL)-,milvus/.done milvus-server/.done kserve/.done triton/.done recipes/.done qdrant/.done init/.done mlmd/.done optuna/.done)
 	$(ISOLATED) $(call real-test,etcd) tests/real/test_interop.py
 	$(ISOLATED) MILVUS_SERVER="$(REAL)-milvus-server/bin/milvus-server" \
 	  $(call real-test,milvus) tests/real/test_milvus_server.py
@@ -110,6 +110,7 @@ test-real: setup-real test-real-quick test-refusals $(addprefix $(REAL)-,milvus/
 	$(call real-test,qdrant) tests/real/test_recipes.py -k qdrant
 	$(call real-test,mlmd) tests/real/test_verify_mlmd.py
 	$(call real-test,optuna) tests/real/test_verify_optuna.py
+	NODE_PATH="$(NODE)/node_modules" $(call real-test,etcd) tests/real/test_servlets.py
 	for tool in cerbos temporal weed; do scripts/tool $$tool >/dev/null; done
 	$(ISOLATED) $(call real-test,init) tests/real/test_init_*.py
 
