@@ -33,6 +33,11 @@ CRASHES = 4
 BATCH_ENTRIES = 4
 # How far the shares of failed calls may differ by chance, when all routes lose calls.
 SHARE_TOLERANCE = 0.1
+# ferry's own text, since the callers of a shared batch do not get the upstream's.
+CANCELLED_BATCH = (
+    "CANCELLED: the upstream failed this call's batch with CANCELLED, which may concern another "
+    "call; this call may have taken effect"
+)
 RULE = {
     "selector": PUT,
     "call": "working.Items/BatchPutItems",
@@ -227,7 +232,7 @@ def test_a_graceful_restart_costs_no_call(name, site):
         # While grpcio stops, it answers new calls with CANCELLED, also those of direct clients.
         assert_no_worse_than_direct(routes)
         for route in routes:
-            del route.errors["CANCELLED: CANCELLED"]
+            del route.errors["CANCELLED: CANCELLED"], route.errors[CANCELLED_BATCH]
     assert_no_call_lost(routes, "GOAWAY")
 
 
