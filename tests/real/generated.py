@@ -1,4 +1,4 @@
-"""A new user's steps: `ferry init --enforce`, the advice of `ferry verify`, and `ferry proxy`."""
+"""A new user's steps: `ferry init`, `ferry verify --write` for one method, and `ferry proxy`."""
 
 import contextlib
 import json
@@ -30,56 +30,44 @@ def tool(name):
 
 
 class Policy:
-    """What `ferry init --enforce` writes for a server."""
+    """What `ferry init` drafts for a server, and `ferry verify --write` then makes of it."""
 
     def __init__(self, home, server, *flags):
         self.home, self.server, self.file = home, server, home / "policy.yaml"
         upstream = f"--upstream=http://{server.address}"
-        text = run(harness.ferry_binary(), "init", "--enforce", upstream, *flags).stdout
+        text = run(harness.ferry_binary(), "init", upstream, *flags).stdout
         print(text)
         self.file.write_text(text)
-        self.rules = yaml.safe_load(text)
-        self.methods = {it["selector"]: it for it in self.rules["methods"]}
+        assert not self.enforced()
+
+    @property
+    def methods(self):
+        return {it["selector"]: it for it in yaml.safe_load(self.file.read_text())["methods"]}
 
     def enforced(self):
         """The names of the enforced methods, without their services."""
         methods = self.methods.values()
         return {it["selector"].partition("/")[2] for it in methods if it["mode"] == "enforce"}
 
-    def accept(self, method, call_id=None):
-        """Enforces a method as its comments advise, with the `call_id` that they suggest."""
-        rules = self.methods[method]
-        rules["mode"] = "enforce"
-        if call_id:
-            assert f"call_id: {call_id}" in " ".join(self.file.read_text().replace("#", "").split())
-            rules["call_id"] = call_id
-            conditions = rules.pop("unbatchable_if", [])
-            if kept := [it for it in conditions if it["field"] != call_id]:
-                rules["unbatchable_if"] = kept
-        self.file.write_text(yaml.safe_dump(self.rules))
-
     def verify(self, method, requests, *flags):
         """Whether `ferry verify` passes with these requests, and its findings."""
         samples = self.home / "samples.jsonl"
         samples.write_text("".join(f"{json.dumps(request)}\n" for request in requests))
         flags = ["--policy", self.file, "--method", method, "--format=json", *flags]
+        flags.append("--skip-timing")
         done = run(harness.ferry_binary(), "verify", *flags, samples, check=False)
         assert done.stdout, done.stderr
         (findings,) = json.loads(done.stdout)["methods"]
         print(findings)
         return done.returncode == 0, findings
 
-    def follow_advice(self, method, requests, *flags):
-        """Adds the lines that `verify` prints. It must then pass, and have no more to add."""
-        rules = self.methods[method]
-        for advice in self.verify(method, requests, *flags)[1]["advice"]:
-            for key, value in yaml.safe_load(advice["lines"] or "{}").items():
-                rules[key] = rules.get(key, {}) | value if isinstance(value, dict) else value
-        self.file.write_text(yaml.safe_dump(self.rules))
+    def enforce(self, method, requests, *flags):
+        """Lets `verify` complete the rule. It must then pass, and have no more to add."""
+        _, findings = self.verify(method, requests, "--write", *flags)
+        print(self.file.read_text())
+        assert self.methods[method]["mode"] == "enforce", findings
         passes, findings = self.verify(method, requests, *flags)
-        # The advice on cost follows from times, which vary.
-        left = [it for it in findings["advice"] if "cheap_entries" not in (it["lines"] or "")]
-        assert passes and not left, findings
+        assert passes and not findings["advice"], findings
 
     @contextlib.contextmanager
     def proxy(self, lingers):

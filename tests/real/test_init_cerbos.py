@@ -53,7 +53,6 @@ def entry(name, owner, actions=("view", "edit")):
 @pytest.fixture(scope="module")
 def policy(server, tmp_path_factory):
     policy = generated.Policy(tmp_path_factory.mktemp("ferry"), server)
-    policy.accept(METHOD, call_id="request_id")
     samples = [
         {
             "requestId": f"call {number}",
@@ -62,7 +61,8 @@ def policy(server, tmp_path_factory):
         }
         for number in range(6)
     ]
-    policy.follow_advice(METHOD, samples, "--ignore=cerbos_call_id")
+    answers = ["--call-id=CheckResources=request_id", "--shared=CheckResources=cerbos_call_id"]
+    policy.enforce(METHOD, samples, *answers)
     return policy
 
 

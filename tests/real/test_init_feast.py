@@ -45,8 +45,7 @@ def policy(server, tmp_path_factory):
     compiled = home / "feast.binpb"
     compiled.write_bytes(harness.descriptor_set([GrpcServer_pb2.DESCRIPTOR]).SerializeToString())
     policy = generated.Policy(home, server, "--descriptors", compiled)
-    policy.accept(METHOD)
-    policy.follow_advice(METHOD, [lookup([(n, "Oslo")]) for n in (3, 1, 2, 1, DRIVERS)])
+    policy.enforce(METHOD, [lookup([(n, "Oslo")]) for n in (3, 1, 2, 1, DRIVERS)])
     return policy
 
 

@@ -47,7 +47,7 @@ def some_file(rng):
 @pytest.fixture(scope="module")
 def policy(server, tmp_path_factory):
     policy = generated.Policy(tmp_path_factory.mktemp("ferry"), server)
-    policy.follow_advice(METHOD, lookups([1, 2, 3, 2, VOLUMES + 1]))
+    policy.enforce(METHOD, lookups([1, 2, 3, 2, VOLUMES + 1]))
     return policy
 
 

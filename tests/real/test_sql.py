@@ -1,4 +1,4 @@
-"""A Go service on PostgreSQL, behind two sidecars with the policy of `ferry init`."""
+"""A Go service on PostgreSQL, behind two sidecars with the policy that `ferry verify` writes."""
 
 import contextlib
 
@@ -17,11 +17,12 @@ def test_overlapping_batches_of_upserts_do_not_deadlock(compression, rng, tmp_pa
     with contextlib.ExitStack() as stack:
         enter = stack.enter_context
         database = enter(working.postgres())
+        service = enter(working.sql_service(tmp_path, database, "-write=upsert-each"))
+        policy = tmp_path / "verified.yaml"
+        policy.write_text(working.verified_policy(service, working.PUT, "--skip-timing"))
+        database.sql("TRUNCATE items")
         # Rows stay locked for long enough that the two batches of a wave overlap.
         database.sql("ALTER TABLE items ADD CHECK (pg_sleep(0.005) IS NOT NULL)")
-        service = enter(working.sql_service(tmp_path, database, "-write=upsert-each"))
-        policy = tmp_path / "policy.yaml"
-        policy.write_text(working.init_policy(service))
         policy = harness.lingering(policy, tmp_path)
         sidecars = [enter(harness.Ferry(tmp_path, policy, service.address)) for _ in range(2)]
         channels = [enter(grpc.insecure_channel(sidecar.address)) for sidecar in sidecars]

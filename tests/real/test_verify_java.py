@@ -60,7 +60,10 @@ def policy(server, tmp_path_factory):
     samples.write_text("".join(f"{line}\n" for line in lines))
     atomic = "--atomic=CreateTask,UpdateTask,DeleteTask"
     refusals = ["--refusals=CreateTask=none", "--refusals=UpdateTask=none"]
-    policy.verify(samples, atomic, *refusals, "-H", f"authorization:{TOKEN}")
+    # Only the update goes through its entries one at a time.
+    conflicts = ["--apart-by=CreateTask=task_id", "--apart-by=DeleteTask=."]
+    conflicts.append("--sequential=UpdateTask")
+    policy.verify(samples, atomic, *refusals, *conflicts, "-H", f"authorization:{TOKEN}")
     return policy
 
 

@@ -26,7 +26,9 @@ def policy(tmp_path_factory):
     descriptors = verified.save_descriptors(home, DESCRIPTOR)
     with mlmd(home) as server:
         policy = verified.Policy(home, server, "--descriptors", descriptors)
-        policy.verify(verified.SAMPLES / "mlmd.jsonl", "--atomic=PutArtifacts")
+        # It stores the artifacts one after the other, in one transaction.
+        answers = ["--atomic=PutArtifacts", "--sequential=PutArtifacts"]
+        policy.verify(verified.SAMPLES / "mlmd.jsonl", *answers)
     return policy
 
 

@@ -23,7 +23,7 @@ class Policy:
         assert not self.enforced()
 
     def verify(self, samples, *flags):
-        """Both of two runs must pass, and the second must change nothing."""
+        """Both of two runs must pass, the second must change nothing, and `check` must agree."""
         command = [harness.ferry_binary(), "verify", "--policy", self.file, *flags]
         command += ["--allow-writes", "--write", "--skip-timing", samples]
         print(run(*command).stdout)
@@ -31,6 +31,7 @@ class Policy:
         print(written)
         run(*command)
         assert self.file.read_text() == written
+        run(harness.ferry_binary(), "check", "--strict", self.file)
 
     def enforced(self):
         """The rules of the enforced methods, by their names without the service."""

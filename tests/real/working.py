@@ -87,20 +87,18 @@ def model(home: Path) -> harness.Process:
     return harness.Process(command, home, port)
 
 
-def init_policy(server: harness.Process) -> str:
-    """The policy that `ferry init --enforce` writes for the Go service."""
-    flags = ["--enforce", f"--descriptors={PROTO}", f"--upstream=http://{server.address}"]
-    return run(harness.ferry_binary(), "init", *flags).stdout
+def verified_policy(server: harness.Process, method: str, flags: str = "") -> str:
+    """The policy that the manual's commands leave, if the owner promises what is true.
 
-
-def verified_policy(server: harness.Process, method: str) -> str:
-    """The policy that the README's commands leave, if the owner promises what is true."""
+    `flags` are further flags for the `ferry verify` of a write.
+    """
     desk = recorded.Desk(server.home, server)
     is_write = method == PUT
     with contextlib.redirect_stdout(sys.stderr):
         desk.init(f"--descriptors {PROTO if is_write else MODEL_PROTO}")
         if is_write:
-            desk.run("ferry verify --allow-writes --write --atomic BatchPutItems")
+            answers = "--atomic BatchPutItems --apart-by BatchPutItems=id"
+            desk.run(f"ferry verify --allow-writes --write {answers} {flags}")
         else:
             with desk.recording() as recorder, grpc.insecure_channel(recorder.address) as channel:
                 for number in range(RECORDED_CALLS):
