@@ -31,7 +31,12 @@ class Policy:
         print(written)
         run(*command)
         assert self.file.read_text() == written
-        run(harness.ferry_binary(), "check", "--strict", self.file)
+        (checked,) = json.loads(
+            run(harness.ferry_binary(), "check", "--format=json", self.file).stdout
+        )
+        # A rule without samples stays observed, and keeps its warnings.
+        warned = {it.partition(":")[0].partition("/")[2] for it in checked["warnings"]}
+        assert not warned & self.enforced().keys(), checked["warnings"]
 
     def enforced(self):
         """The rules of the enforced methods, by their names without the service."""
