@@ -39,10 +39,10 @@ class Desk:
     def init(self, flags="", check=True):
         self.run(f"ferry init --upstream {self.server.address} --write {flags}", check)
 
-    def paste(self, words):
-        """Runs the one command in the last output that has these `words`."""
+    def paste(self, words, flags=""):
+        """Runs the one command in the last output that has these `words`, with more `flags`."""
         (line,) = [line.strip() for line in self.said.splitlines() if words in line]
-        self.run(line.removeprefix("Next:").removeprefix("If so:"))
+        self.run(line.removeprefix("Next:").removeprefix("If so:") + f" {flags}")
 
     @contextlib.contextmanager
     def recording(self):

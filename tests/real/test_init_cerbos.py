@@ -50,9 +50,16 @@ def entry(name, owner, actions=("view", "edit")):
     return {"actions": list(actions), "resource": resource}
 
 
+def confirm_the_roles(file):
+    """Uncomments `init`'s line which says that the list of roles is about the whole call."""
+    line = "discriminator_fields: [principal.roles]"
+    file.write_text(file.read_text().replace(f"# {line}", line))
+
+
 @pytest.fixture(scope="module")
 def policy(server, tmp_path_factory):
     policy = generated.Policy(tmp_path_factory.mktemp("ferry"), server)
+    confirm_the_roles(policy.file)
     samples = [
         {
             "requestId": f"call {number}",
@@ -125,9 +132,10 @@ def test_a_recording_and_one_pasted_command_enforce_the_check(server, rng, tmp_p
     direct = answers(server, calls)
     desk = recorded.Desk(tmp_path, server)
     desk.init()
+    confirm_the_roles(desk.file)
     with desk.recording() as recorder:
         harness.assert_same(calls, direct, answers(recorder, calls))
     desk.paste("Next:")
-    desk.paste("--call-id CheckResources=")
+    desk.paste("--call-id CheckResources=request_id", "--shared CheckResources=cerbos_call_id")
     with desk.merging(METHOD, CALLS) as ferry:
         harness.assert_same(calls, direct, answers(ferry, calls))
