@@ -9,7 +9,7 @@ use super::{
     fields::{is_alternative, name, singles},
 };
 use crate::edit::Key;
-use ferry_policy::vocabulary::loader;
+use crate::vocabulary::loader;
 
 /// The two fields in which a part reports a failure.
 pub(super) struct CodeAndText {

@@ -9,7 +9,7 @@ use super::{
     fields::{has_no_side_effects, is_single, name},
 };
 use crate::edit::Key;
-use ferry_policy::vocabulary::Name;
+use crate::vocabulary::Name;
 
 /// Returns the items of the `columns.values` setting for `field`, which is a list or a map. Returns
 /// `None` unless its values are messages whose fields are all lists.

@@ -3,6 +3,7 @@
 
 use std::convert::identity;
 
+use ferry_policy::FieldPath;
 use prost_reflect::{FieldDescriptor, Kind, MethodDescriptor};
 
 use super::{
@@ -12,8 +13,7 @@ use super::{
     paths::Steps,
     replies::Pairing,
 };
-use ferry_policy::FieldPath;
-use ferry_policy::vocabulary::{Name, find_row_key};
+use crate::vocabulary::{Name, find_row_key};
 
 /// A key that was found by structure.
 pub(super) struct Composite {

@@ -1,10 +1,11 @@
 //! Finds the fields of a single request that have a different default in the batch request. A call
 //! that leaves such a field unset may get another answer in a batch, so `entries.rs` adds a doubt.
 
+use ferry_policy::own_default;
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 
 use super::fields::{is_single, two_levels};
-use ferry_policy::{own_default, vocabulary::Name};
+use crate::vocabulary::Name;
 
 /// Returns the fields of `request` whose counterpart has a different default. The counterpart may
 /// be in the `batch` request or in the `element` of its list.

@@ -4,7 +4,7 @@
 use prost_reflect::MethodDescriptor;
 
 use super::fields::has_no_side_effects;
-use ferry_policy::vocabulary::{Name, Verb};
+use crate::vocabulary::{Name, Verb};
 
 /// The effect of a method on stored records. Descriptors can declare only `Read`; everything else
 /// is guessed from the method's name.

@@ -1,6 +1,7 @@
 //! Drafts the request side of a rule: which list holds the batch's entries, and how a call becomes
 //! entries of that list. `replies.rs` then adds the reply side.
 
+use ferry_policy::FieldPath;
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 use serde_json::json;
 
@@ -15,8 +16,7 @@ use super::{
     paths::{Steps, two_levels_of, wrapped_list},
 };
 use crate::edit::Key;
-use ferry_policy::FieldPath;
-use ferry_policy::vocabulary::{Likeness, Name, loader::is_key_name};
+use crate::vocabulary::{Likeness, Name, loader::is_key_name};
 
 const NUMBERS: &str = "its list holds numbers that are no keys";
 

@@ -3,7 +3,7 @@
 use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 use serde_json::Value;
 
-use ferry_policy::vocabulary::Name;
+use crate::vocabulary::Name;
 
 /// A value of `MethodOptions.idempotency_level`.
 const NO_SIDE_EFFECTS: i32 = 1;

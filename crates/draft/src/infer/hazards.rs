@@ -9,7 +9,7 @@ use super::{
     entries::Entries,
     fields::{maps_to, name, two_levels},
 };
-use ferry_policy::vocabulary::Name;
+use crate::vocabulary::Name;
 
 /// Returns whether leaving `option` unset may make a batch stop at its first bad entry, as with
 /// `continue_on_error`. An enum's unspecified value may stand for any of its other values.

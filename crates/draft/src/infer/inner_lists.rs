@@ -5,6 +5,7 @@
 //! still has two parts for two entries, and the first caller gets a part that belongs to the
 //! second.
 
+use ferry_policy::FieldPath;
 use ferry_wire::{Matching, Plan};
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 
@@ -12,8 +13,7 @@ use super::{
     fields::{can_hold_entries, holds_keys, is_single, name, singles, two_levels},
     paths::{Steps, inner_fields},
 };
-use ferry_policy::FieldPath;
-use ferry_policy::vocabulary::{Name, Verb, loader::is_key_name};
+use crate::vocabulary::{Name, Verb, loader::is_key_name};
 
 /// The maximum number of nested messages to search for lists within an entry.
 const MAX_DEPTH: usize = 2;

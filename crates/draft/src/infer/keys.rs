@@ -1,6 +1,7 @@
 //! Finds, by name, the field in which a part identifies its entry: a key, an index or a generated
 //! id. `replies.rs` tries each candidate as `reply.match`.
 
+use ferry_policy::FieldPath;
 use prost_reflect::{FieldDescriptor, Kind};
 use serde_json::{Value, json};
 
@@ -9,8 +10,7 @@ use super::{
     fields::{is_alternative, is_call_id, name, singles, two_levels},
     paths::{Steps, two_levels_of},
 };
-use ferry_policy::FieldPath;
-use ferry_policy::vocabulary::{
+use crate::vocabulary::{
     Name, find_sufficient_key,
     loader::{is_index, is_key_name},
 };

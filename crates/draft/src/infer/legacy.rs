@@ -16,7 +16,7 @@ use super::{
     },
 };
 use crate::edit::Key;
-use ferry_policy::vocabulary::{Likeness, Name};
+use crate::vocabulary::{Likeness, Name};
 
 const GUESSED_LIFT: &str = "A guess. Enforce it only after `ferry verify` has compared both forms.";
 

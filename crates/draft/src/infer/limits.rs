@@ -11,7 +11,7 @@ use super::{
     fields::name,
 };
 use crate::edit::Key;
-use ferry_policy::vocabulary::{Name, ends_counted_phrase};
+use crate::vocabulary::{Name, ends_counted_phrase};
 
 /// The name of the limit in protovalidate, protoc-gen-validate and OpenAPI.
 const RULE: &str = "max_items";

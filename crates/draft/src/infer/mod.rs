@@ -46,8 +46,7 @@ mod tests;
 
 use std::{cmp::Reverse, sync::Arc};
 
-use crate::edit::Key;
-
+use ferry_policy::{Descriptors, GapKind, LoadedRule, RuleError};
 use ferry_wire::{Matching, Plan};
 use prost_reflect::{FieldDescriptor, Kind, MethodDescriptor};
 use serde_json::Value;
@@ -71,10 +70,8 @@ pub use self::{
         recorded::{field_to_renew, idempotency_keys, legacy_request, read_backs},
     },
 };
-use ferry_policy::{
-    Descriptors, GapKind, LoadedRule, RuleError,
-    vocabulary::{Likeness, Name, is_infrastructure},
-};
+use crate::edit::Key;
+use crate::vocabulary::{Likeness, Name, is_infrastructure};
 
 /// The reason for leaving out a method that shows no sign of batching.
 const NO_BATCH_FORM: &str = "no list field and no batch method";
@@ -124,11 +121,6 @@ struct Skipped {
 }
 
 impl Drafts {
-    /// Calls [`Self::of_services`]. No drafted rule is enforced, so the flag has no effect.
-    pub fn of(descriptors: &Descriptors, _: bool, wanted: impl Fn(&str) -> bool) -> Self {
-        Self::of_services(descriptors, wanted)
-    }
-
     /// Drafts rules for the methods that can batch, in the services whose full names `wanted`
     /// accepts.
     pub fn of_services(descriptors: &Descriptors, wanted: impl Fn(&str) -> bool) -> Self {

@@ -7,7 +7,7 @@ use super::{
     fields::{is_call_id, name, two_levels},
     replies::Pairing,
 };
-use ferry_policy::vocabulary::Name;
+use crate::vocabulary::Name;
 
 /// Returns whether the paired methods seem to be reads. `is_keyed` says whether the parts are
 /// matched with their entries by a field, and not by position.

@@ -17,7 +17,7 @@ use super::{
     reads,
 };
 use crate::edit::Key;
-use ferry_policy::vocabulary::{Name, Verb};
+use crate::vocabulary::{Name, Verb};
 
 const NOT_EVIDENT: &str = "nothing says that the items of its list are independent calls";
 

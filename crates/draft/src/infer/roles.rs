@@ -12,7 +12,7 @@ use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 use super::fields::{
     fits, is_call_id, is_deprecated, is_required, is_single, may_be_omitted, name,
 };
-use ferry_policy::vocabulary::Name;
+use crate::vocabulary::Name;
 
 /// The maximum number of nested messages to search within a field of a reply, such as its header.
 const MAX_DEPTH: usize = 3;
@@ -74,8 +74,8 @@ pub(super) fn doubts(
     doubts
 }
 
-/// Returns for how many of these reasons `plan` is a poor fit for the reply of `batch`: some of the
-/// batch's values have no role, and callers lose some of their own.
+/// Returns for how many of these reasons `plan` is a poor fit for the reply of `batch`: callers get
+/// values of the whole batch that have no role, and they lose some of their own.
 pub(super) fn misfit(batch: &MethodDescriptor, plan: &Plan) -> usize {
     let without_role = [beside_the_parts(batch, plan), Unaccounted::lost(plan)];
     without_role.iter().filter(|it| !it.is_empty()).count()
@@ -99,17 +99,6 @@ impl Unaccounted {
         let mut fields = plan.reply().lacks.clone();
         fields.retain(|field| !Name::of(field).is_empty_on_success());
         fields
-    }
-
-    /// Returns whether the reply of `method` is built from another message type, and so could gain
-    /// a field that no batch fills.
-    pub fn may_grow(method: &MethodDescriptor, plan: &Plan) -> bool {
-        let reply = plan.reply();
-        if reply.split.is_some() {
-            plan.wrap().is_some() && !plan.shape().own_reply_is_part
-        } else {
-            plan.wrap().is_some() && reply.name != method.output().full_name()
-        }
     }
 
     /// Returns the paths, within an entry, of the lists for which `batch` seems to return one part
@@ -285,14 +274,13 @@ fn always_unbatching_fields(single: &MethodDescriptor, plan: &Plan) -> Vec<Strin
     apart.map(|(field, _)| field.clone()).collect()
 }
 
-/// Returns the paths of the values outside the parts in the reply of `batch` that have no role:
+/// Returns the paths of the values of the whole `batch` that callers get, and that have no role:
 /// they are neither a status nor the same for every caller.
 fn beside_the_parts(batch: &MethodDescriptor, plan: &Plan) -> Vec<String> {
     let (reply, rules) = (plan.reply(), plan.shape());
     let outside = |path: &String| {
-        let mut unsplit = reply.for_all.iter().chain(&reply.unread);
         let is_filled = |shape: &SplitShape| shape.fill.iter().any(|fill| fill.from_name == *path);
-        unsplit.any(|field| field == path) || reply.split.iter().any(is_filled)
+        reply.for_all.contains(path) || reply.split.iter().any(is_filled)
     };
     let parts = match &rules.parts_holder {
         Some(holder) => format!("{}.*", holder.name),

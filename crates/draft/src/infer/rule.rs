@@ -1,12 +1,13 @@
 //! The results of inference as data: the drafted rules, and the methods that were left out.
 //! `ferry init` filters and prints them.
 
+use ferry_policy::Method;
+
 use super::{
     draft::{Doubt, Draft},
     questions::Block,
 };
 use crate::edit::Key;
-use ferry_policy::Method;
 
 /// The rules that were inferred from descriptors.
 #[derive(Debug, Default)]

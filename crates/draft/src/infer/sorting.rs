@@ -11,7 +11,7 @@ use super::{
     fields::{is_call_id, name, singles},
 };
 use crate::edit::Key;
-use ferry_policy::vocabulary::{Name, Verb, find_row_key};
+use crate::vocabulary::{Name, Verb, find_row_key};
 
 /// Returns `draft` with guesses for `entry_key` and `sort`. `rules` are the result of loading
 /// `draft`. Returns `None` for a read, for writes whose order may matter, and if no key is found.

@@ -1,8 +1,9 @@
 //! Tests how `ferry init` prints its draft rules, and which `reply` settings and advice it drafts.
 
+use ferry_policy::Policy;
+
 use super::*;
 use crate::tests::uncommented;
-use ferry_policy::Policy;
 
 struct Service {
     home: tempfile::TempDir,

@@ -4,6 +4,7 @@
 //! The address follows from the rule's keys, and from the fields that the service's read takes. Its
 //! fields therefore need not be named like keys.
 
+use ferry_policy::Method;
 use ferry_wire::Matching;
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 
@@ -16,10 +17,7 @@ use crate::infer::{
     effect::noun,
     fields::{is_call_id, name},
 };
-use ferry_policy::{
-    Method,
-    vocabulary::{Name, Verb},
-};
+use crate::vocabulary::{Name, Verb};
 
 /// A scalar field at some place in a request.
 #[derive(Clone, PartialEq)]

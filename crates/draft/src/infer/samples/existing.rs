@@ -8,7 +8,7 @@ use crate::infer::{
     effect::{Effect, noun},
     fields::{is_call_id, name},
 };
-use ferry_policy::vocabulary::{Name, Verb};
+use crate::vocabulary::{Name, Verb};
 
 /// The fields of a write that one read of its service could take as a key.
 #[derive(Debug)]

@@ -12,6 +12,7 @@ pub(crate) mod recorded;
 mod request;
 mod todo;
 
+use ferry_policy::{Descriptors, Method, Policy};
 use prost_reflect::{FieldDescriptor, MessageDescriptor, MethodDescriptor};
 use serde_json::{Value, json};
 
@@ -27,10 +28,7 @@ use super::{
     effect::{Effect, noun},
     fields::{selector, two_levels},
 };
-use ferry_policy::{
-    Descriptors, Method, Policy,
-    vocabulary::{Name, Verb},
-};
+use crate::vocabulary::{Name, Verb};
 
 /// The number of samples per method. A shared batch needs at least two calls, and `verify` derives
 /// more from them.

@@ -15,7 +15,7 @@ use crate::infer::{
     effect::{Effect, noun},
     fields::{is_output_only, is_single, name},
 };
-use ferry_policy::vocabulary::{Name, Verb};
+use crate::vocabulary::{Name, Verb};
 
 /// Creates and updates write different numbers, so that a read reveals a lost update.
 const CREATED_NUMBER: u32 = 2;

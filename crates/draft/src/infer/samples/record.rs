@@ -8,7 +8,7 @@ use crate::infer::{
     effect::noun,
     fields::{name, two_levels},
 };
-use ferry_policy::vocabulary::Name;
+use crate::vocabulary::Name;
 
 /// The number of message levels of a reply to search for a key.
 const REPLY_DEPTH: usize = 3;

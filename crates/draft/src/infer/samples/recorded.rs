@@ -1,6 +1,7 @@
 //! Completes a recorded write for `ferry record`. It finds the field that needs a new value on each
 //! replay, and builds the reads that fetch the written record.
 
+use ferry_policy::{Descriptors, Method};
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 use serde_json::{Map, Value};
 
@@ -10,10 +11,7 @@ use super::{
     request::{DEPTH, insert, is_key},
 };
 use crate::infer::{effect::Effect, fields::name};
-use ferry_policy::{
-    Descriptors, Method,
-    vocabulary::{Name, is_idempotency_key, is_request_id, names_attempt},
-};
+use crate::vocabulary::{Name, is_idempotency_key, is_request_id, names_attempt};
 
 /// Returns the message type that legacy clients send, if `rule` has a `lift` and sends its
 /// batches to the callers' own method.

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use ferry_policy::{Method, is_of_edition};
 use ferry_wire::{FieldState, Require};
 use prost_reflect::{
     Cardinality, FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor, Syntax,
@@ -18,10 +19,7 @@ use crate::infer::{
     effect::{Effect, noun},
     fields::{holds_uuid, is_call_id, is_optional, is_required, name, path_pattern, two_levels},
 };
-use ferry_policy::{
-    Method, is_of_edition,
-    vocabulary::{Name, names_attempt},
-};
+use crate::vocabulary::{Name, names_attempt};
 
 /// The number of message levels of a request that are filled.
 pub(super) const DEPTH: usize = 4;

@@ -3,7 +3,7 @@
 
 /// The name of a method, a message or a field, as lower-case words without digits.
 #[derive(Clone, Debug)]
-pub struct Name(pub(super) Vec<String>);
+pub(crate) struct Name(pub(super) Vec<String>);
 
 /// Returns a stem that a word's singular and plural share: "entr" for both "entry" and "entries".
 pub(super) fn stem(word: &str) -> &str {
@@ -19,7 +19,7 @@ pub(super) fn is_among(word: &str, words: &[&str]) -> bool {
 }
 
 impl Name {
-    pub fn of(name: &str) -> Self {
+    pub(crate) fn of(name: &str) -> Self {
         let letters: Vec<char> = name.chars().collect();
         let mut spaced = String::new();
         for (i, letter) in letters.iter().enumerate() {
@@ -41,67 +41,67 @@ impl Name {
     }
 
     /// Returns whether the name has one of `words`, in the singular or the plural.
-    pub fn has(&self, words: &[&str]) -> bool {
+    pub(crate) fn has(&self, words: &[&str]) -> bool {
         self.words().any(|word| is_among(word, words))
     }
 
     /// Returns whether the name has one of `words` in exactly that form, so a plural does not match
     /// its singular.
-    pub fn has_word(&self, words: &[&str]) -> bool {
+    pub(crate) fn has_word(&self, words: &[&str]) -> bool {
         self.words().any(|word| words.contains(&word))
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    pub fn has_only(&self, words: &[&str]) -> bool {
+    pub(crate) fn has_only(&self, words: &[&str]) -> bool {
         self.words().all(|word| is_among(word, words))
     }
 
-    pub fn shares_word_with(&self, other: &Self) -> bool {
+    pub(crate) fn shares_word_with(&self, other: &Self) -> bool {
         self.words().any(|word| other.has(&[word]))
     }
 
     /// Returns whether the name has the last word of `other`.
-    pub fn has_end_of(&self, other: &Self) -> bool {
+    pub(crate) fn has_end_of(&self, other: &Self) -> bool {
         self.has(other.words().next_back().as_slice())
     }
 
-    pub fn ends_in_one_of(&self, words: &[&str]) -> bool {
+    pub(crate) fn ends_in_one_of(&self, words: &[&str]) -> bool {
         self.words()
             .next_back()
             .is_some_and(|last| words.contains(&last))
     }
 
-    pub fn without(&self, words: &[&str]) -> Self {
+    pub(crate) fn without(&self, words: &[&str]) -> Self {
         let others = self.0.iter().filter(|word| !is_among(word, words));
         Self(others.cloned().collect())
     }
 
-    pub fn is_one_word(&self) -> bool {
+    pub(crate) fn is_one_word(&self) -> bool {
         self.0.len() == 1
     }
 
     /// Returns whether this name has a plural word that also occurs in `other`, in either number.
-    pub fn has_plural_of(&self, other: &Self) -> bool {
+    pub(crate) fn has_plural_of(&self, other: &Self) -> bool {
         let mut plurals = self.words().filter(|word| is_plural(word));
         plurals.any(|plural| other.has(&[plural]))
     }
 
     /// Returns whether the two names are equal, ignoring plurals.
-    pub fn is_like(&self, other: &Self) -> bool {
+    pub(crate) fn is_like(&self, other: &Self) -> bool {
         self.words().map(stem).eq(other.words().map(stem))
     }
 
     /// Returns whether the name ends in `other`, ignoring plurals: `user_ids` ends in `id`.
-    pub fn ends_in(&self, other: &Self) -> bool {
+    pub(crate) fn ends_in(&self, other: &Self) -> bool {
         let mut pairs = self.words().rev().zip(other.words().rev());
         (1..=self.0.len()).contains(&other.0.len()) && pairs.all(|(a, b)| stem(a) == stem(b))
     }
 
     /// Returns the name prefixed with the last word of `owner`: `user_id` for the `id` of a `User`.
-    pub fn of_owner(&self, owner: &Self) -> Self {
+    pub(crate) fn of_owner(&self, owner: &Self) -> Self {
         Self(owner.0.last().into_iter().chain(&self.0).cloned().collect())
     }
 }

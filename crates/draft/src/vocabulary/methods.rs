@@ -98,7 +98,7 @@ const ADDS: [&str; 2] = ["append", "publish"];
 
 /// The operation that a method's verb denotes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verb {
+pub(crate) enum Verb {
     Create,
     Get,
     Delete,
@@ -107,7 +107,7 @@ pub enum Verb {
 
 /// How alike the names of a method and of its possible batch form are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Likeness {
+pub(crate) enum Likeness {
     /// The names have different kinds of [`Verb`], as `GetBook` and `BatchDeleteBooks` do.
     Opposed,
     Unrelated,
@@ -123,7 +123,7 @@ fn verb(word: &str) -> Option<Verb> {
     Some([Verb::Create, Verb::Get, Verb::Delete, Verb::Update][row])
 }
 
-pub fn is_infrastructure(service: &str) -> bool {
+pub(crate) fn is_infrastructure(service: &str) -> bool {
     INFRASTRUCTURE.iter().any(|own| service.starts_with(own))
 }
 
@@ -138,32 +138,32 @@ impl Name {
 
     /// Returns whether a list with this name holds values of `field`, a request field of `method`.
     /// For example, `book_ids` lists the `id` of `GetUserBook`.
-    pub fn lists(&self, field: &Self, method: &Self) -> bool {
+    pub(crate) fn lists(&self, field: &Self, method: &Self) -> bool {
         let noun = method.subject().take_while(|word| *word != "by").last();
         self.subject()
             .all(|word| field.has(&[word]) || noun.is_some_and(|noun| stem(noun) == stem(word)))
     }
 
-    pub fn has_batch_word(&self) -> bool {
+    pub(crate) fn has_batch_word(&self) -> bool {
         self.subject().count() < self.0.len()
     }
 
-    pub fn verb(&self) -> Option<Verb> {
+    pub(crate) fn verb(&self) -> Option<Verb> {
         self.words().find_map(verb)
     }
 
-    pub fn has_verb(&self, wanted: Verb) -> bool {
+    pub(crate) fn has_verb(&self, wanted: Verb) -> bool {
         self.words().any(|word| verb(word) == Some(wanted))
     }
 
-    pub fn begins_with(&self, words: &[&str]) -> bool {
+    pub(crate) fn begins_with(&self, words: &[&str]) -> bool {
         let first = self.subject().next();
         first.is_some_and(|first| words.contains(&first))
     }
 
     /// Returns the verb's object, which is the words between the verb and any "by": `user` for
     /// `GetUserByName`. If the name has no known verb, its first word is taken as the verb.
-    pub fn object(&self) -> Self {
+    pub(crate) fn object(&self) -> Self {
         let is_verb = |word: &str| verb(word).is_some() || STORES.contains(&word);
         let place = self.subject().position(is_verb).unwrap_or(0);
         let words = self.subject().skip(place + 1);
@@ -172,20 +172,20 @@ impl Name {
     }
 
     /// Returns whether the name shows that the method acts on each item of a list independently.
-    pub fn is_itemwise(&self) -> bool {
+    pub(crate) fn is_itemwise(&self) -> bool {
         let first = self.words().next().unwrap_or_default();
         self.has_batch_word() || self.verb().is_some() || ITEMWISE.contains(&first)
     }
 
     /// Returns whether the name has a word that clearly marks a batch method. "All" does not, as
     /// `SetAllLabels` shows.
-    pub fn is_explicit_batch(&self) -> bool {
+    pub(crate) fn is_explicit_batch(&self) -> bool {
         self.words()
             .any(|word| word != "all" && BATCH.contains(&word))
     }
 
     /// Returns whether a method with this name may delete the records that its list omits.
-    pub fn may_replace_list(&self) -> bool {
+    pub(crate) fn may_replace_list(&self) -> bool {
         // The "Set" of `CreateRuleSetItems` is a noun. A word after the first counts only if the
         // name has no other known verb.
         let overwrites = self.begins_with(&OVERWRITES)
@@ -194,24 +194,24 @@ impl Name {
     }
 
     /// Returns whether the method sets a single record, as `SetFlag` does.
-    pub fn sets_one(&self) -> bool {
+    pub(crate) fn sets_one(&self) -> bool {
         self.begins_with(&["set"]) && !self.has_batch_word() && !self.words().any(is_plural)
     }
 
-    pub fn takes_list_as_whole(&self) -> bool {
+    pub(crate) fn takes_list_as_whole(&self) -> bool {
         !self.has_batch_word() && self.words().any(|word| WHOLE.contains(&word))
     }
 
     /// Returns whether the method gets or checks something, and no word of its name suggests a side
     /// effect.
-    pub fn only_gets(&self) -> bool {
+    pub(crate) fn only_gets(&self) -> bool {
         let checks = self.subject().next() == Some("check") && !self.has(&["in", "out"]);
         (checks || self.verb() == Some(Verb::Get)) && !self.has(&EFFECTS)
     }
 
     /// Returns whether the method fetches or computes an answer, and its name mentions no other
     /// action.
-    pub fn looks_like_read(&self) -> bool {
+    pub(crate) fn looks_like_read(&self) -> bool {
         let first = self.subject().next().unwrap_or_default();
         let answers = is_among(first, &COMPUTES) || verb(first) == Some(Verb::Get);
         let changes = self.words().filter_map(verb).any(|verb| verb != Verb::Get);
@@ -222,7 +222,7 @@ impl Name {
     }
 
     /// Returns how closely the name `batch` resembles a batch form of this method.
-    pub fn likeness(&self, batch: &Self) -> Likeness {
+    pub(crate) fn likeness(&self, batch: &Self) -> Likeness {
         if self.verb().zip(batch.verb()).is_some_and(|(a, b)| a != b) {
             return Likeness::Opposed;
         }
@@ -248,19 +248,19 @@ impl Name {
         }
     }
 
-    pub fn destroys(&self) -> bool {
+    pub(crate) fn destroys(&self) -> bool {
         self.has_verb(Verb::Delete) || self.has_word(&DESTROYS)
     }
 
-    pub fn only_reads(&self) -> bool {
+    pub(crate) fn only_reads(&self) -> bool {
         self.looks_like_read() || self.begins_with(&READS) && !self.has_word(&["and", "or"])
     }
 
-    pub fn stores(&self) -> bool {
+    pub(crate) fn stores(&self) -> bool {
         self.has_word(&STORES)
     }
 
-    pub fn only_adds(&self) -> bool {
+    pub(crate) fn only_adds(&self) -> bool {
         self.has_word(&ADDS)
     }
 }

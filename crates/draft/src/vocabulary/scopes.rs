@@ -70,38 +70,32 @@ const OF_SAMPLES: [&str; 9] = [
     "topic",
 ];
 
-/// Returns whether a field called `name` is named like a scope, such as `tenant_id` or `bucket`.
-pub fn names_scope(name: &str) -> bool {
-    let name = Name::of(name);
-    name.is_scope_of_key() || name.is_scope_of_sample()
-}
-
 impl Name {
     /// Returns whether a field with this name, at the start of a record, is a scope that belongs in
     /// the record's key.
-    pub fn is_scope_of_key(&self) -> bool {
+    pub(crate) fn is_scope_of_key(&self) -> bool {
         self.has(&OF_KEYS)
     }
 
     /// Returns whether a field with this name, beside a list, only gives the scope of the list's
     /// entries. Any id, name or key qualifies, unless it is named like a filter.
-    pub fn is_scope_of_list(&self) -> bool {
+    pub(crate) fn is_scope_of_list(&self) -> bool {
         (self.ends_in_one_of(OF_LISTS) || self.names_one()) && !self.has(SELECTORS)
     }
 
     /// Returns whether a field with this name identifies a container of records, whatever the
     /// field's type.
-    pub fn names_container(&self) -> bool {
+    pub(crate) fn names_container(&self) -> bool {
         (self.ends_in_one_of(OF_LISTS) || self.ends_in_one_of(&["scope"])) && !self.has(SELECTORS)
     }
 
     /// Returns whether the field only labels its request, as `batch_id` does.
-    pub fn labels_call(&self) -> bool {
+    pub(crate) fn labels_call(&self) -> bool {
         self.names_one() && self.named_thing().ends_in_one_of(OF_THE_CALL)
     }
 
     /// Returns whether the field is a scope in which all drafted samples use the same value.
-    pub fn is_scope_of_sample(&self) -> bool {
+    pub(crate) fn is_scope_of_sample(&self) -> bool {
         let words = self.referent();
         words.is_one_word() && words.has(&OF_SAMPLES)
     }

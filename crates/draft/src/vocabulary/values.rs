@@ -83,36 +83,36 @@ const LIFETIMES: &[&str] = &["expire", "expiration", "deadline", "retention", "d
 impl Name {
     /// Returns whether the name has a word for a principal, an owner, a parent or a payment, or
     /// refers to a scope.
-    pub fn mentions_owner(&self) -> bool {
+    pub(crate) fn mentions_owner(&self) -> bool {
         self.has(OWNERS) || self.referent().is_scope_of_list()
     }
 
     /// Returns whether the field itself holds an owner, judging by its last word: `users` does, but
     /// `user_count` does not.
-    pub fn is_owner(&self) -> bool {
+    pub(crate) fn is_owner(&self) -> bool {
         self.words()
             .next_back()
             .is_some_and(|last| Self::of(last).mentions_owner())
     }
 
-    pub fn mentions_permission(&self) -> bool {
+    pub(crate) fn mentions_permission(&self) -> bool {
         self.has(PERMISSIONS)
     }
 
-    pub fn only_classifies(&self) -> bool {
+    pub(crate) fn only_classifies(&self) -> bool {
         self.ends_in_one_of(CLASSIFICATIONS)
     }
 
-    pub fn may_number_record(&self) -> bool {
+    pub(crate) fn may_number_record(&self) -> bool {
         self.ends_in_one_of(NUMBERINGS)
     }
 
-    pub fn may_bound_range(&self) -> bool {
+    pub(crate) fn may_bound_range(&self) -> bool {
         self.words().any(is_range_word)
     }
 
     /// Returns whether a server may act on the field's value, rather than just store it.
-    pub fn may_affect_behaviour(&self) -> bool {
+    pub(crate) fn may_affect_behaviour(&self) -> bool {
         self.has(OUTSIDE)
             || self.has(LIFETIMES)
             || self.ends_in_one_of(&["at"])
@@ -121,17 +121,17 @@ impl Name {
             || self.destroys()
     }
 
-    pub fn is_uuid(&self) -> bool {
+    pub(crate) fn is_uuid(&self) -> bool {
         self.ends_in_one_of(&["uuid", "uuids", "guid"])
     }
 
-    pub fn is_email(&self) -> bool {
+    pub(crate) fn is_email(&self) -> bool {
         self.without(&["address"]).ends_in(&Self::of("email"))
     }
 
     /// Returns whether a method with this name certainly creates a new record. `AddStock` does not
     /// qualify, since it may change an existing one.
-    pub fn makes_new_record(&self) -> bool {
+    pub(crate) fn makes_new_record(&self) -> bool {
         self.begins_with(&["create", "insert"]) && !self.has_word(&["or"])
     }
 }

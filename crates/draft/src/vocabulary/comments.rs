@@ -67,49 +67,49 @@ const STOPS: &[&str] = &[
     "inclusive",
 ];
 
-pub fn ends_counted_phrase(word: &str) -> bool {
+pub(crate) fn ends_counted_phrase(word: &str) -> bool {
     STOPS.contains(&word)
 }
 
 impl Name {
-    pub fn mentions_entries(&self) -> bool {
+    pub(crate) fn mentions_entries(&self) -> bool {
         self.has(ENTRIES)
     }
 
-    pub fn mentions_unit(&self) -> bool {
+    pub(crate) fn mentions_unit(&self) -> bool {
         self.has(UNITS)
     }
 
-    pub fn mentions_rejection(&self) -> bool {
+    pub(crate) fn mentions_rejection(&self) -> bool {
         self.has(&["rejected", "fail", "error"])
     }
 
     /// Returns whether a limit "per" this word applies to the whole list, and not to each entry.
-    pub fn mentions_whole_list(&self) -> bool {
+    pub(crate) fn mentions_whole_list(&self) -> bool {
         self.has(WHOLE) || self.has(&["maximum", "max", "limit"])
     }
 
-    pub fn mentions_count(&self) -> bool {
+    pub(crate) fn mentions_count(&self) -> bool {
         self.has(&["number", "count"])
     }
 
     /// Returns whether the phrase introduces a limit without naming what is limited, as "the
     /// maximum is" does.
-    pub fn only_announces_bound(&self) -> bool {
+    pub(crate) fn only_announces_bound(&self) -> bool {
         self.has_only(&[
             "the", "a", "max", "maximum", "limit", "limited", "is", "of", "at", "most", "up", "to",
             "allowed",
         ])
     }
 
-    pub fn is_about_list(&self) -> bool {
+    pub(crate) fn is_about_list(&self) -> bool {
         self.has(&["batch", "list", "array"])
             || self.has(&ENTRIES[..3]) && !self.has(&["size", "length"])
     }
 
     /// Returns whether this phrase turns a following "less than" into a lower bound, as in "no less
     /// than 2".
-    pub fn reverses_bound(&self) -> bool {
+    pub(crate) fn reverses_bound(&self) -> bool {
         self.has(&["no", "not", "if"])
     }
 }

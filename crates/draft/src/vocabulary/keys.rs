@@ -1,7 +1,7 @@
 //! Recognizes the names of fields that identify a record or a call. `ferry init` and `ferry verify`
-//! use this to choose keys and call ids, and `ferry check` uses it for warnings.
+//! use this to choose keys and call ids.
 
-use ferry_base::command::WRITE_ID;
+use ferry_policy::vocabulary::is_idempotency_key;
 
 use super::Name;
 
@@ -17,34 +17,17 @@ const OF_SAMPLES: [&str; 7] = ["id", "key", "name", "uuid", "uid", "digest", "ha
 /// The order of [`key_rank`], the most reliable key first. `name` and `key` come last, because in
 /// an event they may give only its kind.
 const BEST_NAMES: [&str; 4] = ["id", "uuid", "name", "key"];
-/// Substrings that mark the name of an idempotency key.
-const OF_RETRIES: [&str; 7] = [
-    "idempot",
-    "dedup",
-    "nonce",
-    "repeatability",
-    "retry-key",
-    "retry-token",
-    WRITE_ID,
-];
 
 /// Finds the best key by which to sort writes. Calls `named` with each candidate name, the most
 /// reliable first, and returns the first hit.
-pub fn find_row_key<T>(named: impl FnMut(&str) -> Option<T>) -> Option<T> {
+pub(crate) fn find_row_key<T>(named: impl FnMut(&str) -> Option<T>) -> Option<T> {
     OF_ROWS.into_iter().find_map(named)
 }
 
 /// Finds the best key by which to match parts to entries. Calls `named` with each candidate name,
 /// the most reliable first, and returns the first hit.
-pub fn find_sufficient_key<T>(named: impl FnMut(&str) -> Option<T>) -> Option<T> {
+pub(crate) fn find_sufficient_key<T>(named: impl FnMut(&str) -> Option<T>) -> Option<T> {
     SUFFICIENT.into_iter().find_map(named)
-}
-
-/// Returns whether the field at `path` may identify one call. Such a field deserves a warning if a
-/// batch's calls share it.
-pub fn may_name_call(path: &str) -> bool {
-    let mut parts = ["idempoten", "request_id", "dedup"].iter();
-    parts.any(|part| path.contains(part))
 }
 
 /// Returns whether the field at the dotted `path` is named like a call id, such as `request_id` or
@@ -55,13 +38,6 @@ pub fn is_request_id(path: &str) -> bool {
         && name
             .without(&["id"])
             .ends_in_one_of(&["request", "req", "call", "correlation", "trace"])
-}
-
-/// Returns whether a field or header is named like an idempotency key. If a batch drops such a key,
-/// a retried write may be applied twice.
-pub fn is_idempotency_key(name: &str) -> bool {
-    let name = name.to_lowercase().replace('_', "-");
-    OF_RETRIES.iter().any(|part| name.contains(part))
 }
 
 /// Returns whether a field is named like a value by which a server may recognize a repeated write,
@@ -91,89 +67,89 @@ pub fn key_rank(name: &str) -> usize {
 
 impl Name {
     /// Returns whether a list of numbers with this name holds keys.
-    pub fn lists_numeric_keys(&self) -> bool {
+    pub(crate) fn lists_numeric_keys(&self) -> bool {
         self.has(&["id", "key"])
     }
 
     /// Returns whether each value in a list with this name identifies a record.
-    pub fn lists_records(&self) -> bool {
+    pub(crate) fn lists_records(&self) -> bool {
         self.has(&["id", "key", "name"])
     }
 
-    pub fn is_call_id(&self) -> bool {
+    pub(crate) fn is_call_id(&self) -> bool {
         self.has(&["idempotency"]) || self.is_like(&Self::of("request_id"))
     }
 
     /// Returns whether a field with this name may be a record's key, if it is the first field after
     /// the scope fields, such as `tenant`.
-    pub fn may_begin_row_key(&self) -> bool {
+    pub(crate) fn may_begin_row_key(&self) -> bool {
         self.has(&["id", "key", "sku"])
     }
 
     /// Returns whether a field with this name may be a further component of a composite key.
-    pub fn may_extend_row_key(&self) -> bool {
+    pub(crate) fn may_extend_row_key(&self) -> bool {
         self.ends_in_one_of(&["id", "sku"])
     }
 
     /// Returns whether a field with this name may name a record, as `to_account_id` does.
-    pub fn may_refer_to_record(&self) -> bool {
+    pub(crate) fn may_refer_to_record(&self) -> bool {
         self.ends_in_one_of(&["id", "ids", "sku", "skus", "key", "keys", "uuid", "digest"])
     }
 
-    pub fn may_be_assigned_id(&self) -> bool {
+    pub(crate) fn may_be_assigned_id(&self) -> bool {
         self.has(&["id", "uuid"])
     }
 
     /// Returns whether a field with this name identifies one event, rather than a kind of event.
-    pub fn identifies_occurrence(&self) -> bool {
+    pub(crate) fn identifies_occurrence(&self) -> bool {
         self.has(&["id", "uuid", "digest", "idempotency"])
     }
 
     /// Returns whether an id with this name is a second key of its own record, such as
     /// `external_id`, rather than a reference to another record.
-    pub fn is_alias(&self) -> bool {
+    pub(crate) fn is_alias(&self) -> bool {
         self.has(&["external", "unique"])
     }
 
     /// Returns whether each message in a list with this name is itself a key, made up of all its
     /// fields.
-    pub fn lists_whole_keys(&self) -> bool {
+    pub(crate) fn lists_whole_keys(&self) -> bool {
         self.has(&["id", "key", "digest", "name", "ref", "hash"])
     }
 
     /// Returns whether the name ends in `id`, `name` or `key`.
-    pub fn names_one(&self) -> bool {
+    pub(crate) fn names_one(&self) -> bool {
         self.ends_in_one_of(NAMES)
     }
 
     /// Returns the name without the words `id`, `name` and `key`: `trial` for `trial_ids`.
-    pub fn named_thing(&self) -> Self {
+    pub(crate) fn named_thing(&self) -> Self {
         self.without(NAMES)
     }
 
     /// Returns the kind of record that the field refers to: `project` for `project_id`.
-    pub fn referent(&self) -> Self {
+    pub(crate) fn referent(&self) -> Self {
         self.without(&["id", "name"])
     }
 
     /// Returns whether a drafted sample fills a field with this name as a key.
-    pub fn is_key_of_sample(&self) -> bool {
+    pub(crate) fn is_key_of_sample(&self) -> bool {
         OF_SAMPLES.iter().any(|key| self.ends_in(&Self::of(key)))
     }
 
     /// Returns the kind of record that this key identifies: `blob` for `blob_digest`.
-    pub fn keyed_record(&self) -> Self {
+    pub(crate) fn keyed_record(&self) -> Self {
         self.without(&OF_SAMPLES)
     }
 
     /// Returns the kind of element that a key or an index refers to: `door` for `door_id` or
     /// `door_index`.
-    pub fn element_referent(&self) -> Self {
+    pub(crate) fn element_referent(&self) -> Self {
         self.keyed_record().without(&["index", "idx", "position"])
     }
 
     /// Returns the subject of a result's name: `door` for `door_results` or `DoorResponse`.
-    pub fn subject_of_result(&self) -> Self {
+    pub(crate) fn subject_of_result(&self) -> Self {
         self.without(&["result", "response", "reply", "status", "outcome", "answer"])
     }
 }

@@ -80,26 +80,6 @@ const BALANCES: &[&str] = &[
 ];
 /// Further words for a number that a write may apply to a balance.
 const CHARGES: &[&str] = &["cost", "delta", "fee", "price"];
-/// Words for records that usually have a balance.
-const HOLDERS: &[&str] = &["account", "budget", "card", "customer", "wallet"];
-/// Words for records whose creation usually takes from a balance or a stock.
-const WITHDRAWALS: &[&str] = &[
-    "allocation",
-    "charge",
-    "debit",
-    "deduction",
-    "hold",
-    "order",
-    "payment",
-    "payout",
-    "purchase",
-    "redemption",
-    "refund",
-    "reservation",
-    "transaction",
-    "transfer",
-    "withdrawal",
-];
 /// Words for entries whose order may matter, and for the methods that take such entries.
 const SEQUENCES: &[&str] = &[
     "message",
@@ -155,75 +135,63 @@ pub fn names_quantity(path: &str) -> bool {
         .any(|step| step.has(BALANCES) || step.has(CHARGES))
 }
 
-/// Returns whether a key called `name` is that of a record which usually has a balance, as
-/// `account_id` is, but not `card_payment_id`.
-pub fn names_holder(name: &str) -> bool {
-    Name::of(name).keyed_record().ends_in_one_of(HOLDERS)
-}
-
-/// Returns whether a method called `name` usually takes from a balance or a stock, as `CreateCharge`
-/// does.
-pub fn names_withdrawal(name: &str) -> bool {
-    Name::of(name).has(WITHDRAWALS)
-}
-
 impl Name {
     /// Returns whether a record's field with this name may be a balance or a stock. A price is neither.
-    pub fn may_be_balance(&self) -> bool {
+    pub(crate) fn may_be_balance(&self) -> bool {
         self.has(BALANCES) && !self.has(CHARGES)
     }
 
-    pub fn relates_entries(&self) -> bool {
+    pub(crate) fn relates_entries(&self) -> bool {
         self.has(&RELATES) || self.is_transaction() || self.replaces()
     }
 
-    pub fn separates_entries(&self) -> bool {
+    pub(crate) fn separates_entries(&self) -> bool {
         self.has(&SEPARATES) || self.has(&["ignore", "skip"]) && self.has(&["error", "failure"])
     }
 
-    pub fn is_transaction(&self) -> bool {
+    pub(crate) fn is_transaction(&self) -> bool {
         self.has(&TRANSACTION)
     }
 
     /// Returns whether the name has a word for a transaction that may also be a kind of record, as
     /// in `GetCommit`.
-    pub fn has_transaction_noun(&self) -> bool {
+    pub(crate) fn has_transaction_noun(&self) -> bool {
         self.has(&["transaction", "commit"])
     }
 
-    pub fn replaces(&self) -> bool {
+    pub(crate) fn replaces(&self) -> bool {
         self.has(&REPLACES)
     }
 
-    pub fn starts_job(&self) -> bool {
+    pub(crate) fn starts_job(&self) -> bool {
         self.has(&["start"]) && self.has(&["operation", "job"])
     }
 
-    pub fn has_several_steps(&self) -> bool {
+    pub(crate) fn has_several_steps(&self) -> bool {
         self.has(&["and", "then"])
     }
 
-    pub fn is_destination(&self) -> bool {
+    pub(crate) fn is_destination(&self) -> bool {
         self.has(&DESTINATIONS)
     }
 
-    pub fn counts_calls(&self) -> bool {
+    pub(crate) fn counts_calls(&self) -> bool {
         self.has(COUNTERS)
     }
 
-    pub fn is_step(&self) -> bool {
+    pub(crate) fn is_step(&self) -> bool {
         self.has(STEPS)
     }
 
-    pub fn is_amount(&self) -> bool {
+    pub(crate) fn is_amount(&self) -> bool {
         self.has(AMOUNTS)
     }
 
-    pub fn is_sequence(&self) -> bool {
+    pub(crate) fn is_sequence(&self) -> bool {
         self.has(SEQUENCES)
     }
 
-    pub fn is_occurrence(&self) -> bool {
+    pub(crate) fn is_occurrence(&self) -> bool {
         self.is_sequence() || self.has(&OCCURRENCES)
     }
 }

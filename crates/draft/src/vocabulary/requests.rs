@@ -82,27 +82,27 @@ pub fn is_range_word(word: &str) -> bool {
 }
 
 impl Name {
-    pub fn is_qualifier(&self) -> bool {
+    pub(crate) fn is_qualifier(&self) -> bool {
         self.has(&QUALIFIERS)
     }
 
     /// Returns whether a map of lists with this name qualifies a request, rather than holds columns
     /// of entries.
-    pub fn is_qualifying_map(&self) -> bool {
+    pub(crate) fn is_qualifying_map(&self) -> bool {
         self.has(&["filter", "header", "metadata", "label", "tag"])
     }
 
-    pub fn is_of_whole_request(&self) -> bool {
+    pub(crate) fn is_of_whole_request(&self) -> bool {
         self.has(&OF_THE_WHOLE)
     }
 
-    pub fn orders_entries(&self) -> bool {
+    pub(crate) fn orders_entries(&self) -> bool {
         self.has(&ORDERS)
     }
 
     /// Returns whether a request flag with this name controls whether the reply includes `list`, as
     /// `return_ids` does for `ids`.
-    pub fn switches(&self, list: &Self) -> bool {
+    pub(crate) fn switches(&self, list: &Self) -> bool {
         let asks = self.has(&[
             "return", "include", "with", "want", "need", "skip", "omit", "prev",
         ]);
@@ -112,19 +112,19 @@ impl Name {
         list.ends_in(self) || asks && names_list
     }
 
-    pub fn is_projection(&self) -> bool {
+    pub(crate) fn is_projection(&self) -> bool {
         self.ends_in_one_of(PROJECTIONS)
     }
 
-    pub fn is_version(&self) -> bool {
+    pub(crate) fn is_version(&self) -> bool {
         self.has_only(VERSIONS)
     }
 
-    pub fn is_control(&self) -> bool {
+    pub(crate) fn is_control(&self) -> bool {
         self.has_word(&CONTROLS)
     }
 
-    pub fn holds_options(&self) -> bool {
+    pub(crate) fn holds_options(&self) -> bool {
         self.has(&["option", "precondition"])
     }
 }

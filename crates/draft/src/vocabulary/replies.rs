@@ -1,6 +1,4 @@
 //! Guesses from its name what a field of a reply reports, such as a status, a time or a count.
-//! `ferry init` and `ferry verify` are the main users, but the policy loader also finds refusals
-//! with these lists.
 
 use prost_reflect::Kind;
 
@@ -92,69 +90,64 @@ pub fn may_be_same_value(one: &str, other: &str) -> bool {
 }
 
 impl Name {
-    pub fn is_failure(&self) -> bool {
+    pub(crate) fn is_failure(&self) -> bool {
         self.has(&FAILURES)
     }
 
-    pub fn is_refusal(&self) -> bool {
+    pub(crate) fn is_refusal(&self) -> bool {
         self.is_failure() || self.has(&REFUSALS)
     }
 
-    pub fn is_absence(&self) -> bool {
+    pub(crate) fn is_absence(&self) -> bool {
         self.has(&ABSENCES)
     }
 
-    pub fn is_status(&self) -> bool {
+    pub(crate) fn is_status(&self) -> bool {
         self.is_failure() || self.has(&["status"])
     }
 
-    pub fn is_status_code(&self) -> bool {
+    pub(crate) fn is_status_code(&self) -> bool {
         self.has_only(OF_A_STATUS) && self.ends_in_one_of(&["code", "status"])
     }
 
     /// Returns whether the name suggests a gRPC status code. `error_code` does not, since it often
     /// holds the service's own codes.
-    pub fn is_grpc_code(&self) -> bool {
+    pub(crate) fn is_grpc_code(&self) -> bool {
         self.has_only(&["grpc", "rpc", "status", "code"]) && self.has(&["grpc", "code"])
     }
 
-    pub fn is_part_of_status(&self) -> bool {
+    pub(crate) fn is_part_of_status(&self) -> bool {
         self.has_only(OF_A_STATUS)
     }
 
-    pub fn mentions_status(&self) -> bool {
+    pub(crate) fn mentions_status(&self) -> bool {
         self.has(OF_A_STATUS)
     }
 
-    pub fn is_empty_on_success(&self) -> bool {
+    pub(crate) fn is_empty_on_success(&self) -> bool {
         self.has(&["error", "not"])
     }
 
-    pub fn lists_misses(&self) -> bool {
+    pub(crate) fn lists_misses(&self) -> bool {
         self.has(NOT_FOUND)
     }
 
-    pub fn may_be_new_version(&self) -> bool {
+    pub(crate) fn may_be_new_version(&self) -> bool {
         self.has(OF_A_RECORD) && !self.has(SERVED_BY)
     }
 
     /// Returns whether the field says when, where or at which revision the request was served, and
     /// so is equally valid for every entry.
-    pub fn is_serving_metadata(&self) -> bool {
+    pub(crate) fn is_serving_metadata(&self) -> bool {
         let is_servers = self.names_one() && self.has(SERVED_BY);
         // Any other time, such as `processing_time`, may be the cost of this particular call.
         let is_moment = self.ends_in_one_of(&["time"]) && self.has_only(MOMENTS);
         is_servers || is_moment || self.ends_in_one_of(SERVING_METADATA)
     }
 
-    pub fn is_aside(&self) -> bool {
+    pub(crate) fn is_aside(&self) -> bool {
         self.has(&ASIDES)
     }
-}
-
-/// Returns whether a field called `name` reports an entry's outcome.
-pub fn is_outcome(name: &str) -> bool {
-    Name::of(name).has(&["status", "state", "result", "outcome", "reason", "code"])
 }
 
 /// Words of a flag or an enum that a batch's reply sets if any one entry has a problem.
