@@ -67,16 +67,3 @@ async fn single_calls_go_into_another_methods_envelope() {
         Some(5)
     );
 }
-
-#[tokio::test]
-#[ignore = "slow"]
-async fn single_calls_prove_a_key_within_an_envelope() {
-    let server = server().await;
-    let inferred = PROCESS.replace("{id: id}", "{id: id}, inferred: true");
-    let ferry = server.behind(&[&inferred]).await;
-    for envelope in envelopes("/a", 32) {
-        server.same(&ferry, "Process", &[envelope]).await;
-    }
-    let seen = server.same(&ferry, "Process", &envelopes("/a", 4)).await;
-    assert_eq!(seen.len(), 1, "{seen:?}");
-}

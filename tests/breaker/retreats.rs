@@ -11,7 +11,6 @@ use crate::support::{
     until,
 };
 
-const INFERRED: &str = "reply: {subresponse_field: records, match: {key: {.: id}, inferred: true}}";
 const ALONE: &str = "reply: {subresponse_field: records, match: {key: {.: id}}, missing: alone}";
 
 /// Rewrites the policy's file, and waits until ferry has read it by itself.
@@ -47,19 +46,6 @@ async fn wrong_answers_are_remembered_until_the_method_changes_or_an_operator_as
     audit().await;
     edit(&ferry, "audit: true", "audit: {ignore: [body]}").await;
     assert!(!is_suspended().await);
-}
-
-#[tokio::test]
-#[ignore = "slow"]
-async fn a_proof_outlives_a_requested_reload() {
-    let server = Server::of_each(echo, <[Value]>::reverse).await;
-    let ferry = server.behind(&[CREATE, INFERRED]).await;
-    // One at a time: calls that wait for long would merge before the proof.
-    for key in keys("k", 32) {
-        server.same(&ferry, "Create", &[key]).await;
-    }
-    assert_eq!(admin::post(ferry.admin, "/reload", "").await.0, 200);
-    assert_eq!(server.same(&ferry, "Create", &keys("k", 8)).await.len(), 1);
 }
 
 #[tokio::test]

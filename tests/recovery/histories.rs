@@ -126,9 +126,9 @@ impl Store {
 fn policy(rng: &mut fastrand::Rng, upstream: SocketAddr, limit: usize) -> String {
     let mut method = |name: &str, own: &str| {
         let matching = [
-            "",
+            ", match: position",
             ", match: {key: {id: id}}",
-            ", match: {key: {id: id}, inferred: true}",
+            ", match: {key: {id: id}, in_order: true}",
         ];
         format!(
             "- {{selector: records.Log/{name}, call: records.Log/{name}All, batched_field: records, \

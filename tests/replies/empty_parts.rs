@@ -5,12 +5,11 @@ use serde_json::{Value, json};
 use tonic::Code;
 
 use crate::support::scripted::{
-    Answer, GET, Server, echo, has_merged, ids, keys, plan, why_not_merging,
+    Answer, BY_POSITION, GET, Server, echo, has_merged, ids, keys, plan, why_not_merging,
 };
 
 const KEYED: &str = "reply: {subresponse_field: records, match: {key: {.: id}}}";
 const ALONE: &str = "reply: {subresponse_field: records, match: {key: {.: id}}, missing: alone}";
-const GUESSED: &str = "reply: {subresponse_field: records}";
 /// Enough resends for ferry to report them as frequent.
 const MANY: usize = 40;
 
@@ -37,7 +36,7 @@ async fn an_empty_answer_reaches_its_caller() {
         (KEYED, orders[0]),
         (KEYED, orders[1]),
         (ALONE, orders[0]),
-        (GUESSED, orders[0]),
+        (BY_POSITION, orders[0]),
     ] {
         let server = Server::of_each(record, order).await;
         let ferry = server.behind(&[GET, reply]).await;
@@ -135,7 +134,7 @@ async fn a_promised_meaning_costs_no_resend() {
 #[tokio::test]
 async fn frequent_resends_name_the_key_and_its_condition() {
     const ADVICE: &str = "missing: empty only if";
-    for reply in [ALONE, KEYED, GUESSED] {
+    for reply in [ALONE, KEYED, BY_POSITION] {
         let server = Server::of_each(record, |_| {}).await;
         let ferry = server.behind(&[GET, reply]).await;
         for (count, is_advised) in [(2, false), (MANY, true)] {

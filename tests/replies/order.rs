@@ -3,39 +3,9 @@
 use serde_json::{Value, json};
 use tonic::Code;
 
-use crate::support::scripted::{self, Answer, BY_KEY, CREATE, GET, Server, echo, has_merged, keys};
-
-#[tokio::test]
-#[ignore = "slow"]
-async fn an_entry_key_does_not_weaken_the_check() {
-    let folder = tempfile::tempdir().unwrap();
-    let proto = folder.path().join("folders.proto");
-    let text = "syntax = 'proto3'; package f;
-        service F { rpc Create(Folder) returns (Folder); rpc CreateAll(Folders) returns (Folders); }
-        message Folder { string id = 1; string name = 2; }
-        message Folders { repeated Folder folders = 1; }";
-    std::fs::write(&proto, text).unwrap();
-    let create = |folder: &Value| {
-        let name = folder["name"].as_str().unwrap_or("Untitled");
-        json!({"id": format!("id of {name}"), "name": name})
-    };
-    let server = Server::start(&proto, move |_, asked| {
-        Ok(match asked["folders"].as_array() {
-            Some(all) => json!({"folders": Vec::from_iter(all.iter().rev().map(create))}),
-            None => create(asked),
-        })
-    })
-    .await;
-    let method = "selector: f.F/Create, call: f.F/CreateAll, batched_field: folders, \
-                  entry_key: [id], sort: true, reply: {subresponse_field: folders}";
-    let ferry = server.behind(&[method]).await;
-    let named = |names: &[&str]| Vec::from_iter(names.iter().map(|name| json!({"name": name})));
-    server.same(&ferry, "Create", &named(&["a", "b"])).await;
-    let seen = server
-        .same(&ferry, "Create", &named(&["c", "", "d", "e"]))
-        .await;
-    assert_eq!(seen.len(), 1, "{seen:?}");
-}
+use crate::support::scripted::{
+    self, Answer, BY_KEY, BY_POSITION, CREATE, GET, Server, echo, has_merged, keys,
+};
 
 #[tokio::test]
 #[ignore = "slow"]
@@ -51,7 +21,7 @@ async fn an_empty_part_of_a_read_is_missing() {
             "reply: {subresponse_field: records, match: {key: {.: id}}, missing: alone}",
             2,
         ),
-        ("reply: {subresponse_field: records}", 2),
+        (BY_POSITION, 2),
     ] {
         let server = Server::of_each(record, |_| {}).await;
         let ferry = server.behind(&[GET, reply]).await;
@@ -118,131 +88,9 @@ async fn a_caller_of_the_list_keeps_an_empty_part_that_has_moved() {
     }
 }
 
-/// A rule with a guessed key. Lone calls go to the batch method, so each one tests the guess.
-const TESTED: [&str; 3] = [
-    CREATE,
-    "reply: {subresponse_field: records}",
-    "lone_call: batched",
-];
-
 async fn canonical_and_reversed() -> Server {
     let canonical = |id: &str, is_batch| echo(&id.replace("alias", "user"), is_batch);
     Server::of_each(canonical, <[Value]>::reverse).await
-}
-
-#[tokio::test]
-#[ignore = "slow"]
-async fn early_aliases_swap_no_replies() {
-    let server = canonical_and_reversed().await;
-    let ferry = server.behind(&TESTED).await;
-    for key in keys("alias", 32) {
-        server.same(&ferry, "Create", &[key]).await;
-    }
-    let answers = server.ask(ferry.address, "Create", &keys("k", 6)).await;
-    assert_eq!(answers, vec![Err(Code::Internal); 6]);
-    ferry.until_said("match: position").await;
-    for key in keys("k", 32) {
-        server.same(&ferry, "Create", &[key]).await;
-    }
-    assert_eq!(server.same(&ferry, "Create", &keys("k", 6)).await.len(), 1);
-}
-
-#[tokio::test]
-#[ignore = "slow"]
-async fn one_alias_fails_no_later_write() {
-    let server = canonical_and_reversed().await;
-    let ferry = server.behind(&TESTED).await;
-    for key in [keys("alias", 1), keys("k", 2)].concat() {
-        server.same(&ferry, "Create", &[key]).await;
-    }
-    assert_eq!(server.same(&ferry, "Create", &keys("k", 6)).await.len(), 1);
-}
-
-#[tokio::test]
-#[ignore = "slow"]
-async fn partners_never_get_each_others_results() {
-    let partner = |id: &str, _| {
-        let other = if id == "k0" { "k1" } else { "k0" };
-        Ok(json!({"id": other, "body": format!("for {id}")}))
-    };
-    let server = Server::of_each(partner, |_| {}).await;
-    let ferry = server.behind(&TESTED).await;
-    let direct = server.ask(server.address, "Create", &keys("k", 2)).await;
-    for _ in 0..4 {
-        let answers = server.ask(ferry.address, "Create", &keys("k", 2)).await;
-        assert!(
-            answers == direct || answers == vec![Err(Code::Internal); 2],
-            "{answers:?}"
-        );
-    }
-    assert!(has_merged(&server.take_seen()));
-}
-
-#[tokio::test]
-#[ignore = "slow"]
-async fn one_call_for_two_partners_proves_no_key() {
-    let partner = |id: &str, _| {
-        let other = if id == "k0" { "k1" } else { "k0" };
-        Ok(json!({"id": other, "body": format!("for {id}")}))
-    };
-    let server = Server::of_each(partner, |_| {}).await;
-    let method = "selector: records.Records/CreateAll, batched_field: ids, \
-                  reply: {subresponse_field: records}";
-    let ferry = server.behind(&[method]).await;
-    let both = [json!({"ids": ["k0", "k1"]})];
-    server.same(&ferry, "CreateAll", &both).await;
-    let each = [json!({"ids": ["k0"]}), json!({"ids": ["k1"]})];
-    server.same(&ferry, "CreateAll", &each).await;
-}
-
-#[tokio::test]
-#[ignore = "slow"]
-async fn one_part_in_its_place_makes_a_reordered_reply_an_echo() {
-    let server = Server::of_each(echo, <[Value]>::reverse).await;
-    let method = "selector: records.Records/CreateAll, batched_field: ids, \
-                  reply: {subresponse_field: records}";
-    let ferry = server.behind(&[method]).await;
-    let first = [json!({"ids": ["k0", "k1", "k2"]})];
-    server.same(&ferry, "CreateAll", &first).await;
-    let next = [["k3", "k4"], ["k5", "k6"]].map(|ids| json!({"ids": ids}));
-    assert_eq!(server.same(&ferry, "CreateAll", &next).await.len(), 1);
-}
-
-#[tokio::test]
-#[ignore = "slow"]
-async fn a_previous_value_that_varies_fails_no_write() {
-    let previous = |record: &Value| match record["id"].as_str() {
-        Some("changed") => json!({"body": if record["body"] == "on" { "off" } else { "on" }}),
-        _ => json!({"body": record["body"]}),
-    };
-    let server = Server::of_records(move |_, asked| {
-        Ok(match asked["records"].as_array() {
-            Some(all) => json!({"records": Vec::from_iter(all.iter().map(previous))}),
-            None => previous(asked),
-        })
-    })
-    .await;
-    let swap =
-        "selector: records.Records/Swap, call: records.Records/SwapAll, batched_field: records";
-    let ferry = server.behind(&[swap, TESTED[1], TESTED[2]]).await;
-    for id in ["changed", "same"].repeat(8) {
-        server
-            .same(&ferry, "Swap", &[json!({"id": id, "body": "on"})])
-            .await;
-    }
-    let both = ["on", "off"].map(|body| json!({"id": "changed", "body": body}));
-    assert_eq!(server.same(&ferry, "Swap", &both).await.len(), 1);
-}
-
-#[tokio::test]
-#[ignore = "slow"]
-async fn a_resent_read_tests_the_key() {
-    let server = Server::of_each(echo, <[Value]>::reverse).await;
-    let ferry = server
-        .behind(&[GET, "reply: {subresponse_field: records}"])
-        .await;
-    assert_eq!(server.same(&ferry, "Get", &keys("k", 4)).await.len(), 5);
-    assert_eq!(server.same(&ferry, "Get", &keys("k", 4)).await.len(), 1);
 }
 
 #[tokio::test]
