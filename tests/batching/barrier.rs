@@ -44,7 +44,7 @@ async fn served_with(upstream: &Upstream, edit: fn(&str) -> String) -> (Served, 
     let policy = format!(
         "{policy}    barrier: [test.Sessions/Remove]\n  \
          - selector: test.Sessions/Remove\n    batched_field: sessions\n    \
-         entry_key: [client_id]\n    barrier: [meta.service.mqtt.MqttService/CreateSession]\n"
+         entry_key: [client_id]\n    apart_by: []\n    barrier: [meta.service.mqtt.MqttService/CreateSession]\n"
     );
     (Served::by(&edit(&policy)).await, home)
 }

@@ -28,6 +28,7 @@ descriptors: [PROTO]
 methods:
   - selector: hall.Seats/Free
     batched_field: seats
+    apart_by: []
     lift: {fields: {seat: seats}}
     unbatchable_if: [{field: force, is: present}]
     window: {close: fixed, linger: 500ms, max_entries: 2}

@@ -23,7 +23,7 @@ async fn in_front_of(upstream: &Upstream, lone_call: &str) -> Sidecar {
         "upstream: {{endpoints: [http://{}], limit: {{max: 1}}, batch_timeout: 100s}}\n\
          descriptors: [{}]\n\
          methods: [{{selector: records.Records/Put, call: records.Records/PutAll, \
-         batched_field: records, lift: {{fields: {{record: records}}}}, lone_call: {lone_call}, \
+         batched_field: records, lift: {{fields: {{record: records}}}}, apart_by: [], lone_call: {lone_call}, \
          cheap_entries: true, queue: {{max_wait: 1m}}}}]",
         upstream.address,
         root().join("tests/proto/records.proto").display()

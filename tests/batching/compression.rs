@@ -114,7 +114,7 @@ async fn run(server: Server, setting: &str, encodings: &[&str], code: Code) -> S
     });
     let policy = format!(
         "upstream: {{endpoints: [http://{address}], limit: {{algorithm: fixed, max: 4}}, {setting}}}\n\
-         methods: [{{selector: {}, batched_field: sessions, on_error: {{atomic: true, bisect: [ABORTED]}}, \
+         methods: [{{selector: {}, batched_field: sessions, apart_by: [], on_error: {{atomic: true, bisect: [ABORTED]}}, \
          window: {{close: fixed, linger: 1s}}, queue: {{max_wait: 1m}}}}]",
         &CREATE[1..]
     );
@@ -209,7 +209,7 @@ async fn plain_calls_join_gzip_once_that_has_succeeded() {
 async fn a_reply_may_be_compressed_as_its_callers_accept() {
     let upstream = Upstream::answering().await;
     let policy = format!(
-        "upstream: {}\nmethods: [{{selector: {}, batched_field: sessions}}]",
+        "upstream: {}\nmethods: [{{selector: {}, batched_field: sessions, apart_by: []}}]",
         upstream.address,
         &CREATE[1..]
     );

@@ -8,7 +8,8 @@ use crate::support::{
 };
 
 const PROCESS: &str = "selector: envelopes.Documents/Process, read: true, batched_field: data.docs.docs, \
-     call_id: header.request_id, reply: {subresponse_field: data.docs.docs, match: {key: {id: id}}}";
+     call_id: header.request_id, reply: {subresponse_field: data.docs.docs, match: {key: {id: id}}, \
+     missing: alone, shared: [header.endpoint, data.note, data.packed]}";
 
 fn envelopes(endpoint: &str, count: usize) -> Vec<Value> {
     let envelope = |n| {
@@ -58,7 +59,8 @@ async fn a_reply_with_the_oneofs_other_member_goes_to_nobody() {
 #[tokio::test]
 async fn single_calls_go_into_another_methods_envelope() {
     let method = "selector: envelopes.Documents/ProcessOne, call: envelopes.Documents/Process, \
-         batched_field: data.docs.docs, reply: {subresponse_field: data.docs.docs, match: {key: {id: id}}}";
+         batched_field: data.docs.docs, apart_by: [], reply: {subresponse_field: data.docs.docs, \
+         match: {key: {id: id}}, no_failure: [header, data.note, data.packed]}";
     let server = server().await;
     let ferry = server.behind(&[method]).await;
     let seen = server.same(&ferry, "ProcessOne", &keys("d", 5)).await;

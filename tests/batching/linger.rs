@@ -23,7 +23,7 @@ async fn the_limit_holds_calls_beyond_their_linger() {
         "upstream: {{endpoints: [http://{}], batch_timeout: 100s}}\n\
          descriptors: [{}]\n\
          methods: [{{selector: records.Records/Put, call: records.Records/PutAll, \
-         batched_field: records, lift: {{fields: {{record: records}}}}, \
+         batched_field: records, lift: {{fields: {{record: records}}}}, apart_by: [], \
          window: {{max_entries: 100, linger: 5ms}}}}]",
         upstream.address,
         root().join("tests/proto/records.proto").display()

@@ -11,7 +11,7 @@ use crate::support::{
     upstream::Upstream,
 };
 
-const RULES: &str = "metadata: {ignore: [], other: alone}";
+const RULES: &str = "metadata: {ignore: [], other: alone, call_ids: [x-request-id]}";
 
 #[tokio::test]
 async fn calls_with_equal_unknown_headers_share_a_batch_and_others_never_do() {

@@ -54,17 +54,20 @@ methods:
     lone_call: batched
     batched_field: requests
     share: {parent: parent}
-    reply: {subresponse_field: orders}
+    reply: {subresponse_field: orders, match: position}
+    apart_by: []
   - selector: shop.Orders/Check
     call: shop.Orders/CheckAll
     lone_call: batched
     batched_field: items
     lift: {fields: {item: item}}
     share: {shop: shop}
-    reply: {subresponse_field: found, fill: {checked_at: checked_at}}
+    reply: {subresponse_field: found, match: position, fill: {checked_at: checked_at}}
+    apart_by: []
   - selector: shop.Orders/Cancel
     batched_field: cancels.ids
-    reply: {subresponse_field: ids}
+    reply: {subresponse_field: ids, match: position}
+    apart_by: []
 ";
 /// The number of concurrent calls.
 const CALLS: usize = 200;
@@ -264,7 +267,8 @@ methods:
   - selector: google.pubsub.v1.Publisher/Publish
     batched_field: messages
     discriminator_fields: [messages.ordering_key]
-    reply: {subresponse_field: message_ids}
+    reply: {subresponse_field: message_ids, match: position}
+    apart_by: []
 ";
     let file = dir.path().join("policy.yaml");
     fs::write(&file, policies::newest(text)).expect("the directory takes a file");

@@ -41,7 +41,8 @@ methods:
     call: shop.Orders/PlaceAll     # what ferry calls with a batch
     batched_field: orders          # the list that takes each Order
     require: [id]                  # reject an order without an id
-    reply: {subresponse_field: receipts}   # one receipt per order
+    apart_by: []                   # any orders may share a batch
+    reply: {subresponse_field: receipts, match: position}
 ";
 
 /// A shop that numbers its orders, built at run time from the .proto.

@@ -42,7 +42,7 @@ async fn a_batch_keeps_its_order_without_the_key_or_with_a_list() {
         "{seen:?}"
     );
 
-    let lists = "selector: records.Records/CreateAll, batched_field: ids";
+    let lists = "selector: records.Records/CreateAll, batched_field: ids, apart_by: []";
     let ferry = server.behind(&[lists, BY_KEY, SORT]).await;
     let calls = [json!({"ids": ["z", "b"]}), json!({"ids": ["a"]})];
     assert_eq!(
@@ -80,8 +80,8 @@ async fn equal_keys_keep_their_order_and_each_caller_its_part() {
         "{id: {tag: tag}}",
         "{key: {text: done.text}}",
     ] {
-        let method = "selector: t.Rows/Put, call: t.Rows/PutAll, batched_field: ops, wrap: put, entry_key: [row]";
-        let reply = format!("reply: {{subresponse_field: parts, unwrap: done, match: {matching}}}");
+        let method = "selector: t.Rows/Put, call: t.Rows/PutAll, batched_field: ops, wrap: put, entry_key: [row], apart_by: []";
+        let reply = format!("reply: {{subresponse_field: parts, unwrap: done, match: {matching}, no_failure: [parts.tag, parts.index]}}");
         let ferry = server.behind(&[method, SORT, &reply]).await;
         let seen = server.same(&ferry, "Put", &calls).await;
         let ops = seen[0]["ops"].as_array().unwrap().iter();

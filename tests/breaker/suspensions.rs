@@ -57,20 +57,9 @@ async fn a_write_in_doubt_is_not_resent() {
 
 #[tokio::test]
 async fn an_unknown_field_suspends_merging() {
-    let (folder, known) = (
-        tempfile::tempdir().unwrap(),
-        root().join("tests/proto/records.proto"),
-    );
-    let older = folder.path().join("records.proto");
-    std::fs::write(
-        &older,
-        std::fs::read_to_string(known)
-            .unwrap()
-            .replace("string served_by = 3;", ""),
-    )
-    .unwrap();
-    for (name, method, calls) in [("Get", GET, 5), ("Create", CREATE, 1)] {
-        let mut server = Server::of_records(|_, asked| {
+    let older = root().join("tests/proto/records.proto");
+    for (name, method, answer, calls) in [("Get", GET, Ok(json!({})), 5), ("Create", CREATE, Err(Code::Internal), 1)] {
+        let (mut server, _folder) = Server::of_pages(|_, asked| {
             Ok(match asked.get("ids") {
                 Some(_) => {
                     json!({"records": vec![json!({}); ids(asked).len()], "served_by": "new"})
@@ -81,10 +70,9 @@ async fn an_unknown_field_suspends_merging() {
         .await;
         server.descriptors = older.display().to_string();
         let ferry = server.behind(&[method, BY_POSITION]).await;
-        assert_eq!(server.same(&ferry, name, &keys("k", 4)).await.len(), calls);
-        ferry
-            .until_said("field 3, which the descriptors lack")
-            .await;
+        let answers = server.ask(ferry.address, name, &keys("k", 4)).await;
+        assert_eq!((answers, server.take_seen().len()), (vec![answer; 4], calls));
+        ferry.until_said("field 3 outside the callers' own parts").await;
     }
 }
 
@@ -103,10 +91,9 @@ async fn a_wrong_twin_costs_three_batches() {
     let ferry = server
         .behind(&[CREATE, BY_POSITION, "lone_call: batched"])
         .await;
-    let refused = vec![Err(Code::FailedPrecondition); 4];
-    for calls in [1, 4] {
+    for (calls, code) in [(1, Code::FailedPrecondition), (4, Code::Unknown)] {
         let answers = server.ask(ferry.address, "Create", &keys("k", calls)).await;
-        assert_eq!(answers, refused[..calls]);
+        assert_eq!(answers, vec![Err(code); calls]);
     }
     // A single call succeeds, so this is no outage.
     server.same(&ferry, "Create", &keys("k", 1)).await;

@@ -22,7 +22,7 @@ async fn in_pairs(upstream: &Upstream, more: &str, callers: &[&[(&str, &str)]]) 
     let policy = format!(
         "upstream: {{endpoints: [http://{}]}}\ndescriptors: [{}]\n\
          methods: [{{selector: records.Records/Put, call: records.Records/PutAll, \
-         batched_field: records, lift: {{fields: {{record: records}}}}, \
+         batched_field: records, lift: {{fields: {{record: records}}}}, apart_by: [], \
          window: {{linger: 10s, max_entries: 2}}, \
          on_error: {{retry: {{on: [UNAVAILABLE], idempotent: true}}}}}}]\n{more}",
         upstream.address,

@@ -67,7 +67,7 @@ async fn before_replicas(upstream: &str, method: &str) -> (Sidecar, watch::Recei
         "upstream: {{endpoints: [http://{address}], {upstream}}}\ndescriptors: [{}]\n\
          limited: [{{selector: records.Records/Create}}]\n\
          methods: [{{selector: records.Records/Put, call: records.Records/PutAll, \
-         batched_field: records, lift: {{fields: {{record: records}}}}, {method}}}]",
+         batched_field: records, lift: {{fields: {{record: records}}}}, apart_by: [], {method}}}]",
         root().join("tests/proto/records.proto").display()
     );
     (Sidecar::with_policy(&newest(&policy)).await, seen)

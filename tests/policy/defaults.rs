@@ -22,7 +22,7 @@ fn policy(to: SocketAddr, [upstream, method, more]: [&str; 3]) -> String {
     policies::newest(&format!(
         "upstream: {{endpoints: [http://{to}], {upstream}}}\ndescriptors: [{}]\n\
          methods: [{{selector: records.Records/Put, call: records.Records/PutAll, \
-         batched_field: records, lift: {{fields: {{record: records}}}}, {method}}}]\n{more}",
+         batched_field: records, lift: {{fields: {{record: records}}}}, apart_by: [], {method}}}]\n{more}",
         root().join("tests/proto/records.proto").display()
     ))
 }

@@ -135,8 +135,8 @@ admin: {{address: '127.0.0.1:0'}}
 upstream: {{endpoints: ['http://{to}'], batch_timeout: 100s}}
 descriptors: [echo.proto]
 methods:
-  - {{selector: echo.Echo/Many, batched_field: items,
-     reply: {{subresponse_field: items, match: position}},
+  - {{selector: echo.Echo/Many, batched_field: items, apart_by: [],
+     reply: {{subresponse_field: items, match: position, shared: [outcome]}},
      {keys}, queue: {{max_wait: 50s}}}}"
     ));
     fs::write(home.path().join("policy.yaml"), policy).unwrap();

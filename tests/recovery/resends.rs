@@ -151,7 +151,8 @@ async fn codes(sidecar: &Sidecar, names: &[&str]) -> Vec<u32> {
     answers.map(|(code, _)| code).collect()
 }
 
-const READ: &str = "call: store.Store/Listed, read: true, reply: {subresponse_field: records";
+const READ: &str = "call: store.Store/Listed, read: true, deduplicate: true, \
+    reply: {subresponse_field: records, match: {key: {.: name}}";
 
 #[tokio::test]
 async fn equal_reads_are_sent_once_and_one_without_a_part_gets_the_answer_to_its_own_call() {
@@ -159,7 +160,7 @@ async fn equal_reads_are_sent_once_and_one_without_a_part_gets_the_answer_to_its
     let sidecar = Sidecar::with_policy(&policy(
         to,
         4,
-        &format!("{READ}, match: {{key: {{.: name}}}}}}"),
+        &format!("{READ}}}"),
     ))
     .await;
     let answers = answers(&sidecar, &["a", "b", "a", "absent"]).await;
@@ -223,7 +224,8 @@ async fn a_services_own_status_starts_a_bisection_and_reaches_its_caller_by_numb
         false => listed(names),
     })
     .await;
-    let keys = "lone_call: batched, call: store.Store/Listed, reply: {subresponse_field: records}, \
+    let keys = "lone_call: batched, call: store.Store/Listed, apart_by: [], \
+                reply: {subresponse_field: records, match: {key: {.: name}}}, \
                 on_error: {atomic: true, bisect_codes: [2000]}";
     let sidecar = Sidecar::with_policy(&policy(to, 4, keys)).await;
     assert_eq!(
@@ -243,7 +245,8 @@ async fn a_stream_that_fails_halfway_has_answered_the_callers_whose_parts_came()
     })
     .await;
     let keys = "call: store.Store/StreamParts, reply: {subresponse_field: ., unwrap: record, \
-                match: {index: index}, status_field: status, missing: empty}";
+                match: {index: index}, status_field: status, status: {ok: [0]}, missing: empty, \
+                independent: true}, apart_by: []";
     let sidecar = Sidecar::with_policy(&policy(to, 3, keys)).await;
     assert_eq!(codes(&sidecar, &["a", "b", "c"]).await, [10, 0, 10]);
 }
@@ -251,7 +254,8 @@ async fn a_stream_that_fails_halfway_has_answered_the_callers_whose_parts_came()
 #[tokio::test]
 async fn a_reply_that_fits_no_rule_is_an_error_with_a_metric_and_a_line_in_the_log() {
     let (to, _) = upstream(|names| listed(names.iter().filter(|name| *name != "b"))).await;
-    let keys = "call: store.Store/Listed, reply: {subresponse_field: records}";
+    let keys = "call: store.Store/Listed, apart_by: [], \
+                reply: {subresponse_field: records, match: {key: {.: name}}}";
     let sidecar = Sidecar::with_policy(&policy(to, 3, keys)).await;
     assert_eq!(codes(&sidecar, &["a", "b", "c"]).await, [0, 13, 0]);
     let unmatched = admin::metric(sidecar.admin, "ferry_entries_unmatched_total", "");
@@ -263,7 +267,8 @@ async fn a_reply_that_fits_no_rule_is_an_error_with_a_metric_and_a_line_in_the_l
 #[ignore = "slow"]
 fn strict_fails_on_a_warning_and_upstream_replaces_the_policys_endpoints() {
     let home = tempfile::tempdir().unwrap();
-    let keys = "call: store.Store/Listed, reply: {subresponse_field: records}";
+    let keys = "call: store.Store/Listed, apart_by: [], \
+                reply: {subresponse_field: records, match: {key: {.: name}}}";
     let yaml = policy(([127, 0, 0, 1], 1).into(), 3, keys);
     std::fs::write(home.path().join("p.yaml"), yaml).unwrap();
     let run = |flags: &str| {

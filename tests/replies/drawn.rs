@@ -73,12 +73,13 @@ async fn reads_get_direct_answers() {
             println!("seed {seed}: {quirks:?}");
         }
         let (own, mut of_server) = (quirks.clone(), rng.fork());
-        let server = Server::of_records(move |method, asked| match method {
+        let (server, _folder) = Server::of_pages(move |method, asked| match method {
             "Get" => record(&own, &ids(asked)[0]),
             _ => page(&own, &ids(asked), &mut of_server),
         })
         .await;
-        let ferry = server.behind(&[GET, BY_KEY]).await;
+        let reply = BY_KEY.replace("missing:", "no_failure: [bookmark, served_by], missing:");
+        let ferry = server.behind(&[GET, &reply, "deduplicate: true"]).await;
         assert!(has_merged(&server.same(&ferry, "Get", &keys("k", 4)).await));
         for _ in 0..3 {
             let kinds = "kkkkkkkkKKaaddbs".chars();
@@ -119,7 +120,7 @@ async fn counted_reads_are_all_sent_once() {
             echo(id, true)
         };
         let server = Server::of_each(count, <[Value]>::reverse).await;
-        let ferry = server.behind(&[GET, BY_KEY, "deduplicate: false"]).await;
+        let ferry = server.behind(&[GET, BY_KEY]).await;
         let asked: Vec<_> = (0..20)
             .map(|_| json!({"id": rng.u8(..5).to_string()}))
             .collect();
@@ -148,7 +149,7 @@ async fn a_conflict_is_never_anothers() {
             own.lock().unwrap().extend(ids(asked));
             match method {
                 "Create" => echo(&ids(asked)[0], false),
-                _ => page(&[], &ids(asked), &mut fastrand::Rng::new()),
+                _ => Ok(json!({"records": Vec::from_iter(ids(asked).iter().flat_map(|id| echo(id, true)))})),
             }
         })
         .await;

@@ -1,6 +1,7 @@
 //! Tests replies with fields that ferry's descriptors, or the callers' reply type, do not have.
 
 use serde_json::{Value, json};
+use tonic::Code;
 
 use crate::support::{
     process::Sidecar,
@@ -40,10 +41,10 @@ message Page {
 }
 message Outer { Page page = 1; }
 "#;
-const TAKE: &str = "call: leases.Leases/TakeAll, lift: {fields: {id: ids}}";
-const COPY: &str = "reply: {}";
-const LIST: &str = "reply: {subresponse_field: parts, match: position}";
-const NESTED: &str = "reply: {subresponse_field: page.parts, match: position}";
+const TAKE: &str = "call: leases.Leases/TakeAll, lift: {fields: {id: ids}}, reply: {shared: [header]}";
+const COPY: &str = "reply: {shared: [header]}";
+const LIST: &str = "reply: {subresponse_field: parts, match: position, shared: [header]}";
+const NESTED: &str = "reply: {subresponse_field: page.parts, match: position, shared: [page.header]}";
 const CALLERS: usize = 4;
 
 /// Builds a batch method's reply to the given ids.
@@ -73,7 +74,7 @@ async fn after_release(
     })
     .await;
     server.descriptors = older.display().to_string();
-    let selector = format!("selector: leases.Leases/{name}, batched_field: ids");
+    let selector = format!("selector: leases.Leases/{name}, batched_field: ids, apart_by: []");
     let ferry = server.behind(&[&selector, rule]).await;
     let mut asked = keys("k", CALLERS);
     if name != "Take" {
@@ -95,27 +96,22 @@ fn page(ids: &[String]) -> Value {
 }
 
 #[tokio::test]
-async fn a_write_gets_no_value_of_another_caller() {
-    let cases: [(_, _, Reply, _, _); 5] = [
-        ("Take", TAKE, leases, 3, json!({"header": {}})),
-        ("TakeAll", COPY, leases, 3, json!({"header": {}})),
-        ("Take", TAKE, numbers, 4, json!({"header": {}})),
-        ("List", LIST, page, 3, json!({"parts": [{}]})),
-        (
-            "Nested",
-            NESTED,
-            |ids| json!({"page": page(ids)}),
-            3,
-            json!({"page": {"parts": [{}]}}),
-        ),
+async fn a_write_whose_reply_has_an_unknown_field_fails_and_stops_merging() {
+    let cases: [(_, _, Reply, _); 6] = [
+        ("Take", TAKE, leases, 3),
+        ("TakeAll", COPY, leases, 3),
+        ("Take", TAKE, numbers, 4),
+        ("TakeAll", COPY, |_| json!({"region": "west"}), 5),
+        ("List", LIST, page, 3),
+        ("Nested", NESTED, |ids| json!({"page": page(ids)}), 3),
     ];
-    for (name, rule, reply, number, rest) in cases {
+    for (name, rule, reply, number) in cases {
         let (server, ferry, asked, _folder) = after_release(name, rule, reply).await;
         let first = server.ask(ferry.address, name, &asked).await;
         assert_eq!(server.take_seen().len(), 1, "{name}");
-        assert_eq!(first, vec![Ok(rest); CALLERS], "{name}");
+        assert_eq!(first, vec![Err(Code::Internal); CALLERS], "{name}");
 
-        let field = format!("field {number}, which the descriptors lack");
+        let field = format!("field {number} outside the callers' own parts");
         ferry.until_said(&field).await;
         let why = why_not_merging(&ferry).await;
         assert!(why.contains(&field) && why.contains("update them"), "{why}");
@@ -135,7 +131,7 @@ async fn a_read_is_resent_for_its_own_value() {
         let (server, ferry, asked, _folder) = after_release(name, &rule, reply).await;
         assert!(has_merged(&server.same(&ferry, name, &asked).await));
         ferry
-            .until_said("field 3, which the descriptors lack")
+            .until_said("field 3 outside the callers' own parts")
             .await;
     }
 }
@@ -144,10 +140,9 @@ async fn a_read_is_resent_for_its_own_value() {
 async fn a_field_that_keeps_its_meaning_stops_nothing() {
     let cases: [(_, _, Reply); 4] = [
         ("Take", TAKE, |_| json!({"header": {"zones": ["a", "b"]}})),
-        // Both values have one byte for each caller, as a packed list would.
         (
             "TakeAll",
-            COPY,
+            "reply: {shared: [header, 5, 6]}",
             |_| json!({"region": "west", "owner": {"id": "me"}}),
         ),
         (
@@ -173,7 +168,7 @@ async fn a_field_that_keeps_its_meaning_stops_nothing() {
 }
 
 #[tokio::test]
-async fn writes_succeed_only_if_a_new_count_covers_them_all() {
+async fn writes_succeed_only_if_a_count_covers_them_all() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("counted.proto");
     let proto = PROTO
@@ -184,8 +179,9 @@ async fn writes_succeed_only_if_a_new_count_covers_them_all() {
     // With a count of 0, the reply has no bytes.
     for saved in [CALLERS, 1, 0] {
         let server = Server::start(&file, move |_, _| Ok(json!({"saved": saved}))).await;
-        let selector = "selector: leases.Leases/Take, batched_field: ids";
-        let ferry = server.behind(&[selector, TAKE]).await;
+        let selector = "selector: leases.Leases/Take, batched_field: ids, apart_by: []";
+        let rule = TAKE.replace("shared:", "counts: {stored: saved}, shared:");
+        let ferry = server.behind(&[selector, &rule]).await;
         let answers = server.ask(ferry.address, "Take", &keys("k", CALLERS)).await;
         assert_eq!(server.take_seen().len(), 1);
         if saved == CALLERS {

@@ -38,7 +38,7 @@ async fn a_caller_of_the_list_keeps_its_empty_part() {
     };
     let server = Server::of_each(record, |_| {}).await;
     let method = "selector: records.Records/GetAll, read: true, batched_field: ids, \
-                  reply: {subresponse_field: records, match: {key: {.: id}}}";
+                  reply: {subresponse_field: records, match: {key: {.: id}}, missing: empty}";
     let ferry = server.behind(&[method]).await;
     let asked = [json!({"ids": ["k0", "k1"]}), json!({"ids": ["k2"]})];
     assert_eq!(server.same(&ferry, "GetAll", &asked).await.len(), 1);
@@ -57,7 +57,7 @@ async fn a_moved_empty_part_reorders_no_other_callers_parts() {
     let empty_last = |all: &mut [Value]| all.sort_by_key(|part| part["id"].is_null());
     let server = Server::of_each(empty_if_absent, empty_last).await;
     let method = "selector: records.Records/GetAll, read: true, batched_field: ids, \
-                  reply: {subresponse_field: records, match: {key: {.: id}}}";
+                  reply: {subresponse_field: records, match: {key: {.: id}}, missing: empty}";
     let ferry = server.behind(&[method]).await;
     let asked = [["absent", "k1"], ["k5", "k1"], ["k1", "k5"]].map(|ids| json!({"ids": ids}));
     let through = server.ask(ferry.address, "GetAll", &asked).await;
@@ -71,10 +71,10 @@ async fn a_moved_empty_part_reorders_no_other_callers_parts() {
 async fn a_caller_of_the_list_keeps_an_empty_part_that_has_moved() {
     let by_id = |all: &mut [Value]| all.sort_by(|a, b| a["id"].as_str().cmp(&b["id"].as_str()));
     let server = Server::of_each(empty_if_absent, by_id).await;
-    let reply = "reply: {subresponse_field: records, match: {key: {.: id}}}";
+    let reply = "reply: {subresponse_field: records, match: {key: {.: id}}, missing: empty}";
     for (name, is_read) in [("GetAll", true), ("CreateAll", false)] {
         let method =
-            format!("selector: records.Records/{name}, read: {is_read}, batched_field: ids");
+            format!("selector: records.Records/{name}, read: {is_read}, batched_field: ids, apart_by: []");
         let ferry = server.behind(&[&method, reply]).await;
         for lists in [
             [["k3", "k2"], ["k1", "absent0"]],
@@ -117,7 +117,7 @@ async fn a_key_of_two_fields_in_order_allows_two_spellings_and_follows_moved_par
         message Slot { string aisle = 1; int32 shelf = 2; string label = 3; }
         message Slots { repeated Slot slots = 1; }";
     std::fs::write(&proto, text).unwrap();
-    let method = "selector: s.S/Put, call: s.S/PutAll, batched_field: slots, reply: \
+    let method = "selector: s.S/Put, call: s.S/PutAll, batched_field: slots, apart_by: [], reply: \
         {subresponse_field: slots, match: {key: {aisle: aisle, shelf: shelf}, in_order: true}}";
     let put = |slot: &Value| {
         let mut stored = slot.clone();

@@ -119,7 +119,8 @@ async fn the_directories_and_backups_of_format_1_open_whole() {
             }
             let policy = policies::newest(&format!(
                 "upstream: {{embedded: {{data_dir: {data_dir}, groups: {groups}}}}}\n\
-                 methods: [{{selector: {}, batched_field: entries, entry_key: [key]}}]\n",
+                 methods: [{{selector: {}, batched_field: entries, entry_key: [key], \
+                 on_duplicate_key: keep}}]\n",
                 "meta.service.common.MetaServiceService/Set"
             ));
             let sidecar = Sidecar::with_policy_again(home, &policy).await;

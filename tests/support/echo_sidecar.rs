@@ -58,7 +58,7 @@ pub(crate) const PATIENT: Keys = Keys {
     upstream: "batch_timeout: 100s",
     guards: "",
     method: "",
-    reply: "",
+    reply: "no_failure: [outcome]",
     queue: "max_wait: 50s",
     more: "",
 };
@@ -87,7 +87,7 @@ impl Keys<'_> {
         let methods = methods.map(|(path, window, queue)| {
             format!(
                 "  - {{selector: {}, call: echo.Echo/Many, batched_field: items,
-     reply: {{subresponse_field: items, match: position, {reply}}},
+     reply: {{subresponse_field: items, match: position, {reply}}}, apart_by: [],
      window: {{{window}}}, queue: {{{queue}}}, {method}}}\n",
                 &path[1..]
             )
@@ -100,6 +100,7 @@ upstream: {{endpoints: [{endpoints}], {upstream}}}
 metadata:
   identity: [{CASE}, authorization, x-key-bin]
   other: alone
+  call_ids: [x-request-id]
   drop_from_replies: [x-cost-*, x-row]
 descriptors: [echo.proto]
 {more}

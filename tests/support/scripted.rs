@@ -23,7 +23,7 @@ use crate::support::{
 pub(crate) type Answer = Result<Value, Code>;
 
 pub(crate) const GET: &str = "selector: records.Records/Get, call: records.Records/GetAll, read: true, batched_field: ids, lift: {fields: {id: ids}}";
-pub(crate) const CREATE: &str = "selector: records.Records/Create, call: records.Records/CreateAll, batched_field: ids, lift: {fields: {id: ids}}";
+pub(crate) const CREATE: &str = "selector: records.Records/Create, call: records.Records/CreateAll, batched_field: ids, lift: {fields: {id: ids}}, apart_by: []";
 pub(crate) const BY_KEY: &str =
     "reply: {subresponse_field: records, match: {key: {.: id}}, missing: NOT_FOUND}";
 pub(crate) const BY_POSITION: &str = "reply: {subresponse_field: records, match: position}";
@@ -112,6 +112,21 @@ impl Server {
         answer: impl FnMut(&str, &Value) -> Answer + Send + 'static,
     ) -> Self {
         Self::start(&root().join("tests/proto/records.proto"), answer).await
+    }
+
+    /// Starts a server like `of_records`, whose `Page` also has a `bookmark` and a `served_by`. The
+    /// returned folder holds its definitions.
+    pub(crate) async fn of_pages(
+        answer: impl FnMut(&str, &Value) -> Answer + Send + 'static,
+    ) -> (Self, tempfile::TempDir) {
+        let folder = tempfile::tempdir().unwrap();
+        let proto = folder.path().join("records.proto");
+        let text = include_str!("../proto/records.proto").replace(
+            "message Page {",
+            "message Page { string bookmark = 2; string served_by = 3;",
+        );
+        std::fs::write(&proto, text).unwrap();
+        (Self::start(&proto, answer).await, folder)
     }
 
     /// Starts a server that answers each id by calling `record` with the id and whether the batch

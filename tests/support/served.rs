@@ -16,7 +16,7 @@ use super::{WITHIN, admin, client::Line, policies, until};
 /// A rule for CreateSession like that of the shipped policies, but with a long `max_wait`, so that
 /// a call can stay queued for as long as a test needs.
 pub(crate) const METHODS: &str = "
-metadata: {ignore: [], other: alone}
+metadata: {ignore: [], other: alone, call_ids: [x-request-id]}
 methods:
   - selector: meta.service.mqtt.MqttService/CreateSession
     batched_field: sessions
@@ -24,6 +24,7 @@ methods:
       from: OldCreateSession
       fields: {client_id: client_id, session: session}
     entry_key: [client_id]
+    apart_by: []
     require: [client_id, session]
     queue: {max_wait: 50s, max_bytes: 64MiB}
 ";

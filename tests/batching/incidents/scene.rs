@@ -97,7 +97,7 @@ descriptors: [store.proto]
 limited: [{{selector: store.Store/Other}}]
 methods:
   - {{selector: store.Store/Get, call: store.Store/GetAll, read: true, {batched}, {rule}}}
-  - {{selector: store.Store/Put, call: store.Store/PutAll, {batched}, {rule}}}"
+  - {{selector: store.Store/Put, call: store.Store/PutAll, apart_by: [], {batched}, {rule}}}"
         ))
     }
 
