@@ -86,6 +86,9 @@ struct Suspect {
     oversize: Oversize,
     /// The number of slow batches of about this size.
     batches: u32,
+    /// Whether such batches have kept alternating with quick ones. It stays set while the overload
+    /// deepens and delays the small batches too.
+    is_confirmed: bool,
     expires: Instant,
 }
 
@@ -126,7 +129,8 @@ impl CostlyBatches {
         if self.suspect.is_some_and(is_victim) {
             return;
         }
-        if !self.is_mixed(now) && batch.is_hardly_slower_than(smallest_slow) {
+        let was_confirmed = self.suspect.is_some_and(|suspect| suspect.is_confirmed);
+        if !was_confirmed && !self.is_mixed(now) && batch.is_hardly_slower_than(smallest_slow) {
             self.suspect = None;
             return;
         }
@@ -144,6 +148,7 @@ impl CostlyBatches {
                     && batch.entries / CONTRAST >= self.quick_entries,
             },
             batches: batches.saturating_add(1),
+            is_confirmed: was_confirmed || self.is_mixed(now) && batches >= MIN_BATCHES,
             expires: now + timeout * LASTS_TIMEOUTS,
         });
     }
@@ -155,7 +160,7 @@ impl CostlyBatches {
     /// Returns the latest batch that was too large, if such batches keep occurring.
     pub(super) fn oversize(&self, now: Instant) -> Option<Oversize> {
         let suspect = self.suspect?;
-        let needed = if self.is_mixed(now) {
+        let needed = if suspect.is_confirmed || self.is_mixed(now) {
             MIN_BATCHES
         } else {
             MIN_UNMIXED_BATCHES
@@ -209,6 +214,13 @@ mod tests {
     fn identities_that_are_all_costly_get_a_size() {
         let mut batches = vec![(1, 1, 32)];
         batches.extend((0..5).map(|flow| (flow, 100, 1220)));
+        assert_eq!(advised(&batches), Some(15));
+    }
+
+    #[test]
+    fn the_size_holds_once_small_batches_are_all_slow_too() {
+        let mut batches = [(2, 2, 20), (1, 190, 2300)].repeat(3);
+        batches.extend([(2, 5, 2000), (1, 190, 2300)].repeat(10));
         assert_eq!(advised(&batches), Some(15));
     }
 
