@@ -172,7 +172,12 @@ impl Frames {
             SETTINGS | GOAWAY if length <= MAX_FRAME && rest.len() < length => {
                 return Ok(Step::Wait);
             }
-            SETTINGS => received.has_settings = true,
+            SETTINGS => {
+                // Another ferry probes with SETTINGS, on behalf of its own clients.
+                received.has_keepalive |=
+                    received.has_settings && now() - self.last_write >= KEEPALIVE_AFTER;
+                received.has_settings = true;
+            }
             PING if header.flags & ACK == 0 => {
                 received.has_keepalive |= now() - self.last_write >= KEEPALIVE_AFTER;
             }

@@ -53,7 +53,15 @@ pub(crate) async fn check_health(
 ) -> Option<ServingStatus> {
     let reachable = pools.iter().filter(|pool| pool.down().is_none());
     let mut answers: FuturesUnordered<_> = reachable
-        .map(|pool| timeout(CHECK_TIMEOUT, check(pool, service)))
+        .map(|pool| async move {
+            let mut has_queued = false;
+            let answer = timeout(CHECK_TIMEOUT, check(pool, service, &mut has_queued)).await;
+            match answer {
+                // The time ran out in ferry's own queue, so the address may well be serving.
+                Err(_) if has_queued => Ok(None),
+                answer => answer,
+            }
+        })
         .collect();
     let (mut best, mut has_silent) = (None, false);
     while let Some(answer) = answers.next().await {
@@ -69,8 +77,14 @@ pub(crate) async fn check_health(
 }
 
 /// Sends one Check to the address of `pool`. Returns `None` if the call yields no status.
-async fn check(pool: &ConnectionPool, service: &str) -> Option<ServingStatus> {
+/// Sets `has_queued` if it has to wait for other clients' checks.
+async fn check(
+    pool: &ConnectionPool,
+    service: &str,
+    has_queued: &mut bool,
+) -> Option<ServingStatus> {
     let connection = pool.connection_for_checks().await;
+    *has_queued = connection.client_checks.available_permits() == 0;
     let _permit = connection.client_checks.acquire().await.ok()?;
     match ask(pool, &connection, Method::Check, service).await? {
         Ok(said) => Some(said),
