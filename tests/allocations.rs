@@ -88,6 +88,7 @@ upstream: http://{upstream}
 methods:
   - selector: {METHOD}
     batched_field: sessions
+    apart_by: []
     window: {{close: fixed, linger: 900ms, max_entries: {CALLS}}}"
     );
     let policy = Policy::load(&policy, Path::new("policy.yaml")).unwrap();

@@ -1,7 +1,11 @@
 //! Further plans for the `wire` fuzzer. They match replies by position, key, index or id, report
 //! errors inside replies, or batch the rows of a table.
 
-use ferry_wire::{Field, Kind, Lift, LiftedField, Made, Plan, ReplyShape, Shape, SplitShape, WireType, Wrap, CallId, Clue, Element, ErrorRule, Fails, KeyPair, Layout, Matching, Missing, Path, Role, StatusList, StatusRule, Step, Table, ValueType};
+use ferry_wire::{
+    CallId, Element, ErrorRule, Fails, Field, KeyPair, Kind, Layout, Lift, LiftedField, Made,
+    Matching, Missing, Path, Plan, ReplyShape, Role, Shape, SplitShape, StatusList, StatusRule,
+    Step, Table, ValueType, WireType, Wrap,
+};
 
 use super::{field, list, message, status};
 
@@ -17,11 +21,6 @@ pub(super) fn plans() -> Vec<Plan> {
     };
     let pair = |entry, part| KeyPair { entry, part };
     let whole = Path::field(3, ValueType::Message(vec![member, number(2)]));
-    let clue = |key, identifies| Clue {
-        key,
-        identifies,
-        is_whole_entry: false,
-    };
     let statuses = |matching, wire, status| StatusList {
         holder: None,
         number: 2,
@@ -41,7 +40,7 @@ pub(super) fn plans() -> Vec<Plan> {
     let error = ErrorRule {
         status: StatusRule {
             fails: Fails::IfFilled,
-            ..status().into()
+            ..status()
         },
         is_copied: true,
         bisect: Some(vec![3]),
@@ -53,16 +52,13 @@ pub(super) fn plans() -> Vec<Plan> {
             parts_holder: within(1),
             status_lists: vec![StatusList {
                 holder: within(3),
-                ..statuses(Matching::Index(number(1)), WireType::Len, status().into())
+                ..statuses(Matching::Index(number(1)), WireType::Len, status())
             }],
             errors: vec![error.clone()],
             ..Shape::default()
         },
         Shape {
-            matching: Matching::Position(vec![
-                clue(pair(text(1), text(1)), true),
-                clue(pair(number(2), number(2)), false),
-            ]),
+            matching: Matching::Position,
             status_lists: vec![statuses(Matching::default(), WireType::Varint, flag)],
             errors: vec![error.clone()],
             ..Shape::default()
@@ -78,7 +74,7 @@ pub(super) fn plans() -> Vec<Plan> {
             status_lists: vec![statuses(
                 Matching::Index(number(1)),
                 WireType::Len,
-                status().into(),
+                status(),
             )],
             missing: Some(Missing::Status(5)),
             ..Shape::default()
@@ -106,7 +102,16 @@ pub(super) fn plans() -> Vec<Plan> {
     let all = listed.chain([(lifted(), by_id)]);
     let all = all.chain(tables.map(|rules| (rows(), rules)));
     let all = all.chain([Kind::Varint, Kind::Fixed32].map(numbers));
-    all.map(|(shape, rules)| Plan::with_rules(shape, rules).expect("sound"))
+    let combined = |(messages, rules): (Shape, Shape)| Shape {
+        messages: messages.messages,
+        batched_field: messages.batched_field,
+        lift: messages.lift,
+        wrap: messages.wrap,
+        reply: messages.reply,
+        statuses: messages.statuses,
+        ..rules
+    };
+    all.map(|parts| Plan::new(combined(parts)).expect("sound"))
         .collect()
 }
 
@@ -121,10 +126,10 @@ fn entries() -> Shape {
     Shape {
         messages: vec![message("Request", request), message("Entry", entry)],
         batched_field: 1,
+        statuses: vec![status()],
         reply: ReplyShape {
             split: Some(SplitShape {
                 subresponse: 1,
-                status: Some(status()),
                 ..SplitShape::default()
             }),
             ..ReplyShape::default()
@@ -160,6 +165,7 @@ fn numbers(kind: Kind) -> (Shape, Shape) {
         ..Path::default()
     };
     let mut shape = entries();
+    shape.statuses.clear();
     shape.messages[0].fields = vec![list(field(1, "ids", kind))];
     shape.reply.split = Some(SplitShape {
         subresponse: 1,

@@ -12,9 +12,9 @@ use std::sync::LazyLock;
 
 use bytes::{Bytes, BytesMut};
 use ferry_wire::{
-    Condition, Expected, Field, FieldState, Fill, Form, KeyUse, Kind, Lift, LiftedField, Made,
-    Message, NonPortable, Parts, Piece, Plan, ReplyCheck, ReplyShape, Require, Scan, Shape,
-    SharedField, SplitShape, StatusShape, Wrap,
+    Condition, Divided, Expected, Field, FieldState, Fill, Form, KeyUse, Kind, Lift, LiftedField,
+    Made, Message, NonPortable, Path, Piece, Plan, ReplyCheck, ReplyShape, Require, Scan, Shape,
+    SharedField, SplitShape, StatusRule, ValueType, Wrap,
 };
 use libfuzzer_sys::fuzz_target;
 
@@ -50,7 +50,7 @@ fuzz_target!(|input: &[u8]| {
     found_again(plan, &alike, merged.clone().freeze(), entries);
     // A reply that repeats a request of rows gives each caller its own rows back.
     if plan.shape().table.is_some()
-        && let Ok(Parts::Each(parts)) = plan.split(&merged.freeze(), alike.iter().copied())
+        && let Ok(Divided::Each(parts)) = plan.divide(&merged.freeze(), &alike, true)
     {
         for (piece, part) in alike.iter().zip(parts) {
             match part.map(|part| plan.scan(&part)) {
@@ -60,7 +60,7 @@ fuzz_target!(|input: &[u8]| {
             }
         }
     }
-    if let Ok(Parts::Each(parts)) = plan.split(&reply, alike.iter().copied()) {
+    if let Ok(Divided::Each(parts)) = plan.divide(&reply, &alike, true) {
         assert_eq!(parts.len(), alike.len());
     }
 });
@@ -156,11 +156,11 @@ fn sessions() -> Shape {
         reply: ReplyShape {
             split: Some(SplitShape {
                 subresponse: 1,
-                status: Some(status()),
                 ..SplitShape::default()
             }),
             ..ReplyShape::default()
         },
+        statuses: vec![status()],
         ..Shape::default()
     }
 }
@@ -202,11 +202,11 @@ fn puts() -> Shape {
                 subresponse: 3,
                 unwrap: Some((2, "response_put".into())),
                 fill: vec![fill(1, 1, true), fill(4, 6, false)],
-                status: Some(status()),
                 ..SplitShape::default()
             }),
             ..ReplyShape::default()
         },
+        statuses: vec![status()],
         ..Shape::default()
     }
 }
@@ -317,11 +317,13 @@ fn message(name: &str, fields: Vec<Field>) -> Message {
     }
 }
 
-fn status() -> StatusShape {
-    StatusShape {
-        field: 9,
-        code: 1,
-        message: 2,
+fn status() -> StatusRule {
+    StatusRule {
+        at: Path::field(9, ValueType::Message(Vec::new())),
+        codes: vec![Path::field(1, ValueType::Number(Kind::Varint32))],
+        message: Some(Path::field(2, ValueType::Text)),
         details: Some(3),
+        ok: vec![0],
+        ..StatusRule::default()
     }
 }

@@ -44,13 +44,7 @@ fn unique_keys(plan: &Plan) -> BTreeSet<String> {
         _ if rules.deduplicates() || rules.generated_id.is_some() => Vec::new(),
         Matching::Key(_) if rules.is_sequential => Vec::new(),
         Matching::Key(pairs) => pairs.iter().map(|pair| &pair.entry.name).collect(),
-        // These fields must be unique in a batch once the upstream has reordered a reply.
-        Matching::Position(clues) if plan.keys() != KeyUse::Distinct => clues
-            .iter()
-            .filter(|clue| clue.identifies && !clue.is_whole_entry)
-            .map(|clue| &clue.key.entry.name)
-            .collect(),
-        Matching::Position(_) | Matching::Index(_) => Vec::new(),
+        Matching::Position | Matching::Index(_) => Vec::new(),
     };
     let mut keys = vec![matched];
     if plan.keys() == KeyUse::Distinct {

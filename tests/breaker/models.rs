@@ -42,7 +42,9 @@ async fn each_model_has_its_own_breaker() {
         let mut rng = fastrand::Rng::with_seed(seed);
         let mut server = Server::start(&root().join("proto/kserve/inference.proto"), infer).await;
         server.descriptors.clear();
-        let ferry = server.behind(&[INFER, "models: [ragged, padded, sum, plain]"]).await;
+        let ferry = server
+            .behind(&[INFER, "models: [ragged, padded, sum, plain]"])
+            .await;
         let sequence = json!({"sequence_id": {"int64_param": 1}});
         let cases = [
             ("ragged", None),

@@ -58,7 +58,10 @@ async fn a_write_in_doubt_is_not_resent() {
 #[tokio::test]
 async fn an_unknown_field_suspends_merging() {
     let older = root().join("tests/proto/records.proto");
-    for (name, method, answer, calls) in [("Get", GET, Ok(json!({})), 5), ("Create", CREATE, Err(Code::Internal), 1)] {
+    for (name, method, answer, calls) in [
+        ("Get", GET, Ok(json!({})), 5),
+        ("Create", CREATE, Err(Code::Internal), 1),
+    ] {
         let (mut server, _folder) = Server::of_pages(|_, asked| {
             Ok(match asked.get("ids") {
                 Some(_) => {
@@ -71,8 +74,13 @@ async fn an_unknown_field_suspends_merging() {
         server.descriptors = older.display().to_string();
         let ferry = server.behind(&[method, BY_POSITION]).await;
         let answers = server.ask(ferry.address, name, &keys("k", 4)).await;
-        assert_eq!((answers, server.take_seen().len()), (vec![answer; 4], calls));
-        ferry.until_said("field 3 outside the callers' own parts").await;
+        assert_eq!(
+            (answers, server.take_seen().len()),
+            (vec![answer; 4], calls)
+        );
+        ferry
+            .until_said("field 3 outside the callers' own parts")
+            .await;
     }
 }
 

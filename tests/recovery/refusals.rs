@@ -51,7 +51,10 @@ async fn a_callers_own_list_method_is_not_probed() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn a_role_without_the_batch_method_gets_its_own() {
-    for (code, shared) in [(Code::PermissionDenied, Code::Unknown), (Code::Unauthenticated, Code::Unauthenticated)] {
+    for (code, shared) in [
+        (Code::PermissionDenied, Code::Unknown),
+        (Code::Unauthenticated, Code::Unauthenticated),
+    ] {
         let server = Server::of_each(
             move |id, is_batch| if is_batch { Err(code) } else { echo(id, false) },
             |_| {},
@@ -62,7 +65,10 @@ async fn a_role_without_the_batch_method_gets_its_own() {
         let writes = server.behind(&[CREATE, BY_POSITION]).await;
         for _ in 0..2 {
             let answers = server.ask(writes.address, "Create", &keys("k", 4)).await;
-            assert_eq!((answers, server.take_seen().len()), (vec![Err(shared); 4], 1));
+            assert_eq!(
+                (answers, server.take_seen().len()),
+                (vec![Err(shared); 4], 1)
+            );
         }
         assert!(!has_merged(
             &server.same(&writes, "Create", &keys("k", 4)).await

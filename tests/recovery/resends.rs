@@ -157,12 +157,7 @@ const READ: &str = "call: store.Store/Listed, read: true, deduplicate: true, \
 #[tokio::test]
 async fn equal_reads_are_sent_once_and_one_without_a_part_gets_the_answer_to_its_own_call() {
     let (to, seen) = upstream(|names| listed(names.iter().rev().filter(|n| *n != "absent"))).await;
-    let sidecar = Sidecar::with_policy(&policy(
-        to,
-        4,
-        &format!("{READ}}}"),
-    ))
-    .await;
+    let sidecar = Sidecar::with_policy(&policy(to, 4, &format!("{READ}}}"))).await;
     let answers = answers(&sidecar, &["a", "b", "a", "absent"]).await;
     assert_eq!(answers[..3], vec![(0, String::new()); 3]);
     assert_eq!(answers[3], (5, "no such record".into()));

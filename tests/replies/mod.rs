@@ -5,3 +5,4 @@ mod empty_parts;
 mod new_fields;
 mod old_replies;
 mod order;
+mod stated;

@@ -41,10 +41,12 @@ message Page {
 }
 message Outer { Page page = 1; }
 "#;
-const TAKE: &str = "call: leases.Leases/TakeAll, lift: {fields: {id: ids}}, reply: {shared: [header]}";
+const TAKE: &str =
+    "call: leases.Leases/TakeAll, lift: {fields: {id: ids}}, reply: {shared: [header]}";
 const COPY: &str = "reply: {shared: [header]}";
 const LIST: &str = "reply: {subresponse_field: parts, match: position, shared: [header]}";
-const NESTED: &str = "reply: {subresponse_field: page.parts, match: position, shared: [page.header]}";
+const NESTED: &str =
+    "reply: {subresponse_field: page.parts, match: position, shared: [page.header]}";
 const CALLERS: usize = 4;
 
 /// Builds a batch method's reply to the given ids.
@@ -180,7 +182,7 @@ async fn writes_succeed_only_if_a_count_covers_them_all() {
     for saved in [CALLERS, 1, 0] {
         let server = Server::start(&file, move |_, _| Ok(json!({"saved": saved}))).await;
         let selector = "selector: leases.Leases/Take, batched_field: ids, apart_by: []";
-        let rule = TAKE.replace("shared:", "counts: {stored: saved}, shared:");
+        let rule = TAKE.replace("shared:", "counts: {saved: stored}, shared:");
         let ferry = server.behind(&[selector, &rule]).await;
         let answers = server.ask(ferry.address, "Take", &keys("k", CALLERS)).await;
         assert_eq!(server.take_seen().len(), 1);

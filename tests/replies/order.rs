@@ -73,8 +73,9 @@ async fn a_caller_of_the_list_keeps_an_empty_part_that_has_moved() {
     let server = Server::of_each(empty_if_absent, by_id).await;
     let reply = "reply: {subresponse_field: records, match: {key: {.: id}}, missing: empty}";
     for (name, is_read) in [("GetAll", true), ("CreateAll", false)] {
-        let method =
-            format!("selector: records.Records/{name}, read: {is_read}, batched_field: ids, apart_by: []");
+        let method = format!(
+            "selector: records.Records/{name}, read: {is_read}, batched_field: ids, apart_by: []"
+        );
         let ferry = server.behind(&[&method, reply]).await;
         for lists in [
             [["k3", "k2"], ["k1", "absent0"]],

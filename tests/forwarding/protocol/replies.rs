@@ -87,7 +87,7 @@ async fn only_a_shared_batch_drops_the_keys_that_the_policy_names() {
 #[tokio::test]
 async fn a_long_error_inside_an_ok_reply_is_cut_too() {
     let echo = Echo::start().await;
-    let reply = "errors: [{field: outcome, code: [number], message: text, else: same}]";
+    let reply = "errors: [{field: outcome, code: [number], ok: [0], message: text, else: same}]";
     let ferry = Sidecar::start(echo.address, Keys { reply, ..PATIENT }).await;
     // It has the fields of `Outcome`.
     let outcome = RpcStatus {

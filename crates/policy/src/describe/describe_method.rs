@@ -458,7 +458,7 @@ fn keys(text: &mut Lines, plan: &Plan) {
             .iter()
             .map(|pair| in_entry(plan, &pair.entry.name))
             .collect(),
-        Matching::Position(_) | Matching::Index(_) => Vec::new(),
+        Matching::Position | Matching::Index(_) => Vec::new(),
     };
     let is_in_key = |field: &&str| keys.iter().any(|key| in_entry(plan, key) == *field);
     let mut apart = rules.apart_by.iter();
@@ -576,7 +576,7 @@ fn reply(method: &Method) -> String {
     };
     let reply = &plan.reply().name;
     let by = match plan.shape().matching {
-        Matching::Position(_) => ", by position",
+        Matching::Position => ", by position",
         Matching::Key(_) | Matching::Index(_) => "",
     };
     if plan.wrap().is_none() {

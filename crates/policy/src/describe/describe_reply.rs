@@ -142,7 +142,7 @@ fn matched(plan: &Plan) -> String {
         how += ", and by position if a key comes back in another form";
     }
     let missing: &str = match rules.missing {
-        _ if matches!(rules.matching, Matching::Position(_)) && rules.missing.is_none() => {
+        _ if matches!(rules.matching, Matching::Position) && rules.missing.is_none() => {
             return how;
         }
         Some(Missing::Status(code)) if rules.legacy_reply.is_some() => &format!(
@@ -152,8 +152,8 @@ fn matched(plan: &Plan) -> String {
         Some(Missing::Status(code)) => name(code.into()),
         Some(Missing::Empty) => "a reply without it",
         Some(Missing::Alone) => "the answer to its own call",
-        None | Some(Missing::Unmatched) if rules.read => "the answer to its own call",
-        None | Some(Missing::Unmatched) => "INTERNAL",
+        None if rules.read => "the answer to its own call",
+        None => "INTERNAL",
     };
     format!("{how}; a caller whose entry has no part gets {missing}")
 }
@@ -162,7 +162,7 @@ fn by(matching: &Matching) -> String {
     match matching {
         Matching::Index(index) => format!("by the position in {}", named(index, "element")),
         Matching::Key(pairs) => format!("by key: {}", keys(pairs)),
-        Matching::Position(_) => "by position".into(),
+        Matching::Position => "by position".into(),
     }
 }
 

@@ -1,7 +1,7 @@
 //! Tests how keys that consist of several fields match parts to entries.
 
 use bytes::Bytes;
-use ferry_wire::{Parts, Scan};
+use ferry_wire::{Divided, Scan};
 
 use super::value_keys::policy_of;
 
@@ -41,7 +41,7 @@ fn reordered_parts_are_found_by_the_whole_key() {
     );
     let prices = ["\x48\x01", "\x48\x02", "\x48\x03"].map(|price| Ok(price.into()));
     assert_eq!(
-        plan.split(&reply, &pieces).unwrap(),
-        Parts::Each(prices.into())
+        plan.divide(&reply, &Vec::from_iter(&pieces), true).unwrap(),
+        Divided::Each(prices.into())
     );
 }

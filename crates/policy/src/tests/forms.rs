@@ -4,7 +4,7 @@
 use std::fs;
 
 use bytes::{Bytes, BytesMut};
-use ferry_wire::{Parts, Reason, Scan};
+use ferry_wire::{Divided, Reason, Scan};
 use tempfile::TempDir;
 
 use super::*;
@@ -87,9 +87,9 @@ fn the_etcd_policy_sends_puts_as_one_transaction_and_splits_its_reply() {
     let reply = b"\x0a\x04\x08\x07\x18\x09\x10\x01\x1a\x06\x12\x04\x0a\x02\x18\x09\x1a\x06\x12\x04\x0a\x02\x18\x09";
     let parts = method
         .plan
-        .split(&Bytes::from_static(reply), [&piece, &piece]);
+        .divide(&Bytes::from_static(reply), &[&piece, &piece], true);
     let part = Ok(Bytes::from_static(b"\x0a\x04\x08\x07\x18\x09"));
-    assert_eq!(parts, Ok(Parts::Each(vec![part.clone(), part])));
+    assert_eq!(parts, Ok(Divided::Each(vec![part.clone(), part])));
     for lone in [
         &b"\x12\x01v"[..],
         b"\x0a\x01k\x18\x01",

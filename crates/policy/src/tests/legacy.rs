@@ -1,7 +1,7 @@
 //! Tests how the two forms of a request merge, if it has both a list and the fields of one entry.
 
 use bytes::{Bytes, BytesMut};
-use ferry_wire::{Form, Parts, Piece, Plan, Reason, Scan};
+use ferry_wire::{Divided, Form, Piece, Plan, Reason, Scan};
 
 use super::value_keys::policy_of;
 
@@ -87,6 +87,11 @@ fn both_forms_get_their_errors_in_the_reply() {
     let plan = plan("string", "");
     let pieces = [piece(&plan, "\x0a\x01a"), piece(&plan, "\x12\x01b")];
     let parts = ["\x0a\x03\x0a\x01x", "\x0a\x03\x0a\x01y"];
-    let split = plan.split(&parts.concat().into(), &pieces).unwrap();
-    assert_eq!(split, Parts::Each(parts.map(|part| Ok(part.into())).into()));
+    let split = plan
+        .divide(&parts.concat().into(), &Vec::from_iter(&pieces), true)
+        .unwrap();
+    assert_eq!(
+        split,
+        Divided::Each(parts.map(|part| Ok(part.into())).into())
+    );
 }

@@ -5,7 +5,7 @@
 use std::fs;
 
 use bytes::Bytes;
-use ferry_wire::{Parts, Scan};
+use ferry_wire::{Divided, Scan};
 
 use super::*;
 
@@ -197,9 +197,9 @@ fn callers_whose_reply_is_empty_need_nothing_but_a_status_from_their_batch() {
     };
     // The first part's status has the code 5, and the second part's status is empty.
     let reply = Bytes::from_static(b"\x0a\x04\x0a\x02\x08\x05\x0a\x02\x0a\x00");
-    let Ok(Parts::Each(parts)) = plan.split(&reply, [&piece, &piece]) else {
+    let Ok(Divided::Each(parts)) = plan.divide(&reply, &[&piece, &piece], true) else {
         panic!("must split");
     };
-    assert!(matches!(&parts[0], Err(status) if status.code == 5));
+    assert!(matches!(&parts[0], Err(ferry_wire::Failure::Status(status)) if status.code == 5));
     assert_eq!(parts[1], Ok(Bytes::new()));
 }

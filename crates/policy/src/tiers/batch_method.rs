@@ -136,7 +136,7 @@ fn keep_parts_whole(reply: &mut Node, method: &Method, message: &MessageDescript
     reply.remove(&["unwrap", "wrap", "fill", "lacks"]);
     if method.plan.shape().missing != Some(Missing::Alone) {
         reply.remove(&["missing"]);
-        if !matches!(method.plan.shape().matching, Matching::Position(_)) {
+        if !matches!(method.plan.shape().matching, Matching::Position) {
             *reply.entry("missing") = Node::of_text("empty");
         }
     }

@@ -252,7 +252,7 @@ impl Tiers {
 /// also answers single calls, so it keeps its status.
 fn pass_on_missing_parts(rule: &mut Node, method: &Method) {
     let shape = method.plan.shape();
-    let fails = !matches!(shape.matching, Matching::Position(_))
+    let fails = !matches!(shape.matching, Matching::Position)
         && !matches!(shape.missing, Some(Missing::Empty | Missing::Alone));
     if fails && method.path == method.target && method.plan.lift().is_none() {
         *rule.entry("reply").entry("missing") = Node::of_text("empty");

@@ -154,13 +154,13 @@ fn scanned(plan: &Plan, put: &[u8]) -> Piece {
 
 fn parts(plan: &Plan, reply: Vec<u8>, count: usize) -> Option<Vec<Bytes>> {
     let piece = scanned(plan, &len(1, "k"));
-    match plan.split(&Bytes::from(reply), vec![&piece; count]) {
-        Ok(Parts::Each(parts)) => {
+    match plan.divide(&Bytes::from(reply), &vec![&piece; count], true) {
+        Ok(Divided::Each(parts)) => {
             assert_eq!(parts.len(), count, "one part each");
             // A part is an error if it is not the reply to a put.
             parts.into_iter().collect::<Result<_, _>>().ok()
         }
-        Ok(Parts::Same(_)) => panic!("the policy splits"),
+        Ok(other) => panic!("the policy splits: {other:?}"),
         Err(_) => None,
     }
 }

@@ -312,7 +312,7 @@ proptest! {
                 panic!("must merge");
             };
             let pieces = vec![&piece; expected.len()];
-            let Ok(Parts::Each(parts)) = plan.split(&Bytes::from(reply.clone()), pieces) else {
+            let Ok(Divided::Each(parts)) = plan.divide(&Bytes::from(reply.clone()), &Vec::from_iter(pieces), true) else {
                 panic!("must split");
             };
             let parts = parts.into_iter().map(|part| {

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use ferry_layers::batch::{BatchError, Split};
-use ferry_wire::{EntryStatus, Parts, SplitError};
+use ferry_wire::{EntryStatus, SplitError};
 use tonic::{Code, Status};
 
 use super::failure::{Cause, is_from_upstream};
@@ -15,20 +15,6 @@ pub enum BatchReply {
     Same(Bytes),
     /// One message or error for each call, in the batch's order.
     Each(Vec<Result<Bytes, BatchError<Status>>>),
-}
-
-impl From<Parts> for BatchReply {
-    fn from(parts: Parts) -> Self {
-        match parts {
-            Parts::Same(reply) => Self::Same(reply),
-            Parts::Each(parts) => {
-                let own = |part: Result<Bytes, EntryStatus>| {
-                    part.map_err(|status| BatchError::Own(of_entry(status)))
-                };
-                Self::Each(parts.into_iter().map(own).collect())
-            }
-        }
-    }
 }
 
 impl Split<Status> for BatchReply {
@@ -125,7 +111,7 @@ mod tests {
             message: "no such order".into(),
             details: Bytes::new(),
         };
-        let reply = BatchReply::from(Parts::Each(vec![Ok(Bytes::new()), Err(own)]));
+        let reply = BatchReply::Each(vec![Ok(Bytes::new()), Err(BatchError::Own(of_entry(own)))]);
         assert_eq!(
             parts(reply, 2),
             Ok(vec![Ok(Bytes::new()), Err(Code::NotFound)])
@@ -139,7 +125,7 @@ mod tests {
             message: String::new(),
             details: Bytes::new(),
         };
-        assert!(BatchReply::from(Parts::Each(vec![Err(own)])).measures_work());
+        assert!(BatchReply::Each(vec![Err(BatchError::Own(of_entry(own)))]).measures_work());
         let refused = from_upstream(Status::already_exists("it does"));
         assert!(!BatchReply::Each(vec![Err(BatchError::Own(refused))]).measures_work());
     }

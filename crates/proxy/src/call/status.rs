@@ -166,7 +166,10 @@ fn pushback_ms(drain: Duration, spread: f64) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use ferry_layers::batch::ShedReason::{self, Deadline, QueueBytes, QueueWait};
+    use ferry_layers::{
+        batch::ShedReason::{self, Deadline, QueueBytes, QueueWait},
+        internal::shed_error,
+    };
 
     use super::*;
 

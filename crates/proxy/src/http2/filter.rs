@@ -44,7 +44,7 @@ const REPEATED_BYTES: usize = 1 << 10;
 /// The most bytes of a GOAWAY's debug data that are kept.
 const DEBUG_BYTES: usize = 200;
 /// A PING counts as a keepalive if ferry has written nothing but PING frames for this long. gRPC's
-/// libraries also send PINGs to measure the bandwidth, but those follow the data at once.
+/// libraries also send PINGs to measure the bandwidth, but those usually follow the data at once.
 const KEEPALIVE_AFTER: Duration = Duration::from_millis(500);
 /// The length of a PING frame, including its header.
 const PING_BYTES: usize = FRAME_HEADER + 8;
@@ -60,7 +60,8 @@ pub(crate) struct Received {
     pub(crate) has_settings: bool,
     pub(crate) settings_acks: u64,
     pub(super) announcement: Announcement,
-    /// Whether a keepalive PING has arrived. The connection's task clears this flag.
+    /// Whether a keepalive PING, or another ferry's probe, has arrived. The connection's task clears
+    /// this flag.
     pub(crate) has_keepalive: bool,
     pub(crate) go_away: Option<GoAway>,
     /// The id of the last stream that the peer may have processed, according to its latest GOAWAY.

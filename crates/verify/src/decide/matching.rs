@@ -165,7 +165,7 @@ impl<'d> Inquiry<'_, 'd> {
             return self.choose_match();
         }
         let (case, selector) = (self.case, self.case.selector());
-        let is_by_position = matches!(self.rule().plan.shape().matching, Matching::Position(_));
+        let is_by_position = matches!(self.rule().plan.shape().matching, Matching::Position);
         if self.judgement.divides_rightly() {
             match judge::order(case.baseline, &case.evidence.trials, self.rule()) {
                 _ if !is_by_position => {}

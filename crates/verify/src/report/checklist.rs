@@ -155,10 +155,10 @@ impl Checklist<'_> {
                 }
                 Matching::Key(_) => "key",
                 Matching::Index(_) => "index",
-                Matching::Position(_) if conclusion.is_order_promised => {
+                Matching::Position if conclusion.is_order_promised => {
                     "position, as you have promised; no trial could prove it"
                 }
-                Matching::Position(_) => "position",
+                Matching::Position => "position",
             };
             checks.push(format!(
                 "{} match by {by}",

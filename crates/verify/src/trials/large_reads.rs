@@ -179,7 +179,7 @@ fn read(baseline: &Baseline<'_>, trial: &Trial, rule: &Method) -> Reading {
     }
     match compare(&all, reply) {
         // The server may have answered the repeated call once.
-        Reading::Unclear if matches!(rules.matching, Matching::Position(_)) => {
+        Reading::Unclear if matches!(rules.matching, Matching::Position) => {
             compare(&distinct, reply)
         }
         reading => reading,

@@ -70,29 +70,9 @@ pub struct KnownFields {
     /// Callers read the copy as another message type, in which an unknown field number may mean
     /// something else.
     pub is_copy_retyped: bool,
-    /// The top-level fields that are removed from the copy.
-    pub dropped: Vec<u32>,
-    /// The dropped fields that count entries.
-    pub counts: Vec<Count>,
 }
 
-/// A count of entries in a batch's reply, which no caller receives. The reply is in doubt unless
-/// the count shows that all entries succeeded.
-#[derive(Clone, Debug)]
-pub struct Count {
-    /// The path to the count in the reply.
-    pub at: Path,
-    /// The field counts failures, so it must be 0. Otherwise it must equal the number of entries.
-    pub is_of_failures: bool,
-    /// An absent field does not mean 0, because the field is optional or a running release lacks
-    /// it.
-    pub may_be_absent: bool,
-    /// A running release omits the field when it is 0, because the field is not optional in that
-    /// release.
-    pub omits_zero: bool,
-}
-
-/// A count in a write's reply that must report no more failures than the reply's parts.
+/// A count in a reply that must report no more failures than the reply's parts.
 #[derive(Clone, Debug)]
 pub struct Tally {
     /// The path to the count in the reply.
@@ -146,20 +126,15 @@ pub enum Bound {
 }
 
 /// How the elements of a list in the reply are matched with entries.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub enum Matching {
-    /// By position, unless one of these clues shows that a part belongs to another entry.
-    Position(Vec<Clue>),
+    /// By position.
+    #[default]
+    Position,
     /// By the key that these fields form together.
     Key(Vec<KeyPair>),
     /// By this field of an element, which holds the position of its entry.
     Index(Path),
-}
-
-impl Default for Matching {
-    fn default() -> Self {
-        Self::Position(Vec::new())
-    }
 }
 
 /// A value that an entry and its part both have.
@@ -171,20 +146,6 @@ pub struct KeyPair {
     pub part: Path,
 }
 
-/// A field that an entry and its part have in common, although the policy does not match by it. It
-/// may reveal that parts are out of order.
-#[derive(Clone, Debug)]
-pub struct Clue {
-    /// The field's paths in the entry and in the part.
-    pub key: KeyPair,
-    /// Whether the field is taken to identify an entry, by its name or by the policy. Any other
-    /// field may hold a result, and serves as a key only if the parts merely repeat the entries'
-    /// values.
-    pub identifies: bool,
-    /// Whether the field is the entry's only content, so that entries with equal keys are equal.
-    pub is_whole_entry: bool,
-}
-
 /// The result for a caller whose entry has no part in the reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Missing {
@@ -194,8 +155,6 @@ pub enum Missing {
     Empty,
     /// The upstream's answer to the caller's own call, which ferry resends unbatched.
     Alone,
-    /// An error: the reply should have had a part.
-    Unmatched,
 }
 
 /// How the messages of a streamed reply are combined into one.
@@ -241,22 +200,10 @@ pub struct StatusRule {
     pub ok_texts: Vec<String>,
     /// The sign of a failure, other than a code.
     pub fails: Fails,
-    /// Codes that overrule a failure: if there are any, and all of them report success, nothing
-    /// failed. Their paths start from the same message as `at`.
-    pub overruled_by: Vec<SuccessCode>,
     /// Pairs of a service's code and the gRPC code that it maps to.
     pub mapped: Vec<(i64, i32)>,
     /// The gRPC code for a code that is not in `mapped`. `None` keeps the service's number.
     pub otherwise: Option<i32>,
-}
-
-/// A code whose report of success overrules an error's text.
-#[derive(Clone, Debug)]
-pub struct SuccessCode {
-    /// The path to the code.
-    pub at: Path,
-    /// The numbers that mean success. A code that is a string is judged by its words instead.
-    pub ok: Vec<i64>,
 }
 
 /// The sign by which a status is a failure, although none of its codes reports one.
@@ -265,10 +212,6 @@ pub enum Fails {
     /// None: only the codes can report a failure.
     #[default]
     ByCode,
-    /// The status is a text with a word such as "error".
-    ByWords,
-    /// The status is a text with a word such as "error", or with the word "declined".
-    ByOutcome,
     /// The status is not empty.
     IfFilled,
     /// The status is present.
@@ -291,24 +234,6 @@ pub struct StatusList {
     pub matching: Matching,
     /// How to read an element.
     pub status: StatusRule,
-}
-
-/// A field of the reply, such as a flag or a count, that summarizes the failures of individual
-/// entries.
-#[derive(Clone, Debug)]
-pub struct Summary {
-    /// How to read the summary, and the error that callers get if the parts do not account for it.
-    /// The first code in its status's `ok` is the field's value when nothing failed.
-    pub error: ErrorRule,
-    /// Whether the summary is the number of failures.
-    pub is_count: bool,
-    /// Whether calls fail if the summary reports more failures than the parts do.
-    pub fails_calls: bool,
-    /// The fields in which a part may report a negative result that the summary counts, such as a
-    /// declined payment.
-    pub refusals: Vec<StatusRule>,
-    /// The path to the summary in a caller's reply, if callers receive it.
-    pub in_own_reply: Option<Path>,
 }
 
 /// A field by which a reply with the gRPC status OK reports that the whole batch failed.

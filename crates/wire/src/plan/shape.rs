@@ -63,15 +63,10 @@ pub struct Shape {
     /// The reply's fields whose names suggest that it is incomplete, such as the token of a next
     /// page.
     pub more: Vec<Path>,
-    /// The reply's other fields that the policy does not account for. If a reply lacks parts, one
-    /// of these may also mean that it is incomplete.
-    pub unexplained: Vec<Path>,
     /// The entry's fields by which the calls of a batch are sorted. Empty if they are not sorted.
     pub sort_by: Vec<Path>,
     /// How parts are matched with entries.
     pub matching: Matching,
-    /// The key in `matching` is a guess, which single calls have to confirm.
-    pub is_inferred: bool,
     /// Parts usually follow the order of the entries, so the key in `matching` is needed only when
     /// a part has moved.
     pub is_in_order: bool,
@@ -134,15 +129,11 @@ pub struct Shape {
     pub status_lists: Vec<StatusList>,
     /// The fields in which a reply reports that the whole batch failed.
     pub errors: Vec<ErrorRule>,
-    /// The fields in which a reply reports that some of its entries failed.
-    pub summaries: Vec<Summary>,
     /// The counts in a reply that must report no more failures than its parts.
     pub tallies: Vec<Tally>,
     /// The fields in which a part reports a failure to its caller. They fail no call, but count as
-    /// failures when `summaries` and `tallies` are checked.
+    /// failures when `tallies` are checked.
     pub part_errors: Vec<StatusRule>,
-    /// The names of fields that may report failures, but that neither ferry nor a caller reads.
-    pub unread_errors: Vec<String>,
     /// Non-standard values of `grpc-status` after which a batch is bisected.
     pub bisect_codes: Vec<i32>,
     /// The methods from whose rules this method inherited its error handling, for descriptions.
@@ -169,8 +160,6 @@ pub struct Shape {
     pub own_path: Option<String>,
     /// The path of the callers' own method, if a batch of one is normally sent there unchanged.
     pub lone_path: Option<String>,
-    /// The warnings that `ferry check` prints for the method.
-    pub warnings: Vec<String>,
 }
 
 impl Shape {
@@ -193,7 +182,7 @@ impl Shape {
         match missing {
             Some(Missing::Empty) => true,
             Some(Missing::Status(_)) => self.legacy_reply.is_some(),
-            None | Some(Missing::Alone | Missing::Unmatched) => false,
+            None | Some(Missing::Alone) => false,
         }
     }
 
@@ -403,8 +392,6 @@ pub struct ReplyShape {
     pub for_all: Vec<String>,
     /// How the reply is split into parts. If `None`, each caller gets a copy.
     pub split: Option<SplitShape>,
-    /// The names of the reply's fields that no caller receives, for descriptions.
-    pub unread: Vec<String>,
     /// The names of the fields in the reply of the callers' own method that stay unset for a
     /// batched call, for descriptions.
     pub lacks: Vec<String>,

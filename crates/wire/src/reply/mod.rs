@@ -15,4 +15,4 @@ mod status;
 mod tally;
 
 pub use doubt::Doubt;
-pub use split::{Divided, EntryStatus, Failure, Findings, Parts};
+pub use split::{Divided, EntryStatus, Failure, Findings};

@@ -132,10 +132,10 @@ impl<'a> Opened<'a> {
                 }
                 Some(owned)
             }
-            Matching::Position(_) if has_failed && parts.is_empty() => {
+            Matching::Position if has_failed && parts.is_empty() => {
                 Some(vec![Owned::Nothing; sent])
             }
-            Matching::Position(_) => match survivors() {
+            Matching::Position => match survivors() {
                 Some(survivors) => {
                     let in_place = (0..parts.len()).map(Owned::Part).collect();
                     Some(spread(in_place, &survivors, sent))
@@ -160,7 +160,7 @@ impl<'a> Opened<'a> {
         }
         opened.withhold(plan, learned, doubt);
         for statuses in &mut opened.statuses {
-            if let (Matching::Position(_), Some(owned)) = (&statuses.list.matching, &opened.owned)
+            if let (Matching::Position, Some(owned)) = (&statuses.list.matching, &opened.owned)
                 && statuses.elements.len() == opened.parts.len()
                 && !opened.parts.is_empty()
             {
@@ -234,7 +234,7 @@ impl<'a> Opened<'a> {
                 let mut values = key.iter().flat_map(|key| key.entry.key(entry));
                 values.any(|value| !value.is_empty())
             }
-            Matching::Position(_) => plan.shape.read,
+            Matching::Position => plan.shape.read,
         };
         let in_place = || (0..entries.len()).map(Owned::Part).collect();
         for (owned, entry) in self
@@ -552,16 +552,16 @@ impl<'r> Statuses<'r> {
                 Order::default(),
                 &mut None,
             )?,
-            Matching::Position(_) if self.elements.len() == sent => {
+            Matching::Position if self.elements.len() == sent => {
                 (0..sent).map(Owned::Part).collect()
             }
-            Matching::Position(_) if self.failures.iter().all(Option::is_none) => {
+            Matching::Position if self.failures.iter().all(Option::is_none) => {
                 vec![Owned::Nothing; sent]
             }
-            Matching::Position(_) if sent == 1 => {
+            Matching::Position if sent == 1 => {
                 vec![Owned::Parts((0..self.elements.len()).collect())]
             }
-            Matching::Position(_) => vec![Owned::Unclear; sent],
+            Matching::Position => vec![Owned::Unclear; sent],
         };
         Ok(())
     }

@@ -1,5 +1,5 @@
-//! Splits a batch's reply into an answer for each caller. Programs call [`Plan::split`], and the
-//! proxy calls `Plan::examine`, which also reports what the reply shows about the upstream.
+//! Splits a batch's reply into an answer for each caller. [`Plan::divide`] does that, and
+//! [`Plan::examine`] also reports what the reply shows about the upstream.
 //!
 //! A caller gets a part only if that part is known to be its own (see `pairing.rs`). If one entry's
 //! part is uncertain, only its caller gets an error. If the reply as a whole does not fit the
@@ -23,22 +23,11 @@ use crate::{
     request::{Form, Piece},
 };
 
-/// The gRPC code for a caller whose part cannot be found.
-const INTERNAL: i32 = 13;
 /// The most bytes spent on copies of one reply to equal reads, which differ only in their call ids.
 /// Above this, the reads are resent unbatched.
 const MAX_COPIED_BYTES: usize = 64 << 20;
 /// The field number of the value in a protobuf map entry.
 const MAP_VALUE: u32 = 2;
-
-/// The answers for a batch's callers.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Parts {
-    /// Every caller gets the whole reply.
-    Same(Bytes),
-    /// Each caller gets its own part, or its own error, in the order of the pieces.
-    Each(Vec<Result<Bytes, EntryStatus>>),
-}
 
 /// The status of a failed entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -104,39 +93,12 @@ struct Failed<'a> {
 impl Plan {
     /// Splits the `reply` to a batch that was merged from `pieces`.
     ///
-    /// # Errors
-    /// If the reply does not divide into one part for each entry, or says that the batch did not
-    /// take effect. The error concerns every caller.
-    pub fn split<'a>(
-        &self,
-        reply: &Bytes,
-        pieces: impl IntoIterator<Item = &'a Piece>,
-    ) -> Result<Parts, SplitError> {
-        let pieces: Vec<_> = pieces.into_iter().collect();
-        let status = |failure| match failure {
-            Failure::Status(status) => status,
-            Failure::Unmatched(why) => plain(INTERNAL, why),
-            Failure::Alone => plain(INTERNAL, NO_PART.into()),
-        };
-        Ok(match self.divide(reply, &pieces, true)? {
-            Divided::Same(reply) => Parts::Same(reply),
-            Divided::Each(parts) => {
-                Parts::Each(parts.into_iter().map(|p| p.map_err(status)).collect())
-            }
-            Divided::Rejected(status) | Divided::Failed(status) => {
-                Parts::Each(vec![Err(status); pieces.len()])
-            }
-        })
-    }
-
-    /// Splits `reply` like [`Plan::split`], but also returns the outcomes that
-    /// [`Shape`](crate::Shape) can ask for, such as bisecting or resending.
-    ///
     /// `is_whole` is false if the reply's stream broke off. A missing part then says nothing about
     /// its entry.
     ///
     /// # Errors
-    /// As for `split`.
+    /// If the reply does not divide into one part for each entry, or says that the batch did not
+    /// take effect. The error concerns every caller.
     pub fn divide(
         &self,
         reply: &Bytes,
@@ -146,11 +108,10 @@ impl Plan {
         self.examine(reply, pieces, is_whole, &mut Findings::default())
     }
 
-    /// Splits `reply` like `divide`, and records its
-    /// observations about the reply in `findings`.
+    /// Splits `reply` like `divide`, and records its observations about the reply in `findings`.
     ///
     /// # Errors
-    /// As for `split`.
+    /// As for `divide`.
     pub fn examine(
         &self,
         reply: &Bytes,

@@ -88,12 +88,21 @@ fn split(
     messages: &[Vec<u8>],
     reply: Vec<u8>,
 ) -> Result<Vec<Result<Vec<u8>, EntryStatus>>, SplitError> {
-    match plan.split(&Bytes::from(reply), &pieces(plan, messages))? {
-        Parts::Each(parts) => Ok(parts
-            .into_iter()
-            .map(|part| part.map(|part| part.to_vec()))
-            .collect()),
-        Parts::Same(reply) => Ok(vec![Ok(reply.to_vec())]),
+    let pieces = pieces(plan, messages);
+    let answer = |part: Result<Bytes, Failure>| match part {
+        Ok(part) => Ok(part.to_vec()),
+        Err(Failure::Status(status)) => Err(status),
+        Err(Failure::Unmatched(message)) => Err(EntryStatus {
+            code: 13,
+            message,
+            details: Bytes::new(),
+        }),
+        Err(Failure::Alone) => panic!("a write is not resent"),
+    };
+    match plan.divide(&Bytes::from(reply), &Vec::from_iter(&pieces), true)? {
+        Divided::Each(parts) => Ok(parts.into_iter().map(answer).collect()),
+        Divided::Same(reply) => Ok(vec![Ok(reply.to_vec())]),
+        other => panic!("no plan here reads an error of the whole batch: {other:?}"),
     }
 }
 

@@ -74,7 +74,7 @@ pub(super) fn written(
     if let (None, Some(list)) = (in_part, list) {
         let listed = Listed::of(&list, &parts.holder)?;
         let matching = listed.matching(status, sides, found)?;
-        let candidate = listed.candidate(!matches!(matching, Matching::Position(_)));
+        let candidate = listed.candidate(!matches!(matching, Matching::Position));
         let rule = candidate.rule(status, found);
         let rule = rule.or_else(|| name.fault(&at, NO_STATUS, found))?;
         if listed.needs_locator() && status.index.is_none() && status.key.is_none() {

@@ -132,7 +132,7 @@ fn reads_status(own: &StatusRule, other: &StatusRule, root: &Declared) -> bool {
 
 fn reads_list(own: &StatusList, other: &StatusList, element: &Declared) -> bool {
     let is_matched_alike = match (&own.matching, &other.matching) {
-        (Matching::Position(_), Matching::Position(_)) => true,
+        (Matching::Position, Matching::Position) => true,
         (Matching::Index(own), Matching::Index(other)) => is_same_path(own, other),
         (Matching::Key(own), Matching::Key(other)) => pairwise(own, other, |own, other| {
             is_same_path(&own.part, &other.part)
