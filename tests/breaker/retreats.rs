@@ -1,7 +1,7 @@
 //! Tests ferry's fallbacks to unbatched calls: which calls they affect, which findings survive a
 //! reload, and which errors ferry confirms by resending a call.
 
-use serde_json::{Value, json};
+use serde_json::json;
 use tonic::Code;
 
 use crate::support::{

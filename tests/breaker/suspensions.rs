@@ -1,9 +1,6 @@
 //! Tests when ferry suspends a method's merging and when it resumes.
 
-use std::{
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::sync::{Arc, Mutex};
 
 use serde_json::{Value, json};
 use tonic::Code;
@@ -13,8 +10,7 @@ use crate::support::{
     process::Sidecar,
     root,
     scripted::{
-        Answer, BY_KEY, BY_POSITION, CREATE, GET, Server, echo, has_merged, ids, keys,
-        why_not_merging,
+        BY_KEY, BY_POSITION, CREATE, GET, Server, echo, has_merged, ids, keys, why_not_merging,
     },
     until,
 };

@@ -167,7 +167,7 @@ fn pushback_ms(drain: Duration, spread: f64) -> u64 {
 #[cfg(test)]
 mod tests {
     use ferry_layers::{
-        batch::ShedReason::{self, Deadline, QueueBytes, QueueWait},
+        batch::ShedReason::{Deadline, QueueBytes, QueueWait},
         internal::shed_error,
     };
 
