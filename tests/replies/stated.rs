@@ -6,7 +6,9 @@ use tonic::Code;
 
 use crate::support::{
     client::{Line, frame, with},
-    scripted::{Answer, Server, why_not_merging},
+    policies,
+    process::Sidecar,
+    scripted::{Answer, Server, has_merged, ids, why_not_merging},
 };
 
 const PROTO: &str = "syntax = 'proto3'; package bank;
@@ -115,6 +117,48 @@ async fn a_write_with_a_call_id_that_the_policy_does_not_list_stays_unbatched() 
     assert_eq!(server.take_seen(), vec![json!({}); 3]);
     let why = why_not_merging(&ferry).await;
     assert!(why.contains("call_ids"), "{why}");
+}
+
+#[tokio::test]
+async fn a_dropped_page_token_still_has_the_missing_reads_resent() {
+    let (server, _folder) = Server::of_pages(|_, asked| {
+        let mut records = Vec::from_iter(ids(asked).iter().map(|id| json!({"id": id})));
+        let bookmark = if records.len() > 2 { "2" } else { "" };
+        records.truncate(2);
+        Ok(json!({"records": records, "bookmark": bookmark}))
+    })
+    .await;
+    let rule = "selector: records.Records/GetAll, read: true, batched_field: ids, \
+                reply: {subresponse_field: records, match: {key: {.: id}}, missing: empty, \
+                drop: [bookmark, served_by]}";
+    let ferry = server.behind(&[rule]).await;
+    let calls = ["a", "b", "c", "d"].map(|id| json!({"ids": [id]}));
+    assert!(has_merged(&server.same(&ferry, "GetAll", &calls).await));
+}
+
+#[tokio::test]
+async fn a_rule_that_only_converts_gives_no_ok_for_a_list_of_errors() {
+    let folder = tempfile::tempdir().unwrap();
+    let proto = folder.path().join("bank.proto");
+    let text = PROTO.replace("int32 saved = 1;", "repeated string errors = 1;");
+    std::fs::write(&proto, text).unwrap();
+    let server = Server::start(&proto, |_, asked| {
+        match asked["transfers"][0]["note"].as_str() {
+            Some("bad") => Ok(json!({"errors": ["refused"]})),
+            _ => Ok(json!({})),
+        }
+    })
+    .await;
+    let ferry = Sidecar::with_policy(&policies::newest(&format!(
+        "upstream: http://{}\ndescriptors: [{}]\n\
+         methods: [{{selector: bank.Bank/Move, call: bank.Bank/MoveAll, batched_field: transfers, \
+         lone_call: batched, window: {{max_entries: 1}}}}]",
+        server.address, server.descriptors
+    )))
+    .await;
+    let calls = ["good", "bad"].map(|note| json!({"note": note}));
+    let answers = server.ask(ferry.address, "Move", &calls).await;
+    assert_eq!(answers, [Ok(json!({})), Err(Code::Unknown)]);
 }
 
 #[tokio::test]

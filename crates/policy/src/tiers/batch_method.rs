@@ -159,19 +159,24 @@ fn pass_on_envelope(reply: &mut Node, method: &Method, fields: &[ReplyField]) {
             !parts.path.is_empty() && !path.starts_with(&format!("{}.", parts.path))
         })
     };
+    let is_read = |path: &str| {
+        fields.iter().any(|field| {
+            let is_inside = field.path == path || field.path.starts_with(&format!("{path}."));
+            is_inside && field.role < FieldRole::NoFailure
+        })
+    };
     let mut dropped = reply.items("drop").to_vec();
-    dropped.retain(|item| item.as_text().is_none_or(is_outside));
+    dropped.retain(|item| {
+        item.as_text()
+            .is_none_or(|path| is_outside(path) && !is_read(path))
+    });
     reply.remove(&["drop"]);
     for field in fields.iter().filter(|field| is_outside(&field.path)) {
-        let is_read = fields.iter().any(|other| {
-            let is_inside =
-                other.path == field.path || other.path.starts_with(&format!("{}.", field.path));
-            is_inside && other.role < FieldRole::NoFailure
-        });
+        let is_needed = field.is_passed_on || is_read(&field.path);
         let is_listed = |item: &Node| item.as_text() == Some(&field.path);
         let is_named = reply.items("no_failure").iter().any(is_listed)
             || method.plan.reply().lacks.contains(&field.path);
-        if is_named && !field.is_passed_on && !is_read && !dropped.iter().any(is_listed) {
+        if is_named && !is_needed && !dropped.iter().any(is_listed) {
             dropped.push(Node::of_text(&field.path));
         }
     }

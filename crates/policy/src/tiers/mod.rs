@@ -199,8 +199,8 @@ impl Tiers {
         if let Some(endpoint) = endpoint {
             replace_endpoints(&mut root, &[endpoint.to_owned()]);
         }
-        // Each client puts its own sidecar's address in `:authority`. Ignore the header, or batches
-        // from different sidecars would not merge.
+        // Sidecars put the gateway's name in `:authority`, which the upstream does not know. Ignore
+        // the header, so that the gateway sends the endpoint's name.
         let metadata = root.entry("metadata");
         let is_named = |list| metadata.texts(list).any(|key| key == AUTHORITY);
         if !is_named("identity") && !is_named("ignore") {

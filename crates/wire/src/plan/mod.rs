@@ -25,7 +25,7 @@ use self::{
 pub(super) use self::{marks::SLOTS, message_type::KnownField};
 use super::encoding::{KeyPart, Kind, varint_len};
 
-/// A validated [`Shape`], which drives [`Plan::scan`], [`Plan::merge`] and [`Plan::split`].
+/// A validated [`Shape`], which drives [`Plan::scan`], [`Plan::merge`] and [`Plan::divide`].
 #[derive(Debug)]
 pub struct Plan {
     pub(super) messages: Vec<MessageType>,

@@ -63,6 +63,9 @@ pub struct Shape {
     /// The reply's fields whose names suggest that it is incomplete, such as the token of a next
     /// page.
     pub more: Vec<Path>,
+    /// The other fields of a read's reply. One that only incomplete replies set may be a page token
+    /// under an unusual name.
+    pub unexplained: Vec<Path>,
     /// The entry's fields by which the calls of a batch are sorted. Empty if they are not sorted.
     pub sort_by: Vec<Path>,
     /// How parts are matched with entries.

@@ -1,9 +1,11 @@
 //! Defines [`Doubt`], the ways in which a reply can show that the policy does not describe its
 //! upstream. Splitting a reply raises a doubt, and the proxy passes it on to its run-time checks.
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use crate::{
     encoding::{Path, ValueType, records},
-    plan::Plan,
+    plan::{Learned, Plan},
 };
 
 /// The reason why a reply may not give each caller the answer that a direct call would.
@@ -63,16 +65,39 @@ impl Doubt {
         }
     }
 
-    /// Returns [`Doubt::More`] if `reply`, which lacks parts, has a field set that is named like a
-    /// page token.
-    pub(super) fn of_silence(plan: &Plan, reply: &[u8]) -> Option<Self> {
+    /// Returns [`Doubt::More`] if `reply` lacks parts (`has_gaps`), and has a field set that may
+    /// mean that more parts exist.
+    ///
+    /// Such a field is either named like a page token, or is unexplained by the policy and has
+    /// never been set in a complete reply. For a reply without gaps, this records in `learned`
+    /// which unexplained fields are set, and returns `None`.
+    pub(super) fn of_silence(
+        plan: &Plan,
+        learned: &Learned,
+        reply: &[u8],
+        has_gaps: bool,
+    ) -> Option<Self> {
         let is_set = |path: &&Path| match path.value {
             ValueType::Message(_) => path
                 .find(reply)
                 .is_ok_and(|value| value.is_some_and(|it| !it.is_empty())),
             _ => path.key(reply).is_ok_and(|value| !value.is_empty()),
         };
-        let sign = plan.shape.more.iter().find(is_set);
+        let usual = learned.seen_in_complete_reply.load(Relaxed);
+        let others = (0..u64::BITS)
+            .map(|place| 1 << place)
+            .zip(&plan.shape.unexplained);
+        let mut unusual = others.filter(|(bit, path)| usual & bit == 0 && is_set(path));
+        if !has_gaps {
+            unusual.for_each(|(bit, _)| _ = learned.seen_in_complete_reply.fetch_or(bit, Relaxed));
+            return None;
+        }
+        let sign = plan
+            .shape
+            .more
+            .iter()
+            .find(is_set)
+            .or_else(|| Some(unusual.next()?.1));
         sign.map(|path| Self::More(path.name.clone()))
     }
 

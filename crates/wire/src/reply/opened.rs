@@ -155,8 +155,8 @@ impl<'a> Opened<'a> {
             .owned
             .as_ref()
             .is_some_and(|it| it.contains(&Owned::Nothing));
-        if has_gaps && doubt.is_none() && !has_failed {
-            *doubt = Doubt::of_silence(plan, reply.whole);
+        if doubt.is_none() && !has_failed {
+            *doubt = Doubt::of_silence(plan, learned, reply.whole, has_gaps);
         }
         opened.withhold(plan, learned, doubt);
         for statuses in &mut opened.statuses {

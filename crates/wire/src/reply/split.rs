@@ -182,7 +182,7 @@ impl Plan {
             self.check(held, reply)?;
         }
         let mut unknown = self.unknown_copied_field(reply, pieces.len());
-        // Counts are read from the whole reply, since the rule may remove them.
+        // Counts and page tokens are read from the whole reply, since the rule may remove them.
         let (whole, reply) = (reply, &self.without_removed_fields(reply)?);
         if self.shape.reply.split.is_none()
             && let Some(unknown) = unknown
@@ -233,7 +233,7 @@ impl Plan {
             Some(None) => return Ok(Divided::Each(vec![Err(unclear()); pieces.len()])),
         };
         let replies = Replies {
-            whole: reply,
+            whole,
             within: &within,
         };
         let opened = Opened::of(self, shape, replies, pieces, failed.is_some(), doubt)?;

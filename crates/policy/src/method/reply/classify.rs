@@ -201,7 +201,7 @@ impl Subject<'_> {
         statuses::add_standard(self.whole, table);
         if table.layout.split.is_some() {
             for field in &fields {
-                silence::add_signs(field, &mut table.rows);
+                silence::add_signs(field, self.whole.form.read.is_some(), &mut table.rows);
             }
         }
         Some(())

@@ -101,6 +101,7 @@ fn add_row(row: &Row, rules: &mut Shape) {
         Role::Tally(tally) => rules.tallies.push(tally.clone()),
         Role::LegacyPart(field) => rules.legacy_reply = Some(field.clone()),
         Role::More(path) => rules.more.push(path.clone()),
+        Role::Unexplained(path) => rules.unexplained.push(path.clone()),
         Role::Parts
         | Role::Columns
         | Role::PassedOn

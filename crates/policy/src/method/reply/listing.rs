@@ -119,6 +119,6 @@ const fn role_of(row: &Row) -> FieldRole {
         Role::Shared | Role::Filled => FieldRole::Shared,
         Role::Required(_) => FieldRole::Required,
         Role::Tally(_) => FieldRole::Count,
-        Role::More(_) => FieldRole::More,
+        Role::More(_) | Role::Unexplained(_) => FieldRole::More,
     }
 }

@@ -151,6 +151,13 @@ pub(super) fn check(file: &MethodFile, table: &Table, found: &mut Found) -> Opti
         table.is_in_part(place) || splits.any(|split| split.parts.list.is_within(place))
     };
     let cannot_remove = |place: &Place| {
+        let has_statuses =
+            |row: &Row| matches!(row.role, Role::StatusList(_)) && row.place.is_within(place);
+        if table.layout.is_copied && table.rows.iter().any(has_statuses) {
+            return Some(
+                "holds the list under status_field, which callers must get; name its other fields instead",
+            );
+        }
         let is_given = |row: &Row| {
             matches!(row.role, Role::PassedOn | Role::Parts | Role::Columns)
                 && (row.place.is_within(place)

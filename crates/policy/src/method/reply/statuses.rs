@@ -448,6 +448,16 @@ pub(super) fn guess_error(place: &Place) -> Option<ErrorRule> {
     })
 }
 
+/// Returns the rule under which any element of the list at `place` is an error of the whole batch.
+pub(super) fn error_if_listed(place: &Place) -> ErrorRule {
+    ErrorRule {
+        status: if_present(place),
+        name: place.path().name,
+        numbers: fields::numbers(&place.steps),
+        ..ErrorRule::default()
+    }
+}
+
 /// Returns a rule like [`guess_error`], under which only the values that clearly mean failure count.
 pub(super) fn guess_clear_error(place: &Place) -> Option<ErrorRule> {
     Some(ErrorRule {

@@ -189,9 +189,14 @@ pub(super) fn add_provisional(table: &mut Table, file: &MethodFile, unnamed: &[U
     let has_parts = table.layout.split.is_some();
     let suspects = outside.iter().flat_map(|field| &field.suspects);
     let (lists, others): (Vec<_>, Vec<_>) = suspects.partition(|place| is_list(place));
-    for place in lists.into_iter().filter(|_| has_parts) {
-        let list = statuses::guess_list(place, table.layout.holder());
-        table.rows.add_guess(place, list.map(Role::StatusList));
+    for place in lists {
+        let role = if has_parts {
+            statuses::guess_list(place, table.layout.holder()).map(Role::StatusList)
+        } else {
+            let is_hidden = !table.layout.gives(place);
+            is_hidden.then(|| Role::BatchError(statuses::error_if_listed(place)))
+        };
+        table.rows.add_guess(place, role);
     }
     let is_beside_parts =
         |role: &Role| matches!(role, Role::StatusList(list) if list.holder.is_none());

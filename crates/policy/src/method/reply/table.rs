@@ -211,6 +211,8 @@ pub(super) enum Role {
     Tally(Tally),
     /// A field whose name suggests that the reply is incomplete, such as the token of a next page.
     More(Path),
+    /// Another field of a read's reply, which might mean the same under an unusual name.
+    Unexplained(Path),
 }
 
 impl Role {

@@ -121,14 +121,14 @@ impl<'a> Search<'a> {
     /// - a flag or a count of failures beside the code of a batch's error.
     fn hidden(&mut self, field: &Place) {
         let table = self.table;
-        if table.layout.split.is_none() || table.is_in_part(field) {
+        if table.is_in_part(field) {
             return;
         }
         let has = |is_it: fn(&Role) -> bool| table.rows.has_at(field, is_it);
         let is_dropped = !self.is_copied(field);
         let mut hidden = suspects::within(table, field);
         hidden.retain(|place| {
-            is_list(place)
+            is_list(place) && table.layout.split.is_some()
                 || is_dropped && place != field && has(|role| matches!(role, Role::Required(_)))
         });
         if is_dropped
