@@ -396,7 +396,7 @@ impl ReloadablePolicy {
             source.read().or_else(|faults| {
                 let pending = source.with_reflected(None).read().ok();
                 pending
-                    .filter(|new| new.upstream.destination != before)
+                    .filter(|new| !new.upstream.destination.is_same_service(&before))
                     .ok_or(faults)
             })
         };
