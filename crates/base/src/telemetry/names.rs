@@ -39,7 +39,7 @@ names! {
     ENTRIES_UNMATCHED = "ferry_entries_unmatched_total",
         "Entries whose callers got an error because the upstream's reply fit no rule.";
     MERGING_SUSPENDED = "ferry_merging_suspended_calls_total",
-        "Calls that were not merged because their breaker was open, by cause: doubt, guess, \
+        "Calls that were not merged because their breaker was open, by cause: doubt, \
          failures, conflict, cost, audit, model or descriptors.";
     AUDITS = "ferry_audits_total",
         "Batched answers that were compared with single ones, by result: same, different or \

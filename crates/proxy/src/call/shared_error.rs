@@ -48,6 +48,7 @@ pub(crate) fn for_sharers(status: Status, fate: Fate) -> Status {
             sent: Some(sent), ..
         })) => (status.code() as i32, Some(sent)),
         Some(Cause::FailedInReply(code)) => (*code, None),
+        Some(Cause::RejectedInReply) => (status.code() as i32, None),
         _ => return status,
     };
     let topic = Failure::of(&status).topic();
@@ -58,11 +59,6 @@ pub(crate) fn for_sharers(status: Status, fate: Fate) -> Status {
     if is_about_server || status.code() == Code::DeadlineExceeded {
         return status;
     }
-    tracing::debug!(
-        code = number,
-        text = status.message(),
-        "the upstream failed a shared batch"
-    );
     let name = usize::try_from(number)
         .ok()
         .and_then(|number| STATUS_NAMES.get(number));
@@ -74,7 +70,8 @@ pub(crate) fn for_sharers(status: Status, fate: Fate) -> Status {
     };
     let is_conflict = fate != Fate::Read && topic.blames_entry();
     let (code, remedy) = if is_conflict {
-        (Code::Unknown, ". Call again for an answer of its own")
+        let remedy = ". If it is safe to repeat, call again for an answer of its own";
+        (Code::Unknown, remedy)
     } else {
         (status.code(), "")
     };

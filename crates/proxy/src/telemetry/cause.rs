@@ -132,7 +132,9 @@ fn name(path: &str) -> &str {
 fn forwarded_advice(backlog: &Backlog, is_all_silent: bool) -> String {
     let mut advice = format!(
         "Unless it is a long poll or a stream, list it in the policy, as in `limited: [{}]`. Its \
-         calls then wait their turn in ferry, which sheds those that the server has no time for",
+         calls then wait their turn in ferry, which sheds those that the server has no time for. \
+         That helps only if the server is out of workers; if it is slow for another reason, such \
+         as its database, those calls would fail too",
         name(&backlog.path)
     );
     if is_all_silent {

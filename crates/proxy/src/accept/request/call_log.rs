@@ -128,6 +128,7 @@ fn has_upstream_text(status: &Status) -> bool {
             Cause::Entry(_)
             | Cause::Unconfirmed(_)
             | Cause::RejectedInReply
+            | Cause::FailedInReply(_)
             | Cause::NoBatchMethod
             | Cause::NoOwnMethod(_),
         ) => true,
