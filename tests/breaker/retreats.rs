@@ -125,7 +125,7 @@ async fn an_error_in_a_shared_reply_is_always_confirmed() {
 #[tokio::test]
 async fn many_confirmed_misses_advise_matching_by_key() {
     let method = "selector: records.Records/CheckAll, read: true, batched_field: ids, \
-                  reply: {subresponse_field: verdicts, match: position, status_field: error, status: {else: same}}";
+                  reply: {subresponse_field: verdicts, match: position, status_field: error, status: {ok: [0], else: same}}";
     let server = Server::of_records(|_, asked| {
         Ok(json!({"verdicts": vec![json!({"error": {"code": 5}}); ids(asked).len()]}))
     })

@@ -101,8 +101,9 @@ async fn a_wrong_twin_costs_three_batches() {
     }
     // A single call succeeds, so this is no outage.
     server.same(&ferry, "Create", &keys("k", 1)).await;
-    server.ask(ferry.address, "Create", &keys("k", 4)).await;
-    server.same(&ferry, "Create", &keys("k", 4)).await;
+    // A retry of a failed write would go unbatched, so these rounds have new keys.
+    server.ask(ferry.address, "Create", &keys("a", 4)).await;
+    server.same(&ferry, "Create", &keys("b", 4)).await;
     ferry.until_said("FAILED_PRECONDITION; see on_error").await;
     *is_broken.lock().unwrap() = false;
     until("it merges again", async || {

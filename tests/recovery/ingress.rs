@@ -358,7 +358,12 @@ async fn a_gateways_status_is_passed_on_and_bisects_no_write() {
             (413, Code::Internal),
         ] {
             let (status, sizes) = shared((http, Some(code)), 1, keys, tiers).await;
-            assert_eq!((status.code(), status.message()), (code, GATEWAYS_TEXT));
+            let (expected, keeps_text) = match code {
+                Code::InvalidArgument | Code::Aborted => (Code::Unknown, false),
+                _ => (code, code != Code::Internal),
+            };
+            assert_eq!(status.code(), expected, "{http}, {code:?}, {tiers} tiers");
+            assert_eq!(status.message() == GATEWAYS_TEXT, keeps_text, "{status}");
             assert_eq!(sizes, [SHARERS], "{http}, {code:?}, {tiers} tiers");
             assert!(!status.metadata().contains_key("ferry-http-status"));
         }

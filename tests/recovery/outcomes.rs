@@ -7,7 +7,10 @@ use tonic::Code;
 
 use crate::support::scripted::{BY_POSITION, CREATE, GET, Server, echo, ids, keys};
 
-const BISECTS: &str = "on_error: {atomic: true, bisect: [INVALID_ARGUMENT, ALREADY_EXISTS]}";
+/// The statuses that one entry can cause.
+const OF_AN_ENTRY: &str = "INVALID_ARGUMENT NOT_FOUND ALREADY_EXISTS FAILED_PRECONDITION \
+                           PERMISSION_DENIED OUT_OF_RANGE ABORTED";
+const BISECTS: &str = "on_error: {atomic: true, bisect: [DATA_LOSS]}";
 const RETRIES: &str = "on_error: {retry: {on: [UNAVAILABLE, ABORTED], idempotent: true}}";
 
 /// The names of some statuses, and their expected outcomes for a shared batch and for a lone call.
@@ -78,7 +81,7 @@ async fn check(name: &str, keys_of_method: &[&str], table: &[Row]) {
 #[ignore = "slow"]
 async fn a_write_is_sent_once() {
     let table = [
-        ("ALREADY_EXISTS NOT_FOUND", "unknown once", "own once"),
+        (OF_AN_ENTRY, "unknown once", "own once"),
         ("", "shared once", "own once"),
     ];
     check("Create", &[CREATE, BY_POSITION], &table).await;
@@ -88,8 +91,8 @@ async fn a_write_is_sent_once() {
 #[ignore = "slow"]
 async fn a_write_is_bisected_where_declared() {
     let table = [
-        ("INVALID_ARGUMENT ALREADY_EXISTS", "own singly", "own once"),
-        ("NOT_FOUND", "unknown once", "own once"),
+        (OF_AN_ENTRY, "own singly", "own once"),
+        ("DATA_LOSS", "own singly", "own once"),
         ("", "shared once", "own once"),
     ];
     check("Create", &[CREATE, BY_POSITION, BISECTS], &table).await;
@@ -99,8 +102,9 @@ async fn a_write_is_bisected_where_declared() {
 #[ignore = "slow"]
 async fn a_write_is_retried_where_declared() {
     let table = [
-        ("UNAVAILABLE ABORTED", "shared again", "own again"),
-        ("ALREADY_EXISTS NOT_FOUND", "unknown once", "own once"),
+        ("UNAVAILABLE", "shared again", "own again"),
+        ("ABORTED", "unknown again", "own again"),
+        (OF_AN_ENTRY, "unknown once", "own once"),
         ("", "shared once", "own once"),
     ];
     check("Create", &[CREATE, BY_POSITION, RETRIES], &table).await;

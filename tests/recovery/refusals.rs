@@ -63,8 +63,9 @@ async fn a_role_without_the_batch_method_gets_its_own() {
         let reads = server.behind(&[GET, BY_POSITION]).await;
         assert!(has_merged(&server.same(&reads, "Get", &keys("k", 4)).await));
         let writes = server.behind(&[CREATE, BY_POSITION]).await;
-        for _ in 0..2 {
-            let answers = server.ask(writes.address, "Create", &keys("k", 4)).await;
+        // A retry of a failed write would go unbatched, so each round has new keys.
+        for prefix in ["a", "b"] {
+            let answers = server.ask(writes.address, "Create", &keys(prefix, 4)).await;
             assert_eq!(
                 (answers, server.take_seen().len()),
                 (vec![Err(shared); 4], 1)
@@ -86,8 +87,8 @@ async fn a_spent_quota_risks_no_write_of_a_denied_role() {
     };
     let server = Server::of_each(answer, |_| {}).await;
     let ferry = server.behind(&[CREATE, BY_POSITION]).await;
-    for _ in 0..2 {
-        server.ask(ferry.address, "Create", &keys("k", 4)).await;
+    for prefix in ["a", "b"] {
+        server.ask(ferry.address, "Create", &keys(prefix, 4)).await;
     }
     // If ferry mistook the spent quota for overload, it would retry the batch method one second
     // after the denial. Wait until that trial would be due.
@@ -165,9 +166,11 @@ async fn a_bad_token_brings_no_advice_on_the_policy() {
         for (rule, name) in [(CREATE, "Create"), (GET, "Get")] {
             let server = Server::of_records(move |_, _| Err(code)).await;
             let ferry = server.behind(&[rule, BY_POSITION]).await;
-            for _ in 0..5 {
-                server.same(&ferry, name, &keys("k", 4)).await;
+            for prefix in ["a", "b", "c", "d", "e"] {
+                let answers = server.ask(ferry.address, name, &keys(prefix, 4)).await;
+                assert!(answers.iter().all(Result::is_err), "{answers:?}");
             }
+            server.same(&ferry, name, &keys("k", 4)).await;
             let why = why_not_merging(&ferry).await;
             assert!(why.contains("its credentials"), "{why}");
             let said = why + &ferry.said();

@@ -243,7 +243,7 @@ async fn a_stream_that_fails_halfway_has_answered_the_callers_whose_parts_came()
                 match: {index: index}, status_field: status, status: {ok: [0]}, missing: empty, \
                 independent: true}, apart_by: []";
     let sidecar = Sidecar::with_policy(&policy(to, 3, keys)).await;
-    assert_eq!(codes(&sidecar, &["a", "b", "c"]).await, [10, 0, 10]);
+    assert_eq!(codes(&sidecar, &["a", "b", "c"]).await, [2, 0, 2]);
 }
 
 #[tokio::test]

@@ -227,7 +227,7 @@ async fn a_probe_reaches_no_handler() {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn an_absent_method_fails_no_call_under_fixed_batching() {
+async fn an_absent_method_fails_no_call_under_fixed_batching_if_it_is_atomic() {
     let mut server = replica(false).await;
     let proto = std::fs::read_to_string(&server.descriptors).unwrap();
     let folder = tempfile::tempdir().unwrap();
@@ -235,9 +235,16 @@ async fn an_absent_method_fails_no_call_under_fixed_batching() {
     std::fs::write(&newer, proto.replace("CreateAll", "CreateMany")).unwrap();
     server.descriptors = newer.display().to_string();
     let method = CREATE.replace("CreateAll", "CreateMany");
-    let ferry = server.behind(&[&method, BY_POSITION]).await;
+    let atomic = "on_error: {atomic: true}";
+    let ferry = server.behind(&[&method, BY_POSITION, atomic]).await;
     assert_eq!(server.same(&ferry, "Create", &keys("k", 4)).await.len(), 4);
     ferry.until_said("merging is suspended").await;
+
+    // Without that promise, a handler might have applied some of the writes.
+    let ferry = server.behind(&[&method, BY_POSITION]).await;
+    let answers = server.ask(ferry.address, "Create", &keys("k", 4)).await;
+    assert_eq!(answers, vec![Err(Code::Unimplemented); 4]);
+    assert!(server.take_seen().is_empty());
 }
 
 #[tokio::test]

@@ -103,7 +103,8 @@ async fn an_absent_method_fails_no_call() {
     for (single, batch) in [("Square", "Absent"), ("Absent", "SquareAll")] {
         for lone_call in ["lone_call: unchanged", "lone_call: batched"] {
             for bursts in [[&[1][..], &[2, 3, 4]], [&[1, 2, 3], &[4]]] {
-                let outcome = run(single, batch, lone_call, &bursts).await;
+                let keys = format!("{lone_call}, on_error: {{atomic: true}}");
+                let outcome = run(single, batch, &keys, &bursts).await;
                 assert_eq!(outcome, (vec![0; 4], vec![1, 2, 3, 4]), "{single} {batch}");
             }
         }

@@ -182,7 +182,10 @@ async fn writes_succeed_only_if_a_count_covers_them_all() {
     for saved in [CALLERS, 1, 0] {
         let server = Server::start(&file, move |_, _| Ok(json!({"saved": saved}))).await;
         let selector = "selector: leases.Leases/Take, batched_field: ids, apart_by: []";
-        let rule = TAKE.replace("shared:", "counts: {saved: stored}, shared:");
+        let rule = TAKE.replace(
+            "shared:",
+            "counts: {saved: stored}, lacks: [lease], shared:",
+        );
         let ferry = server.behind(&[selector, &rule]).await;
         let answers = server.ask(ferry.address, "Take", &keys("k", CALLERS)).await;
         assert_eq!(server.take_seen().len(), 1);

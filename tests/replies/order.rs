@@ -58,7 +58,7 @@ async fn a_moved_empty_part_reorders_no_other_callers_parts() {
     let server = Server::of_each(empty_if_absent, empty_last).await;
     let method = "selector: records.Records/GetAll, read: true, batched_field: ids, \
                   reply: {subresponse_field: records, match: {key: {.: id}}, missing: empty}";
-    let ferry = server.behind(&[method]).await;
+    let ferry = server.behind(&[method, "deduplicate: true"]).await;
     let asked = [["absent", "k1"], ["k5", "k1"], ["k1", "k5"]].map(|ids| json!({"ids": ids}));
     let through = server.ask(ferry.address, "GetAll", &asked).await;
     assert_eq!(server.take_seen().len(), 1);
