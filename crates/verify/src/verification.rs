@@ -15,6 +15,7 @@ use ferry_proxy::upstream::RemoteClient;
 use serde_json::{Value, json};
 
 use crate::{
+    credentials::Credentials,
     edit::draft::Draft,
     host::Host,
     options::Options,
@@ -156,6 +157,9 @@ impl Verification<'_> {
         let mut outcome = compared.verdict;
         let revised = Box::pin(lifts.compare_again(&session, &outcome.draft)).await?;
         lifts.apply(&revised, &promised, options.write, &mut outcome)?;
+        let credentials = Credentials::among(&options.headers);
+        let (old, new) = (original.file.text(), outcome.draft.file.text());
+        outcome.draft.file = PolicyFile::new(credentials.hidden_in_new_comments(old, new));
         let difference = original.file.difference(&outcome.draft.file, &name);
         if options.write && !difference.is_empty() {
             original.file.save(&outcome.draft.file, &options.policy)?;
@@ -204,12 +208,7 @@ impl Verification<'_> {
             is_ok,
             has_typed_answers: !interview.answers().is_empty(),
         };
-        Ok(Some(Report {
-            is_ok,
-            text,
-            steps: next_steps(&outlook),
-            hints: self.hints(&outcome.findings, &samples),
-            json: json!({
+        let mut json = json!({
                 "ok": is_ok,
                 "methods": outcome.findings,
                 "limited": outcome.limited,
@@ -217,7 +216,18 @@ impl Verification<'_> {
                 "failures": failures,
                 "questions": asks,
                 "difference": options.write.then_some(&difference),
-            }),
+        });
+        credentials.hide_in_json(&mut json);
+        let steps = next_steps(&outlook);
+        Ok(Some(Report {
+            is_ok,
+            text: credentials.hidden_in(&text),
+            steps: steps
+                .iter()
+                .map(|step| credentials.hidden_in(step))
+                .collect(),
+            hints: self.hints(&outcome.findings, &samples),
+            json,
         }))
     }
 

@@ -15,7 +15,7 @@ use std::{
 
 use anyhow::{Context as _, Result};
 use ferry_draft::Effect;
-use ferry_draft::vocabulary::{is_idempotency_key, may_be_secret, may_hold_secret, only_routes};
+use ferry_draft::vocabulary::{is_idempotency_key, may_be_secret};
 use ferry_policy::{Descriptors, Mode, Policy};
 use ferry_proxy::accept::request::tap::Exchange;
 use ferry_wire::Plan;
@@ -27,6 +27,7 @@ use self::{
     writes::{Digits, make_replayable, read_like, renew_idempotency_keys},
 };
 use crate::{
+    credentials::may_be_credential,
     edit::draft::{rule_of, short_name},
     owner::presumed_writes,
     samples::{
@@ -44,10 +45,6 @@ use crate::{
 const BUSY_CALLS: u64 = 10;
 /// The most busy methods that one report names.
 const MAX_NAMED: usize = 10;
-/// The longest value of a routing header that is stored. A longer value may be a token, whatever
-/// the header's name.
-const MAX_ROUTE_BYTES: usize = 200;
-
 /// Selects calls of the recorded methods, and saves them as samples.
 pub struct Recorder<'a> {
     policy: &'a Policy,
@@ -183,7 +180,7 @@ impl<'a> Recorder<'a> {
                 .insert(format!("a request of {}", track.selector));
         }
         for (name, value) in call.headers {
-            if only_routes(&name) && !may_be_token(&value) {
+            if !may_be_credential(&name, &value) {
                 line.metadata.insert(name, value);
                 continue;
             }
@@ -409,14 +406,4 @@ impl<'a> Recorder<'a> {
     pub fn withheld(&self) -> Vec<String> {
         self.withheld.keys().cloned().collect()
     }
-}
-
-/// Returns whether a header's `value` may be a credential. Every JWT begins with `eyJ`, and a space
-/// follows a scheme such as `Bearer`.
-fn may_be_token(value: &str) -> bool {
-    value.len() > MAX_ROUTE_BYTES
-        || value.contains("eyJ")
-        || value.contains(' ')
-        || !value.is_ascii()
-        || may_hold_secret(value)
 }
