@@ -32,6 +32,9 @@ pub(super) struct Record {
     /// Also record this method, which the policy lacks; repeat it for several
     #[arg(long, value_name = "METHOD", value_delimiter = ',')]
     method: Vec<String>,
+    /// Also save the fields that are marked or named as secrets, such as passwords
+    #[arg(long)]
+    keep_secrets: bool,
     /// Send this header with the reflection calls; repeat it for several
     #[arg(long, short = 'H', value_name = "NAME:VALUE", value_parser = service::header)]
     header: Vec<Header>,
@@ -54,14 +57,22 @@ impl Record {
         service::client(&policy)?;
         let mut recorder =
             Recorder::open(self.files.samples(), &policy, &descriptors, &self.method)?;
+        if self.keep_secrets {
+            recorder.keep_secrets();
+        }
         let (tap, mut exchanges) = Tap::new(recorder.paths(), recorder.lifts());
         let mut signals = Signals::listen()?;
         open_files::raise_limit(open_files::per_connection(&policy), &policy.guards);
         let stack = Stack::tapped(&policy, Arc::clone(&tap)).await?;
         announce("ferry record", &stack);
         say(format_args!(
-            "Point a client there, and end with Ctrl-C. Its messages are added to {} as they are.",
-            self.files.samples().display()
+            "Point a client there, and end with Ctrl-C. Its messages are added to {}, with any personal data{}.",
+            self.files.samples().display(),
+            if self.keep_secrets {
+                " and secrets"
+            } else {
+                ""
+            }
         ));
 
         // Drain in a separate task, so that saving a large call does not delay the shutdown.
@@ -130,6 +141,9 @@ impl Record {
         }
         for method in &self.method {
             add_flag(&mut line, "--method", method);
+        }
+        if self.keep_secrets {
+            line += " --keep-secrets";
         }
         add_headers(&mut line, service::headers(&self.header).keys());
         line

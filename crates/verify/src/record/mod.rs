@@ -3,19 +3,21 @@
 
 mod journal;
 mod other_form;
+mod secrets;
 mod selection;
 mod track;
 mod writes;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    mem,
     path::Path,
     sync::Arc,
 };
 
 use anyhow::{Context as _, Result};
 use ferry_draft::Effect;
-use ferry_draft::vocabulary::{is_idempotency_key, may_be_secret};
+use ferry_draft::vocabulary::is_idempotency_key;
 use ferry_policy::{Descriptors, Mode, Policy};
 use ferry_proxy::accept::request::tap::Exchange;
 use ferry_wire::Plan;
@@ -23,6 +25,7 @@ use serde_json::Value;
 
 use self::{
     journal::Journal,
+    secrets::{Secrets, has_token},
     track::Track,
     writes::{Digits, make_replayable, read_like, renew_idempotency_keys},
 };
@@ -35,7 +38,7 @@ use crate::{
         message::to_json,
         oddity::leaves,
         selector_named,
-        sharing::{Candidate, dotted},
+        sharing::Candidate,
         template::{Needs, change_texts, literal},
     },
 };
@@ -55,9 +58,12 @@ pub struct Recorder<'a> {
     /// For each header that is not stored, its distinct values in the saved calls. A sample holds
     /// only the position of its value in this list, from 1.
     withheld: BTreeMap<String, Vec<String>>,
-    /// The places in the saved requests that may hold credentials: fields that are named like
-    /// secrets, and requests that seem to contain a token.
-    secrets: BTreeSet<String>,
+    /// Whether requests are saved with their secrets.
+    keeps_secrets: bool,
+    secrets: Secrets,
+    /// The methods with a saved request that still seems to contain a token, as in bytes or in a
+    /// field that the descriptors lack.
+    with_tokens: BTreeSet<String>,
     digits: BTreeMap<String, Digits>,
     /// For each write, the field whose recorded values were replaced with new keys.
     replaced: BTreeMap<String, String>,
@@ -101,11 +107,18 @@ impl<'a> Recorder<'a> {
             tracks: paths.iter().filter_map(track).collect(),
             journal: Journal::open(file, only)?,
             withheld: BTreeMap::new(),
-            secrets: BTreeSet::new(),
+            keeps_secrets: false,
+            secrets: Secrets::default(),
+            with_tokens: BTreeSet::new(),
             digits: BTreeMap::new(),
             replaced: BTreeMap::new(),
             reported: BTreeMap::new(),
         })
+    }
+
+    /// Makes the recorder save the secrets in requests, which it otherwise replaces.
+    pub const fn keep_secrets(&mut self) {
+        self.keeps_secrets = true;
     }
 
     /// Returns the paths of the methods whose calls should be offered to the recorder.
@@ -162,22 +175,19 @@ impl<'a> Recorder<'a> {
     fn lines(&mut self, path: &str, call: Candidate) -> Vec<Line> {
         let track = &self.tracks[path];
         let form = track.form_of(&call.message);
+        let redacted = self.secrets.replaced_in(&call.message, &form);
+        let message = redacted
+            .filter(|_| !self.keeps_secrets)
+            .unwrap_or(call.message);
         let mut line = Line {
             method: track.selector.clone(),
             recorded: true,
-            request: to_json(&call.message, &form),
+            request: to_json(&message, &form),
             ..Line::default()
         };
         change_texts(&mut line.request, &mut |text| *text = literal(text));
-        let fields = leaves(&line.request)
-            .into_iter()
-            .map(|(pointer, _)| dotted(&pointer));
-        self.secrets
-            .extend(fields.filter(|field| may_be_secret(field)));
-        let raw = String::from_utf8_lossy(&call.message);
-        if raw.contains("Bearer ") || raw.contains("eyJhbGci") {
-            self.secrets
-                .insert(format!("a request of {}", track.selector));
+        if has_token(&String::from_utf8_lossy(&message)) {
+            self.with_tokens.insert(track.selector.clone());
         }
         for (name, value) in call.headers {
             if !may_be_credential(&name, &value) {
@@ -360,12 +370,7 @@ impl<'a> Recorder<'a> {
     pub fn summary(&self, counts: &BTreeMap<String, u64>) -> Vec<String> {
         let mut lines = Vec::from_iter(self.tracks.values().map(Track::to_string));
         lines.extend(self.busy(counts).into_iter().map(|(_, line)| line));
-        if !self.secrets.is_empty() {
-            lines.push(format!(
-                "Warning: the file may hold credentials, in {}.",
-                Vec::from_iter(self.secrets.iter().cloned()).join(", ")
-            ));
-        }
+        lines.extend(self.lines_about_secrets());
         for (selector, field) in &self.replaced {
             lines.push(format!(
                 "{}: {field} was replaced with new values. If it must name a record that exists, put back the value \
@@ -390,6 +395,29 @@ impl<'a> Recorder<'a> {
             lines.push(
                 "Recorded writes have a todo. verify skips each until you remove that.".into(),
             );
+        }
+        lines
+    }
+
+    fn lines_about_secrets(&self) -> Vec<String> {
+        let mut lines = Vec::new();
+        let mut stored = Vec::from_iter(self.secrets.fields.iter().cloned());
+        if !self.keeps_secrets && !stored.is_empty() {
+            lines.push(format!(
+                "Stand-ins replace the secrets in {}. If the server checks them, put in values for testing, or record with --keep-secrets.",
+                mem::take(&mut stored).join(", ")
+            ));
+        }
+        stored.extend(
+            self.with_tokens
+                .iter()
+                .map(|selector| format!("a request of {selector}")),
+        );
+        if !stored.is_empty() {
+            lines.push(format!(
+                "Warning: the file may hold credentials, in {}.",
+                stored.join(", ")
+            ));
         }
         lines
     }
