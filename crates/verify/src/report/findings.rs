@@ -3,6 +3,7 @@
 
 use std::{collections::BTreeSet, fmt};
 
+use ferry_base::printable::printable;
 use ferry_layers::internal::KindSettings;
 
 use ferry_policy::{Method, compare::Difference};
@@ -277,7 +278,7 @@ impl Findings {
         self.was_misrouted |= batched.is_misrouted;
         match single.status() {
             ("OK", _) => self.succeeded += 1,
-            (code, message) => self.last_error = format!("{code} {message}"),
+            (code, message) => self.last_error = format!("{code} {}", printable(message)),
         }
         let items = batched.explained.split(", ");
         for item in items.filter_map(|item| item.split_once('=')) {

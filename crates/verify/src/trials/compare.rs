@@ -10,6 +10,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use ferry_base::printable::printable;
 use ferry_policy::compare::{Difference, differences, in_json};
 use ferry_proxy::{
     call::EXPLAIN,
@@ -72,6 +73,10 @@ impl Allowed {
             beyond.contains(&found.field)
                 || !found.field.ends_with(']') && numbers.is_some_and(is_other_amount)
         });
+        // A path may hold the key of a map, which the server has chosen.
+        for found in &mut all {
+            found.field = printable(&found.field).into_owned();
+        }
         all
     }
 }
@@ -177,7 +182,7 @@ impl Answer {
     pub(crate) fn refusal(&self, sample: &Sample) -> Option<String> {
         match self.status() {
             ("OK", _) => sample.errors.find(self.bytes()?),
-            (code, text) => Some(format!("{code} {text}")),
+            (code, text) => Some(format!("{code} {}", printable(text))),
         }
     }
 

@@ -10,6 +10,7 @@ use std::{
 
 use anyhow::{Context as _, Result, bail, ensure};
 use bytes::Bytes;
+use ferry_base::printable::printable;
 use ferry_draft::Effect;
 use ferry_proxy::{
     call::{EXPLAIN, is_transient},
@@ -254,7 +255,9 @@ impl Server {
         if result.as_ref().is_err_and(is_transient)
             && let Some(why) = self.direct.unreachable()
         {
-            bail!(Unreachable(why + &troubles.last_samples()));
+            bail!(Unreachable(
+                printable(&why).into_owned() + &troubles.last_samples()
+            ));
         }
         Ok(result)
     }
