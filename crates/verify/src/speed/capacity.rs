@@ -96,7 +96,8 @@ mod tests {
                 group_commit: false,
                 profile,
             };
-            assert_eq!(capacity.setting().value.contains("entry_cost"), is_written);
+            let setting = capacity.setting();
+            assert_eq!(setting.value().unwrap().get("entry_cost").is_some(), is_written);
         }
     }
 }
