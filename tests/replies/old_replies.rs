@@ -16,7 +16,7 @@ message Reply { Part result = 1; repeated Part results = 2; }
 "#;
 const TOUCH: &str = "selector: files.Files/Touch, batched_field: ids, lift: {fields: {id: ids}}, \
     reply: {subresponse_field: results, legacy: result, match: {key: {.: id}}, status_field: status, \
-    status: {ok: [0], else: same}, independent: true}, apart_by: []";
+    status: {ok: [0], else: same}, missing: NOT_FOUND, independent: true}, apart_by: []";
 const ATOMIC: &str = "on_error: {atomic: true, bisect: [INVALID_ARGUMENT]}";
 
 fn touch(_: &str, asked: &Value) -> Answer {

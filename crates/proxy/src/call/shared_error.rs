@@ -86,16 +86,21 @@ pub(crate) fn for_sharers(status: Status, fate: Fate) -> Status {
     }
     // Send headers if the upstream did, since a client's retry policy then does not repeat the call
     // (gRFC A6).
-    let sent = sent.filter(|sent| sent.headers.is_some()).map(|_| {
+    let sent = sent.map(|sent| {
         let mut trailers = HeaderMap::new();
         _ = own.add_header(&mut trailers);
+        if !is_conflict {
+            // The number may be one of the service's own, which `Status` cannot hold.
+            trailers.insert(Status::GRPC_STATUS, number.into());
+        }
         ReplyMetadata {
-            headers: Some(HeaderMap::new()),
+            headers: sent.headers.as_ref().map(|_| HeaderMap::new()),
             trailers,
         }
     });
+    let keeps_number = sent.is_some() && !is_conflict;
     Cause::Upstream {
-        code: code as i32,
+        code: if keeps_number { number } else { code as i32 },
         sent,
         form: Asked::Shared,
     }
