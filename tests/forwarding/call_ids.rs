@@ -1,5 +1,7 @@
 //! Tests the call ids and the baggage that a shared batch carries.
 
+use std::collections::BTreeSet;
+
 use ferry_wire::frame::framed;
 use futures_util::future::join_all;
 use http::HeaderMap;
@@ -42,6 +44,14 @@ async fn in_pairs(upstream: &Upstream, more: &str, callers: &[&[(&str, &str)]]) 
     batches.into_iter().map(|batch| batch.headers).collect()
 }
 
+/// Returns the policy's line that lists the names of `headers` as call ids. A write with a built-in
+/// call id stays unbatched unless that line lists it.
+fn call_ids<'a>(headers: impl IntoIterator<Item = (&'a str, &'a str)>) -> String {
+    let names = BTreeSet::from_iter(headers.into_iter().map(|(name, _)| name));
+    let names = Vec::from_iter(names).join(", ");
+    format!("metadata: {{call_ids: [{names}]}}\n")
+}
+
 #[tokio::test]
 #[ignore = "slow"]
 async fn each_attempt_has_a_fresh_uuid_under_its_callers_id_headers() {
@@ -60,7 +70,7 @@ async fn each_attempt_has_a_fresh_uuid_under_its_callers_id_headers() {
     for log in ["", "telemetry: {access_log: 1}"] {
         let upstream = Upstream::answering().await;
         upstream.refuse(Status::unavailable("not yet"));
-        let more = format!("metadata: {{call_ids: [x-order]}}\n{log}");
+        let more = call_ids(callers.concat()) + log;
         let [first, resent] = &in_pairs(&upstream, &more, &callers).await[..] else {
             panic!("one batch is sent twice");
         };
@@ -107,7 +117,8 @@ async fn a_probe_has_the_id_of_its_batch() {
     let upstream = Upstream::answering().await;
     upstream.refuse(Status::unimplemented("no"));
     let callers: [&[_]; 2] = [&[("x-request-id", "one")], &[("x-request-id", "two")]];
-    let [batch, probe] = &in_pairs(&upstream, "", &callers).await[..] else {
+    let more = call_ids(callers.concat());
+    let [batch, probe] = &in_pairs(&upstream, &more, &callers).await[..] else {
         panic!("one batch is probed");
     };
     assert_eq!(batch["x-request-id"], probe["x-request-id"]);
@@ -125,7 +136,8 @@ async fn a_numeric_id_keeps_its_shape() {
         let shape = Regex::new(shape).unwrap();
         let caller = [("x-request-id", id), ("x-correlation-id", id)];
         for log in ["", "telemetry: {access_log: 1}"] {
-            let batches = in_pairs(&Upstream::answering().await, log, &[&caller, &caller]).await;
+            let more = call_ids(caller) + log;
+            let batches = in_pairs(&Upstream::answering().await, &more, &[&caller, &caller]).await;
             for (name, _) in caller {
                 let fresh = batches[0][name].to_str().unwrap();
                 assert!(fresh != id && shape.is_match(fresh), "{id}: {fresh}");
@@ -163,7 +175,7 @@ async fn each_attempt_has_an_id_in_its_callers_format() {
     for log in ["", "telemetry: {access_log: 1}"] {
         let upstream = Upstream::answering().await;
         upstream.refuse(Status::unavailable("not yet"));
-        let more = format!("metadata: {{call_ids: [x-order-bin]}}\n{log}");
+        let more = call_ids(one) + log;
         let [first, resent] = &in_pairs(&upstream, &more, &[&one, &other]).await[..] else {
             panic!("one batch is sent twice");
         };
