@@ -149,10 +149,7 @@ async fn the_environments_proxy_is_used_only_when_asked_for_and_the_error_says_s
     let (is_done, said) = ferry(&init, "127.0.0.0/8").await;
     assert!(!is_done && !said.contains("proxy"), "{said}");
     let (is_done, said) = ferry(&init, "other.example").await;
-    assert!(
-        is_done && said.contains("  proxy: \"environment\"\n"),
-        "{said}"
-    );
+    assert!(is_done && said.contains("  proxy: environment\n"), "{said}");
 
     let policy = home.path().join("policy.yaml");
     let upstream = format!("{{endpoints: ['{target}'], proxy: 'http://{USER}@{proxy}'}}");
