@@ -1,4 +1,7 @@
 //! Tests that ferry doubles its keepalive time after each GOAWAY `too_many_pings` (gRFC A8).
+//!
+//! The test needs its own process, because it expects one upstream connection at a time, and their
+//! number grows with the number of clients in the whole process.
 
 use std::time::Duration;
 
@@ -43,7 +46,7 @@ async fn until_pinged(mut socket: TcpStream, why: &str) -> std::io::Result<Durat
 }
 
 #[tokio::test]
-#[ignore = "slow"]
+#[ignore = "needs its own process"]
 async fn keep_alive_doubles_after_too_many_pings_and_only_then() {
     let listener = TcpListener::bind(ANY).await.unwrap();
     let upstream = &format!("connections: {{keep_alive: {KEEP_ALIVE:?}}}");
