@@ -4,6 +4,7 @@
 
 use std::{collections::BTreeSet, env, fs, net::SocketAddr, ops::Range, time::Duration};
 
+use ferry_wire::frame::STATUS_NAMES;
 use futures_util::future::join_all;
 use percent_encoding::percent_decode_str;
 use prost::Message;
@@ -31,6 +32,11 @@ const UUID_BYTES: usize = 36;
 /// The length of a shared batch's id, where its callers' ids are short numbers.
 const BATCH_ID_DIGITS: usize = 18;
 const OUTCOME_UNKNOWN: &str = "ferry-outcome-unknown";
+/// The statuses that a shared batch passes on with the upstream's text and metadata, as
+/// `docs/errors.md` lists them.
+const PASSED_ON: [u32; 5] = [4, 8, 12, 14, 16];
+/// The statuses that an entry can cause. The writers of a shared batch get UNKNOWN instead.
+const OF_AN_ENTRY: [u32; 7] = [3, 5, 6, 7, 9, 10, 11];
 
 /// Returns the ids of the documented differences, from the first table of differences.md.
 fn listed() -> BTreeSet<String> {
@@ -103,6 +109,50 @@ impl Bench {
     }
 }
 
+/// Returns the upstream's status if ferry must withhold that error from the callers at `path`.
+fn withheld_status(case: &Case, path: &str) -> Option<u32> {
+    let (End::Error(code) | End::TrailersOnly(code)) = case.upstream.end else {
+        return None;
+    };
+    (path == SHARED && case.call.batches() && !PASSED_ON.contains(&code)).then_some(code)
+}
+
+/// Returns what a writer must observe if its shared batch failed with the withheld status `code`,
+/// given what it observed in the `direct` call. Of the upstream's answer, only its form and its
+/// pushback remain.
+fn withhold(direct: &Seen, code: u32) -> Seen {
+    let name = STATUS_NAMES.get(code as usize);
+    let name = name.map_or_else(|| format!("status {code}"), |name| (*name).to_owned());
+    let mut message = format!(
+        "the upstream failed this call's batch with {name}, which may concern another call; \
+         this call may have taken effect"
+    );
+    let mut seen = direct.clone();
+    seen.0.retain(|field, _| match field.split_once(' ') {
+        None | Some(("upstream", _)) => true,
+        Some((_, key)) => ["content-type", "grpc-status", PUSHBACK].contains(&key),
+    });
+    if OF_AN_ENTRY.contains(&code) {
+        message += ". If it is safe to repeat, call again for an answer of its own";
+        for (field, values) in &mut seen.0 {
+            if field == "code" || field.ends_with(" grpc-status") {
+                *values = vec!["2".to_owned()];
+            }
+        }
+    }
+    // Only the bare client shows the raw fields, and `grpc-message` is beside `grpc-status`.
+    for place in ["header", "trailer"] {
+        if direct.0.contains_key(&format!("{place} grpc-status")) {
+            seen.add(
+                &format!("{place} grpc-message"),
+                message.replace(' ', "%20"),
+            );
+        }
+    }
+    seen.0.insert("message".to_owned(), vec![message]);
+    seen
+}
+
 /// One field in which a call through ferry differs from the direct call.
 struct Difference<'a> {
     /// Whether the policy sets `upstream.idempotent` and `upstream.batch_timeout`.
@@ -166,7 +216,10 @@ impl Difference<'_> {
                 let is_longer = asked > 0 && (asked..=asked * 3 / 2).contains(&got);
                 ("jitter", is_shared && is_longer)
             }
-            ("message" | "grpc-message" | DETAILS, _) => ("cut", is_shared && self.is_cut()),
+            ("message" | "grpc-message" | DETAILS, _) => {
+                let is_passed_on = withheld_status(self.case, self.path).is_none();
+                ("cut", is_shared && is_passed_on && self.is_cut())
+            }
             _ => return None,
         };
         holds.then_some(id)
@@ -282,6 +335,12 @@ async fn compare(is_strict: bool, client: Client, is_far: bool) {
             met.insert("resent".to_owned());
         }
         for path in [FORWARDED, LONE, SHARED] {
+            // Compare with the withheld error, so that anything which leaks is a difference.
+            let withheld = withheld_status(&case, path).map(|code| withhold(&direct, code));
+            if withheld.is_some() {
+                met.insert("withheld".to_owned());
+            }
+            let direct = withheld.as_ref().unwrap_or(&direct);
             for got in &bench.run(&case, &case.upstream, Some(path)).await {
                 let fields: BTreeSet<_> = direct.0.keys().chain(got.0.keys()).collect();
                 for field in fields {
@@ -294,7 +353,7 @@ async fn compare(is_strict: bool, client: Client, is_far: bool) {
                         case: &case,
                         path,
                         field,
-                        direct: &direct,
+                        direct,
                         got,
                     };
                     match difference.id().filter(|id| listed.contains(*id)) {
