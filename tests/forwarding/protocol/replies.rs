@@ -28,7 +28,7 @@ fn fields(names: &[&'static str]) -> Fields {
 #[tokio::test]
 async fn a_compressed_reply_is_bounded_by_its_decompressed_size() {
     let echo = Echo::start().await;
-    let reply = "max_bytes: 64KiB";
+    let reply = "max_bytes: 64KiB, no_failure: [outcome]";
     let keys = Keys {
         reply,
         method: "lone_call: batched",
@@ -59,7 +59,8 @@ async fn only_a_shared_batch_drops_the_keys_that_the_policy_names() {
     let ferry = Sidecar::start(echo.address, PATIENT).await;
     let line = ferry.line().await;
     let all = ["x-cost", "x-cost-cpu", "x-row", "x-rows"];
-    for end in [End::Reply, End::Error(9), End::TrailersOnly(9)] {
+    // RESOURCE_EXHAUSTED is one of the errors that a shared batch passes on with its metadata.
+    for end in [End::Reply, End::Error(8), End::TrailersOnly(8)] {
         let plan = Behaviour {
             headers: fields(&all),
             trailers: fields(&all),
@@ -84,14 +85,14 @@ async fn only_a_shared_batch_drops_the_keys_that_the_policy_names() {
     }
 }
 
-#[tokio::test]
-async fn a_long_error_inside_an_ok_reply_is_cut_too() {
+/// Returns the answers of a shared batch whose OK reply reports the error `code`, with a long text.
+async fn failed_in_reply(code: Code) -> Vec<Answer> {
     let echo = Echo::start().await;
     let reply = "errors: [{field: outcome, code: [number], ok: [0], message: text, else: same}]";
     let ferry = Sidecar::start(echo.address, Keys { reply, ..PATIENT }).await;
     // It has the fields of `Outcome`.
     let outcome = RpcStatus {
-        code: 3,
+        code: code as u32,
         message: "row 7 is too old; ".repeat(2_000),
         details: Vec::new(),
     };
@@ -102,10 +103,24 @@ async fn a_long_error_inside_an_ok_reply_is_cut_too() {
         ..Behaviour::default()
     };
     echo.plan("a", plan);
-    for answer in answers(&ferry.line().await, SHARED, SHARERS).await {
+    answers(&ferry.line().await, SHARED, SHARERS).await
+}
+
+#[tokio::test]
+async fn a_long_error_inside_an_ok_reply_is_cut_too() {
+    for answer in failed_in_reply(Code::ResourceExhausted).await {
         let bytes = answer.headers["grpc-message"].len();
         assert!(bytes < 8_000, "{bytes} bytes");
-        assert_error(&answer, Code::InvalidArgument, "row 7 is too old");
+        assert_error(&answer, Code::ResourceExhausted, "row 7 is too old");
+    }
+}
+
+#[tokio::test]
+async fn an_error_inside_an_ok_reply_is_withheld_if_an_entry_may_have_caused_it() {
+    for answer in failed_in_reply(Code::InvalidArgument).await {
+        assert_error(&answer, Code::Unknown, "batch with INVALID_ARGUMENT");
+        let status = answer.status();
+        assert!(!status.message().contains("row 7"), "{status}");
     }
 }
 
