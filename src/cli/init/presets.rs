@@ -189,10 +189,13 @@ impl Preset {
             Some(_) => Edit::comment(Key::Limit, ADD_PROXIES_COMMENT),
             None => Edit::comment(Key::Endpoints, PROXIES_COMMENT),
         };
+        // The editor adds a new key at the end of the text, so it must not see `methods`.
+        let (settings, methods) = split_at_methods(file.text());
+        let mut settings = PolicyFile::new(settings.to_owned());
         for edit in edits.iter().chain([&about_proxies]) {
-            file = file.with_top(edit)?;
+            settings = settings.with_top(edit)?;
         }
-        Ok(file.into_text())
+        Ok(settings.into_text() + methods)
     }
 
     /// Returns the edits that move both listeners to the next port, if `endpoint` has ferry's
@@ -215,11 +218,35 @@ impl Preset {
     }
 }
 
+/// Splits a preset's text in front of `methods`, and of the comments and blank lines above that key.
+fn split_at_methods(text: &str) -> (&str, &str) {
+    let key = text.find("\nmethods:").expect("every preset has methods") + 1;
+    let above = text[..key].split_inclusive('\n').rev();
+    let comments = above.take_while(|line| line.starts_with(['#', '\n']));
+    text.split_at(key - comments.map(str::len).sum::<usize>())
+}
+
 #[cfg(test)]
 mod tests {
     use ferry_policy::Policy;
 
     use super::*;
+
+    #[test]
+    fn an_edited_preset_ends_with_its_methods() {
+        for preset in &PRESETS {
+            let mut edits = preset.avoiding("127.0.0.1:1229");
+            edits.push(Edit::set(Key::Descriptors, "reflection"));
+            let text = preset.policy(false, &edits).unwrap() + "  - selector: a.B/C\n";
+            let selectors = PolicyFile::new(text).selectors();
+            assert_eq!(
+                selectors.last().map(String::as_str),
+                Some("a.B/C"),
+                "{}",
+                preset.name
+            );
+        }
+    }
 
     #[test]
     fn presets_load_and_no_recipe_is_enforced() {
