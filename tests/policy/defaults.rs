@@ -79,7 +79,7 @@ async fn linger_and_correlation_ids_keep_calls_together() {
     let keys = [
         "",
         "window: {linger: 500ms}",
-        "metadata: {call_ids: [x-order]}\ntelemetry: {access_log: 1}",
+        "metadata: {call_ids: [x-order, x-correlation-id]}\ntelemetry: {access_log: 1}",
     ];
     let log = [("FERRY_LOG", "info")];
     let ferry = Sidecar::with_variables(&policy(upstream.address, keys), &log).await;
@@ -115,16 +115,24 @@ async fn linger_and_correlation_ids_keep_calls_together() {
 #[tokio::test]
 async fn no_caller_gets_anothers_id_back() {
     let upstream = Upstream::answering().await;
-    let mut echo = Status::internal("down");
+    // UNAVAILABLE is one of the statuses whose text and trailers reach all callers of a batch.
+    let mut echo = Status::unavailable("down");
+    echo.metadata_mut()
+        .insert("x-zone", "west".parse().unwrap());
     let id = "first".parse().unwrap();
     echo.metadata_mut().insert("x-correlation-id", id);
     upstream.refuse(echo);
-    let keys = ["", "window: {linger: 10s, max_entries: 2}", ""];
+    let keys = [
+        "",
+        "window: {linger: 10s, max_entries: 2}",
+        "metadata: {call_ids: [x-correlation-id]}",
+    ];
     let ferry = Sidecar::with_policy(&policy(upstream.address, keys)).await;
     let line = Line::open(ferry.address).await;
     let calls = ["first", "second"].map(async |id| put(&line, &[("x-correlation-id", id)]).await);
     for answer in join_all(calls).await {
         assert_eq!(answer.status().message(), "down");
+        assert_eq!(answer.headers["x-zone"], "west");
         assert!(!answer.headers.contains_key("x-correlation-id"));
     }
 }
