@@ -105,7 +105,7 @@ async fn verify_removes_stale_comments_and_keeps_the_users() {
         "policy.yaml",
         &draft.replace("  - selector", "  # Ask Ann first.\n  - selector"),
     );
-    let verify = "verify --allow-writes --write --skip-timing --orders 1 --atomic CreateNote,UpdateNote,DeleteNote --sequential CreateNote,UpdateNote,DeleteNote";
+    let verify = "verify --allow-writes --write --skip-timing --orders 1 --atomic CreateNote,UpdateNote,DeleteNote --sequential CreateNote,UpdateNote,DeleteNote --refusals UpdateNote=none";
     let ran = desk.succeeds(verify).await;
     assert!(
         !ran.out.contains("+    mode")
@@ -163,7 +163,7 @@ async fn the_store_takes_legacy_sessions_in_every_mode_and_a_remote_one_gets_a_w
 #[cfg_attr(not(feature = "store"), ignore = "needs the store")]
 async fn the_plan_begins_with_a_rule_that_reflection_has_refused() {
     let store = Sidecar::start().await;
-    let rule = "{selector: meta.service.mqtt.MqttService/CreateSession, batched_field: sesions}";
+    let rule = "{selector: meta.service.mqtt.MqttService/CreateSession, batched_field: sesions, apart_by: []}";
     let policy = format!(
         "upstream: http://{}\ndescriptors: reflection\nmethods: [{rule}]",
         store.address

@@ -268,9 +268,17 @@ async fn the_printed_commands_lead_from_refused_drafts_to_direct_answers() {
         "{}",
         ran.out
     );
-    let ran = desk
-        .succeeds(ran.out.rsplit_once("If so: ferry ").unwrap().1)
-        .await;
+    let mut commands = ran
+        .out
+        .lines()
+        .filter_map(|it| it.strip_prefix("  If so: ferry "));
+    let first = commands.next().unwrap();
+    assert!(
+        first.ends_with("--call-id CheckResources=request_id"),
+        "{}",
+        ran.out
+    );
+    let ran = desk.succeeds(first).await;
     assert!(
         ran.out
             .contains("CheckResources: enforced\n  ✓ same answers as single calls\n"),
@@ -377,7 +385,7 @@ async fn a_recorded_write_waits_for_consent_and_spares_its_own_record() {
             .filter(|(_, note)| note.to_string().contains(part))
             .count()
     };
-    let verify = format!("{VERIFY} --allow-writes --atomic CreateNote");
+    let verify = format!("{VERIFY} --allow-writes --atomic CreateNote --apart-by CreateNote=id");
     desk.succeeds(&verify).await;
     assert_eq!(writes("from a client"), 2);
 

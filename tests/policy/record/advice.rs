@@ -68,7 +68,7 @@ methods:
     read: true
 {common}, missing: alone}}
   - selector: w.Words/Weigh
-{common}}}
+{common}, missing: INTERNAL}}
 "
             ),
         );
@@ -195,11 +195,13 @@ async fn a_presumed_write_is_asked_about_first() {
 
 #[tokio::test]
 async fn enforcing_by_hand_needs_a_promise_and_a_shared_batch() {
+    let promises = "--atomic Weigh --apart-by Weigh=none";
     let fresh = ["{{run}}-a", "{{run}}-bb"];
     for (ids, flags, is_advised) in [
         (&fresh[..], "", false),
-        (&["a"][..], "--atomic Weigh", false),
-        (&fresh[..], "--atomic Weigh", true),
+        (&fresh[..], "--atomic Weigh", false),
+        (&["a"][..], promises, false),
+        (&fresh[..], promises, true),
     ] {
         let words = Words::start().await;
         words.draft("Weigh", ids);
