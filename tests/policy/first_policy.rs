@@ -227,9 +227,7 @@ async fn verify_advises_on_every_status_that_fails_a_batch() {
         .await;
     assert!(
         ran.out.contains("batch with ALREADY_EXISTS or NOT_FOUND")
-            && ran
-                .out
-                .contains("bisect: [ABORTED, ALREADY_EXISTS, FAILED_PRECONDITION,"),
+            && ran.out.contains("write: on_error: {atomic: true}\n"),
         "{}{}",
         ran.out,
         ran.told
@@ -288,7 +286,9 @@ async fn init_reads_v1alpha_over_tls_with_a_header_that_it_does_not_print() {
 async fn a_proxy_forwards_until_reflection_answers_and_then_batches() {
     let (users, desk) = (Users::start(Reflection::V1).await, Desk::new());
     let draft = desk.init(&format!("--upstream {}", users.address)).await;
-    let policy = completed(&draft.out);
+    // Only a call that goes to the batch method shows that the rule is in force.
+    let call = "call: people.v1.Users/GetUsers\n";
+    let policy = completed(&draft.out).replace(call, &format!("{call}    lone_call: batched\n"));
     users.reflect(Reflection::None);
     let sidecar = Sidecar::with_policy(&policy).await;
     let load = format!(
@@ -318,7 +318,7 @@ async fn a_policy_with_reflection_starts_while_its_upstream_is_away() {
     let nobody = Kept::port();
     let yaml = policies::newest(&format!(
         "listen: 0\nadmin: 0\nupstream: {}\ndescriptors: reflection\n\
-         methods: [{{selector: a.B/C, batched_field: all}}]",
+         methods: [{{selector: a.B/C, batched_field: all, apart_by: []}}]",
         nobody.address
     ));
     let served = Served::by(&yaml).await;
@@ -340,7 +340,9 @@ async fn verify_passes_the_inferred_policy_and_calls_writes_only_when_told_to() 
         "policy.yaml",
         &written
             .out
-            .replacen(KEY, "match: {key: {.: id}}\n      missing: NOT_FOUND", 1),
+            .replacen(KEY, "match: {key: {.: id}}\n      missing: NOT_FOUND", 1)
+            .replace("# apart_by:", "apart_by:")
+            .replace("# match: position", "match: {key: {id: id}}"),
     );
     let reads = desk.succeeds(verify).await.out;
     assert!(
