@@ -36,6 +36,8 @@ const CALLS: u8 = 4;
 struct Replicas {
     /// Whether every other new connection reaches the new release.
     is_rolling: AtomicBool,
+    /// Whether every new connection reaches the new release.
+    is_rolled_out: AtomicBool,
     requests: AtomicUsize,
     /// Whether the new release received the latest `Touch*` call.
     was_new: AtomicBool,
@@ -85,7 +87,7 @@ impl Replicas {
         tokio::spawn(async move {
             let mut is_new = false;
             while let Ok((socket, _)) = listener.accept().await {
-                is_new = self.is_rolling.load(SeqCst) && !is_new;
+                is_new = self.is_rolled_out.load(SeqCst) || self.is_rolling.load(SeqCst) && !is_new;
                 let replicas = Arc::clone(&self);
                 let service =
                     service_fn(move |request| Arc::clone(&replicas).answer(is_new, request));
@@ -271,26 +273,24 @@ async fn a_reflected_rule_has_its_warning_logged_once() {
     assert_eq!(ferry.said().matches(WARNING).count(), 1);
 }
 
-/// Starts a proxy that merges `Touch` calls in pairs into the batch method `call`. Its descriptor
-/// file is the new release's, whose replies have a count.
-async fn counting_proxy(replicas: &Arc<Replicas>, call: &str) -> (Sidecar, NamedTempFile) {
+/// Starts a proxy that merges `Touch` calls in pairs into the batch method `call`. Its rule names
+/// the counts in the new release's reply, and `descriptors` is the value of that key.
+async fn counting_proxy(replicas: &Arc<Replicas>, call: &str, descriptors: &str) -> Sidecar {
     let counts = if call == "TouchAll" {
         "touched: stored"
     } else {
         "received: processed, saved: stored"
     };
-    let file = NamedTempFile::with_suffix(".pb").unwrap();
-    std::fs::write(&file, descriptor_set(true)).unwrap();
     let address = Arc::clone(replicas).serve().await;
     let ferry = Sidecar::with_policy(&policies::newest(&format!(
         "upstream: {{endpoints: [http://{address}], connections: {{max: 1}}}}\n\
-         descriptors: [{}]\n\
+         descriptors: {descriptors}\n\
          methods: [{{selector: t.S/Touch, call: t.S/{call}, batched_field: keys, apart_by: [], \
-         reply: {{counts: {{{counts}}}}}, window: {{max_entries: 2, linger: 10s}}}}]",
-        file.path().display()
+         reply: {{counts: {{{counts}}}}}, window: {{max_entries: 2, linger: 10s}}}}]"
     )))
     .await;
-    (ferry, file)
+    ferry.until_said("t.S/Touch: batching").await;
+    ferry
 }
 
 async fn touch_pair(line: &Line) -> Vec<Code> {
@@ -302,20 +302,20 @@ async fn touch_pair(line: &Line) -> Vec<Code> {
 }
 
 #[tokio::test]
-async fn a_reply_without_its_count_is_judged_by_the_release_that_sent_it() {
+async fn a_reply_without_its_count_is_judged_by_the_reflected_release() {
     // The reply of TouchCounted has two counts, of which the new release sends only `received`.
     let calls = ["TouchAll", "TouchCounted"];
-    for (call, is_rolling) in calls
+    for (call, is_new) in calls
         .into_iter()
         .flat_map(|call| [(call, false), (call, true)])
     {
         let replicas = Arc::new(Replicas::default());
-        replicas.is_rolling.store(is_rolling, SeqCst);
-        let (ferry, _file) = counting_proxy(&replicas, call).await;
+        replicas.is_rolled_out.store(is_new, SeqCst);
+        let ferry = counting_proxy(&replicas, call, "reflection").await;
         let line = Line::open(ferry.address).await;
         let codes = touch_pair(&line).await;
-        assert_eq!(replicas.was_new.load(SeqCst), is_rolling);
-        let expected = if is_rolling { Code::Internal } else { Code::Ok };
+        assert_eq!(replicas.was_new.load(SeqCst), is_new);
+        let expected = if is_new { Code::Internal } else { Code::Ok };
         assert_eq!(codes, [expected; 2], "{call}");
         // After one wrong count, calls go to their own method.
         assert_eq!(touch_pair(&line).await, [Code::Ok; 2]);
@@ -323,13 +323,19 @@ async fn a_reply_without_its_count_is_judged_by_the_release_that_sent_it() {
 }
 
 #[tokio::test]
-async fn an_absent_count_is_zero_on_a_connection_that_has_sent_one() {
-    // As behind a balancer, reflection shows the old release while a new replica answers one batch.
-    let replicas = Arc::new(Replicas::default());
-    let (ferry, _file) = counting_proxy(&replicas, "TouchAll").await;
-    let line = Line::open(ferry.address).await;
-    assert_eq!(touch_pair(&line).await, [Code::Ok; 2]);
-    replicas.counts_next.store(true, SeqCst);
-    assert_eq!(touch_pair(&line).await, [Code::Ok; 2]);
-    assert_eq!(touch_pair(&line).await, [Code::Internal; 2]);
+async fn an_absent_count_is_zero_if_the_descriptor_files_have_it() {
+    // The files are the new release's, while the old release answers.
+    let file = NamedTempFile::with_suffix(".pb").unwrap();
+    std::fs::write(&file, descriptor_set(true)).unwrap();
+    let files = format!("[{}]", file.path().display());
+    for has_sent_one in [false, true] {
+        let replicas = Arc::new(Replicas::default());
+        let ferry = counting_proxy(&replicas, "TouchAll", &files).await;
+        let line = Line::open(ferry.address).await;
+        if has_sent_one {
+            replicas.counts_next.store(true, SeqCst);
+            assert_eq!(touch_pair(&line).await, [Code::Ok; 2]);
+        }
+        assert_eq!(touch_pair(&line).await, [Code::Internal; 2]);
+    }
 }
