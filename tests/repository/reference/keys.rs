@@ -199,8 +199,11 @@ fn bases() -> [Value; 4] {
             "call": "etcdserverpb.KV/Txn",
             "batched_field": "success",
             "wrap": "request_put",
+            "apart_by": ["key"],
             "reply": {
                 "subresponse_field": "responses",
+                "match": "position",
+                "fill": {"header": "header"},
                 "unwrap": "response_put",
                 "require": [{"field": "succeeded", "is": true}],
             },
@@ -217,7 +220,13 @@ fn bases() -> [Value; 4] {
     keyed["methods"][0] = json!({
         "selector": "build.bazel.remote.execution.v2.ContentAddressableStorage/BatchUpdateBlobs",
         "batched_field": "requests",
-        "reply": {"subresponse_field": "responses", "match": {"key": {"digest": "digest"}}},
+        "apart_by": [],
+        "reply": {
+            "subresponse_field": "responses",
+            "match": {"key": {"digest": "digest"}},
+            "missing": "INTERNAL",
+            "independent": true,
+        },
     });
     let embedded =
         json!({"version": policies::NEWEST, "upstream": {"embedded": {}}, "methods": []});
@@ -242,7 +251,7 @@ fn a_key_that_changes_a_policy_changes_its_description() {
         if base["limited"].is_array() {
             base["upstream"]["idempotent"] = json!(["etcdserverpb.KV/Range"]);
         } else {
-            base["methods"] = json!([{"selector": "meta.service.mqtt.MqttService/CreateSession", "batched_field": "sessions", "window": {"close": "fixed"}}]);
+            base["methods"] = json!([{"selector": "meta.service.mqtt.MqttService/CreateSession", "batched_field": "sessions", "apart_by": [], "window": {"close": "fixed"}}]);
         }
         let before = load(&base).unwrap();
         for [path, _, _, example, _] in &rows {

@@ -2,8 +2,7 @@
 //! many are shed. PURE (no clock, IO or async).
 //!
 //! A *backlog* is a noticeable wait, and *overload* is a long wait or a shed call. The ledger uses
-//! them to waive or shorten suspensions. The tests of guessed keys use a backlog to let calls merge
-//! sooner.
+//! them to waive or shorten suspensions.
 
 use std::time::{Duration, Instant};
 

@@ -117,6 +117,14 @@ pub(super) fn failure(
             write_status(&mut metadata.trailers, *code, &status);
             metadata
         }
+        Some(Cause::FailedInReply(_) | Cause::RejectedInReply) => {
+            let mut trailers = status.metadata().clone().into_headers();
+            write_status(&mut trailers, status.code() as i32, &status);
+            ReplyMetadata {
+                headers: None,
+                trailers,
+            }
+        }
         _ => return response::status(as_shed(status, rules)),
     };
     answer(metadata, [None, None], to)
