@@ -218,8 +218,7 @@ impl<C> LimitLayer<C> {
 
 /// What the proxy and the simulator do with a [`LimitLayer`], beyond its public methods.
 pub trait LimitLayerExt<C> {
-    /// Creates a layer whose limit is set by `rule`. Only `min` and `max` are used from `settings`,
-    /// and from any settings that [`LimitLayer::retune`] supplies later.
+    /// Creates a layer whose limit is set by `rule`. Only `min` and `max` are used from `settings`.
     #[must_use]
     fn with_rule(settings: LimitSettings, rule: Box<dyn Rule>, classify: C) -> Self;
 

@@ -318,32 +318,6 @@ fn a_limit_of_zero_still_lets_one_batch_through() {
 }
 
 #[test]
-fn a_rule_of_the_users_own_stays_where_the_bounds_are_changed() {
-    #[derive(Debug)]
-    struct Learns(u32);
-    impl Rule for Learns {
-        fn learn(&mut self, _: &Sample) {
-            self.0 += 1;
-        }
-        fn limit(&self) -> f64 {
-            f64::from(self.0)
-        }
-    }
-    let mut limiter = Limiter::with_rule(LimitSettings::default(), Box::new(Learns(4)));
-    assert!(limiter.admit(FIRST));
-    let sent = limiter.send(FIRST, Instant::now(), 1, HeldBack::Nothing, 0);
-    for (max, limit) in [(3, 3), (9, 4)] {
-        limiter.retune(LimitSettings {
-            max,
-            ..LimitSettings::default()
-        });
-        assert_eq!(limiter.limit(), limit, "of {max}");
-    }
-    limiter.answered(sent.at, sent, Outcome::Success);
-    assert_eq!(limiter.limit(), 5, "it learns from what was in flight");
-}
-
-#[test]
 fn requests_without_entries_leave_the_rule_its_wits() {
     let mut limiter = Limiter::new(LimitSettings::default());
     let mut now = Instant::now();

@@ -121,7 +121,7 @@ fn one_poll_sheds_all_that_are_overdue() {
     assert_eq!(shed.len(), CALLS as usize - 1);
 }
 
-/// Allows one call in a batch, as the proxy does until a reply has confirmed a guessed key.
+/// Allows one call in a batch, as the proxy does until a reply has shown that a model's rows split.
 struct HeldApart;
 
 impl Windowing<(), ()> for HeldApart {
