@@ -107,9 +107,12 @@ fn the_shipped_policies_say_what_the_defaults_are() {
             Some(Duration::from_secs(10))
         );
         assert_eq!(written.shed.answer.pushback, default.shed.answer.pushback);
-        assert_eq!(written.metadata.identity(), default.metadata.identity());
+        // The store reads neither `user-agent` nor `baggage`.
+        let mut identity = default.metadata.identity();
+        identity.retain(|name| name != "user-agent");
+        assert_eq!(written.metadata.identity(), identity);
         let mut ignored = written.metadata.ignored();
-        ignored.retain(|name| name != "baggage");
+        ignored.retain(|name| name != "baggage" && name != "user-agent");
         assert_eq!(ignored, default.metadata.ignored());
         assert!(written.metadata.role("baggage").may_differ());
         let (written, default) = (&written.methods[0], &default.methods[0]);
@@ -184,11 +187,20 @@ fn by_every_ready_policy_calls_still_batch_behind_a_mesh_and_only_with_their_own
             "authorization",
             "x-forwarded-client-cert",
             "l5d-client-id",
-            "user-agent",
             "sw8-correlation",
         ] {
             assert!(rules.role(name).is_identity(), "{name}, {path:?}");
         }
+        // ferry's store, RobustMQ and etcd do not read the client's name.
+        let name = path.file_stem().unwrap().to_str().unwrap();
+        let is_unread = ["embedded", "cluster", "robustmq", "etcd"]
+            .iter()
+            .any(|it| name.starts_with(it));
+        assert_eq!(
+            rules.role("user-agent").is_identity(),
+            !is_unread,
+            "{path:?}"
+        );
         // These headers must not be ignored: the upstream's answer may depend on the caller's
         // address or tenant.
         for name in ["x-forwarded-for", "x-tenant"] {
@@ -500,7 +512,7 @@ fn the_description_says_what_the_plan_does() {
         "listen       127.0.0.1:1229\n",
         "embedded Raft in ferry-data (1 group, pipelined, a log of at most 1GiB)",
         "1 to 256 batches in flight",
-        "authorization, l5d-client-id, token, user-agent, x-forwarded-client-cert must be equal within a batch",
+        "authorization, l5d-client-id, token, x-forwarded-client-cert must be equal within a batch",
         "meta.service.mqtt.MqttService/CreateSession\n  mode",
         "meta.service.mqtt.CreateSessionRequest: field 1 (sessions)",
         "meta.service.mqtt.OldCreateSession: field 2 (client_id) -> sessions[].client_id (1), \

@@ -97,7 +97,10 @@ mod tests {
                 profile,
             };
             let setting = capacity.setting();
-            assert_eq!(setting.value().unwrap().get("entry_cost").is_some(), is_written);
+            assert_eq!(
+                setting.value().unwrap().get("entry_cost").is_some(),
+                is_written
+            );
         }
     }
 }

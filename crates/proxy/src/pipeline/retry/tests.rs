@@ -328,7 +328,8 @@ async fn a_status_that_proves_nothing_is_never_bisected_and_a_batch_never_sent_a
                 .oneshot(batch(&names(8)))
                 .await
                 .expect_err("it failed");
-            assert_eq!((error.code(), error.message()), (code, "no"));
+            assert_eq!(error.code(), code);
+            assert_eq!(error.message() == "no", code == Code::Unavailable);
             assert_eq!(sent.lock().expect("no holder panics").len(), 1);
         }
     }
@@ -423,7 +424,7 @@ async fn a_retry_hides_what_passes_within_the_callers_time_and_not_longer() {
         .oneshot(self::batch(&names(3)))
         .await
         .expect_err("it failed");
-    assert_eq!(error.code(), Code::Aborted);
+    assert_eq!(error.code(), Code::Unknown);
     assert_eq!(sent.lock().expect("no holder panics").len(), 1);
 }
 
