@@ -84,7 +84,8 @@ async fn check_warns_unless_an_empty_field_fails_only_its_call() {
     for (keys, passes) in [
         ("", false),
         ("    require: [client_id]\n", false),
-        ("    on_error: {atomic: true, bisect: [ABORTED]}\n", false),
+        ("    on_error: {atomic: true, bisect: []}\n", false),
+        ("    on_error: {atomic: true}\n", true),
         (
             "    on_error: {atomic: true, bisect: [INVALID_ARGUMENT]}\n",
             true,
