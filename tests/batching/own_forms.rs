@@ -272,7 +272,7 @@ methods:
 ";
     let file = dir.path().join("policy.yaml");
     fs::write(&file, policies::newest(text)).expect("the directory takes a file");
-    let policy = ferry_policy::Source::new(file.into(), Default::default())
+    let policy = ferry_policy::Source::new(file, Default::default())
         .read()
         .unwrap_or_else(|faults| panic!("{faults}"));
     let partition = |key: u8| {

@@ -258,6 +258,6 @@ async fn history(seed: u64) {
 #[ignore = "slow"]
 async fn writes_apply_once_in_order_within_the_limit() {
     for first in (0..12).step_by(4) {
-        join_all((first..first + 4).map(|seed| history(seed))).await;
+        join_all((first..first + 4).map(history)).await;
     }
 }

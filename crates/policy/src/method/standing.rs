@@ -361,6 +361,7 @@ impl<'a> Rule<'a> {
 
     /// Fits the rule to the release `pool`, restoring retired fields and undoing renames if
     /// necessary.
+    #[expect(clippy::result_large_err, reason = "runs only when a policy loads")]
     fn fit(&self, pool: &DescriptorPool) -> Result<Fit, Stop> {
         let with_retired = self.earlier.as_ref().and_then(|earlier| {
             retired::restore(self.file, &self.running.files.with(earlier.clone()), pool)
@@ -391,6 +392,7 @@ impl<'a> Rule<'a> {
         }
     }
 
+    #[expect(clippy::result_large_err, reason = "runs only when a policy loads")]
     fn fit_exactly(&self, pool: &DescriptorPool) -> Result<Fit, Stop> {
         let checked = self.compile(self.file.clone(), pool)?;
         Ok(Fit {
@@ -401,6 +403,7 @@ impl<'a> Rule<'a> {
         })
     }
 
+    #[expect(clippy::result_large_err, reason = "runs only when a policy loads")]
     fn compile(&self, mut file: MethodFile, pool: &DescriptorPool) -> Result<Checked, Stop> {
         let mut descriptors = self.running.files.with(pool.clone());
         if let Some(first) = &self.with_legacy_form {

@@ -193,7 +193,7 @@ fn by_every_ready_policy_calls_still_batch_behind_a_mesh_and_only_with_their_own
         }
         // ferry's store, RobustMQ and etcd do not read the client's name.
         let name = path.file_stem().unwrap().to_str().unwrap();
-        let is_unread = ["embedded", "cluster", "robustmq", "etcd"]
+        let is_unread = ["embedded", "cluster", "observe", "robustmq", "etcd"]
             .iter()
             .any(|it| name.starts_with(it));
         assert_eq!(

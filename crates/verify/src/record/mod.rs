@@ -206,14 +206,10 @@ impl<'a> Recorder<'a> {
             return vec![line];
         }
 
-        let renew = ferry_draft::field_to_renew(
-            &self.descriptors,
-            &track.method,
-            track.rule,
-            &line.request,
-        );
+        let renew =
+            ferry_draft::field_to_renew(self.descriptors, &track.method, track.rule, &line.request);
         let mut idempotency_keys = ferry_draft::idempotency_keys(
-            &self.descriptors,
+            self.descriptors,
             &track.method,
             track.rule,
             &line.request,
@@ -276,7 +272,7 @@ impl<'a> Recorder<'a> {
             !Needs::of(request).is_empty() || has_old_keys && !leaves(request).is_empty()
         };
         let (method, request) = ferry_draft::read_backs(
-            &self.descriptors,
+            self.descriptors,
             &track.method,
             track.rule,
             &write.request,

@@ -69,7 +69,7 @@ impl<'a> Track<'a> {
             selection: Selection::new(rule),
             last_problem: None,
             legacy: rule
-                .and_then(|rule| ferry_draft::legacy_request(&descriptors, rule))
+                .and_then(|rule| ferry_draft::legacy_request(descriptors, rule))
                 .filter(|legacy| legacy.full_name() != method.input().full_name()),
             other_form: rule.and_then(|rule| OtherForm::of(rule, &method)),
             method,

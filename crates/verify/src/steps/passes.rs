@@ -335,7 +335,8 @@ fn reorderings<'a>(
             .zip(moved)
             .for_each(|(place, sample)| *place = sample);
     };
-    let ways: [&dyn Fn(&mut [&'a Sample]); MAX_REORDERINGS] = [
+    type Reordering<'f, 'a> = &'f dyn Fn(&mut [&'a Sample]);
+    let ways: [Reordering<'_, 'a>; MAX_REORDERINGS] = [
         &|samples| samples.sort_by_key(|sample| !has_succeeded(batched, sample)),
         &|samples| among_differing(samples, <[_]>::reverse),
         &|samples| among_differing(samples, |moved| moved.rotate_left(1)),

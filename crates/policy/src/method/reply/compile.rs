@@ -188,7 +188,6 @@ pub(super) fn shape(table: &Table) -> ReplyShape {
         require: required.collect(),
         split,
         lacks: layout.lacks.clone(),
-        ..ReplyShape::default()
     }
 }
 

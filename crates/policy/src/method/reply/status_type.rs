@@ -249,9 +249,9 @@ impl Candidate<'_> {
             Some(Fails::ByCode)
         } else if self.only_if_failed || is_member && self.is_error() {
             Some(Fails::IfPresent)
-        } else if is_scalar && has_code {
-            Some(Fails::ByCode)
-        } else if is_plain_text && !self.is_error() && self.name.contains("status") {
+        } else if is_scalar && has_code
+            || is_plain_text && !self.is_error() && self.name.contains("status")
+        {
             Some(Fails::ByCode)
         } else if is_plain_text || !is_scalar && self.is_error() {
             Some(Fails::IfFilled)
