@@ -155,7 +155,7 @@ impl Verification<'_> {
         session.time(&mut compared).await?;
         session.clean_up(&compared).await;
         let mut outcome = compared.verdict;
-        let revised = Box::pin(lifts.compare_again(&session, &outcome.draft)).await?;
+        let revised = Box::pin(lifts.compare_again(&session, &mut outcome.draft)).await?;
         lifts.apply(&revised, &promised, options.write, &mut outcome)?;
         let credentials = Credentials::among(&options.headers);
         let (old, new) = (original.file.text(), outcome.draft.file.text());

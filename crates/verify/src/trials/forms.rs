@@ -34,6 +34,20 @@ pub(crate) enum Likeness {
     OkOnlyDirectly(String),
     /// The forms could not be compared, for this reason.
     Unknown(String),
+    /// The forms agree, except that some legacy calls fail whose lists get OK. Those may agree too
+    /// once the rule says how an entry fails.
+    Pending,
+}
+
+/// What a rule says about the way in which an entry fails.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Failures {
+    /// The rule has yet to say which fields report a failure.
+    Open,
+    /// It names those fields, but not their values.
+    Named,
+    /// It says which values fail a legacy call, or that none does.
+    Declared,
 }
 
 impl Likeness {
@@ -53,14 +67,14 @@ impl Lab<'_> {
     /// matched by position.
     ///
     /// If the rule is a write with `reply.legacy` whose parts can report errors, some entry must be
-    /// seen to fail, unless `declares_failures` is set. If a legacy call fails and its list gets an
+    /// seen to fail, unless its `failures` are declared. If a legacy call fails and its list gets an
     /// OK reply, that reply is added to `refused`.
     pub(crate) async fn compare_forms(
         &self,
         forms: &Forms,
         samples: &Samples,
         in_place: &Method,
-        declares_failures: bool,
+        failures: Failures,
         refused: &mut Vec<RefusedEntry>,
     ) -> Result<Likeness> {
         if !self.shows_records() {
@@ -82,9 +96,10 @@ impl Lab<'_> {
         let lacks_failure = Cell::new(
             forms.has_legacy_reply()
                 && !self.is_read()
-                && !declares_failures
+                && failures == Failures::Named
                 && self.rule.plan.shape().has_entry_errors(),
         );
+        let mut is_pending = false;
         let latest_reply = Cell::new(None);
         let as_list = async |call: Call| {
             let mut outcome = self.outcome(&call).await?;
@@ -133,12 +148,19 @@ impl Lab<'_> {
                 if is_first && self.has_no_effect(first, &legacy) {
                     return Ok(Likeness::ListOnly);
                 }
+                if failures == Failures::Open && !legacy.answer.is_ok() && again.answer.is_ok() {
+                    is_pending = true;
+                    continue;
+                }
                 let mut how = format!("for {oddity}, the two forms differ in {field}");
                 if let Some(cause) = self.mapping_problem(&legacy.answer, &again.answer) {
                     how = format!("{how}; {cause}");
                 }
                 return Ok(Likeness::of_difference(how, &legacy, &again));
             }
+        }
+        if is_pending {
+            return Ok(Likeness::Pending);
         }
         if !self.is_read()
             && self
