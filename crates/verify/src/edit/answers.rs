@@ -30,7 +30,15 @@ impl Draft<'_> {
             Edit::remove_item(Key::UnbatchableIf, condition(field, "present")),
             Edit::set(Key::CallId, field).because("Confirmed by you: this only names a call."),
         ];
-        self.with(selector, &edits)
+        let draft = self.with(selector, &edits)?;
+        if !draft.file.items(selector, Key::UnbatchableIf).is_empty() {
+            return Ok(draft);
+        }
+        // An empty list is of use only if it overrides a default.
+        let without = draft.with(selector, &[Edit::remove(Key::UnbatchableIf)])?;
+        let is_same =
+            without.rule(selector).plan.alone_if() == draft.rule(selector).plan.alone_if();
+        Ok(if is_same { without } else { draft })
     }
 
     /// Returns a draft whose callers go without these `fields` of their reply.

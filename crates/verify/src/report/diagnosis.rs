@@ -147,7 +147,10 @@ fn unmerged(sharing: &Sharing<'_>, calls: &[Candidate]) -> Option<String> {
         reasons.retain(|reason| {
             !matches!(
                 reason,
-                Separator::Condition(..) | Separator::UnsetKey(_) | Separator::CallId(_)
+                Separator::Condition(..)
+                    | Separator::List(_)
+                    | Separator::UnsetKey(_)
+                    | Separator::CallId(_)
             )
         });
     }

@@ -12,13 +12,13 @@ use ferry_draft::vocabulary::{is_idempotency_key, is_request_id, may_be_secret, 
 use ferry_draft::{DraftedRule, edit::Key};
 use ferry_policy::{Descriptors, MetadataRules, Method, Role};
 use ferry_wire::{FieldState, KeyUse, Matching, OldReply, Piece, Reason, Scan};
-use prost_reflect::{Kind, MessageDescriptor};
+use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 use serde_json::Value;
 
 use super::{
     has_value,
-    message::{from_json, to_json},
-    relations::last_step,
+    message::{field_path, from_json, to_json},
+    relations::{is_within, last_step},
 };
 
 /// The most calls, and the most elements of a list, whose fields are compared. Each field that
@@ -43,6 +43,8 @@ pub(crate) struct Candidate {
 pub(crate) enum Separator {
     /// A condition under `unbatchable_if` holds for this field.
     Condition(String, FieldState),
+    /// The calls set this list beside their entries, which the loader or a condition keeps unbatched.
+    List(String),
     /// A write leaves this field empty, and a condition keeps it unbatched because its part is
     /// matched by that field.
     UnsetKey(String),
@@ -328,6 +330,9 @@ impl Sharing<'_> {
             (Reason::Condition, Some((path, FieldState::Empty))) if self.finds_write_by(path) => {
                 Separator::UnsetKey(path.clone())
             }
+            (Reason::Condition, Some((path, FieldState::Present))) if self.is_second_list(path) => {
+                Separator::List(path.clone())
+            }
             (Reason::Condition, Some((path, state))) => Separator::Condition(path.clone(), *state),
             (Reason::ManyFields, _) => Separator::Message(
                 "they have over 64 fields or 16 KiB outside their entries".into(),
@@ -348,6 +353,14 @@ impl Sharing<'_> {
         let is_key = |name: &str| last_step(name) == last_step(path);
         !rules.read
             && matches!(&rules.matching, Matching::Key(pairs) if pairs.iter().any(|pair| is_key(&pair.entry.name)))
+    }
+
+    /// Returns whether the field at `path` is a list outside the entries of a batch method.
+    fn is_second_list(&self, path: &str) -> bool {
+        let steps = field_path(&Kind::Message(self.request.clone()), path).map(|path| path.steps);
+        self.rule.path == self.rule.target
+            && !is_within(path, self.rule.plan.batched_name())
+            && steps.is_ok_and(|steps| steps.last().is_some_and(FieldDescriptor::is_list))
     }
 
     fn may_lift(&self) -> bool {
@@ -518,6 +531,11 @@ impl fmt::Display for Separator {
                     "they lack {path}, which is under unbatchable_if; add two that set it"
                 )
             }
+            Self::List(path) => write!(
+                to,
+                "they set the list {path}; if it is about the whole call, and has no value for each entry, write \
+                 `discriminator_fields: [{path}]`, and remove any condition on it from unbatchable_if"
+            ),
             Self::UnsetKey(path) => write!(
                 to,
                 "they lack {path}, which is under unbatchable_if; add two that set it, or remove that condition if the server assigns it"
