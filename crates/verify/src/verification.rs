@@ -204,6 +204,7 @@ impl Verification<'_> {
             findings: &outcome.findings,
             samples: &samples,
             draft: &outcome.draft,
+            promises: &promises,
             asks: &asks,
             is_ok,
             has_typed_answers: !interview.answers().is_empty(),

@@ -123,6 +123,16 @@ impl Statement {
         }
     }
 
+    /// Returns the flag and its argument as a shell takes them, after a space.
+    pub(crate) fn for_shell(&self) -> String {
+        let is_plain = |letter: char| letter.is_alphanumeric() || "-_./:=,".contains(letter);
+        if self.argument.chars().all(is_plain) {
+            format!(" {self}")
+        } else {
+            format!(" {} '{}'", self.flag, self.argument.replace('\'', r"'\''"))
+        }
+    }
+
     /// Returns the fields that the answer lists, with commas between them.
     pub(crate) fn fields(&self) -> Result<Vec<&str>> {
         Ok(self.answer()?.split(',').map(str::trim).collect())

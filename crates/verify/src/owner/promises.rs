@@ -139,6 +139,23 @@ impl Promises {
     }
 }
 
+/// Returns whether `draft` has the promise of `statement` in every rule that it concerns, so that a
+/// later run does not need the flag. Only the promises that are one setting count.
+pub(crate) fn is_written(statement: &Statement, promises: &Promises, draft: &Draft<'_>) -> bool {
+    let has_promise = |rule: &&Method| {
+        let selector = &rule.path[1..];
+        let promised = promises.about(selector);
+        let (key, value) = match statement.flag {
+            Flag::Atomic => (Key::Atomic, promised.is_atomic.map(Value::from)),
+            Flag::Independent => (Key::Independent, promised.is_independent.map(Value::from)),
+            Flag::ApartBy => (Key::ApartBy, promised.apart_by.map(Value::from)),
+            _ => return false,
+        };
+        draft.file.get(selector, key) == value
+    };
+    rules_of_batch_method(statement, &draft.policy).is_ok_and(|rules| rules.iter().all(has_promise))
+}
+
 /// Returns the path by which `apart_by` names `field` in the rule for `selector`.
 ///
 /// The `rules` of one batch method may see its entries at different depths, because of `wrap` and

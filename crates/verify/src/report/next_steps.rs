@@ -14,7 +14,8 @@ use crate::{
     edit::draft::{Draft, rule_of, short_name},
     options::{Options, address_line, client_address},
     owner::{
-        flag::Flag,
+        flag::{Flag, Statement},
+        promises::{self, Promises},
         questions::{self, Ask, Need},
     },
     report::{diagnosis::Refusal, findings::Findings},
@@ -31,9 +32,18 @@ pub(crate) fn ensure_withheld_headers(options: &Options, samples: &Samples) -> R
     ensure!(
         flags.is_empty(),
         "the recorded writes had headers that were not stored, and may go elsewhere without them. Remove \"withheld\" from their lines if those do not matter, or run: {}{flags}",
-        options.commands.again
+        again_with(options, &options.statements)
     );
     Ok(())
+}
+
+/// Returns the command that repeats the verification with these `statements`.
+fn again_with<'a>(
+    options: &Options,
+    statements: impl IntoIterator<Item = &'a Statement>,
+) -> String {
+    let flags = statements.into_iter().map(Statement::for_shell);
+    options.commands.again.clone() + &String::from_iter(flags)
 }
 
 /// Returns a `-H` flag for each withheld header of `samples` that the user has not given.
@@ -50,6 +60,7 @@ pub(crate) struct Outlook<'a> {
     pub(crate) samples: &'a Samples,
     /// The policy after any edits of `--write`.
     pub(crate) draft: &'a Draft<'a>,
+    pub(crate) promises: &'a Promises,
     /// The open questions.
     pub(crate) asks: &'a [Ask],
     /// Whether the verification has passed.
@@ -68,8 +79,13 @@ pub(crate) fn next_steps(outlook: &Outlook<'_>) -> Vec<String> {
         asks,
         ..
     } = *outlook;
+    let unwritten = options.statements.iter().filter(|statement| {
+        options.ask_again || !promises::is_written(statement, outlook.promises, draft)
+    });
+    let again = &again_with(options, unwritten);
     let mut steps = Steps {
         options,
+        again,
         findings,
         samples,
         draft,
@@ -81,7 +97,6 @@ pub(crate) fn next_steps(outlook: &Outlook<'_>) -> Vec<String> {
         steps.command("Next", &command);
         return steps.lines;
     }
-    let again = &options.commands.again;
     steps
         .lines
         .extend(asks.iter().flat_map(|ask| ask.printed(again)));
@@ -117,6 +132,8 @@ struct Gaps {
 }
 
 struct Steps<'a> {
+    /// The command that repeats the verification, with the answers that the policy does not have.
+    again: &'a str,
     options: &'a Options,
     findings: &'a [Findings],
     samples: &'a Samples,
@@ -149,7 +166,7 @@ impl<'a> Steps<'a> {
     /// have refused samples for lack of them.
     fn with_credentials(&mut self) -> Option<String> {
         let (options, samples) = (self.options, self.samples);
-        let again = &options.commands.again;
+        let again = self.again;
         let refused = Vec::from_iter(
             self.findings
                 .iter()
@@ -315,11 +332,11 @@ impl<'a> Steps<'a> {
         };
 
         if needs_writes && !options.allow_writes {
-            self.command("Next", &format!("{} --allow-writes", commands.again));
+            self.command("Next", &format!("{} --allow-writes", self.again));
         } else if gaps.needs_approval || policy.enforced_rules().any(|(_, stop)| stop.is_some()) {
-            self.command("After the changes above", &commands.again);
+            self.command("After the changes above", self.again);
         } else if !options.write && findings.iter().any(would_change) {
-            self.command(label, &commands.again);
+            self.command(label, self.again);
         } else if gaps.needs_recording {
             if can_batch && !has_question {
                 self.lines.push(format!(
@@ -341,7 +358,7 @@ impl<'a> Steps<'a> {
             }
             self.command(label, &commands.proxy);
         } else if gaps.needs_mode {
-            self.command("After the changes above", &commands.again);
+            self.command("After the changes above", self.again);
         } else if !has_question {
             self.lines.push("For the reasons above, change the samples, the policy or the server before you verify again.".into());
         }
