@@ -94,7 +94,8 @@ pub(crate) struct Conflicts {
 
 impl Asks {
     /// Returns the questions about a method for which no trial could run: one for each gap of its
-    /// rule that is not `promised`, and that about atomicity.
+    /// rule that is not `promised`, and that about atomicity. Fields that all callers would share are
+    /// left to the trials, since one of them may report an error.
     pub(crate) fn of_gaps(
         draft: &Draft<'_>,
         selector: &str,
@@ -110,7 +111,6 @@ impl Asks {
             let fields = draft.gap_fields(selector, &REFUSAL_GAPS);
             asks.open_fields = fields.iter().map(|path| OpenField::unseen(path)).collect();
         }
-        asks.shared_fields = draft.copied_fields(selector);
         asks.lacked_fields = draft.lost_fields(selector);
         let filled = copies::namesakes(draft, selector);
         asks.lacked_fields.retain(|field| !filled.contains(field));
