@@ -119,7 +119,7 @@ impl Sample {
 
 /// An algorithm that computes the limit from samples of finished batches.
 ///
-/// To use your own, pass it to [`LimitLayer::with_rule`](super::LimitLayer::with_rule). To add one
+/// To use your own, pass it to [`LimitLayer::with_rule`](super::LimitLayerExt::with_rule). To add one
 /// to ferry, put it in a new file, and add a line to the table that defines
 /// [`Algorithm`](super::Algorithm).
 pub trait Rule: Send + fmt::Debug {

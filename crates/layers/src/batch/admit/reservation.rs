@@ -28,7 +28,7 @@ pub(crate) struct Admitted<K> {
     pub(crate) arrival: Arrival,
 }
 
-/// A reserved place in the queue; see [`Batcher::reserve`](crate::batch::Batcher::reserve).
+/// A reserved place in the queue; see [`Batcher::reserve`](crate::batch::BatcherExt::reserve).
 /// Dropping it releases the place. Do that before you submit the request, or the request is counted
 /// twice.
 pub struct Reservation<Req, C: Scheduling<Req>> {
