@@ -19,13 +19,15 @@ use crate::{
     edit::draft::Draft,
     host::Host,
     options::Options,
-    owner::{flag::Statement, promises::Promises, questions, terminal::Interview},
+    owner::{flag::Statement, promises::Promises},
     report::{
         checklist::Checklist,
         exit,
         findings::Findings,
         next_steps::{Outlook, ensure_withheld_headers, next_steps},
+        questions,
         summary::Summary,
+        terminal::Interview,
     },
     samples::Samples,
     steps::{
@@ -242,11 +244,7 @@ impl Verification<'_> {
         }
         let has_writes = samples.all().any(|sample| sample.effect != Effect::Read);
         let has_fresh_keys = samples.all().any(|sample| !sample.needs.is_empty());
-        if self.policy.metadata.by_authority() && findings.iter().any(Findings::was_misrouted) {
-            hints.push(
-                "after HTTP 404, the upstream may route by host. To send its own name, write metadata: {ignore: [\":authority\"]}",
-            );
-        } else if findings.iter().any(Findings::differs)
+        if findings.iter().any(Findings::differs)
             && self.options.allow_writes
             && self.options.reset.is_none()
             && has_writes

@@ -1,4 +1,4 @@
-//! The questions that a method leaves for the owner. `owner::questions` words them.
+//! The questions that a method leaves for the owner. `report::questions` words them.
 
 use ferry_draft::edit::Key;
 use ferry_policy::GapKind;

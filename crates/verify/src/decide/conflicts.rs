@@ -34,7 +34,7 @@ pub(super) enum Sharing {
     Unanswered,
     /// All may, and the server keeps the writes to one key in order.
     InSequence,
-    /// Those may that have no value in common in these fields.
+    /// Calls may share a batch if they have no value in common in these fields.
     ApartBy(Vec<String>),
 }
 

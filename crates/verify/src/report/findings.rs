@@ -101,8 +101,6 @@ pub(crate) struct Findings {
     shared_batch_succeeded: bool,
     #[serde(skip)]
     last_error: String,
-    #[serde(skip)]
-    was_misrouted: bool,
 }
 
 /// A difference between a sample's direct answer and its answer through the proxy.
@@ -275,7 +273,6 @@ impl Findings {
 
     fn count(&mut self, single: &Answer, batched: &Answer) {
         self.compared += 1;
-        self.was_misrouted |= batched.is_misrouted;
         match single.status() {
             ("OK", _) => self.succeeded += 1,
             (code, message) => self.last_error = format!("{code} {}", printable(message)),
@@ -329,12 +326,6 @@ impl Findings {
         let failed = self.trials.iter().filter(|flaw| flaw.is_failure());
         let smallest = failed.min_by_key(|flaw| flaw.calls);
         smallest.is_some_and(Flaw::is_of_large_batch)
-    }
-
-    /// Returns whether a call through the proxy got HTTP 404, which suggests that the upstream
-    /// routes by host.
-    pub(crate) const fn was_misrouted(&self) -> bool {
-        self.was_misrouted
     }
 
     /// Returns whether any batch of the method was sent in a trial.

@@ -6,6 +6,8 @@ pub(crate) mod diagnosis;
 pub(crate) mod exit;
 pub(crate) mod findings;
 pub(crate) mod next_steps;
+pub(crate) mod questions;
 pub(crate) mod summary;
+pub(crate) mod terminal;
 pub(crate) mod timing;
 pub(crate) mod verified;

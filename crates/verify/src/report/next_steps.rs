@@ -16,9 +16,12 @@ use crate::{
     owner::{
         flag::{Flag, Statement},
         promises::{self, Promises},
+    },
+    report::{
+        diagnosis::Refusal,
+        findings::Findings,
         questions::{self, Ask, Need},
     },
-    report::{diagnosis::Refusal, findings::Findings},
     samples::{Sample, Samples},
 };
 

@@ -12,8 +12,8 @@ use serde::Serialize;
 use crate::{
     decide::reason::Reason,
     edit::draft::{Draft, rule_of},
-    owner::questions::BLIND_SPOT,
     report::findings::Findings,
+    report::questions::BLIND_SPOT,
     samples::Samples,
 };
 

@@ -12,10 +12,7 @@ use std::{
 use bytes::Bytes;
 use ferry_base::printable::printable;
 use ferry_policy::compare::{Difference, differences, in_json};
-use ferry_proxy::{
-    call::EXPLAIN,
-    upstream::{Replies, is_http_not_found},
-};
+use ferry_proxy::{call::EXPLAIN, upstream::Replies};
 use ferry_wire::{Audit, frame::STATUS_NAMES};
 use http::HeaderMap;
 use prost_reflect::{DynamicMessage, MessageDescriptor, SerializeOptions};
@@ -93,8 +90,6 @@ pub(crate) struct Answer {
     assigned: BTreeMap<String, String>,
     /// The proxy's explanation of how it handled the call. Empty for a direct call.
     pub(crate) explained: String,
-    /// Whether the server answered with plain HTTP 404.
-    pub(crate) is_misrouted: bool,
     /// The request that was sent. It is set only for the answers of a pass.
     pub(crate) request: Bytes,
 }
@@ -142,7 +137,6 @@ impl Answer {
             assigned: BTreeMap::new(),
             request: Bytes::new(),
             explained: explained.unwrap_or_default().into(),
-            is_misrouted: is_http_not_found(status),
         }
     }
 

@@ -3,15 +3,15 @@
 
 use serde::Serialize;
 
-use super::{
-    flag::Flag,
-    presumed_writes,
-    refusal_answers::{self, NONE, OpenField},
-};
+use super::{diagnosis::Refusal, findings::Findings};
 use crate::{
     decide::asks::{Atomicity, Independence, Order},
     edit::draft::{Draft, short_name},
-    report::{diagnosis::Refusal, findings::Findings},
+    owner::{
+        flag::Flag,
+        presumed_writes,
+        refusal_answers::{self, NONE, OpenField},
+    },
     samples::sharing::Separator,
 };
 

@@ -2,13 +2,14 @@
 
 use anyhow::Result;
 
-use super::{
-    flag::{Flag, Statement},
-    questions::{Ask, Form, Need},
-    refusal_answers::{self, NONE},
+use super::questions::{Ask, Form, Need};
+use crate::{
+    host::Host,
+    owner::{
+        flag::{Flag, Statement},
+        refusal_answers::{self, NONE},
+    },
 };
-use crate::host::Host;
-
 /// The questions that were asked at the terminal, and their answers. It outlasts the runs of one
 /// command, so that no question is asked twice.
 #[derive(Debug, Default)]
