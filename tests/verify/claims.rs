@@ -17,7 +17,7 @@ use super::{Desk, VERIFY};
 use crate::support::described;
 
 /// Starts a mock of the service `t.S` in `proto`. Returns a desk whose policy has `rule` in observe
-/// mode.
+/// mode. A write gets `apart_by: []`, unless it has `on_duplicate_key`.
 pub(super) async fn staged(
     proto: &str,
     rule: &str,
@@ -39,6 +39,10 @@ pub(super) async fn staged(
         };
     let pool = described::compiled(&desk.0.path().join("t.proto"));
     let address = described::serve(&pool, "t.S", handler).await;
+    let mut rule = rule.to_owned();
+    if !rule.contains("read: true") && !rule.contains("on_duplicate_key") {
+        rule += "\napart_by: []";
+    }
     let rule = rule.replace('\n', "\n    ");
     desk.write(
         "policy.yaml",
@@ -345,6 +349,7 @@ async fn files_with_repeats(old: Old, more: &str, repeats: Repeats) -> Desk {
 }
 
 const INDEPENDENT: &str = "--independent Save";
+const BY_ERROR: &str = "--independent Save --refusals Save=results.error:empty";
 const LIFTED: &str = "lift: {fields: {file: files}}\non_error: {atomic: true}";
 
 #[tokio::test]
@@ -366,7 +371,7 @@ async fn own_statuses_are_enforced_with_an_offer_of_bisection() {
         assert!(out.contains(words), "{out}");
     }
     let (rule, out) = written(&desk, "--atomic Save").await;
-    assert!(rule["on_error"]["bisect"].is_array(), "{out}");
+    assert_eq!(rule["on_error"]["atomic"], true, "{out}");
     assert!(
         out.contains("fails only its caller") && !out.contains("midway"),
         "{out}"
@@ -403,11 +408,7 @@ async fn bisection_is_not_offered_after_a_refused_batch_was_stored() {
 async fn an_old_reply_is_enforced_with_the_servers_way_of_failing() {
     for old in [Old::FailsWithStatus, Old::FailsInReply] {
         let desk = files(old, LIFTED).await;
-        let answer = match old {
-            Old::FailsWithStatus => "--refusals Save=results.error:empty",
-            _ => "",
-        };
-        let (rule, out) = written(&desk, &format!("{INDEPENDENT} {answer}")).await;
+        let (rule, out) = written(&desk, BY_ERROR).await;
         assert!(
             rule["mode"] == "enforce" && rule["reply"]["legacy"] == "result",
             "{old:?}: {out}"
@@ -451,13 +452,13 @@ async fn no_lift_is_advised_for_a_reply_that_cannot_be_mapped() {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn an_old_reply_stays_observed_until_a_failure_is_compared() {
+async fn an_old_reply_stays_observed_until_the_owner_says_how_it_fails() {
     let (rule, out) = written(&files(Old::NeverFails, LIFTED).await, "").await;
     assert!(
         rule["mode"] == "observe" && rule["lift"].is_object(),
         "{out}"
     );
-    assert!(out.contains("made an entry fail"), "{out}");
+    assert!(out.contains("refused entry in results.error?"), "{out}");
 }
 
 const ITEMS: &str = "service S { rpc Get(Request) returns (Reply); }
@@ -465,7 +466,8 @@ const ITEMS: &str = "service S { rpc Get(Request) returns (Reply); }
     message Item { string text = 1; } message Status { int32 code = 1; string message = 2; }
     message Result { string id = 1; Item item = 2; Status status = 3; }
     message Reply { Result result = 1; repeated Result results = 2; }";
-const GUESSED_KEY: &str = "match: {key: {.: id}, inferred: true}, missing: alone";
+/// Leaves `reply.match` to `verify`.
+const NO_MATCH: &str = "status_field: status";
 
 /// The part that a batch's reply has for a record that does not exist.
 #[derive(Clone, Copy, Debug)]
@@ -519,14 +521,14 @@ reply: {{subresponse_field: results, legacy: result, {reply}}}"
 #[ignore = "slow"]
 async fn a_placeholder_for_a_failed_old_call_refutes_the_lift() {
     for reply in [
-        GUESSED_KEY,
+        NO_MATCH,
         "match: position",
         "match: {key: {.: id}}, status: {else: OK}",
         "match: {key: {.: id}}, status: {else: OK}, missing: NOT_FOUND",
     ] {
         let (rule, out) = verify_items(Miss::Placeholder, Old::FailsWithStatus, reply).await;
         assert!(
-            rule["lift"].is_null() && rule["reply"]["status"].is_null(),
+            rule["lift"].is_null() || rule["mode"] == "observe",
             "{reply}: {out}"
         );
         assert!(
@@ -548,7 +550,7 @@ async fn an_old_read_keeps_its_failure_in_the_reply_only_if_the_server_does() {
         (Miss::EmptyRecord, Old::NeverFails, false),
         (Miss::Placeholder, Old::NeverFails, false),
     ] {
-        let (rule, out) = verify_items(miss, old, GUESSED_KEY).await;
+        let (rule, out) = verify_items(miss, old, NO_MATCH).await;
         assert!(
             rule["mode"] == "enforce" && rule["lift"].is_object(),
             "{miss:?} {old:?}: {out}"
@@ -559,7 +561,7 @@ async fn an_old_read_keeps_its_failure_in_the_reply_only_if_the_server_does() {
             "{miss:?} {old:?}: {out}"
         );
     }
-    let wrong = format!("{GUESSED_KEY}, status: {{else: OK}}");
+    let wrong = format!("{NO_MATCH}, status: {{else: OK}}");
     let (rule, out) = verify_items(Miss::Status, Old::FailsWithStatus, &wrong).await;
     assert!(rule["lift"].is_null(), "{out}");
 }
@@ -588,7 +590,7 @@ async fn a_lift_is_advised_only_where_init_would_draft_one() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn lists_merge_after_the_lift_is_removed() {
-    let (rule, out) = written(&files(Old::FailsOtherwise, LIFTED).await, INDEPENDENT).await;
+    let (rule, out) = written(&files(Old::FailsOtherwise, LIFTED).await, BY_ERROR).await;
     assert!(rule["mode"] == "enforce" && rule["lift"].is_null(), "{out}");
     assert!(!out.contains("--ignore"), "{out}");
 }

@@ -38,7 +38,10 @@ const PROTO: &str = "syntax = 'proto3'; package b;
     message Customer { string customer_id = 1; int64 credits = 2; repeated string history = 3; }
     message CustomerKey { string customer_id = 1; }";
 const CHECK: &str = "verify --allow-writes --skip-timing --orders 1";
-const WRITE: &str = "verify --allow-writes --skip-timing --orders 1 --write --atomic ChargeAll";
+const UNANSWERED: &str =
+    "verify --allow-writes --skip-timing --orders 1 --write --atomic ChargeAll";
+const WRITE: &str = "verify --allow-writes --skip-timing --orders 1 --write --atomic ChargeAll \
+                     --apart-by ChargeAll=customer_id";
 const BY_HAND: &str = "set `mode: enforce` in its rule yourself";
 const BY_CHARGE: &str = "entry_key: [charge_id]\n    on_duplicate_key: next_batch";
 const START: i64 = 1_000_000;
@@ -215,8 +218,7 @@ async fn a_repeated_id_does_not_show_what_was_stored() {
         let Ran { out, told, .. } = billing.run(WRITE).await;
         let rule = billing.rule();
         assert_eq!(rule["mode"], "observe", "{out}");
-        assert_eq!(rule["entry_key"], json!(["customer_id"]));
-        assert_eq!(rule["on_duplicate_key"], "next_batch");
+        assert_eq!(rule["apart_by"], json!(["customer_id"]));
         let said = out + &told;
         for wanted in [
             "create each record in an earlier sample",
@@ -259,13 +261,13 @@ async fn charges_of_one_customer_are_never_advised_to_merge() {
 }
 
 #[tokio::test]
-async fn created_customers_show_the_key_and_a_doubled_amount() {
+async fn created_customers_show_a_doubled_amount() {
     for drafted in ["", "entry_key: [charge_id, customer_id]"] {
         let billing = Billing::start("observe", drafted, &of_created()).await;
         let out = billing.run(WRITE).await.out;
         let rule = billing.rule();
         assert_eq!(rule["mode"], "enforce", "{out}");
-        assert_eq!(rule["entry_key"], json!(["customer_id"]));
+        assert_eq!(rule["apart_by"], json!(["customer_id"]));
         assert_eq!(
             rule["reply"]["match"]["key"],
             json!({"charge_id": "charge_id"})
@@ -285,12 +287,16 @@ async fn an_enforced_rule_with_a_wrong_key_is_incomplete() {
     let mispaired = "receipts, match: {key: {charge_id: note_id}, in_order: true}}";
     let by_customer = BY_CHARGE.replace("charge_id", "customer_id");
     for (lines, reply, finding) in [
-        (&*guessed, "receipts}", "write `entry_key: [customer_id]`"),
+        (
+            &*guessed,
+            "receipts, match: position}",
+            "can affect each other",
+        ),
         (&*by_customer, mispaired, "it pairs charge_id with note_id"),
     ] {
         let billing = Billing::start("enforce", lines, &of_created()).await;
         billing.edit("receipts}", reply);
-        let out = billing.run(WRITE).await.out;
+        let out = billing.run(UNANSWERED).await.out;
         assert!(out.contains(finding), "{out}");
         assert_eq!(billing.rule()["mode"], "enforce");
         assert_eq!(billing.run(&format!("{CHECK} --complete")).await.code, 1);
@@ -300,28 +306,25 @@ async fn an_enforced_rule_with_a_wrong_key_is_incomplete() {
 #[tokio::test]
 async fn the_owners_own_key_stands() {
     let billing = Billing::start("observe", BY_CHARGE, &of_created()).await;
-    billing.run(WRITE).await;
+    billing.run(UNANSWERED).await;
     assert_eq!(billing.rule()["entry_key"], json!(["charge_id"]));
     billing.desk.succeeds(&format!("{CHECK} --complete")).await;
 }
 
 #[tokio::test]
-async fn a_drafted_key_of_several_fields_needs_the_owner() {
-    // Without a read of the customer, nothing shows which of the two fields matters.
-    let mut samples = of_created();
-    samples.truncate(4);
-    let wide = "entry_key: [charge_id, customer_id]";
-    for mode in ["observe", "enforce"] {
-        let billing = Billing::start(mode, wide, &samples).await;
-        let out = billing.run(WRITE).await.out;
-        assert!(out.contains("if writes draw on one balance"), "{out}");
-        assert_eq!(billing.rule()["mode"], mode);
-        billing.edit(wide, &format!("{wide}\n    on_duplicate_key: next_batch"));
-        let out = billing.run(WRITE).await.out;
-        assert!(
-            out.contains("Charge: enforced") && out.contains("not compared"),
-            "{out}"
-        );
+async fn no_key_is_chosen_for_the_owner() {
+    let mut unread = of_created();
+    unread.truncate(4);
+    for samples in [of_created(), unread, of_real(&[0, 1])] {
+        let billing = Billing::start("observe", "", &samples).await;
+        let out = billing.run(UNANSWERED).await.out;
+        let rule = billing.rule();
+        assert_eq!(rule["mode"], "observe", "{out}");
+        for key in ["apart_by", "entry_key", "on_duplicate_key"] {
+            assert!(rule[key].is_null(), "{rule}");
+        }
+        let fields = "the fields tenant_id, charge_id, customer_id, credits, note_id.";
+        assert!(out.contains(fields), "{out}");
     }
 }
 
@@ -357,23 +360,22 @@ async fn neither_the_charges_own_record_nor_its_tenant_hides_the_customer() {
         let billing = Billing::start("observe", "", &samples).await;
         let Ran { out, told, .. } = billing.run(WRITE).await;
         assert_eq!(billing.rule()["mode"], "observe", "{out}");
-        assert_eq!(billing.rule()["entry_key"], json!(["customer_id"]));
         assert!((out + &told).contains(BY_HAND));
     }
 }
 
 #[tokio::test]
-async fn neither_a_scope_nor_a_history_changes_the_keys() {
+async fn neither_a_scope_nor_a_history_changes_the_match() {
     for (has_history, hides_credits) in [(false, false), (true, false), (true, true)] {
         let billing = Billing::start("observe", "", &of_created()).await;
         billing.ledger.lock().unwrap().has_history = has_history;
         billing.ledger.lock().unwrap().hides_credits = hides_credits;
         let out = billing.run(WRITE).await.out;
         let rule = billing.rule();
-        assert_eq!(rule["entry_key"], json!(["customer_id"]), "{out}");
         assert_eq!(
             rule["reply"]["match"]["key"],
-            json!({"charge_id": "charge_id"})
+            json!({"charge_id": "charge_id"}),
+            "{out}"
         );
     }
 }
@@ -390,11 +392,14 @@ async fn a_read_may_call_the_customers_key_by_another_name() {
     }
     let billing = Billing::start("observe", "", &samples).await;
     let out = billing.run(WRITE).await.out;
-    assert_eq!(billing.rule()["entry_key"], json!(["customer_id"]), "{out}");
+    assert!(
+        out.contains("same stored values, as read by GetClient"),
+        "{out}"
+    );
 }
 
 #[tokio::test]
-async fn a_key_that_the_read_takes_from_a_reply_does_not_leave_the_tenant_as_the_key() {
+async fn a_read_may_take_the_customers_key_from_a_reply() {
     let mut samples = of_created();
     for (sample, name) in samples.iter_mut().zip(["a", "b"]) {
         sample["name"] = json!(name);
@@ -408,16 +413,4 @@ async fn a_key_that_the_read_takes_from_a_reply_does_not_leave_the_tenant_as_the
     let billing = Billing::start("observe", "", &samples).await;
     let out = billing.run(WRITE).await.out;
     assert_eq!(billing.rule()["mode"], "enforce", "{out}");
-    assert_ne!(billing.rule()["entry_key"], json!(["tenant_id"]));
-}
-
-#[tokio::test]
-async fn without_any_read_the_charges_of_one_customer_stay_apart() {
-    let mut samples = of_created();
-    samples
-        .retain(|it| it["method"] != "GetCustomer" && it["request"]["customer_id"] != "{{run}}-b");
-    samples.push(charge(1, "{{run}}-a"));
-    let billing = Billing::start("observe", "", &samples).await;
-    let out = billing.run(WRITE).await.out;
-    assert_eq!(billing.rule()["entry_key"], json!(["customer_id"]), "{out}");
 }

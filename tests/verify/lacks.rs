@@ -30,9 +30,9 @@ fn release(desk: &Desk, field: &str) {
     desk.write("t.proto", &PROTO.replace("FIELD", &line));
 }
 
-/// Starts a server whose single reply has the extra `field`, and runs `init` with `flags`. The
-/// server fills in the field only if `is_set`.
-async fn drafted(field: &'static str, is_set: bool, flags: &str) -> Desk {
+/// Starts a server whose single reply has the extra `field`, and runs `init`. The server fills in
+/// the field only if `is_set`.
+async fn drafted(field: &'static str, is_set: bool) -> Desk {
     let desk = Desk::new();
     release(&desk, field);
     let answer = move |method: &str, asked: &DynamicMessage, reply: &mut DynamicMessage| {
@@ -49,7 +49,7 @@ async fn drafted(field: &'static str, is_set: bool, flags: &str) -> Desk {
     let pool = described::compiled(&desk.0.path().join("t.proto"));
     let address = described::serve(&pool, "t.S", answer).await;
     desk.succeeds(&format!(
-        "init --upstream {address} --descriptors t.proto --write {flags}"
+        "init --upstream {address} --descriptors t.proto --write"
     ))
     .await;
     desk.write("samples.jsonl", SAMPLES);
@@ -84,14 +84,13 @@ async fn verify(desk: &Desk, flags: &str, code: i32) -> Ran {
 #[ignore = "slow"]
 async fn only_the_owner_accepts_a_lost_field() {
     for (field, is_set) in [("zone", true), ("zone", false), ("expire_time", false)] {
-        let desk = drafted(field, is_set, "--enforce").await;
+        let desk = drafted(field, is_set).await;
         let ran = verify(&desk, "--write", 0).await;
-        assert_eq!(state(&desk), json!(["observe", []]));
+        assert_eq!(state(&desk), json!(["observe", null]));
         assert!(ran.out.contains("add it to reply.lacks"), "{}", ran.out);
         assert!(!ran.out.contains("reply.fill"), "{}", ran.out);
 
-        edit(&desk, "lacks: []", &format!("lacks: [{field}]"));
-        verify(&desk, "--write", 0).await;
+        verify(&desk, &format!("--write --lacks GetUser={field}"), 0).await;
         assert_eq!(state(&desk), json!(["enforce", [field]]));
         verify(&desk, "--strict", 0).await;
     }
@@ -100,7 +99,7 @@ async fn only_the_owner_accepts_a_lost_field() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn an_ignored_field_is_accepted_when_its_rule_is_enforced() {
-    let desk = drafted("zone", true, "").await;
+    let desk = drafted("zone", true).await;
     verify(&desk, "--write --ignore zone", 0).await;
     assert_eq!(state(&desk), json!(["enforce", ["zone"]]));
 }
@@ -108,60 +107,48 @@ async fn an_ignored_field_is_accepted_when_its_rule_is_enforced() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn a_field_accepted_by_its_name_is_still_compared() {
-    let desk = drafted("error_text", true, "--enforce").await;
-    assert_eq!(state(&desk), json!(["enforce", ["error_text"]]));
+    let desk = drafted("error_text", true).await;
+    verify(&desk, "--write", 0).await;
+    assert_eq!(state(&desk)[0], "observe");
     verify(&desk, "", 1).await;
 }
 
 #[tokio::test]
 #[ignore = "slow"]
 async fn a_new_field_fails_strict_and_is_not_accepted() {
-    let desk = drafted("", false, "--enforce").await;
-    verify(&desk, "--strict", 0).await;
     for field in ["zone", "error_text"] {
+        let desk = drafted("", false).await;
+        verify(&desk, "--write", 0).await;
+        assert_eq!(state(&desk), json!(["enforce", null]));
+        verify(&desk, "--strict", 0).await;
+
         release(&desk, field);
         for flags in ["--strict", "--strict --write"] {
             let ran = verify(&desk, flags, 1).await;
             assert!(
-                ran.out.contains(&format!("lacks: [{field}]")),
+                ran.out.contains(&format!("--lacks GetUser={field}")),
                 "{}",
                 ran.out
             );
-            assert_eq!(state(&desk), json!(["enforce", []]));
+            assert_eq!(state(&desk), json!(["enforce", null]));
         }
     }
 }
 
 #[tokio::test]
-#[ignore = "slow"]
-async fn an_older_rule_gets_the_key_unless_that_would_stop_it() {
-    let desk = drafted("", false, "--enforce").await;
-    edit(&desk, ", lacks: []", "");
-    release(&desk, "zone");
-    let ran = verify(&desk, "--strict --write", 0).await;
-    assert!(ran.out.contains("lacks: [zone]"), "{}", ran.out);
-    assert_eq!(state(&desk), json!(["enforce", null]));
-
-    release(&desk, "");
-    verify(&desk, "--write", 0).await;
-    assert_eq!(state(&desk), json!(["enforce", []]));
-}
-
-#[tokio::test]
 async fn both_tiers_keep_the_key_for_single_methods_only() {
-    let desk = drafted("", false, "--enforce").await;
-    for (flags, rules) in [
-        ("--gateway policy.yaml", 4),
-        ("--sidecar policy.yaml --upstream 127.0.0.1:7", 2),
+    let desk = drafted("zone", false).await;
+    edit(&desk, "# lacks:", "lacks:");
+    for flags in [
+        "--gateway policy.yaml",
+        "--sidecar policy.yaml --upstream 127.0.0.1:7",
     ] {
         let text = desk.succeeds(&format!("init {flags}")).await.out;
         let policy: Value = serde_yaml::from_str(&text).unwrap();
-        let methods = policy["methods"].as_array().unwrap();
-        assert_eq!(methods.len(), rules, "{text}");
-        for rule in methods {
+        for rule in policy["methods"].as_array().unwrap() {
             assert_eq!(
-                rule["reply"]["lacks"] == json!([]),
-                rule["call"].is_string(),
+                rule["reply"]["lacks"] == json!(["zone"]),
+                rule["selector"] == "t.S/GetUser",
                 "{text}"
             );
         }

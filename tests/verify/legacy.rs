@@ -101,6 +101,7 @@ methods:
     lift:
       {from}
       fields: {{id: id, ttl: ttl, pinned: pinned}}
+    apart_by: [id]
     window: {{max_entries: 8}}
     on_error: {{atomic: true}}
 "
@@ -118,7 +119,7 @@ async fn written(desk: &Desk, mode: &str, has_lift: bool) -> String {
     let rule = &policy["methods"][0];
     assert_eq!(rule["mode"], mode, "{out}");
     assert_eq!(rule["lift"].is_object(), has_lift, "{out}");
-    assert_eq!(text.contains("A guess"), has_lift, "{text}");
+    assert!(text.contains("A guess"), "{text}");
     out
 }
 

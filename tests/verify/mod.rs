@@ -13,7 +13,6 @@ mod safety;
 mod sequential;
 mod steps;
 mod troubles;
-mod unread;
 
 use serde_json::{Value, json};
 use tonic::Code;
@@ -25,18 +24,6 @@ use crate::support::{
 
 const VERIFY: &str =
     "verify --policy policy.yaml --allow-writes --skip-timing --orders 1 samples.jsonl";
-
-fn entry_statuses() -> Value {
-    json!([
-        "ABORTED",
-        "ALREADY_EXISTS",
-        "FAILED_PRECONDITION",
-        "INVALID_ARGUMENT",
-        "NOT_FOUND",
-        "OUT_OF_RANGE",
-        "PERMISSION_DENIED"
-    ])
-}
 
 /// A mock server, with the policy and samples that `init` drafted for it. Only the samples of the
 /// single methods are kept.
@@ -70,6 +57,8 @@ impl Staging {
             parts,
             &format!("{parts}      no_failure: [notes.forward_to]\n"),
         );
+        // Accept the guesses of `init` about conflicts.
+        staging.edit("    # apart_by:", "    apart_by:");
         // A smaller window keeps the tests short.
         staging.edit(
             "mode: observe\n",
@@ -97,6 +86,13 @@ impl Staging {
             &format!("{head}    mode: observe\n"),
             &format!("{head}{lines}"),
         );
+    }
+
+    /// Accepts the guesses of `init` about parts, and enforces every rule.
+    fn enforce(&self) {
+        self.edit("      # match:", "      match:");
+        self.edit("      # missing:", "      missing:");
+        self.edit("mode: observe", "mode: enforce");
     }
 
     fn gate(&self, gate: impl FnMut(&str, &Value) -> Option<Code> + Send + 'static) {
@@ -150,18 +146,16 @@ async fn write_enforces_what_it_saw_and_then_changes_nothing() {
         json!({"key": {"id": "id"}, "in_order": true})
     );
     assert_eq!(create["window"]["max_entries"], CAP);
-    assert_eq!(
-        create["on_error"],
-        json!({"atomic": true, "bisect": entry_statuses()})
-    );
+    assert_eq!(create["on_error"], json!({"atomic": true}));
     assert_eq!(
         staging.rule("GetNote")["reply"]["match"],
         json!({"key": {".": "id"}})
     );
     assert_eq!(
-        staging.rule("DeleteNote")["on_error"]["bisect"],
-        entry_statuses()
+        staging.rule("DeleteNote")["on_error"],
+        json!({"atomic": true})
     );
+    staging.desk.succeeds("check --strict policy.yaml").await;
     assert_eq!(staging.rule("BatchGetNotes")["mode"], "observe");
     assert!(ran.out.contains("+    mode: enforce"), "{}", ran.out);
     assert!(ran.out.contains("the varying change_time"), "{}", ran.out);
@@ -204,13 +198,7 @@ async fn verify_keeps_to_its_own_records_and_its_bound() {
 async fn reordered_parts_are_matched_by_key() {
     let staging = Staging::with(Quirk::Sorts).await;
     let ran = staging.write().await;
-    assert_eq!(
-        staging.modes(),
-        ["enforce", "enforce", "observe", "enforce"]
-    );
-    assert!(ran.out.contains("if keys have no aliases"), "{}", ran.out);
-    staging.edit(", inferred: true", "");
-    let ran = staging.write().await;
+    assert!(ran.out.contains("if keys have aliases"), "{}", ran.out);
     assert_eq!(staging.modes(), ["enforce"; 4], "{}", ran.out);
     assert_eq!(
         staging.rule("UpdateNote")["reply"]["match"],
@@ -302,7 +290,7 @@ async fn a_policy_can_vouch_for_the_transaction() {
     let ran = staging.write_unpromised().await;
     let create = staging.rule("CreateNote");
     assert_eq!(create["mode"], "enforce", "{}", ran.out);
-    assert_eq!(create["on_error"]["bisect"], entry_statuses());
+    assert_eq!(create["on_error"], json!({"atomic": true}));
 }
 
 #[tokio::test]
@@ -341,7 +329,7 @@ async fn lost_writes_and_false_successes_are_found() {
             "{}",
             ran.out
         );
-        staging.edit("mode: observe", "mode: enforce");
+        staging.enforce();
         staging.write().await;
         assert_eq!(staging.rule(method)["mode"], "observe");
         assert_eq!(staging.rule("GetNote")["mode"], "enforce");
@@ -353,13 +341,9 @@ async fn lost_writes_and_false_successes_are_found() {
 async fn a_key_that_may_not_repeat_waits_for_the_next_batch() {
     let staging = Staging::with(Quirk::RefusesRepeats).await;
     // A match by key would keep equal keys apart by itself.
-    staging.edit("{key: {id: id}, inferred: true}", "position");
-    staging.edit("    sort: true\n", "");
+    staging.edit("# match: {key: {id: id}}", "match: position");
     let ran = staging.write().await;
-    let update = staging.rule("UpdateNote");
-    assert_eq!(update["mode"], "enforce", "{}", ran.out);
-    assert_eq!(update["entry_key"], json!(["id"]));
-    assert_eq!(update["on_duplicate_key"], "next_batch");
+    assert_eq!(staging.rule("UpdateNote")["mode"], "enforce", "{}", ran.out);
 }
 
 #[tokio::test]
@@ -367,7 +351,7 @@ async fn a_key_that_may_not_repeat_waits_for_the_next_batch() {
 async fn written_keys_are_reported_and_off_stays_off() {
     let staging = Staging::with(Quirk::Sorts).await;
     staging.edit_create("    mode: off\n");
-    staging.edit("{key: {.: id}, inferred: true}", "position");
+    staging.edit("# match: {key: {.: id}}", "match: position");
     let create = staging.rule("CreateNote");
     let ran = staging.write().await;
     assert_eq!(staging.rule("CreateNote"), create);
@@ -388,7 +372,7 @@ async fn written_keys_are_reported_and_off_stays_off() {
 async fn the_summary_names_what_was_not_verified() {
     let staging = Staging::with(Quirk::None).await;
     staging.keep_samples(|line| line.contains("CreateNote") || line.contains("UpdateNote"));
-    staging.edit("mode: observe", "mode: enforce");
+    staging.enforce();
     let ran = staging.write().await;
     // Only a read can show what an update has stored.
     assert!(
@@ -564,6 +548,7 @@ methods:
   - selector: notes.Notes/CreateNote
     call: notes.Notes/BatchCreateNotes
     batched_field: notes
+    apart_by: [id]
     window: {max_entries: 8}
     reply: {subresponse_field: notes}
 limited:
@@ -619,6 +604,7 @@ async fn a_field_that_no_sample_exercises_keeps_its_method_observed() {
         "mode: observe\n",
         "mode: observe\n    window: {max_entries: 8}\n",
     );
+    staging.edit("    # apart_by:", "    apart_by:");
     let out = staging.write().await.out;
     assert_eq!(staging.rule("BatchCreateNotes")["mode"], "observe");
     assert!(

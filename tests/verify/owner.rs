@@ -115,15 +115,15 @@ async fn a_rollback_refutes_that_promise() {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn a_running_rule_keeps_merging_until_the_owner_denies_it() {
+async fn an_enforced_rule_needs_that_promise_too() {
     let desk = ledger(true, "", CLEARED).await;
     enforce(&desk);
+    assert_eq!(desk.run(VERIFY, &[]).await.code, 1);
     let (rule, out) = written(&desk, "--atomic Put").await;
     assert!(
-        rule["mode"] == "enforce" && out.contains(INDEPENDENT),
+        rule["mode"] == "observe" && out.contains(INDEPENDENT),
         "{out}"
     );
-    assert_eq!(desk.run(&format!("{VERIFY} --complete"), &[]).await.code, 1);
 
     let denied = desk
         .read("policy.yaml")

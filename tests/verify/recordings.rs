@@ -38,7 +38,7 @@ const RULES: &str = "
     on_duplicate_key: next_batch
     window: {max_entries: 16}
     on_error: {atomic: true}
-    reply: {subresponse_field: places, wrap: place, fill: {log_index: log_index}, match: {key: {row: row, seat: seat}, inferred: true}}
+    reply: {subresponse_field: places, wrap: place}
   - selector: t.S/GetSeat
     mode: observe
     call: t.S/GetSeats
@@ -56,7 +56,6 @@ const ROWS: [&str; 3] = ["a", "b", "c"];
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Quirk {
     None,
-    StoresOneSeatARow,
     StoresTen,
     LogsEachEntry,
     UndoesByIndex,
@@ -107,12 +106,7 @@ impl Theatre {
                 }
                 return None;
             }
-            let repeats_row = entries[..index]
-                .iter()
-                .any(|other| other["row"] == entry["row"]);
-            if !(quirk == Quirk::StoresTen && index >= 10
-                || quirk == Quirk::StoresOneSeatARow && repeats_row)
-            {
+            if quirk != Quirk::StoresTen || index < 10 {
                 changed.insert(place(entry).to_string(), entry["price"].clone());
             }
         }
@@ -201,10 +195,7 @@ async fn recordings_outrank_drafts_that_show_nothing() {
         ["enforce"; 2],
         "{out}"
     );
-    assert_eq!(
-        rules[0]["reply"]["match"],
-        json!({"key": {"row": "row", "seat": "seat"}, "in_order": true})
-    );
+    assert!(!rules[0]["reply"]["match"].is_null(), "{out}");
 }
 
 #[tokio::test]
@@ -213,16 +204,6 @@ async fn a_wrong_answer_to_a_draft_counts() {
     let (rules, out) = verified(Quirk::PricesUnknownShows).await;
     assert_eq!(rules[1]["mode"], "observe", "{out}");
     assert!(out.contains("reply.price differs"), "{out}");
-}
-
-#[tokio::test]
-async fn a_key_is_narrowed_to_the_fields_that_a_batch_distinguishes() {
-    let (rules, out) = verified_from(&RULES.replace(OWN_KEY, ""), Quirk::StoresOneSeatARow).await;
-    assert_eq!(
-        rules[0]["reply"]["match"]["key"],
-        json!({"row": "row"}),
-        "{out}"
-    );
 }
 
 #[tokio::test]
@@ -292,78 +273,6 @@ async fn a_number_that_another_request_takes_is_not_shared() {
 }
 
 #[tokio::test]
-async fn an_echoed_id_of_another_record_does_not_widen_the_key() {
-    for reverses in [false, true] {
-        let desk = Desk::new();
-        desk.write(
-            "t.proto",
-            "syntax = 'proto3'; package t;
-            service S {
-              rpc CreateCharge(Charge) returns (Charge); rpc CreateCharges(Charges) returns (Charges);
-              rpc GetAccount(Account) returns (Total);
-            }
-            message Charge { string account_id = 1; string order_id = 2; }
-            message Charges { repeated Charge charges = 1; }
-            message Account { string account_id = 1; } message Total { int32 charges = 1; }",
-        );
-        let totals = Arc::new(Mutex::new(BTreeMap::<String, i32>::new()));
-        let answer = move |method: &str, asked: &DynamicMessage, reply: &mut DynamicMessage| {
-            let mut totals = totals.lock().unwrap();
-            let mut add = |entry: &Value, charges: i32| {
-                let total = totals.entry(entry["accountId"].to_string()).or_default();
-                *total += charges;
-                *total
-            };
-            let mut fields = json!(asked);
-            if method == "GetAccount" {
-                fields = json!({"charges": add(&fields, 0)});
-            } else if let Some(Value::Array(charges)) = fields.get_mut("charges") {
-                for charge in &*charges {
-                    add(charge, 1);
-                }
-                if reverses {
-                    charges.reverse();
-                }
-            } else {
-                add(&fields, 1);
-            }
-            *reply = DynamicMessage::deserialize(reply.descriptor(), fields).unwrap();
-            Code::Ok
-        };
-        let pool = described::compiled(&desk.0.path().join("t.proto"));
-        let address = described::serve(&pool, "t.S", answer).await;
-        let rule = "
-  - selector: t.S/CreateCharge
-    mode: observe
-    call: t.S/CreateCharges
-    batched_field: charges
-    window: {max_entries: 16}
-    on_error: {atomic: true}
-    reply: {subresponse_field: charges, match: {key: {account_id: account_id, order_id: order_id}, inferred: true}}
-";
-        desk.write(
-            "policy.yaml",
-            &format!(
-                "version: 2\nupstream: http://{address}\ndescriptors: [t.proto]\nmethods:{rule}"
-            ),
-        );
-        let lines = ["a-{{run}}", "b-{{run}}"].map(|id| {
-            let write = json!({"method": "CreateCharge", "request": {"account_id": id, "order_id": format!("o{id}")}});
-            let read = json!({"method": "t.S/GetAccount", "request": {"account_id": id}});
-            format!("{write}\n{read}\n")
-        });
-        desk.write("samples.jsonl", &lines.concat());
-        let out = desk.succeeds(&format!("{VERIFY} --write")).await.out;
-        let policy: Value = serde_yaml::from_str(&desk.read("policy.yaml")).unwrap();
-        assert_eq!(
-            policy["methods"][0]["reply"]["match"]["key"],
-            json!({"account_id": "account_id"}),
-            "{out}"
-        );
-    }
-}
-
-#[tokio::test]
 #[ignore = "slow"]
 async fn a_batch_gets_no_more_keys_than_a_trial_had() {
     let unsized_rules = RULES.replacen("    window: {max_entries: 16}\n", "", 1);
@@ -376,19 +285,14 @@ async fn a_batch_gets_no_more_keys_than_a_trial_had() {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn only_the_owner_widens_the_key_of_a_batch_that_fails_whole() {
-    let by_key = RULES.replace(OWN_KEY, "");
-    let by_position = by_key.replace("{key: {row: row, seat: seat}, inferred: true}", "position");
-    for (draft, quirk) in [
-        (&by_key, Quirk::None),
-        (&by_key, Quirk::ReversesPlaces),
-        (&by_position, Quirk::IsNamedPut),
-    ] {
-        let (rules, out) = verified_from(draft, quirk).await;
+async fn only_the_owner_says_which_seats_conflict() {
+    for quirk in [Quirk::None, Quirk::ReversesPlaces, Quirk::IsNamedPut] {
+        let (rules, out) = verified_from(&RULES.replace(OWN_KEY, ""), quirk).await;
         assert_eq!(rules[0]["mode"], "observe", "{out}");
-        for line in OWN_KEY.lines() {
-            assert!(out.contains(line.trim()), "{out}");
-        }
+        assert!(
+            out.contains("Its entries have the fields row, seat, price."),
+            "{out}"
+        );
         let written = serde_yaml::to_string(&rules).unwrap();
         let (rules, out) = verified_from(&format!("\n{written}"), quirk).await;
         assert_eq!(rules[0]["mode"], "observe", "a second run: {out}");

@@ -24,7 +24,8 @@ const PROTO: &str = "syntax = 'proto3'; package s;
     message OrderKey { string order_id = 1; }
     message ProductKey { string product_id = 1; }
     message Product { string product_id = 1; int32 price = 2; bool available = 3; string unit = 4; }";
-const WRITE: &str = "verify --allow-writes --skip-timing --orders 1 --write --atomic CreateOrders";
+const WRITE: &str = "verify --allow-writes --skip-timing --orders 1 --write \
+                     --atomic CreateOrders --apart-by CreateOrders=order_id";
 
 #[derive(Clone, Default)]
 struct Shop {

@@ -97,7 +97,7 @@ async fn one_run_answers_all_questions() {
     for words in [
         &format!("{QUESTION} results.f?"),
         "K1 for valid calls",
-        "One run can take several answers",
+        "All answers: ",
         "--independent PutAll",
         "a zero id",
     ] {
@@ -357,12 +357,9 @@ async fn a_state_leaves_a_drafted_error_message_in_place() {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn a_code_takes_the_place_of_a_drafted_text() {
+async fn a_code_rather_than_a_text_becomes_the_status() {
     let parts = [json!({}), json!({"code": 9, "error": "frozen"})];
     let desk = ledger("int32 code = 2; string error = 3;", parts, "").await;
-    let drafted = "unwrap: entry, status_field: error";
-    let policy = desk.read("policy.yaml").replace("unwrap: entry", drafted);
-    desk.write("policy.yaml", &policy);
     write_samples(&desk, &["a", "b", "frozen"]);
     let rule = enforced(&desk, &["results.code:0", "results.error:empty"]).await;
     assert_eq!(rule["reply"]["status_field"], "code");
@@ -440,7 +437,7 @@ async fn a_standard_status_accounts_for_a_list_of_failures() {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn an_enforced_rule_keeps_merging_while_the_question_is_open() {
+async fn an_enforced_rule_is_observed_while_the_question_leaves_it_incomplete() {
     let desk = verdicts().await;
     desk.write(
         "policy.yaml",
@@ -448,9 +445,9 @@ async fn an_enforced_rule_keeps_merging_while_the_question_is_open() {
             .read("policy.yaml")
             .replace("mode: observe", "mode: enforce"),
     );
+    assert_eq!(desk.run(VERIFY, &[]).await.code, 1);
     let (rule, out) = written(&desk, "--atomic Put").await;
-    assert!(rule["mode"] == "enforce" && out.contains(QUESTION), "{out}");
-    desk.succeeds(VERIFY).await;
+    assert!(rule["mode"] == "observe" && out.contains(QUESTION), "{out}");
     assert_eq!(desk.run(&format!("{VERIFY} --complete"), &[]).await.code, 1);
 }
 
@@ -458,7 +455,7 @@ async fn an_enforced_rule_keeps_merging_while_the_question_is_open() {
 async fn a_malformed_answer_is_refused_before_anything_is_sent() {
     let desk = verdicts().await;
     for (answer, expected) in [
-        ("Put", "must be METHOD=none"),
+        ("Put", "must be METHOD=ANSWER"),
         ("Put=yes", "must be none, or a field"),
         ("Put=results.g:1", "it has entry, f"),
         ("Put=results.f:K9", "one of K0, K1, K2, K3"),

@@ -3,7 +3,7 @@
 
 use serde_json::json;
 
-use super::{Staging, VERIFY, entry_statuses};
+use super::{Staging, VERIFY};
 use crate::support::notes::Quirk;
 
 /// Writes samples for two creates and their reads. The second create has the extra JSON `fields`
@@ -50,28 +50,48 @@ async fn without_a_terminal_the_question_and_its_flag_are_printed() {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn an_enforced_rule_is_warned_of_and_widened_only_on_request() {
+async fn an_enforced_rule_is_warned_of_and_not_narrowed() {
     let staging = Staging::with(Quirk::None).await;
     set_samples(&staging, "");
-    staging.edit_create("    on_error: {atomic: true, bisect: [INVALID_ARGUMENT]}\n");
+    staging.enforce();
     let before = staging.rule("CreateNote");
     let out = staging.write_unpromised().await.out;
     assert!(
         out.contains("warning: you have not confirmed") && out.contains("warning: no sample set"),
         "{out}"
     );
-    assert!(
-        out.contains("If not: remove on_error from CreateNote"),
-        "{out}"
-    );
-    for key in ["mode", "on_error", "unbatchable_if", "on_duplicate_key"] {
+    for key in ["mode", "on_error", "unbatchable_if", "apart_by"] {
         assert_eq!(staging.rule("CreateNote")[key], before[key], "{key}");
     }
     staging.write().await;
     assert_eq!(
-        staging.rule("CreateNote")["on_error"]["bisect"],
-        entry_statuses()
+        staging.rule("CreateNote")["on_error"],
+        json!({"atomic": true})
     );
+}
+
+#[tokio::test]
+async fn samples_that_fail_leave_one_command_for_all_questions() {
+    let staging = Staging::with(Quirk::Denies).await;
+    set_samples(&staging, "");
+    staging.edit("    apart_by:", "    # apart_by:");
+    let policy = staging.desk.read("policy.yaml");
+    let out = staging
+        .desk
+        .run(&format!("{VERIFY} --write"), &[])
+        .await
+        .out;
+    let command = out.split_once("All answers: ferry ").expect(&out).1;
+    let command = command.lines().next().unwrap();
+    for flag in ["--atomic", "--sequential", "--apart-by"] {
+        assert!(
+            command.contains(&format!("{flag} BatchCreateNotes=")),
+            "{out}"
+        );
+    }
+    // Its blanks promise nothing.
+    assert_ne!(staging.desk.run(command, &[]).await.code, 0);
+    assert_eq!(staging.desk.read("policy.yaml"), policy);
 }
 
 #[tokio::test]

@@ -22,6 +22,7 @@ const SAMPLES: &str = r#"{"method": "PostEntry", "request": {"account_id": "{{ru
 "#;
 const COST: &str = "calls with the same account_id do not share a batch";
 const PROMISE: &str = "--sequential PostAll";
+const BY_ACCOUNT: &str = "--apart-by PostAll=account_id";
 
 /// What the batch method does with a repeated account.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -147,13 +148,11 @@ fn is_sequential(desk: &Desk) -> bool {
 async fn only_a_promise_lets_them_merge() {
     let desk = staged(Repeats::InSequence, "").await;
     let out = write(&desk, "").await;
-    for text in [
-        ": enforced",
-        COST,
-        PROMISE,
-        "overdraft",
-        "Next: ferry proxy",
-    ] {
+    for text in [": observed", PROMISE, "overdraft"] {
+        assert!(out.contains(text), "{text}: {out}");
+    }
+    let out = write(&desk, BY_ACCOUNT).await;
+    for text in [": enforced", COST, "Next: ferry proxy"] {
         assert!(out.contains(text), "{text}: {out}");
     }
     assert!(!is_sequential(&desk));
@@ -168,24 +167,30 @@ async fn only_a_promise_lets_them_merge() {
 #[ignore = "slow"]
 async fn a_trial_refutes_the_promise() {
     use Repeats::*;
-    for repeats in [
-        Refused,
-        GetFinal("line"),
-        GetFinal("ticket"),
-        StoredOnce,
-        StoredBackwards,
-        SwapTickets,
-        Grouped,
-    ] {
+    for repeats in [Refused, GetFinal("line"), GetFinal("ticket"), StoredOnce] {
         let desk = staged(repeats, "").await;
         let out = write(&desk, "").await;
+        assert!(!out.contains(PROMISE), "{repeats:?}: {out}");
+        let out = write(&desk, &format!("{PROMISE} {BY_ACCOUNT}")).await;
         assert!(
-            out.contains(COST) && !out.contains(PROMISE),
+            out.contains(": enforced") && out.contains("refutes") && out.contains(COST),
             "{repeats:?}: {out}"
         );
-        let out = write(&desk, PROMISE).await;
+    }
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_key_does_not_match_parts_that_are_out_of_order() {
+    for repeats in [
+        Repeats::StoredBackwards,
+        Repeats::SwapTickets,
+        Repeats::Grouped,
+    ] {
+        let desk = staged(repeats, "").await;
+        let out = write(&desk, &format!("{PROMISE} {BY_ACCOUNT}")).await;
         assert!(
-            out.contains(": enforced") && out.contains("refutes") && !is_sequential(&desk),
+            out.contains(COST) && !is_sequential(&desk),
             "{repeats:?}: {out}"
         );
     }
@@ -198,13 +203,13 @@ async fn a_written_promise_is_tried_again() {
     let desk = staged(Repeats::StoredBackwards, promise).await;
     let ran = desk.run(VERIFY, &[]).await;
     assert!(
-        ran.code == 1 && ran.out.contains("next_batch"),
+        ran.code == 1 && ran.out.contains("that affect each other"),
         "{}",
         ran.out
     );
     assert!(
         write(&desk, "")
             .await
-            .contains("observed: on_duplicate_key")
+            .contains("observed: its rule lets calls share a batch")
     );
 }

@@ -29,6 +29,7 @@ base:
         mode: observe
         call: t.Table/PutAll
         batched_field: rows
+        apart_by: [id]
         window: {max_entries: 10}
         reply: {subresponse_field: rows}
       - selector: t.Table/Get
@@ -140,6 +141,7 @@ scenarios:
   - server: assigns_ids
     given:
       proto: [["message Row { string id = 1; ", "message Row { string owner = 1; "]]
+      policy: [&no_conflicts ["apart_by: [id]", "apart_by: []"]]
       samples:
         - ['"Put", "request": {"id": "{{run}}-a"', '"Put", "name": "a", "request": {"owner": "{{run}}-a"']
         - ['"Put", "request": {"id": "{{run}}-b"', '"Put", "name": "b", "request": {"owner": "{{run}}-b"']
@@ -156,6 +158,7 @@ scenarios:
         - ["message Row { string id = 1; ", "message Row { string owner = 1; "]
         - ["rpc Get(Key)", "rpc Find(Owner) returns (Found);\n  rpc Get(Key)"]
         - ["message Key {", "message Owner { string owner = 1; }\nmessage Key {"]
+      policy: [*no_conflicts]
       samples:
         - ['"Put", "request": {"id": "{{run}}-a"', '"Put", "name": "a", "request": {"owner": "{{run}}-a"']
         - ['"Put", "request": {"id": "{{run}}-b"', '"Put", "name": "b", "request": {"owner": "{{run}}-b"']
@@ -202,14 +205,18 @@ scenarios:
     then: {policy: [["    sort: true\n    entry_key: [text]\n    on_duplicate_key: next_batch\n", ""]]}
   - given: {policy: [*wrong_key]}
     reason: they have the same text, so entry_key keeps them apart
-    step: "set on_duplicate_key: keep"
-    then: {policy: [["next_batch", "keep"]]}
-  - given: {policy: [*wrong_key]}
-    reason: they have the same text, so entry_key keeps them apart
     step: give each sample its own text, with {{run}} in it
     then: {samples: [['"one"', '"one {{run}}"'], ['"two"', '"two {{run}}"']]}
 
   # ---- Only the owner knows.
+  - given: {policy: [["    apart_by: [id]\n", ""]]}
+    reason: you have not said which of its calls can affect each other
+    step: --apart-by PutAll=FIELDS
+    then: {flags: [["--write", "--write --apart-by PutAll=id"]]}
+  - given: {policy: [["mode: observe", "mode: enforce"]], flags: [[" --write", ""]]}
+    reason: its rule is incomplete
+    step: run verify with --write
+    then: {flags: [["--allow-writes", "--allow-writes --write"]]}
   - given: {flags: [[" --atomic PutAll", ""]]}
     reason: you have not confirmed that a batch is one transaction
     step: --atomic PutAll
@@ -254,8 +261,8 @@ scenarios:
   - given:
       proto: [["message Done { string id = 1; }", "message Done { int64 position = 1; }"]]
     reason: whether parts follow the order of the entries
-    step: "write `match: position` under reply. That is your promise"
-    then: {policy: [["{subresponse_field: rows", "{match: position, subresponse_field: rows"]]}
+    step: promise that with --in-order
+    then: {flags: [["--write", "--write --in-order PutAll"]]}
   - server: assigns_ids
     given:
       proto: &assigned_id [["string text = 2; }\nmessage Rows", "string text = 2; string owner = 3; }\nmessage Rows"], ["rpc Get(Key)", "rpc Get(Owner)"], ["message Key {", "message Owner { string owner = 1; }\nmessage Key {"]]
@@ -272,28 +279,6 @@ scenarios:
     reason: the key of reply.match does not find the parts
     step: "write `match: position` under reply"
     then: {policy: [["{key: {id: id}}", "position"]]}
-  - server: reverses_parts
-    given:
-      proto: [["rpc Put(", "rpc UpdateRow("]]
-      policy: [["t.Table/Put\n", "t.Table/UpdateRow\n"]]
-      samples: [['"Put"', '"UpdateRow"']]
-    reason: a call that uses an alias of a key
-    step: "write reply: {match: {key: {id: id}}}"
-    then: {policy: [["{subresponse_field: rows", "{match: {key: {id: id}}, subresponse_field: rows"]]}
-  - given:
-      proto:
-        - ["message Row { string id = 1; string text", "message Row { string wallet = 1; string hold = 3; string text"]
-        - ["message Done { string id = 1; }", "message Done { string wallet = 1; string hold = 2; }"]
-        - ["message Key { string id = 1; }", "message Key { string wallet = 1; string hold = 2; }"]
-        - ["message Found { string id = 1; ", "message Found { "]
-      policy:
-        - ["{subresponse_field: rows}", "{subresponse_field: rows, match: {key: {wallet: wallet, hold: hold}, inferred: true}}"]
-        - ["lift: {fields: {id: ids}}", "lift: {fields: {wallet: ids}}"]
-      samples: [['"id": "{{run}}-a"', '"wallet": "{{run}}-a", "hold": "{{run}}-c"'], ['"id": "{{run}}-b"', '"wallet": "{{run}}-b", "hold": "{{run}}-d"']]
-    reason: writes whose keys agree only in part
-    step: set entry_key
-    then: {policy: [["mode: observe", "mode: observe\n    entry_key: [wallet]\n    on_duplicate_key: next_batch"]]}
-
   # ---- A field may differ in a batch.
   - given:
       proto: [["message Found { string id = 1;", "message Found { string source = 3; string id = 1;"]]
@@ -337,22 +322,14 @@ scenarios:
       proto:
         - ["rpc Put(Row) returns (Done)", "rpc Put(Row) returns (Receipt)"]
         - ["message Done {", "message Receipt { string id = 1; string region = 2; }\nmessage Done {"]
-      policy: [["mode: observe", "mode: enforce"], ["{subresponse_field: rows", "{lacks: [], subresponse_field: rows"]]
+      policy: [["mode: observe", "mode: enforce"], *by_position]
       flags: [["--write", "--strict"]]
-    reason: a batch cannot supply region
-    step: "lacks: [region]"
-    then: {policy: [["lacks: []", "lacks: [region]"]]}
-  - given:
-      proto: [["repeated Done rows = 1;", "repeated Done rows = 1; int64 log_index = 2;"]]
-      policy: &own_batches [*own_selector, *no_call]
-      samples: *lists
-      flags: [*complete]
-    reason: whether callers need a log_index of their own
-    step: pass --ignore log_index
-    then: {flags: [["--write", "--write --ignore log_index"]]}
+    reason: whether callers need region
+    step: --lacks Put=region
+    then: {flags: [["--strict", "--write --lacks Put=region"]]}
   - given:
       proto: [["repeated Done rows = 1;", "repeated Done rows = 1; int64 total = 2;"]]
-      policy: *own_batches
+      policy: &own_batches [*own_selector, *no_call]
       samples: *lists
     reason: whether each caller gets its own total
     step: pass --ignore total

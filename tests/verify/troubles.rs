@@ -58,7 +58,7 @@ async fn a_lasting_trouble_leaves_the_file_alone() {
         Code::PermissionDenied,
     ] {
         let staging = creates_and_reads(Quirk::None).await;
-        staging.edit("mode: observe", "mode: enforce");
+        staging.enforce();
         let policy = staging.desk.read("policy.yaml");
         let mut calls = 0;
         staging.gate(move |_, _| {
