@@ -10,6 +10,7 @@
 #[allow(dead_code)]
 #[path = "../../crates/proxy/src/http2"]
 mod http2 {
+    mod announcement;
     mod fields;
     pub mod filter;
     pub mod frames;
