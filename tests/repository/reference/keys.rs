@@ -167,11 +167,12 @@ fn assert_defaults(
 }
 
 /// Returns the value at `path` in `file`, creating it if needed. Returns `None` if the path leads
-/// through a list that the file lacks.
+/// through a list that the file lacks, or through a text.
 fn slot<'a>(file: &'a mut Value, path: &str) -> Option<&'a mut Value> {
     path.split('.')
         .try_fold(file, |at, step| match step.strip_suffix("[]") {
             Some(list) => at.get_mut(list)?.get_mut(0),
+            None if at.is_string() => None,
             None => Some(&mut at[step]),
         })
 }
