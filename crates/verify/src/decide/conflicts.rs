@@ -173,8 +173,11 @@ impl Inquiry<'_, '_> {
         }
         let written = self.draft.file.items(selector, Key::ApartBy);
         let mut fields = Vec::from_iter(written.iter().filter_map(Value::as_str).map(String::from));
-        if self.rule().plan.keys() == KeyUse::Distinct {
-            fields.extend_from_slice(self.rule().plan.entry_key());
+        // One field of a longer key does not keep calls apart by itself.
+        if self.rule().plan.keys() == KeyUse::Distinct
+            && let [key] = self.rule().plan.entry_key()
+        {
+            fields.push(key.clone());
         }
         Sharing::ApartBy(fields)
     }

@@ -233,7 +233,12 @@ impl<'a> Session<'a> {
                 conclusion = tried.case().conclude(draft);
             }
         }
-        if conclusion.failure().is_none()
+        // A repeated call that fails under `--sequential` only refutes that flag.
+        let is_about_flag = |failure: &Reason| {
+            matches!(failure, Reason::ConflictsRefuted { .. })
+                && tried.promised.is_sequential == Some(true)
+        };
+        if conclusion.failure().is_none_or(is_about_flag)
             && tried.case().needs_sequences(draft)
             && let Some(assumed) = conclusion.assumed.clone()
         {
