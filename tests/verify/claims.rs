@@ -466,8 +466,8 @@ const ITEMS: &str = "service S { rpc Get(Request) returns (Reply); }
     message Item { string text = 1; } message Status { int32 code = 1; string message = 2; }
     message Result { string id = 1; Item item = 2; Status status = 3; }
     message Reply { Result result = 1; repeated Result results = 2; }";
-/// Leaves `reply.match` to `verify`.
-const NO_MATCH: &str = "status_field: status";
+const BY_STATUS: &str = "status_field: status, status: {ok: [0], else: same}";
+const STATUS_IN_REPLY: &str = "status_field: status, status: {ok: [0], else: OK}";
 
 /// The part that a batch's reply has for a record that does not exist.
 #[derive(Clone, Copy, Debug)]
@@ -520,15 +520,16 @@ reply: {{subresponse_field: results, legacy: result, {reply}}}"
 #[tokio::test]
 #[ignore = "slow"]
 async fn a_placeholder_for_a_failed_old_call_refutes_the_lift() {
-    for reply in [
-        NO_MATCH,
-        "match: position",
-        "match: {key: {.: id}}, status: {else: OK}",
-        "match: {key: {.: id}}, status: {else: OK}, missing: NOT_FOUND",
+    for (status, matching) in [
+        (BY_STATUS, ""),
+        (BY_STATUS, "match: position"),
+        (STATUS_IN_REPLY, "match: {key: {.: id}}, missing: alone"),
+        (STATUS_IN_REPLY, "match: {key: {.: id}}, missing: NOT_FOUND"),
     ] {
-        let (rule, out) = verify_items(Miss::Placeholder, Old::FailsWithStatus, reply).await;
+        let reply = format!("{status}, {matching}");
+        let (rule, out) = verify_items(Miss::Placeholder, Old::FailsWithStatus, &reply).await;
         assert!(
-            rule["lift"].is_null() || rule["mode"] == "observe",
+            rule["lift"].is_null() && rule["reply"]["status"]["else"] != "OK",
             "{reply}: {out}"
         );
         assert!(
@@ -550,7 +551,7 @@ async fn an_old_read_keeps_its_failure_in_the_reply_only_if_the_server_does() {
         (Miss::EmptyRecord, Old::NeverFails, false),
         (Miss::Placeholder, Old::NeverFails, false),
     ] {
-        let (rule, out) = verify_items(miss, old, NO_MATCH).await;
+        let (rule, out) = verify_items(miss, old, BY_STATUS).await;
         assert!(
             rule["mode"] == "enforce" && rule["lift"].is_object(),
             "{miss:?} {old:?}: {out}"
@@ -561,8 +562,7 @@ async fn an_old_read_keeps_its_failure_in_the_reply_only_if_the_server_does() {
             "{miss:?} {old:?}: {out}"
         );
     }
-    let wrong = format!("{NO_MATCH}, status: {{else: OK}}");
-    let (rule, out) = verify_items(Miss::Status, Old::FailsWithStatus, &wrong).await;
+    let (rule, out) = verify_items(Miss::Status, Old::FailsWithStatus, STATUS_IN_REPLY).await;
     assert!(rule["lift"].is_null(), "{out}");
 }
 
@@ -593,4 +593,20 @@ async fn lists_merge_after_the_lift_is_removed() {
     let (rule, out) = written(&files(Old::FailsOtherwise, LIFTED).await, BY_ERROR).await;
     assert!(rule["mode"] == "enforce" && rule["lift"].is_null(), "{out}");
     assert!(!out.contains("--ignore"), "{out}");
+}
+
+#[tokio::test]
+async fn a_lift_and_a_named_status_stay_until_the_owner_answers() {
+    for reply in ["", "status_field: status"] {
+        let (rule, out) = verify_items(Miss::Status, Old::FailsWithStatus, reply).await;
+        assert!(
+            rule["lift"].is_object() && out.contains("--refusals Get="),
+            "{out}"
+        );
+        assert_eq!(
+            rule["reply"]["status_field"].is_null(),
+            reply.is_empty(),
+            "{out}"
+        );
+    }
 }

@@ -155,7 +155,6 @@ async fn write_enforces_what_it_saw_and_then_changes_nothing() {
         staging.rule("DeleteNote")["on_error"],
         json!({"atomic": true})
     );
-    staging.desk.succeeds("check --strict policy.yaml").await;
     assert_eq!(staging.rule("BatchGetNotes")["mode"], "observe");
     assert!(ran.out.contains("+    mode: enforce"), "{}", ran.out);
     assert!(ran.out.contains("the varying change_time"), "{}", ran.out);

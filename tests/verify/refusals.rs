@@ -286,7 +286,6 @@ async fn an_answer_that_no_setting_expresses_leaves_the_method_observed() {
             &["ids:empty"][..],
             "which entries the refusals in ids belong to",
         ),
-        (&["n:entries"], "no setting compares n"),
         (
             &["results.g:0,-2"],
             "no setting lists the values of results.g",

@@ -324,7 +324,7 @@ scenarios:
         - ["message Done {", "message Receipt { string id = 1; string region = 2; }\nmessage Done {"]
       policy: [["mode: observe", "mode: enforce"], *by_position]
       flags: [["--write", "--strict"]]
-    reason: whether callers need region
+    reason: its rule is incomplete
     step: --lacks Put=region
     then: {flags: [["--strict", "--write --lacks Put=region"]]}
   - given:
