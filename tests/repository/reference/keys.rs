@@ -248,7 +248,14 @@ fn a_key_that_changes_a_policy_changes_its_description() {
     let [remote, embedded, audited, keyed] = bases();
     let mut read = keyed.clone();
     read["methods"][0]["read"] = true.into();
-    for mut base in [remote, embedded, audited, keyed, read] {
+    // `reply.replicate` shows only if the reply has a field that the rule has not named.
+    let mut observed = remote.clone();
+    observed["methods"][0] = json!({
+        "selector": "opentelemetry.proto.collector.trace.v1.TraceService/Export",
+        "batched_field": "resource_spans",
+        "mode": "observe",
+    });
+    for mut base in [remote, embedded, audited, keyed, read, observed] {
         if base["limited"].is_array() {
             base["upstream"]["idempotent"] = json!(["etcdserverpb.KV/Range"]);
         } else {
