@@ -408,7 +408,14 @@ async fn bisection_is_not_offered_after_a_refused_batch_was_stored() {
 async fn an_old_reply_is_enforced_with_the_servers_way_of_failing() {
     for old in [Old::FailsWithStatus, Old::FailsInReply] {
         let desk = files(old, LIFTED).await;
-        let (rule, out) = written(&desk, BY_ERROR).await;
+        let complete = "status_field: error, status: {ok: [0], else: same}";
+        desk.write(
+            "policy.yaml",
+            &desk
+                .read("policy.yaml")
+                .replace("status_field: error", complete),
+        );
+        let (rule, out) = written(&desk, INDEPENDENT).await;
         assert!(
             rule["mode"] == "enforce" && rule["reply"]["legacy"] == "result",
             "{old:?}: {out}"

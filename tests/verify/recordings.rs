@@ -38,7 +38,7 @@ const RULES: &str = "
     on_duplicate_key: next_batch
     window: {max_entries: 16}
     on_error: {atomic: true}
-    reply: {subresponse_field: places, wrap: place}
+    reply: {subresponse_field: places, wrap: place, fill: {log_index: log_index}}
   - selector: t.S/GetSeat
     mode: observe
     call: t.S/GetSeats
@@ -150,7 +150,14 @@ fn samples() -> String {
 
 /// Runs `verify --write` against a server with this `quirk`. Returns the rules and the output.
 async fn verified(quirk: Quirk) -> (Value, String) {
-    verified_from(RULES, quirk).await
+    let rules = match quirk {
+        // Leave open whether callers may share the index.
+        Quirk::LogsEachEntry | Quirk::UndoesByIndex => {
+            RULES.replace(", fill: {log_index: log_index}", "")
+        }
+        _ => RULES.to_owned(),
+    };
+    verified_from(&rules, quirk).await
 }
 
 async fn verified_from(rules: &str, quirk: Quirk) -> (Value, String) {
