@@ -10,9 +10,10 @@ use ferry_draft::edit::Key;
 use ferry_policy::{Method, Mode, Policy};
 
 use crate::{
+    address::{address_line, client_address},
     decide::{asks::Independence, conclusion::StoredCheck},
     edit::draft::{Draft, rule_of, short_name},
-    options::{Options, address_line, client_address},
+    options::Options,
     owner::{
         flag::{Flag, Statement},
         promises::{self, Promises},

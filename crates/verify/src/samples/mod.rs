@@ -44,7 +44,7 @@ use self::{
         Needs, change_texts, escape_references, is_word_char, placeholder_warning, spell_out,
     },
 };
-use crate::options::client_address;
+use crate::address::client_address;
 
 /// The beginning of the `todo` that `ferry record` puts on a recorded write.
 const WRITE_NOTE: &str = "verify repeats this write";
