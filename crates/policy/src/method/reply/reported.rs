@@ -62,6 +62,11 @@ impl ReplyErrors {
 
 fn described(error: &ErrorRule, reply: &[u8]) -> Option<String> {
     let (code, status) = error.status.failure(reply).ok()??;
+    // A draft has not yet said which texts mean success, so skip the usual ones, such as "OK".
+    let is_success_text = loader::success_texts().contains(&status.message);
+    if code == 0 && !status.message.is_empty() && is_success_text {
+        return None;
+    }
     let code = if code == 0 {
         String::new()
     } else {
