@@ -1,7 +1,7 @@
 //! Detects an error that a single call's reply reports in its fields, although the gRPC status is
 //! OK. `ferry verify` and `ferry record` use this.
 
-use ferry_wire::{ErrorRule, Fails};
+use ferry_wire::ErrorRule;
 use prost_reflect::{Kind, MethodDescriptor};
 
 use super::statuses::guess_clear_error;
@@ -26,15 +26,8 @@ impl ReplyErrors {
         // Skip an error that has neither a code nor a text. Such a field must only be absent from a
         // batch's reply, and is no error in a single call's.
         certain.retain(|error| error.status.message.is_some() || !error.status.codes.is_empty());
-        let guess = |place: &Place| {
-            let mut error = guess_clear_error(place)?;
-            // Some servers fill an error's text with a word such as "OK".
-            if error.status.fails == Fails::IfFilled && place.kind == Kind::String {
-                error.status.fails = Fails::ByCode;
-                error.status.ok_texts = loader::success_texts();
-            }
-            error.status.message.is_some().then_some(error)
-        };
+        let guess =
+            |place: &Place| guess_clear_error(place).filter(|error| error.status.message.is_some());
         let fields = Place::root(Kind::Message(method.output())).children();
         Self {
             certain,

@@ -53,6 +53,10 @@ impl Candidate<'_> {
     /// `None` if the status has no code with such values.
     pub(super) fn cautious_guess(&self) -> Option<StatusRule> {
         let mut rule = self.guess()?;
+        // Some servers fill an error's text with a word such as "OK".
+        if rule.fails == Fails::IfFilled && self.place.kind == Kind::String {
+            rule.ok_texts = loader::success_texts();
+        }
         if rule.fails != Fails::ByCode || self.is_error() {
             return Some(rule);
         }
