@@ -20,7 +20,7 @@ RUNS = {
         " --seeds 1,9,17,19,20,69,71,126,151,185"
     ),
     # These seeds cover every obstacle.
-    "advised": f"{MERGING} --policy advised --seeds 1..5,6,7,8,10,14,15,16,37,61,129015",
+    "advised": f"{MERGING} --policy advised --seeds 0..5,6,7,8,10,14,15,16,37,61,129015",
     "legacy-controls": f"{CONTROLS} --legacy --seeds 0..12",
     # Each of these three covers both ways in which an old client sees a failure.
     "legacy-by-hand": f"{BY_HAND} --legacy --seeds 0..30",
