@@ -155,7 +155,10 @@ async fn a_suspension_and_its_calls_are_logged() {
     let suspended = r#"scope="partition" cause="conflict""#;
     let (failed, text) = ("recovery=Conflict", r#"ALREADY_EXISTS "one of them""#);
     let withheld = r#"a shared batch failed code=AlreadyExists text="one of them""#;
-    let lines = [BATCHED, "calls=2", SENT, failed, suspended, text, withheld];
+    let given = "the upstream failed a call code=Unknown";
+    let lines = [
+        BATCHED, "calls=2", SENT, failed, suspended, text, withheld, given,
+    ];
     logged.expect("f", &lines).await;
     let again = with(CREATE, &[("x-request-id", "again")]);
     logged.line.ask(again, old_form("f", b"s")).await;

@@ -201,7 +201,8 @@ fn the_answer_about_conflicts_is_written_as_given() {
             ..promised()
         }
         .conclusion();
-        assert!(conclusion.passes() && conclusion.asks.conflicts.is_none());
+        assert!(conclusion.passes(), "{:?}", conclusion.reasons);
+        assert!(conclusion.asks.conflicts.is_none());
         assert_eq!(conclusion.writes(Key::ApartBy).as_deref(), Some(written));
     }
 }
