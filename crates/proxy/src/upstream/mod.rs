@@ -24,6 +24,5 @@ pub(crate) use late_end::read_late_end;
 pub use leader::{LeaderCall, LeaderTracker};
 pub(crate) use leader::{LeaderHint, MAX_REDIRECTS, lost_leader, no_leader};
 pub(crate) use origin::Origin;
-pub use pool::is_http_not_found;
 pub use reflection::ReflectionError;
 pub(crate) use repeat::Repeatable;

@@ -178,12 +178,6 @@ pub(crate) fn not_grpc(status: StatusCode) -> Status {
     }
 }
 
-/// Returns whether `status` is the one that ferry makes of a plain HTTP 404.
-pub fn is_http_not_found(status: &Status) -> bool {
-    let own = not_grpc(StatusCode::NOT_FOUND);
-    status.code() == own.code() && status.message() == own.message()
-}
-
 /// Phrases in Envoy's status message for a call that it forwarded and then lost or timed out. For a
 /// call that it could not forward, Envoy uses other phrases ("connection failure", "overflow").
 const LOST_BY_ENVOY: [&str; 7] = [

@@ -27,7 +27,6 @@ mod shared_errors;
 pub(crate) use backpressure::Backpressure;
 #[cfg(test)]
 pub(crate) use balance::Ready;
-pub use call_error::is_http_not_found;
 pub(crate) use call_error::{
     CallError, check_lost_by_proxy, check_outcome_unknown, is_connection_lost, is_refusal,
     not_grpc, status_in,
