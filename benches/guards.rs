@@ -57,7 +57,7 @@ fn median<T: Ord + Copy>(mut of: Vec<T>) -> T {
     of[of.len() / 2]
 }
 
-/// Prints a table for `docs/dev/guards.md`; `make bench NAME=guards` runs it.
+/// Prints what each attack costs other callers; `make bench NAME=guards` runs it.
 #[ignore = "a measurement, for a quiet machine"]
 #[allow(clippy::print_stdout)] // its result
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

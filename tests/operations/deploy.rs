@@ -549,8 +549,7 @@ fn the_guards_that_ship_let_clients_hold_no_more_than_their_container_has_room_f
             limit("kubernetes-cluster.yaml", "StatefulSet", "containers"),
         ),
     ] {
-        // Incomplete messages took nearly twice their own size when this was measured:
-        // docs/dev/guards.md.
+        // Incomplete messages take nearly twice their own size, as `make bench NAME=guards` shows.
         let most = held + 2 * guards.max_unfinished_bytes;
         assert!(most <= limit * 3 / 4, "{most} of {limit} bytes");
     }

@@ -1,6 +1,9 @@
 //! Keeps the values of `-H` out of the report and the policy, since a server may quote them.
 //!
 //! The answers themselves stay as they are, so that the trials compare what a caller would get.
+//!
+//! Code that quotes a server's text must also use `{:?}` or `printable`, so that the text cannot
+//! start a line of its own.
 
 use std::collections::BTreeSet;
 

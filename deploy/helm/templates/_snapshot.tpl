@@ -23,7 +23,8 @@ A plain descriptor set shrinks by more than a fifth, and a gzipped one not at al
 
 {{/* Takes the root context and the fields of NAME-policy. Not empty if Helm's 1 MiB holds those twice,
 since --reuse-values stores the old values too, and the files in the values, the snapshot and its
-copy. Other values count three times, and 48 KiB are left for the chart (docs/dev/helm.md). */}}
+copy. Other values count three times, and 48 KiB are left for the chart: lower the budget if the
+chart outgrows that. */}}
 {{- define "ferry.fitsRelease" -}}
 {{- $values := (first .).Values -}}
 {{- $files := include "ferry.storedBytes" (include "ferry.files" $values | fromYaml) -}}

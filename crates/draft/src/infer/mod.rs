@@ -1,5 +1,4 @@
-//! Infers the `methods` of a policy from descriptors alone, for `ferry init`. `docs/dev/init.md`
-//! lists the heuristics.
+//! Infers the `methods` of a policy from descriptors alone, for `ferry init`.
 //!
 //! Names and types suggest candidate rules, and the policy loader checks each. Every rule that is
 //! written therefore loads. If no candidate loads, the loader's error becomes the reason for

@@ -1,6 +1,5 @@
 //! Finds the fields of a method's messages that have no role in its rule. `ferry init` doubts a
 //! rule whose requests have any, and `ferry verify` tests them or asks about them.
-//! `docs/dev/init.md` lists the roles.
 //!
 //! The loader already accounts for the single request: each of its fields is in the entry, is
 //! shared, or keeps the call unbatched. It also leaves a batch request's options unset. This module

@@ -3,6 +3,9 @@
 //!
 //! A *backlog* is a noticeable wait, and *overload* is a long wait or a shed call. The ledger uses
 //! them to waive or shorten suspensions.
+//!
+//! RESOURCE_EXHAUSTED from the upstream is not a sign of either, since it may be about another
+//! tenant's quota.
 
 use std::time::{Duration, Instant};
 

@@ -1,10 +1,13 @@
 //! Holds what ferry learns about each method at run time, with one type for each question. The
 //! pipeline reports the upstream's answers here, and asks how large a batch may be. The state
-//! survives a reload that does not affect its method. `docs/dev/checks.md` lists all learned state.
+//! survives a reload that does not affect its method.
 //!
 //! - A *guess* is the assumption that a model returns one row for each input row.
 //! - A *test* is a batch of one whose reply confirms or contradicts a guess.
 //! - A *model* is one of the models behind a KServe inference method. Each is tracked separately.
+//!
+//! Thirty seconds after an incident, a running ferry should do as well as a restarted one. So
+//! learned state must expire or be corrected, and must not prevent the event that would correct it.
 
 mod absences;
 mod audits;

@@ -3,7 +3,10 @@
 //!
 //! Only a real call can end the doubt, because nothing else distinguishes a generated stub from a
 //! handler. So the affected calls stop merging, and one at a time is sent to the batch method as a
-//! *trial*, which the glossary calls a canary. A stub thus fails no further shared batch.
+//! *trial*. A stub thus fails no further shared batch.
+//!
+//! No trial is sent before the first UNIMPLEMENTED. Batches would have to wait for it, and at a
+//! slow server that wait would fail calls under a load that the server can handle.
 
 use std::time::{Duration, Instant};
 

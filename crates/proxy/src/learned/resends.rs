@@ -1,6 +1,9 @@
 //! Detects that reads are often resent because their parts are empty or absent, and then advises
 //! setting `reply.missing`. The advice goes to the log and to `why_not_merging`, and affects no
 //! call.
+//!
+//! ferry learns nothing else from empty parts. One server can use them for an answer, an absent
+//! record and a swallowed error, so earlier replies do not show what the next one means.
 
 use std::sync::{Arc, Mutex, Once};
 

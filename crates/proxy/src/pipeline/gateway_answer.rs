@@ -1,6 +1,10 @@
 //! Recognises HTTP 413, 502 and 504 from a gateway in front of the upstream, and decides which gRPC
 //! status the batch's callers get. `received.rs` detects such an answer, and `deliver.rs` converts
 //! it.
+//!
+//! To the concurrency limit, HTTP 504 is a failed batch whose latency counts, so that a stall does
+//! not pile up batches. It is not a timeout, since the gateway's timeout may be far shorter than
+//! the callers'.
 
 use http::{Response, StatusCode};
 use tonic::{Code, Status};

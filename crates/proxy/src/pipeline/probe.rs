@@ -6,6 +6,10 @@
 //! that. ferry cannot test the method with a valid message of its own either, because an empty list
 //! can mean "all records". So a *probe* sends a truncated frame, which reaches no handler. If the
 //! probe gets the same error, the batch reached no handler either.
+//!
+//! A probe confirms nothing if a proxy in between holds or answers it, so an absent method then
+//! looks like a stub. It confirms wrongly if the server replays errors by call id, or if a mesh
+//! routes it to a replica that lacks the method and gives the same text.
 
 use std::{sync::Mutex, time::Duration};
 

@@ -1,6 +1,8 @@
 //! Builds the last lines of the report: the questions to the owner, and what the user should do
-//! next, with commands to paste. See "Next steps" in docs/dev/verify.md for the rules that they
-//! follow.
+//! next, with commands to paste.
+//!
+//! Users paste these commands. So a command is printed only if it makes progress: it has new flags,
+//! follows an edit that the report names, or is the next stage. Nothing follows it on its line.
 
 use std::collections::BTreeSet;
 

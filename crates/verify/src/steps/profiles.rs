@@ -1,6 +1,9 @@
 //! Times the batched methods, and writes `profile`, `cheap_entries` and `upstream.group_commit`.
 //!
 //! This runs after all verdicts, since the load may exhaust a quota or leave a queue at the server.
+//!
+//! It writes no `limit.min`, since every sidecar of a fleet would keep that many batches in flight,
+//! and no `limit.max`, which would cap a larger production server.
 
 use anyhow::Result;
 use ferry_draft::edit::{Edit, Key};

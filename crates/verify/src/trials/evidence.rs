@@ -3,7 +3,7 @@
 //!
 //! The trials cover what production traffic has and samples lack: other orders, a full window, and
 //! absent, repeated and invalid keys among valid ones. Their batches go straight to the server, so
-//! the replies can later be judged under any rule. docs/dev/verify.md lists the trials.
+//! the replies can later be judged under any rule.
 
 use std::{cmp::Reverse, collections::BTreeSet, mem, rc::Rc};
 

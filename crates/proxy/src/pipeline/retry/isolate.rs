@@ -8,6 +8,9 @@
 //!
 //! These resends add load to an upstream that may be overloaded, so an [`Allowance`] limits them.
 //! Their cost is refunded if the failure turns out to be specific to a key, or to the batch's size.
+//!
+//! A piece of such a split that gets HTTP 504 too is never resent. One slow read may be the cause,
+//! and each resend would start it on another of the server's workers.
 
 use std::{
     pin::pin,

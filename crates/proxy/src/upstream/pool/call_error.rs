@@ -111,6 +111,7 @@ impl CallError {
 
     /// Returns the error for a call whose stream `upstream` refused, if nothing else shows that the call
     /// did not run. RFC 9113 promises that, but HAProxy also refuses a stream that it has passed on.
+    /// grpcio's overload protection refuses streams that did not run, but looks the same from here.
     pub(crate) fn may_have_run(upstream: &str) -> Self {
         let what = format!(
             "upstream {upstream} refused the stream after the call was sent, which may have taken effect"

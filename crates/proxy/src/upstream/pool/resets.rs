@@ -8,6 +8,9 @@
 //! So only a few streams are reset immediately. The others stay open until the upstream has
 //! acknowledged a SETTINGS frame that was sent after them, which proves that it has read them.
 //! Calls hand their streams to [`Resets`], and the connection's driver polls the [`Barrier`].
+//!
+//! Apache Traffic Server closes a connection after 14 SETTINGS frames in a minute, so a steady flow
+//! of abandoned calls can still exceed its limit.
 
 use std::{
     future::Future,

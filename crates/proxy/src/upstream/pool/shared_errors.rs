@@ -11,6 +11,9 @@
 //! For example, an address fails 90 % of its calls. All of its rival's responses are older: 10
 //! successes, and then 3 of the same errors. Those 3 errors are far more likely at a rate of 90 %
 //! than at the rival's earlier rate, so the errors count as shared.
+//!
+//! If most lookups are for absent keys, a replica that has lost its data looks much like the
+//! others, and may get more than its share of the calls.
 
 use tokio::time::Instant;
 use tonic::Code;

@@ -4,7 +4,7 @@
 //! gRPC clients with health checking call only Watch (gRFC A17), so a server may require
 //! credentials for Check, or let Check run long. But a handwritten Watch may ignore cancellation,
 //! and each poll then leaks one of the server's threads. So ferry calls Watch only if Check gives
-//! no verdict. docs/dev/http2.md has the rules as a table.
+//! no verdict.
 
 use std::time::{Duration, Instant};
 
