@@ -4,7 +4,6 @@
 //! generated. Facts that the code cannot supply, such as exit codes, come from
 //! `tests/repository/reference/notes.txt`.
 
-mod cli;
 mod keys;
 mod served;
 
@@ -111,6 +110,15 @@ fn production_code(path: &Path) -> String {
     let text = fs::read_to_string(path).expect("the source is text");
     let code = text.split("#[cfg(test)]\nmod tests {").next();
     code.unwrap_or_default().to_owned()
+}
+
+#[test]
+fn the_policy_page_names_every_variable_that_the_code_reads() {
+    let page = fs::read_to_string(root().join("docs/reference/policy.md")).expect("it is there");
+    let mut names = in_workspace(r#""((?:FERRY|TOKIO|LISTEN|OTEL)_[A-Z_]*[A-Z])""#);
+    assert!(names.len() > 5, "the source was not searched: {names:?}");
+    names.retain(|name| !page.contains(&format!("`{name}`")));
+    assert!(names.is_empty(), "docs/reference/policy.md lacks {names:?}");
 }
 
 #[test]
