@@ -1,4 +1,4 @@
-# The benchmarks, which `make bench NAME=…` runs. README.md beside this file has their methods.
+# The benchmarks, which `make bench NAME=…` runs. docs/performance.md has their methods.
 
 BENCH_ARGS ?=
 BENCHMARKS := $(shell sed -n 's/^bench-\([a-z]*\):.*/\1/p' $(lastword $(MAKEFILE_LIST)))

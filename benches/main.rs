@@ -1,5 +1,5 @@
 //! The command line of the benchmark suite. All of its benchmarks except `wire` use real sockets.
-//! README.md describes their method.
+//! docs/performance.md describes their method.
 
 // A benchmark's output is its result, and it measures wall-clock time.
 #![allow(clippy::print_stdout, clippy::print_stderr, clippy::disallowed_methods)]

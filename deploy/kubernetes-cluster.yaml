@@ -95,7 +95,7 @@ spec:
   replicas: 3
   # Start all pods at once: a new cluster is founded only when all three answer. An update
   # still replaces one pod at a time, but even while another is out. So change the pods only
-  # while all are ready (docs/store/kubernetes.md, "Upgrading the nodes").
+  # while all are ready (docs/store/cluster.md, "Upgrading the nodes").
   podManagementPolicy: Parallel
   selector:
     matchLabels: {app: ferry}

@@ -86,7 +86,7 @@ sidecar:
   envFrom: []
 
 # The store's cluster (docs/store/cluster.md). Upgrade or roll back only while all its nodes are
-# ready (docs/store/kubernetes.md, "Upgrading the nodes").
+# ready (docs/store/cluster.md, "Upgrading the nodes").
 cluster:
   enabled: false
   # After the first start, this changes only the pods. Use `ferry cluster` to change the members.

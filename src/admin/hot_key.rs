@@ -22,7 +22,7 @@ pub(crate) fn describe(method: &Method) -> Option<String> {
             "Only if the batch method applies its entries one after another, let them merge with \
              `ferry verify --upstream STAGING_URL --allow-writes --write --sequential {}`. That \
              helps only while calls overlap, and if verify refuses it, no setting does; see \
-             docs/reference/verify.md#writes-to-one-key",
+             docs/verify.md#writes-to-one-key",
             &method.path[1..]
         )
     } else if method.plan.keys() == KeyUse::Distinct {

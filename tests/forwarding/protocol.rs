@@ -1,5 +1,5 @@
 //! Tests that a call through ferry behaves like a direct one, except as
-//! docs/reference/differences.md lists.
+//! docs/guarantees.md lists.
 //!
 //! `differential` compares the two for generated calls. The other tests cover behaviour that has no
 //! direct counterpart, such as bounds, timeouts, outages and HTTP/1.1.

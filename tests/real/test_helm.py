@@ -403,7 +403,7 @@ def test_a_clusters_notes_give_the_manuals_readiness_check(render, tmp_path):
     shown = notes(f"--set={CLUSTER}")
     assert "only while all nodes are ready" in shown
     assert f"kubectl -n shop {check}" in shown
-    assert f"kubectl {check}" in (harness.ROOT / "docs/store/kubernetes.md").read_text()
+    assert f"kubectl {check}" in (harness.ROOT / "docs/store/cluster.md").read_text()
     assert "nodes" not in notes()
 
 

@@ -392,7 +392,7 @@ def nodes(monkeypatch):
 
 def follow(heading):
     """Runs the commands under a heading of the manual, and expects the output that it shows."""
-    page = (harness.ROOT / "docs/store/kubernetes.md").read_text()
+    page = (harness.ROOT / "docs/store/cluster.md").read_text()
     section = page.split(f"## {heading}\n")[1].split("\n#")[0]
     steps = re.findall(r"^\$ (.*)\n((?:[^$`].*\n)*)", section, re.MULTILINE)
     assert steps

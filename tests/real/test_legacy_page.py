@@ -1,4 +1,4 @@
-"""The tour in docs/store/tour.md, line by line, on free ports."""
+"""The tour in docs/raft-tour.md, line by line, on free ports."""
 
 import contextlib
 import os
@@ -8,7 +8,7 @@ import subprocess
 import generated
 import harness
 
-TOUR = (harness.ROOT / "docs/store/tour.md").read_text()
+TOUR = (harness.ROOT / "docs/raft-tour.md").read_text()
 
 
 def block(page, language):

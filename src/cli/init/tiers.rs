@@ -13,13 +13,13 @@ use crate::cli::{
 };
 
 const GATEWAY: &str = "\
-# Written by `ferry init --gateway`: merges the batches of sidecars. See docs/topologies.md.
+# Written by `ferry init --gateway`: merges the batches of sidecars. See docs/deployment.md.
 # Set `listen` to an address that the sidecars can reach. Paths are relative to this file.
 # If the service routes calls by :authority, remove that from metadata.ignore.
 ";
 
 const SIDECAR: &str = "\
-# Written by `ferry init --sidecar`: sends batches to a gateway. See docs/topologies.md.
+# Written by `ferry init --sidecar`: sends batches to a gateway. See docs/deployment.md.
 # Paths are relative to this file.
 ";
 

@@ -1,6 +1,6 @@
 //! Makes each generated call in four ways: directly, forwarded, as a batch of one, and in a shared
 //! batch. The client and the upstream must observe the same in each, except for the differences
-//! that `docs/reference/differences.md` lists.
+//! that `docs/guarantees.md` lists.
 
 use std::{collections::BTreeSet, env, fs, net::SocketAddr, ops::Range, time::Duration};
 
@@ -33,17 +33,19 @@ const UUID_BYTES: usize = 36;
 const BATCH_ID_DIGITS: usize = 18;
 const OUTCOME_UNKNOWN: &str = "ferry-outcome-unknown";
 /// The statuses that a shared batch passes on with the upstream's text and metadata, as
-/// `docs/errors.md` lists them.
+/// `docs/guarantees.md` lists them.
 const PASSED_ON: [u32; 5] = [4, 8, 12, 14, 16];
 /// The statuses that an entry can cause. The writers of a shared batch get UNKNOWN instead.
 const OF_AN_ENTRY: [u32; 7] = [3, 5, 6, 7, 9, 10, 11];
 
-/// Returns the ids of the documented differences, from the first table of differences.md.
+/// Returns the ids of the documented differences, from their table in `docs/guarantees.md`.
 fn listed() -> BTreeSet<String> {
-    let page = fs::read_to_string(root().join("docs/reference/differences.md")).unwrap();
+    let page = fs::read_to_string(root().join("docs/guarantees.md")).unwrap();
     let id = |row: &str| Some(row.strip_prefix("| `")?.split_once('`')?.0.to_owned());
-    let first_table = page.lines().take_while(|line| !line.starts_with("## "));
-    first_table.filter_map(id).collect()
+    let heading = "## Differences from a direct call\n";
+    let (_, section) = page.split_once(heading).unwrap();
+    let table = section.lines().take_while(|line| !line.starts_with('#'));
+    table.filter_map(id).collect()
 }
 
 struct Bench {

@@ -161,7 +161,7 @@ fn variables_stay_variables() {
 
 #[test]
 fn the_manual_shows_what_is_written() {
-    let page = fs::read_to_string(root().join("docs/topologies.md")).unwrap();
+    let page = fs::read_to_string(root().join("docs/deployment.md")).unwrap();
     let blocks = page.split("```yaml\n").skip(1);
     let blocks: Vec<_> = blocks
         .map(|rest| rest.split_once("```").unwrap().0)

@@ -210,7 +210,7 @@ impl SeparatingKeys {
             ),
             () if has_any(&OF_CREDENTIALS) || has_any(&OF_CALLERS) && seen.is_per_call => (
                 "If it is a credential, that is intended, and only clients that reuse its value will batch. \
-                 If it is an idempotency key, see docs/errors.md#idempotency-keys.",
+                 If it is an idempotency key, see docs/guarantees.md#idempotency-keys.",
                 None,
             ),
             () if has_any(&OF_CALLERS) => (

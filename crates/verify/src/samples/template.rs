@@ -1,5 +1,5 @@
 //! Parses the placeholders in the strings of a sample. `samples/run.rs` fills them in, and
-//! docs/reference/verify.md lists them. Pure.
+//! docs/verify.md lists them. Pure.
 //!
 //! A *word* is `{{run}}` or `{{number}}` together with the letters, digits, `-` and `_` around it,
 //! or a named UUID. For example, `tasks/{{run}}-a` has the word `{{run}}-a`. Samples with the same

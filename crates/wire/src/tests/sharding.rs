@@ -18,7 +18,7 @@ fn group(key: &[&[u8]], count: u32) -> u32 {
 #[test]
 fn the_hash_of_a_key_is_what_it_always_was() {
     let all: Vec<u8> = (0..=255).collect();
-    // The hash is part of the storage format: see docs/store/README.md.
+    // The hash is part of the storage format: see docs/dev/store.md.
     let vectors: &[(&[&[u8]], [u32; 6])] = &[
         (&[b""], [0, 1, 2, 3, 15, 15]),
         (&[b"a"], [0, 1, 0, 3, 11, 59]),
