@@ -50,6 +50,7 @@ fn unique_keys(plan: &Plan) -> BTreeSet<String> {
     if plan.keys() == KeyUse::Distinct {
         keys.push(plan.entry_key().iter().collect());
     }
+    keys.extend(rules.apart_by.iter().map(|path| vec![&path.name]));
     let name = |field: &String| match field.as_str() {
         "" | "." => plan.batched_name().to_owned(),
         _ => field.clone(),

@@ -68,6 +68,15 @@ async fn no_linger_is_advised_for_one_key_at_light_load() {
 }
 
 #[tokio::test]
+async fn a_value_under_apart_by_is_named_as_a_hot_key() {
+    let server = Server::of_each(echo, |_| {}).await;
+    let rule = CREATE.replace("apart_by: []", "apart_by: [.]");
+    let ferry = adaptive(&server, &[&rule, BY_POSITION]).await;
+    server.same(&ferry, "Create", &one_key(60)).await;
+    assert_named(&ferry).await;
+}
+
+#[tokio::test]
 async fn a_key_that_merges_is_not_hot() {
     let server = Server::of_each(echo, |_| {}).await;
     let ferry = adaptive(&server, &[CREATE, BY_POSITION]).await;
