@@ -256,6 +256,8 @@ async fn a_policy_may_have_untraced_batches_recorded_too_and_a_failed_one_says_s
     assert_eq!(whole(failed, "rpc.grpc.status_code"), code as i64);
     let status = failed.status.as_ref().expect("it failed");
     assert_eq!(status.code, StatusCode::Error as i32);
+    // The upstream's own text may quote a request.
+    assert_eq!(status.message, code.description());
 }
 
 /// Exports the span of one batch over TLS. ferry trusts the CA `ours`, and `theirs` signs the

@@ -225,6 +225,23 @@ pub(crate) fn is_from_upstream(status: &Status) -> bool {
     Failure::of(status).asked().is_some()
 }
 
+/// Returns whether a remote upstream wrote the text of `status`, and not ferry or its store.
+pub(crate) fn has_upstream_text(status: &Status) -> bool {
+    match cause(status) {
+        Some(Cause::Upstream { sent, .. }) => sent.is_some(),
+        Some(Cause::Gateway(gateway)) => gateway.sent.is_some(),
+        Some(
+            Cause::Entry(_)
+            | Cause::Unconfirmed(_)
+            | Cause::RejectedInReply
+            | Cause::FailedInReply(_)
+            | Cause::NoBatchMethod
+            | Cause::NoOwnMethod(_),
+        ) => true,
+        _ => false,
+    }
+}
+
 /// Returns whether `status` says only that the upstream cannot serve now, or that the call was
 /// lost.
 pub fn is_transient(status: &Status) -> bool {

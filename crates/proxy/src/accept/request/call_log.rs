@@ -13,7 +13,7 @@ use http::HeaderMap;
 use tonic::{Code, Status};
 use tracing::Span;
 
-use crate::call::{Cause, cause};
+use crate::call::has_upstream_text;
 
 /// The event for which a call is waiting.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -117,21 +117,4 @@ pub(super) fn without_upstream_text(error: &BatchError<Status>) -> BatchError<St
     tracing::debug!(?code, text = status.message(), "the upstream failed a call");
     let text = "the upstream's text is shown only by --log-level debug";
     BatchError::Upstream(Status::new(code, text))
-}
-
-/// Returns whether a remote upstream wrote the text of `status`, and not ferry or its store.
-fn has_upstream_text(status: &Status) -> bool {
-    match cause(status) {
-        Some(Cause::Upstream { sent, .. }) => sent.is_some(),
-        Some(Cause::Gateway(gateway)) => gateway.sent.is_some(),
-        Some(
-            Cause::Entry(_)
-            | Cause::Unconfirmed(_)
-            | Cause::RejectedInReply
-            | Cause::FailedInReply(_)
-            | Cause::NoBatchMethod
-            | Cause::NoOwnMethod(_),
-        ) => true,
-        _ => false,
-    }
 }
