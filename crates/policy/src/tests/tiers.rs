@@ -220,6 +220,17 @@ fn a_gateway_keeps_the_promises_and_passes_on_what_a_sidecar_needs() {
     assert_eq!(shape.missing, Some(ferry_wire::Missing::Empty));
     assert_eq!(shape.removed, [[3]]);
     assert!(shape.statuses.is_empty());
-    assert!(!two.gateway.metadata.keeps_unbatched("x-request-id", true));
-    assert!(two.sidecar.metadata.keeps_unbatched("x-request-id", true));
+}
+
+#[test]
+fn a_gateway_has_only_the_call_ids_that_the_owner_listed() {
+    let listing = shipped("etcd");
+    let silent = listing.replace("x-request-id", "x-order-id");
+    for (yaml, is_unbatched) in [(listing, false), (silent, true)] {
+        let two = split(&yaml);
+        for tier in [two.gateway, two.sidecar] {
+            let metadata = &tier.metadata;
+            assert_eq!(metadata.keeps_unbatched("x-request-id", true), is_unbatched);
+        }
+    }
 }

@@ -19,7 +19,6 @@ use crate::{
 };
 
 const AUTHORITY: &str = ":authority";
-const BATCH_ID: &str = "x-request-id";
 
 /// The gateway's policy and the sidecars' policy, which together replace one policy.
 #[derive(Debug)]
@@ -205,14 +204,6 @@ impl Tiers {
         let is_named = |list| metadata.texts(list).any(|key| key == AUTHORITY);
         if !is_named("identity") && !is_named("ignore") {
             metadata.push("ignore", Node::of_text(AUTHORITY));
-        }
-        // A sidecar gives each batch an id of its own.
-        let lists = ["identity", "ignore", "call_ids"];
-        if lists
-            .iter()
-            .all(|list| metadata.texts(list).all(|key| key != BATCH_ID))
-        {
-            metadata.push("call_ids", Node::of_text(BATCH_ID));
         }
         self.written(&root)
     }
