@@ -42,11 +42,20 @@ fn descriptor_set(proto: &str) -> Arc<[u8]> {
     set.encode_to_vec().into()
 }
 
+/// Returns `POLICY` with the extra settings in `keys`, which may replace its `apart_by`.
+fn policy_with(keys: &str) -> String {
+    if keys.contains("apart_by") {
+        POLICY.replace("apart_by: [], KEYS", keys)
+    } else {
+        POLICY.replace("KEYS", keys)
+    }
+}
+
 /// Loads `POLICY` with the extra settings in `keys` against `proto`, as `ferry check` does.
 fn load(proto: &str, keys: &str) -> Result<Policy, String> {
     Source::new("policy.yaml".into(), AddressOverrides::default())
         .with_reflected(Some(descriptor_set(proto)))
-        .load(&POLICY.replace("KEYS", keys))
+        .load(&policy_with(keys))
         .map_err(|faults| faults.to_string())
 }
 
@@ -61,7 +70,7 @@ async fn running(releases: &[&str], keys: &str) -> Option<Arc<Policy>> {
 /// Each read is a release's .proto text and the id of the connection that returned it.
 async fn after_reads(reads: &[(&str, u64)], keys: &str) -> Option<Arc<Policy>> {
     let file = tempfile::NamedTempFile::new().unwrap();
-    fs::write(&file, POLICY.replace("KEYS", keys)).unwrap();
+    fs::write(&file, policy_with(keys)).unwrap();
     let live = proxy(file.path());
     let now = tokio::time::Instant::now().into_std();
     let open = Vec::from_iter(reads.iter().map(|(_, connection)| Vantage {
@@ -353,6 +362,7 @@ async fn a_field_that_one_form_keeps_or_a_key_needs_is_not_retired() {
         (PROTO.replacen(ZONE, "", 1), ""),
         (PROTO.replace("{ string zone = 2;", "{"), ""),
         (PROTO.replace(ZONE, ""), "entry_key: [id, zone]"),
+        (PROTO.replace(ZONE, ""), "apart_by: [zone]"),
     ] {
         assert!(load(&next, keys).is_err(), "{next}");
         assert!(running(&[PROTO, &next], keys).await.is_none(), "{next}");

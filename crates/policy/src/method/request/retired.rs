@@ -191,7 +191,11 @@ fn retired_in(
     // Never restore a key or a required field. If the server ignores one field of a key, entries
     // that differ only in that field have become duplicates.
     let is_needed = |field: &FieldDescriptor| {
-        let mut paths = file.entry_key.iter().chain(&file.require);
+        let keys = file
+            .entry_key
+            .iter()
+            .chain(file.form.apart_by.iter().flatten());
+        let mut paths = keys.chain(&file.require);
         field.is_required()
             || paths.any(|path| path.value.split('.').any(|step| step == field.name()))
     };
