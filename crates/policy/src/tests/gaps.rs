@@ -813,3 +813,13 @@ fn one_error_has_all_lines_for_fields_with_neutral_names() {
         assert!(error.contains(line), "{line}: {error}");
     }
 }
+
+#[test]
+fn only_an_enforced_write_warns_that_its_callers_share_errors() {
+    for (mode, is_warned) in [("enforce", true), ("observe", false)] {
+        let rule = format!("{}, mode: {mode}", write(CALL, UNWRAPPED));
+        let policy = replying("", PARTS).load(&[&rule]).unwrap();
+        let said = warnings(&policy).concat();
+        assert_eq!(said.contains("rejects a batch"), is_warned, "{said}");
+    }
+}

@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     method::gaps,
-    sections::{Line, MethodFile, Warning},
+    sections::{Line, MethodFile, Mode, Warning},
 };
 
 pub(super) fn of(table: &Table, file: &MethodFile) -> Vec<Warning> {
@@ -76,7 +76,8 @@ fn of_old_answers(table: &Table, file: &MethodFile) -> Option<Warning> {
 /// Warns if one caller's bad entry can fail the other calls of its batch. A batch method without a
 /// status for each entry can only reject the whole batch.
 fn of_shared_errors(Table { rows, .. }: &Table, file: &MethodFile) -> Option<Warning> {
-    let isolates = file.form.read.is_some()
+    let isolates = file.mode != Mode::Enforce
+        || file.form.read.is_some()
         || !gaps::merges_entries(file)
         || rows.has_entry_statuses()
         || !(file.on_error.bisect.is_empty() && file.rejections.bisect_codes.is_empty())
