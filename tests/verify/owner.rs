@@ -411,3 +411,20 @@ async fn a_list_method_with_legacy_calls_needs_that_promise_after_none() {
         "{out}"
     );
 }
+
+#[tokio::test]
+async fn a_yes_to_the_question_about_changes_makes_no_read() {
+    let desk = ledger(false, "", CLEARED).await;
+    let before = desk.read("policy.yaml");
+    let command = format!("{VERIFY} --write --read Put=yes");
+    let ran = desk.run(&command, &[]).await;
+    assert!(
+        ran.told.contains("METHOD=read or METHOD=write"),
+        "{}",
+        ran.told
+    );
+    assert_eq!(desk.read("policy.yaml"), before);
+
+    let (rule, out) = written(&desk, "--read Put=write").await;
+    assert_eq!(rule["read"], false, "{out}");
+}

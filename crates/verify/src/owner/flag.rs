@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use serde::{Serialize, Serializer};
 
 /// A flag that answers one kind of question. Questions are asked in this order.
@@ -54,12 +54,20 @@ impl Flag {
     /// so a command that is pasted as it is promises nothing.
     pub(crate) const fn blank(self) -> &'static str {
         match self {
-            Self::Read | Self::InOrder | Self::Independent | Self::Atomic | Self::Sequential => {
-                "YES_OR_NO"
-            }
+            Self::Read => "READ_OR_WRITE",
+            Self::InOrder | Self::Independent | Self::Atomic | Self::Sequential => "YES_OR_NO",
             Self::CallId => "FIELD",
             Self::Lacks | Self::Shared | Self::ApartBy => "FIELDS",
             Self::Missing | Self::Refusals => "ANSWER",
+        }
+    }
+
+    /// Returns the words that make and deny the flag's promise. `--read` takes no yes, which could
+    /// mean either: its question is whether the method changes anything.
+    pub(crate) const fn words(self) -> [&'static str; 2] {
+        match self {
+            Self::Read => ["read", "write"],
+            _ => ["yes", "no"],
         }
     }
 
@@ -111,16 +119,18 @@ impl Statement {
             .with_context(|| format!("must be METHOD={blank}"))
     }
 
-    /// Returns the answer to a yes-or-no question. The method alone means yes.
+    /// Returns whether the owner makes the flag's promise. The method alone makes it.
     pub(crate) fn is_yes(&self) -> Result<bool> {
         if !self.argument.contains('=') {
             return Ok(true);
         }
-        match &*self.answer()?.to_lowercase() {
-            "yes" => Ok(true),
-            "no" => Ok(false),
-            _ => bail!("must be METHOD, METHOD=yes or METHOD=no"),
-        }
+        let [yes, no] = self.flag.words();
+        let answer = self.answer()?.to_lowercase();
+        ensure!(
+            answer == yes || answer == no,
+            "must be METHOD, METHOD={yes} or METHOD={no}"
+        );
+        Ok(answer == yes)
     }
 
     /// Returns the flag and its argument as a shell takes them, after a space.

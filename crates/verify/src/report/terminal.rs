@@ -94,7 +94,15 @@ fn put(host: &dyn Host, ask: &Ask, check: impl Fn(&[Statement]) -> Result<()>) -
         Form::Promise | Form::Denial => {
             let is_flag_alone = matches!(ask.form, Form::Promise);
             let answer = host.confirm(&ask.text);
-            let answer = answer.map(|is_yes| if is_yes == is_flag_alone { "" } else { "=no" });
+            let [_, no] = ask.flag.words();
+            let denial = format!("={no}");
+            let answer = answer.map(|is_yes| {
+                if is_yes == is_flag_alone {
+                    ""
+                } else {
+                    &*denial
+                }
+            });
             return Vec::from_iter(answer.map(statement));
         }
         Form::Approval(answer) => {
