@@ -2,6 +2,7 @@
 //! quirk.
 
 mod claims;
+mod equal_fields;
 mod existing;
 mod lacks;
 mod legacy;

@@ -135,8 +135,11 @@ impl Keys {
     /// same values. Since samples may give several fields the same value, the names decide next.
     fn echo_of(&self, entry: &Field) -> Option<&Field> {
         let parts = self.parts.iter();
-        let echoes =
-            parts.filter(|part| part.values == entry.values && !self.has_rival(entry, part));
+        let echoes = parts.filter(|part| {
+            part.values == entry.values
+                && !self.has_rival(entry, part)
+                && self.twin(entry, part).is_none()
+        });
         echoes.min_by_key(|part| {
             (
                 entry.last_name() != part.last_name(),
@@ -150,19 +153,49 @@ impl Keys {
     /// Returns whether a written `reply.match` that pairs the fields `entry` and `part` passes only
     /// by chance.
     pub(crate) fn is_mispaired(&self, entry: &str, part: &str) -> bool {
-        let entry = self.entries.iter().find(|field| field.name == entry);
-        let part = self.parts.iter().find(|field| field.name == part);
-        entry
-            .zip(part)
+        self.pair(entry, part)
             .is_some_and(|(entry, part)| self.has_rival(entry, part))
+    }
+
+    /// Returns the name of another field of the entries that `part` may repeat just as well as
+    /// `entry`. Only the owner may choose between the two.
+    pub(super) fn twin_of(&self, entry: &str, part: &str) -> Option<&str> {
+        let (entry, part) = self.pair(entry, part)?;
+        Some(&self.twin(entry, part)?.name)
+    }
+
+    /// Returns the names of two fields of the entries that one field of the parts may repeat.
+    pub(super) fn twins(&self) -> Option<(&str, &str)> {
+        self.entries.iter().find_map(|entry| {
+            let mut echoes = self.parts.iter().filter(|part| part.values == entry.values);
+            let twin = echoes.find_map(|part| self.twin(entry, part))?;
+            Some((&*entry.name, &*twin.name))
+        })
+    }
+
+    fn pair(&self, entry: &str, part: &str) -> Option<(&Field, &Field)> {
+        let entry = self.entries.iter().find(|field| field.name == entry);
+        entry.zip(self.parts.iter().find(|field| field.name == part))
+    }
+
+    /// Returns another field of the entries that had the same values as `entry`, and whose name is
+    /// no further from that of `part`. Samples in which each user views their own profile cannot show
+    /// whether its `id` repeats `viewer_id` or `user_id`.
+    fn twin(&self, entry: &Field, part: &Field) -> Option<&Field> {
+        let closeness = |field: &Field| (field.is_named_like(part), field.likeness(part));
+        self.entries.iter().find(|other| {
+            other.name != entry.name
+                && other.values == entry.values
+                && (closeness(other) == closeness(entry)
+                    || other.is_named_like(part) && !entry.is_named_like(part))
+        })
     }
 
     /// Returns whether `part` is named after another field than `entry`, to which the samples gave
     /// the same values.
     fn has_rival(&self, entry: &Field, part: &Field) -> bool {
-        let (own, echoed) = (entry.last_name(), part.last_name());
-        // A `task_id` may well come back as `id`.
-        if own != echoed && (own.ends_with(&echoed) || echoed.ends_with(&own)) {
+        let echoed = part.last_name();
+        if entry.last_name() != echoed && entry.is_named_like(part) {
             return false;
         }
         self.entries.iter().any(|other| {
@@ -205,6 +238,12 @@ impl Field {
 
     fn last_name(&self) -> String {
         plain_name(self.step_name())
+    }
+
+    /// Returns whether one name ends with the other. A `task_id` may well come back as `id`.
+    fn is_named_like(&self, part: &Self) -> bool {
+        let (own, echoed) = (self.last_name(), part.last_name());
+        own.ends_with(&echoed) || echoed.ends_with(&own)
     }
 
     /// Returns whether the field identifies records: it is the whole entry, it is named like a key,

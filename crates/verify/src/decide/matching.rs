@@ -194,7 +194,7 @@ impl<'d> Inquiry<'_, 'd> {
             selector,
             case.keys,
         );
-        all.retain(|found| !self.is_mispaired(&found.draft));
+        all.retain(|found| !self.passes_by_chance(&found.draft));
         if let Some(settings) = all.iter().find_map(|found| self.fits(found)) {
             let is_checked_order = settings
                 .iter()
@@ -214,6 +214,12 @@ impl<'d> Inquiry<'_, 'd> {
             self.write(all);
             self.clear_unused_key();
             return self.warn_of_aliases();
+        }
+        if let Some((one, other)) = case.keys.twins() {
+            self.conclusion.notes.push(format!(
+                "the samples give {one} and {other} the same values, so neither is taken for a key; \
+                 give them different values"
+            ));
         }
         let shape = self.rule().plan.shape();
         let has_statuses = !shape.statuses.is_empty() || !shape.status_lists.is_empty();
@@ -275,8 +281,16 @@ impl<'d> Inquiry<'_, 'd> {
         names.find(|(entry, part)| self.case.keys.is_mispaired(entry, part))
     }
 
-    fn is_mispaired(&self, draft: &Draft<'_>) -> bool {
-        self.mispaired(draft).is_some()
+    /// Returns whether the `reply.match` of `draft` may pair the wrong fields, although it passes.
+    fn passes_by_chance(&self, draft: &Draft<'_>) -> bool {
+        let Matching::Key(pairs) = &draft.rule(self.case.selector()).plan.shape().matching else {
+            return false;
+        };
+        let keys = self.case.keys;
+        pairs.iter().any(|pair| {
+            let (entry, part) = (&pair.entry.name, &pair.part.name);
+            keys.is_mispaired(entry, part) || keys.twin_of(entry, part).is_some()
+        })
     }
 
     /// Doubts a written `reply.match` that passes only because the samples give two fields the same
