@@ -298,6 +298,7 @@ async fn an_enforced_rule_with_a_wrong_key_is_incomplete() {
         billing.edit("receipts}", reply);
         let out = billing.run(UNANSWERED).await.out;
         assert!(out.contains(finding), "{out}");
+        assert!(!out.contains("go on without those methods"), "{out}");
         assert_eq!(billing.rule()["mode"], "enforce");
         assert_eq!(billing.run(&format!("{CHECK} --complete")).await.code, 1);
     }

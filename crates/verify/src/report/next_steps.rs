@@ -329,7 +329,15 @@ impl<'a> Steps<'a> {
         let may_undo_writes = |found: &Findings| {
             found.asks.independence == Independence::Needed && is_enforced(found)
         };
-        let label = if findings.iter().any(may_undo_writes) {
+        let may_conflict = |found: &&Findings| found.asks.conflicts.is_some() && is_enforced(found);
+        let conflicting = Vec::from_iter(findings.iter().filter(may_conflict));
+        for found in &conflicting {
+            self.lines.push(format!(
+                "Until you have said which calls of {} can affect each other, set `mode: observe` in its rule.",
+                short_name(policy, &found.method)
+            ));
+        }
+        let label = if findings.iter().any(may_undo_writes) || !conflicting.is_empty() {
             "After you have answered, or set that mode"
         } else if has_question {
             "If your answer is no, go on without those methods"
