@@ -110,9 +110,9 @@ pub(crate) fn next_steps(outlook: &Outlook<'_>) -> Vec<String> {
     let mut gaps = steps.sample_gaps();
     gaps.needs_mode = steps.unreadable_writes();
     if outlook.has_typed_answers
-        && findings
-            .iter()
-            .any(|found| !found.skipped && found.observed.is_some())
+        && findings.iter().any(|found| {
+            !found.skipped && (found.observed.is_some() || found.diagnosis.reason().is_some())
+        })
     {
         steps.command("To verify again with your answers", again);
     }
