@@ -428,3 +428,35 @@ async fn a_yes_to_the_question_about_changes_makes_no_read() {
     let (rule, out) = written(&desk, "--read Put=write").await;
     assert_eq!(rule["read"], false, "{out}");
 }
+
+#[tokio::test]
+async fn no_isolation_is_claimed_for_an_error_of_the_whole_reply_that_is_not_bisected() {
+    let proto = "service S { rpc Put(Entry) returns (Entry); rpc PutAll(Entries) returns (Reply); rpc Get(Id) returns (Entry); }
+         message Id { string id = 1; } message Entry { string id = 1; string account = 2; }
+         message Entries { repeated Entry entries = 1; } message Reply { repeated Entry entries = 1; string error = 2; }";
+    for (bisect, is_claimed) in [("", false), (", bisect: true", true)] {
+        let rule = format!(
+            "selector: t.S/Put\ncall: t.S/PutAll\nbatched_field: entries\non_error: {{atomic: true}}\n\
+             reply: {{subresponse_field: entries, errors: [{{field: error, ok: []{bisect}}}]}}"
+        );
+        let records = Mutex::new(BTreeMap::new());
+        let desk = staged(proto, &rule, move |method, asked| {
+            let mut records = records.lock().unwrap();
+            let entries = match method {
+                "Get" => {
+                    let record = records.get(&asked["id"].to_string());
+                    return record.cloned().ok_or(Code::NotFound);
+                }
+                "Put" => vec![asked.clone()],
+                _ => asked["entries"].as_array().cloned().unwrap_or_default(),
+            };
+            records.extend(entries.into_iter().map(|it| (it["id"].to_string(), it)));
+            Ok(asked)
+        })
+        .await;
+        write_samples(&desk, &["a", "b"]);
+        let (rule, out) = written(&desk, "").await;
+        assert_eq!(rule["mode"], "enforce", "{out}");
+        assert_eq!(out.contains("fails only its caller"), is_claimed, "{out}");
+    }
+}
