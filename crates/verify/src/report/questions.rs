@@ -336,6 +336,7 @@ impl Subject<'_> {
             &*question,
             &fields,
             "Naming fields promises that only calls with a value in common in them can. A field that is empty keeps nothing apart.",
+            "Of a key with several fields, name only the one with the most values.",
             "Give no answer if calls can also meet through something that the requests do not show, such as a shared budget or another spelling of a key.",
         ];
         all.push(self.ask(Flag::ApartBy, Form::Fields, &lines));
