@@ -234,6 +234,7 @@ impl Plans {
 
 fn plans(controls: &Controls, may_see_data: bool) -> Plans {
     let policy = controls.live.policy();
+    let resolved = policy.resolve();
     let separating_keys = (controls.separating)();
     let bypassed = (controls.bypass)(&policy);
     let incidents = (controls.incidents)();
@@ -271,7 +272,7 @@ fn plans(controls: &Controls, may_see_data: bool) -> Plans {
         MethodPlan {
             method: method.path[1..].to_owned(),
             mode: method.mode.name(),
-            plan: policy::plan(&policy, method),
+            plan: policy::plan(&resolved, method),
             merging: stop.is_none()
                 && may_merge
                 && method.mode == Mode::Enforce
@@ -283,7 +284,7 @@ fn plans(controls: &Controls, may_see_data: bool) -> Plans {
             counts,
         }
     });
-    let routes = policy::other_routes(&policy).into_iter();
+    let routes = policy::other_routes(&resolved).into_iter();
     let refused = controls.live.refusal();
     Plans {
         causes: incidents
@@ -293,7 +294,7 @@ fn plans(controls: &Controls, may_see_data: bool) -> Plans {
         bypassed: bypassed.is_some(),
         states: match &bypassed {
             Some(bypassed) => bypassed.lines(),
-            None => policy::states(&policy, !refused.is_empty()),
+            None => policy::states(&resolved, !refused.is_empty()),
         },
         refused,
         methods: methods.collect(),

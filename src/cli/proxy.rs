@@ -183,7 +183,7 @@ async fn print_method_states(stack: &Stack) {
         let (policy, refusal) = (live.policy(), live.refusal());
         let is_settled = policy.reflection.pending.is_empty();
         let is_due = is_settled || !refusal.is_empty() || began.elapsed() > REFLECTION_TIME;
-        let mut lines = policy::states(&policy, !refusal.is_empty());
+        let mut lines = policy::states(&policy.resolve(), !refusal.is_empty());
         lines.extend(refusal.iter().map(|error| format!("refused: {error}")));
         if is_due && lines != said {
             lines.iter().for_each(say);

@@ -6,7 +6,7 @@
 //! the windows of an old policy drain.
 
 use std::{
-    collections::HashMap,
+    collections::{HashMap, HashSet},
     num::NonZeroU32,
     sync::{Arc, Mutex, MutexGuard, Weak, atomic::AtomicUsize},
 };
@@ -635,9 +635,9 @@ fn counters_of<C>(
 /// Returns the barrier rule of each of the `methods`. It is `None` if the method neither waits for
 /// a barrier nor is named in one.
 fn barrier_rules(methods: &[&MethodState]) -> Vec<Option<BarrierRule>> {
+    let all_awaited = HashSet::<_>::from_iter(methods.iter().flat_map(|method| &method.barrier));
     let rule = |method: &&MethodState| {
-        let mut others = methods.iter();
-        let awaited = others.any(|other| other.barrier.contains(&method.path));
+        let awaited = all_awaited.contains(&method.path);
         let awaits = method.barrier.iter().map(String::as_str);
         let mut rule = BarrierRule::new(&method.path, awaited, awaits);
         if method.plan.shape().read {

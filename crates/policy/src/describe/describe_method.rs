@@ -10,6 +10,7 @@ use tonic::Code;
 
 use super::{describe_fields, describe_reply};
 use crate::{
+    Resolved,
     sections::{Destination, ENTRY_STATUSES, GapKind, Method, Mode, OnError, Policy, name},
     yaml::{show_duration, show_size},
 };
@@ -19,12 +20,13 @@ use crate::{
 pub(super) const STILL_LIMITED: &str = "its calls still wait for the limit and can be shed, since it is listed under \
     limited: remove that entry, or add while_enforced: true to it";
 
-/// Describes what `policy` does with one of its methods, as pairs of a topic and a description.
+/// Describes what a policy does with one of its methods, as pairs of a topic and a description.
 #[must_use]
-pub fn plan(policy: &Policy, method: &Method) -> Vec<(&'static str, String)> {
+pub fn plan(resolved: &Resolved<'_>, method: &Method) -> Vec<(&'static str, String)> {
     let mut lines = Vec::new();
     let text = &mut lines;
-    let state = policy.resolve().state_of(method);
+    let policy = resolved.policy;
+    let state = resolved.state_of(method);
     let mode = match (method.mode, &policy.upstream.destination) {
         (Mode::Enforce, _) => "enforce: single calls leave as batches",
         (Mode::Observe, _) => {
@@ -36,7 +38,7 @@ pub fn plan(policy: &Policy, method: &Method) -> Vec<(&'static str, String)> {
         (Mode::Off, Destination::Embedded { .. }) => "off: every call is a proposal of its own",
     };
     let mut parts = vec![mode.to_owned()];
-    parts.extend(mode_warnings(policy, method));
+    parts.extend(mode_warnings(resolved, method));
     text.push(("mode", parts.join("; ")));
     text.push(("route", super::describe_route::route(policy, &state.route)));
     let gaps = policy.gaps(&method.path).iter();
@@ -185,9 +187,9 @@ pub fn plan_heading(topic: &str) -> &str {
 
 /// Returns warnings about surprising effects of leaving `method` unenforced: its legacy calls are
 /// not lifted, or its calls still wait for the limit.
-pub fn mode_warnings(policy: &Policy, method: &Method) -> Vec<String> {
-    let mut warnings = Vec::from_iter(unlifted(policy, method));
-    if method.mode != Mode::Enforce && policy.resolve().routes.get(&method.path).admit.is_some() {
+pub fn mode_warnings(resolved: &Resolved<'_>, method: &Method) -> Vec<String> {
+    let mut warnings = Vec::from_iter(unlifted(resolved.policy, method));
+    if method.mode != Mode::Enforce && resolved.routes.get(&method.path).admit.is_some() {
         warnings.push(STILL_LIMITED.to_owned());
     }
     warnings

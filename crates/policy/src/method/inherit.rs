@@ -5,6 +5,8 @@
 //! batch method's own callers could set an option such as `allow_partial`, which breaks that
 //! promise. So their rule inherits only if it leaves every such call unbatched.
 
+use std::collections::HashMap;
+
 use ferry_wire::FieldState;
 use prost_reflect::Kind;
 
@@ -13,14 +15,25 @@ use crate::{sections::MethodFile, yaml::Found};
 
 /// Applies the inheritance to each rule in `files` that has no `on_error` of its own.
 pub(super) fn complete(files: &mut [MethodFile], descriptors: &Descriptors) {
+    // The indices of the rules that name a method under `call`, by that method's selector.
+    let mut callers_of = HashMap::<_, Vec<usize>>::new();
+    for (place, file) in files.iter().enumerate() {
+        if let Some(call) = &file.form.call {
+            callers_of
+                .entry(call.value.clone())
+                .or_default()
+                .push(place);
+        }
+    }
     for heir in 0..files.len() {
         let own = &files[heir];
         if own.rejections.is_written || own.form.call.is_some() || own.merges_equal {
             continue;
         }
         let has_own_errors = !own.form.reply.errors.is_empty();
-        let callers = (0..files.len()).filter(|it| can_inherit(own, &files[*it], descriptors));
-        for caller in callers.collect::<Vec<_>>() {
+        let callers = callers_of.get(&own.selector.value).into_iter().flatten();
+        let callers = callers.filter(|caller| can_inherit(own, &files[**caller], descriptors));
+        for &caller in callers.collect::<Vec<_>>() {
             let [heir, caller] = files
                 .get_disjoint_mut([heir, caller])
                 .expect("only one of them has call");
@@ -34,14 +47,11 @@ pub(super) fn complete(files: &mut [MethodFile], descriptors: &Descriptors) {
     }
 }
 
-/// Returns whether the rule `batch` may inherit from `single`. That requires `single` to be atomic,
-/// and every call that `batch` merges to be a request that ferry could have built for `single`.
+/// Returns whether the rule `batch` may inherit from `single`, which names it under `call`. That
+/// requires `single` to be atomic, and every call that `batch` merges to be a request that ferry
+/// could have built for `single`.
 fn can_inherit(batch: &MethodFile, single: &MethodFile, descriptors: &Descriptors) -> bool {
-    let calls_it = single.form.call.as_ref().map(|it| &it.value) == Some(&batch.selector.value);
-    if !calls_it
-        || !single.rejections.is_atomic
-        || single.batched_field.value != batch.batched_field.value
-    {
+    if !single.rejections.is_atomic || single.batched_field.value != batch.batched_field.value {
         return false;
     }
     // Discard the errors of `single` here. They are reported when that rule is compiled.

@@ -1,6 +1,8 @@
 //! Checks the `limited` list for the loader. That list names the methods whose forwarded or
 //! unbatched calls wait for the concurrency limit.
 
+use std::collections::HashSet;
+
 use super::descriptors::Descriptors;
 use crate::{
     sections::{Limited, LimitedFile},
@@ -18,6 +20,7 @@ pub(crate) fn check(
     found: &mut Found,
 ) -> Vec<Limited> {
     let mut all: Vec<Limited> = Vec::new();
+    let mut paths = HashSet::new();
     for item in named {
         let At { value, at } = item.limited;
         let selector = &value.path[1..];
@@ -25,13 +28,16 @@ pub(crate) fn check(
             Err("is for endpoints, not for embedded groups; leave it out")
         } else if selector.starts_with(HEALTH) {
             Err("health checks never wait; leave it out")
-        } else if all.iter().any(|known| known.path == value.path) {
+        } else if paths.contains(&value.path) {
             Err("appears twice; keep one of them")
         } else {
             descriptors.may_be_unary(selector)
         };
         match what {
-            Ok(()) => all.push(value),
+            Ok(()) => {
+                paths.insert(value.path.clone());
+                all.push(value);
+            }
             Err(what) => _ = found.add::<()>(at, format!("limited: {selector}: {what}")),
         }
     }

@@ -15,7 +15,7 @@ mod reply;
 mod request;
 mod standing;
 
-use std::sync::Arc;
+use std::{collections::HashSet, sync::Arc};
 
 use ferry_base::command::Kind as Write;
 use ferry_wire::{Lift, Plan, Require, Shape};
@@ -70,6 +70,7 @@ pub(crate) fn check_all(
     inherit::complete(&mut files, descriptors);
     let mut methods: Vec<Method> = Vec::with_capacity(files.len());
     let mut keys = Vec::with_capacity(files.len());
+    let mut paths = HashSet::new();
     for file in files {
         if found.is_full() {
             break; // Enough errors. Each further one costs a search for the nearest name.
@@ -81,18 +82,15 @@ pub(crate) fn check_all(
         else {
             continue;
         };
-        match methods.iter().any(|held| held.path == method.path) {
-            true => {
-                let what = format!(
-                    "{path}.selector: {}: appears twice; keep one of them",
-                    &method.path[1..]
-                );
-                found.add::<()>(at, what);
-            }
-            false => {
-                methods.push(method);
-                keys.push(key_types);
-            }
+        if paths.insert(method.path.clone()) {
+            methods.push(method);
+            keys.push(key_types);
+        } else {
+            let what = format!(
+                "{path}.selector: {}: appears twice; keep one of them",
+                &method.path[1..]
+            );
+            found.add::<()>(at, what);
         }
     }
     barrier::check(&barriers, &mut methods, &keys, found);

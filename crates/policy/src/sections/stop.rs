@@ -150,6 +150,14 @@ pub(crate) struct Standing {
     pub(crate) reply_fields: Vec<super::ReplyField>,
 }
 
+impl Standing {
+    /// Returns whether the rule is enforced, given its current `mode`, which it has only if it has
+    /// a plan.
+    fn is_enforced_in(&self, mode: Option<Mode>) -> bool {
+        mode.map_or(self.is_enforced, |mode| mode == Mode::Enforce)
+    }
+}
+
 impl Policy {
     /// Returns why the rule of the method at `path` is stopped, if it is. A rule that is not
     /// enforced may be a draft, so it is stopped only if it does not fit the upstream.
@@ -175,7 +183,7 @@ impl Policy {
 
     fn is_enforced(&self, path: &str, standing: &Standing) -> bool {
         let method = self.methods.iter().find(|method| method.path == path);
-        method.map_or(standing.is_enforced, |method| method.mode == Mode::Enforce)
+        standing.is_enforced_in(method.map(|method| method.mode))
     }
 
     /// Returns how the running releases differ from the plan of the method at `path`.
@@ -203,8 +211,9 @@ impl Policy {
 
     /// Returns the path of each enforced rule, with the reason if it is stopped.
     pub fn enforced_rules(&self) -> impl Iterator<Item = (&str, Option<&Stop>)> {
-        self.standings.iter().filter_map(|(path, standing)| {
-            let is_enforced = self.is_enforced(path, standing);
+        let modes = self.modes();
+        self.standings.iter().filter_map(move |(path, standing)| {
+            let is_enforced = standing.is_enforced_in(modes.get(&**path).copied());
             is_enforced.then_some((&**path, standing.stop.as_ref()))
         })
     }

@@ -28,7 +28,7 @@ fn bisection_is_inherited_and_shown() {
     assert_eq!(batch.on_error.bisect, crate::ENTRY_STATUSES);
     assert_eq!(batch.on_error.retry, None);
     assert_eq!(warnings(&policy), [""; 0]);
-    let plan = format!("{:?}", crate::plan(&policy, batch));
+    let plan = format!("{:?}", crate::plan(&policy.resolve(), batch));
     assert!(plan.contains("ABORTED (inherited from s.S/Put)"), "{plan}");
 }
 

@@ -144,7 +144,9 @@ impl Proxy {
     }
 
     fn says(&self, text: &str) -> bool {
-        states(&self.live.policy(), false).concat().contains(text)
+        states(&self.live.policy().resolve(), false)
+            .concat()
+            .contains(text)
     }
 }
 

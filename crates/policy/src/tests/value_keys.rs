@@ -130,7 +130,7 @@ fn the_plan_says_that_a_matched_key_keeps_entries_apart() {
              reply: {{subresponse_field: rows, match: {matching}}}"
         );
         let policy = policy_of(proto, &[&rule]).unwrap();
-        let plan = crate::plan(&policy, &policy.methods[0]);
+        let plan = crate::plan(&policy.resolve(), &policy.methods[0]);
         let (_, line) = plan.iter().find(|(topic, _)| *topic == "key").unwrap();
         assert!(line.contains(words), "{line}");
     }

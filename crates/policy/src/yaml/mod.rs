@@ -20,6 +20,7 @@ mod watch;
 pub use fault::{Fault, Faults, Position};
 pub(crate) use fault::{Found, nearest};
 pub(crate) use key::{Key, Keys, Takes, key, literal, names};
+pub(crate) use redact::Redactions;
 pub(crate) use section::Section;
 #[cfg(test)]
 pub(crate) use section::was_asked;

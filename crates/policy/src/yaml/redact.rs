@@ -4,7 +4,7 @@
 //! Some errors come from libraries, and errors quote values in many ways. The redaction therefore
 //! works on the finished text of each message.
 
-use std::cmp::Reverse;
+use std::{cmp::Reverse, fmt};
 
 use super::Position;
 
@@ -16,10 +16,16 @@ const MIN_DISTINCT_BYTES: usize = 6;
 const MIN_DISTINCT_WORD_BYTES: usize = 12;
 
 /// The strings that errors must not show, each with its replacement.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(crate) struct Redactions(Vec<Redaction>);
 
-#[derive(Debug)]
+/// Omits the strings, which may be secrets.
+impl fmt::Debug for Redactions {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Redactions").finish_non_exhaustive()
+    }
+}
+
 struct Redaction {
     at: Position,
     hidden: String,

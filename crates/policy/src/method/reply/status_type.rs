@@ -4,6 +4,8 @@
 //! The policy says which values mean success. If it does not, the rule is incomplete, and names
 //! give a provisional reading, as `suspects` describes.
 
+use std::collections::HashSet;
+
 use ferry_wire::{Fails, Path, StatusRule, ValueType, frame::STATUS_NAMES};
 use prost_reflect::{EnumDescriptor, FieldDescriptor, Kind};
 
@@ -320,10 +322,11 @@ impl Candidate<'_> {
             }
             Kind::Enum(own) => {
                 let first = own.values().next().map(|value| value.number());
+                let success = success_of(own);
                 let ok = own.values().filter(|value| {
                     let name = short_name(own, value.name());
                     let is_unset = loader::is_unset(&name);
-                    match success_of(own) {
+                    match success {
                         Some(_) => {
                             loader::is_success(&name)
                                 || loader::is_done(&name)
@@ -459,13 +462,12 @@ fn success_of(codes: &EnumDescriptor) -> Option<i32> {
 /// Returns the enum's values that are not named like failures. The result always includes 0, the
 /// value of an unset field.
 fn possible_successes(codes: &EnumDescriptor) -> Vec<i64> {
-    let standard = by_name(codes);
+    let standard = HashSet::<i64>::from_iter(by_name(codes).into_iter().map(|(own, _)| own));
     let mut possible = vec![0];
     for value in codes.values() {
         let name = short_name(codes, value.name());
         let number = i64::from(value.number());
-        let is_failure =
-            loader::is_clear_failure(&name) || standard.iter().any(|(own, _)| *own == number);
+        let is_failure = loader::is_clear_failure(&name) || standard.contains(&number);
         if !is_failure {
             possible.push(number);
         }

@@ -1,7 +1,7 @@
 //! Resolves `barrier`, which makes a call wait for earlier calls of other methods that have the
 //! same entry key. `check_all` uses this before and after it checks the individual methods.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 use prost_reflect::{FieldDescriptor, Kind};
 
@@ -46,6 +46,10 @@ pub(crate) fn check(
     keys: &[Vec<Kind>],
     found: &mut Found,
 ) {
+    let selectors = HashSet::<_>::from_iter(barriers.iter().map(|barrier| &barrier.of));
+    let places = methods.iter().enumerate();
+    let places = places.map(|(place, method)| (method.path[1..].to_owned(), place));
+    let places = HashMap::<_, _>::from_iter(places);
     for Barrier { path, of, names } in barriers {
         let mut awaits = Vec::with_capacity(names.len());
         for (i, At { value: name, at }) in names.iter().enumerate() {
@@ -55,16 +59,13 @@ pub(crate) fn check(
             let mut fault = |what: String| {
                 found.add::<()>(*at, format!("{path}[{i}]: {name}: {what}"));
             };
-            if !barriers.iter().any(|other| other.of == *name) {
+            if !selectors.contains(name) {
                 let known = barriers.iter().map(|other| &*other.of);
                 let meant = nearest(name, known);
                 fault(format!("must be a method of this policy{meant}"));
                 continue;
             }
-            let keys = |name: &str| {
-                let place = methods.iter().position(|one| one.path[1..] == *name);
-                place.map(|place| &keys[place])
-            };
+            let keys = |name: &str| places.get(name).map(|place| &keys[*place]);
             // A method is missing from `methods` if it has no plan, for example because of an error
             // that has already been reported.
             let (Some(own), Some(other)) = (keys(of), keys(name)) else {
@@ -78,9 +79,8 @@ pub(crate) fn check(
             }
             awaits.push(format!("/{name}"));
         }
-        let mut own = methods.iter_mut();
-        if let Some(own) = own.find(|method| method.path[1..] == **of) {
-            own.barrier = awaits;
+        if let Some(own) = places.get(of) {
+            methods[*own].barrier = awaits;
         }
     }
 }

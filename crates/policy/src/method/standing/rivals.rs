@@ -35,9 +35,9 @@ impl Declared {
     /// can send in this code.
     fn agrees(&self, own: &[i64], other: &[i64]) -> bool {
         let can_send = |value: &i64| match &self.0 {
-            Some(Kind::Enum(codes)) => codes
-                .values()
-                .any(|code| i64::from(code.number()) == *value),
+            Some(Kind::Enum(codes)) => {
+                i32::try_from(*value).is_ok_and(|number| codes.get_value(number).is_some())
+            }
             _ => true,
         };
         let [own, other] =
