@@ -12,6 +12,7 @@ mod host;
 pub(crate) mod hot_key;
 mod last_batch;
 mod not_merging;
+mod off_thread;
 mod page;
 mod plan;
 mod scrape;
@@ -26,8 +27,8 @@ use prometheus::Registry;
 use serde::Serialize;
 use tokio::{net::TcpListener, sync::watch};
 
-use self::controls::CurrentToken;
 pub(crate) use self::{about::About, bypass::Bypassed, controls::Controls, plan::MethodCounts};
+use self::{controls::CurrentToken, off_thread::off_thread};
 
 /// The process's state and callbacks that the admin pages use.
 pub(crate) struct AdminView {
@@ -64,10 +65,10 @@ impl Admin {
         let (refusals, token) = (Arc::clone(&view.refusals), Arc::clone(&view.token));
         let saving = store.map(|pages| controls::guarded(pages, token.clone()));
         let pages = Router::new()
-            .route("/metrics", get(scrape::metrics))
+            .route("/metrics", off_thread(get(scrape::metrics)))
             .route("/live", get(|| async { "live\n" }))
             .route("/ready", get(ready))
-            .route("/debug/recent", get(recent))
+            .route("/debug/recent", off_thread(get(recent)))
             .merge(page::routes())
             .with_state(Arc::new(view))
             .merge(controls.map_or_else(Router::new, |own| controls::pages(own, token.clone())))

@@ -28,6 +28,7 @@ use tokio::{sync::Notify, task::JoinHandle};
 use super::{
     About,
     bypass::{self, Bypassed},
+    off_thread::off_thread,
     plan::{self, MethodCounts},
 };
 
@@ -89,15 +90,15 @@ impl Token {
 /// Returns the router for this module's pages. The pages that change something are [`guarded`].
 pub(super) fn pages(controls: Shared, token: CurrentToken) -> Router {
     let changing = Router::new()
-        .route("/reload", post(reload))
+        .route("/reload", off_thread(post(reload)))
         .route("/drain", post(drain))
         .route("/log-level", post(log_level))
-        .route("/mode", post(mode))
-        .route("/bypass", post(bypass::switch))
+        .route("/mode", off_thread(post(mode)))
+        .route("/bypass", off_thread(post(bypass::switch)))
         .with_state(Arc::clone(&controls));
     Router::new()
-        .route("/policy", get(in_force))
-        .route("/plan", get(plan::plan))
+        .route("/policy", off_thread(get(in_force)))
+        .route("/plan", off_thread(get(plan::plan)))
         .with_state(controls)
         .merge(guarded(changing, token))
 }
@@ -119,17 +120,13 @@ async fn in_force(State(controls): State<Shared>) -> Json<serde_json::Value> {
 }
 
 async fn reload(State(controls): State<Shared>) -> Response {
-    let live = Arc::clone(&controls.live);
-    // Spawn a task, so that the reload does not stop halfway if the client disconnects.
-    let reload = tokio::spawn(async move { live.reload(ReloadCause::Request).await });
-    let faults = match reload.await {
-        Ok(reload) if reload.accepted => return "reloaded\n".into_response(),
-        Ok(reload) => reload.faults,
-        Err(error) => vec![format!("the reload failed: {error}")],
-    };
+    let reload = controls.live.reload(ReloadCause::Request).await;
+    if reload.accepted {
+        return "reloaded\n".into_response();
+    }
     let told = format!(
         "not reloaded, and the old policy stays in force:\n{}\n",
-        faults.join("\n")
+        reload.faults.join("\n")
     );
     (StatusCode::UNPROCESSABLE_ENTITY, told).into_response()
 }
@@ -156,11 +153,7 @@ async fn mode(State(controls): State<Shared>, told: String) -> Response {
         Ok(selector) => selector,
         Err(why) => return (StatusCode::UNPROCESSABLE_ENTITY, format!("{why}\n")).into_response(),
     };
-    let (live, method) = (Arc::clone(&controls.live), selector.clone());
-    // Spawn a task, so that the switch does not stop halfway if the client disconnects.
-    let switch = tokio::spawn(async move { live.switch(&method, mode).await });
-    let switched = switch.await;
-    match switched.unwrap_or_else(|error| Err(format!("the switch failed: {error}"))) {
+    match controls.live.switch(&selector, mode).await {
         Ok(()) => {
             let in_force = controls.live.policy();
             let rule = in_force
@@ -170,7 +163,7 @@ async fn mode(State(controls): State<Shared>, told: String) -> Response {
             let mut answer = format!("{selector}: mode {name}, until the policy's file changes\n");
             for warning in rule
                 .iter()
-                .flat_map(|rule| policy::mode_warnings(&in_force, rule))
+                .flat_map(|rule| policy::mode_warnings(&in_force.resolve(), rule))
             {
                 answer += &format!("warning: {warning}\n");
             }
