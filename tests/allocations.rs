@@ -1,7 +1,11 @@
-//! Tests that a batched call makes few allocations. Only the test's own thread is counted, so the
-//! proxy runs on it, and the client and the upstream run on another.
+//! Tests that a batched call makes few allocations, and in `growth` that memory and work follow the
+//! input's size. Only the test's own thread is counted, so the proxy runs on it, and the client and
+//! the upstream run on another.
 
 #![allow(clippy::unwrap_used)]
+
+#[path = "allocations/growth.rs"]
+mod growth;
 
 use std::path::Path;
 

@@ -559,7 +559,9 @@ impl<T> Window<T> {
             // Always take the first entry. Otherwise an entry that has the same key twice would
             // never be sent.
             let is_first = sealed.entries.is_empty() && aside.is_empty();
-            if !(self.unique_keys.admits(keys(&held.entry)) || is_first) {
+            // Nothing can join an entry that exceeds a batch, so its many keys need not be noted.
+            let is_bulk = is_first && held.weight.entries > self.next_entries();
+            if !(is_bulk || self.unique_keys.admits(keys(&held.entry)) || is_first) {
                 aside.push(held);
                 continue;
             }

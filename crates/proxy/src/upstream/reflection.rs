@@ -107,7 +107,7 @@ impl RemoteClient {
             origin: None,
         };
         let question = Question::FileContainingSymbol(symbol.to_owned());
-        let files = replica.files(V1, headers, vec![question]).await;
+        let files = replica.files(V1, headers, question).await;
         // Check the package, since some servers answer every request with all of their files.
         let heads = files.iter().flatten();
         let mut heads = heads.filter_map(|file| FileHead::decode(&file[..]).ok());
@@ -160,23 +160,29 @@ impl Replica<'_> {
             .map(Question::FileContainingSymbol)
             .collect();
         let (mut files, mut asked) = (BTreeMap::new(), BTreeSet::new());
+        let mut size = 0;
         for _ in 0..MAX_ROUNDS {
             if questions.is_empty() {
                 break;
             }
-            let mut imports = Vec::new();
-            for bytes in self.files(path, headers, questions).await? {
-                let file = FileHead::decode(&bytes[..]);
-                let file = file.map_err(|error| ReflectionError(error.to_string()))?;
-                // grpc-go sends such a placeholder for an import that it cannot find.
-                if file.syntax.starts_with("<unknown") {
-                    continue;
+            let mut imports = BTreeSet::new();
+            // Make one call for each request, since tonic's server ends the call at the first
+            // unknown name. Each answer may repeat all imports, so store it before asking again.
+            for question in questions {
+                for bytes in self.files(path, headers, question).await? {
+                    let file = FileHead::decode(&bytes[..]);
+                    let file = file.map_err(|error| ReflectionError(error.to_string()))?;
+                    // grpc-go sends such a placeholder for an import that it cannot find.
+                    if file.syntax.starts_with("<unknown") {
+                        continue;
+                    }
+                    size += bytes.len();
+                    size -= files.insert(file.name, bytes).map_or(0, |copy| copy.len());
+                    imports.extend(file.dependency);
                 }
-                files.insert(file.name, bytes);
-                imports.extend(file.dependency);
-            }
-            if files.values().map(Vec::len).sum::<usize>() > MAX_BYTES {
-                return Err(ReflectionError(format!("more than {MAX_BYTES} bytes")));
+                if size > MAX_BYTES {
+                    return Err(ReflectionError(format!("more than {MAX_BYTES} bytes")));
+                }
             }
             imports.retain(|name| !files.contains_key(name) && asked.insert(name.clone()));
             questions = imports.into_iter().map(Question::FileByFilename).collect();
@@ -191,29 +197,23 @@ impl Replica<'_> {
         Ok((set.into(), services))
     }
 
-    /// Returns the encoded files that the server sends for `questions`. Skips any service or import
-    /// that the server does not have.
+    /// Returns the encoded files that the server sends for `question`, which are none if it does
+    /// not have that service or import.
     async fn files(
         &self,
         path: &str,
         headers: &HeaderMap,
-        questions: Vec<Question>,
+        question: Question,
     ) -> Result<Vec<Vec<u8>>, tonic::Status> {
-        let mut files = Vec::new();
-        // Make one call for each request, since tonic's server ends the call at the first unknown
-        // name.
-        for question in questions {
-            let answers = match self.ask(path, headers, question).await {
-                Err(status) if status.code() == Code::NotFound => continue,
-                answers => answers?,
-            };
-            for answer in answers {
-                if let Answer::FileDescriptorResponse(found) = answer {
-                    files.extend(found.file_descriptor_proto);
-                }
-            }
-        }
-        Ok(files)
+        let answers = match self.ask(path, headers, question).await {
+            Err(status) if status.code() == Code::NotFound => Vec::new(),
+            answers => answers?,
+        };
+        let files = answers.into_iter().flat_map(|answer| match answer {
+            Answer::FileDescriptorResponse(found) => found.file_descriptor_proto,
+            _ => Vec::new(),
+        });
+        Ok(files.collect())
     }
 
     async fn ask(

@@ -111,6 +111,14 @@ pub(crate) enum Keys {
 }
 
 impl Keys {
+    /// Returns an empty list with room for `count` keys.
+    pub(crate) fn with_capacity(count: usize) -> Self {
+        match count {
+            ..=1 => Self::None,
+            _ => Self::Many(Vec::with_capacity(count)),
+        }
+    }
+
     #[inline]
     pub(crate) fn push(&mut self, key: u64) {
         match self {

@@ -2,7 +2,7 @@
 //! generated ids are added. The merge sends these entries, and the split rebuilds them to match the
 //! reply's parts.
 
-use std::{collections::HashMap, ops::Range};
+use std::{borrow::Cow, collections::HashMap, ops::Range};
 
 use bytes::BytesMut;
 
@@ -62,23 +62,56 @@ impl Plan {
         self.entries_of(pieces, self.shape.deduplicates())
     }
 
-    pub(super) fn entries_of(&self, pieces: &[&Piece], deduplicates: bool) -> Entries {
+    /// Returns the records of the entries of `pieces`, as their callers wrote them. A single message
+    /// that holds nothing else is not copied.
+    fn entry_records<'a>(&self, pieces: &[&'a Piece]) -> Cow<'a, [u8]> {
+        if let [piece] = pieces
+            && self.has_only_entries(piece)
+        {
+            return Cow::Borrowed(&piece.message);
+        }
         let len = pieces.iter().map(|piece| piece.merged_len).sum();
         let mut all = vec![0; len];
         let unused = self.write_entries(pieces.iter().copied(), &mut all);
         all.truncate(len - unused);
-        let mut entries = Entries::default();
-        entries.encoded.reserve(len);
-        let mut seen = HashMap::new();
-        let (wire, mut elements) = (
-            self.shape.entry_numbers.unwrap_or(WireType::Len),
-            Vec::new(),
-        );
-        for record in records(&all).flatten() {
+        Cow::Owned(all)
+    }
+
+    /// Calls `each` with every entry in `all`, which is a result of `entry_records`. It builds no
+    /// list of them, since that can take several times the memory of a message with short entries.
+    fn for_each_entry<'a>(&self, all: &'a [u8], mut each: impl FnMut(&'a [u8])) {
+        let wire = self.shape.entry_numbers.unwrap_or(WireType::Len);
+        let mut elements = Vec::new();
+        for record in records(all).flatten() {
             // The scan has already validated the record.
-            _ = elements_of(&record, &all, wire, &mut elements);
+            _ = elements_of(&record, all, wire, &mut elements);
+            elements.drain(..).for_each(&mut each);
         }
-        for entry in elements {
+    }
+
+    /// Returns whether `piece` has the same entry twice.
+    pub(super) fn repeats_entry(&self, piece: &Piece) -> bool {
+        let all = self.entry_records(&[piece]);
+        let mut entries = Vec::with_capacity(piece.entries as usize);
+        self.for_each_entry(&all, |entry| entries.push(entry));
+        entries.sort_unstable();
+        entries.windows(2).any(|pair| pair[0] == pair[1])
+    }
+
+    pub(super) fn entries_of(&self, pieces: &[&Piece], deduplicates: bool) -> Entries {
+        // `with_parts` has shown that such a call does not repeat its own entries.
+        let is_distinct = pieces.len() == 1 && self.has_parts && self.shape.deduplicates();
+        let deduplicates = deduplicates && !is_distinct;
+        let all = self.entry_records(pieces);
+        let count = pieces.iter().map(|piece| piece.entries as usize).sum();
+        let mut entries = Entries {
+            encoded: BytesMut::with_capacity(pieces.iter().map(|piece| piece.merged_len).sum()),
+            spans: Vec::with_capacity(count),
+            places: Vec::with_capacity(count),
+        };
+        let mut seen = HashMap::new();
+        let wire = self.shape.entry_numbers.unwrap_or(WireType::Len);
+        self.for_each_entry(&all, |entry| {
             let next = entries.len();
             let place = match deduplicates {
                 true => *seen.entry(entry).or_insert(next),
@@ -96,7 +129,7 @@ impl Plan {
                 out.extend_from_slice(&id);
                 entries.spans.push(start..out.len());
             }
-        }
+        });
         entries
     }
 
@@ -127,13 +160,12 @@ impl Plan {
         if self.shape.generated_id.is_some() || self.shape.is_sequential {
             return None;
         }
-        let entries = self.entries(&[piece]);
-        let mut keys = Keys::default();
-        for entry in entries.iter() {
+        let mut keys = Keys::with_capacity(piece.entries as usize);
+        self.for_each_entry(&self.entry_records(&[piece]), |entry| {
             // The scan has already validated the entry.
             let key = composite(pairs.iter().map(|pair| &pair.entry), entry).unwrap_or_default();
             keys.push(key_hash([&key[..]]));
-        }
+        });
         Some(keys)
     }
 }

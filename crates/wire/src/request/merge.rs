@@ -129,9 +129,7 @@ impl Plan {
             );
             match piece.form {
                 Form::Whole => self.merge_whole(&piece.message, &mut rest),
-                Form::Batch if piece.shared().is_empty() && !self.shape.has_call_id() => {
-                    rest.put_slice(&piece.message)
-                }
+                Form::Batch if self.has_only_entries(piece) => rest.put_slice(&piece.message),
                 Form::Batch => self.merge_scattered(&piece.message, &mut rest),
                 Form::Single | Form::Fields if self.shape.lifts_element => {
                     self.merge_element(&piece.message, &mut rest);
@@ -142,6 +140,12 @@ impl Plan {
             }
         }
         rest.len()
+    }
+
+    /// Returns whether the message of `piece` consists of the records of its entries.
+    #[inline]
+    pub(super) fn has_only_entries(&self, piece: &Piece) -> bool {
+        piece.form == Form::Batch && piece.shared().is_empty() && !self.shape.has_call_id()
     }
 
     /// Converts an unbatched message from the single form to the batch form. The result has the

@@ -128,6 +128,14 @@ impl Piece {
         self.merged_len
     }
 
+    /// Returns the bytes that the piece keeps in memory: its message, and the hashes of its keys.
+    /// The hashes of short entries take about as much as the entries do.
+    #[inline]
+    #[must_use]
+    pub fn held_bytes(&self) -> usize {
+        self.message.len() + size_of_val(self.key_hashes()) + size_of_val(self.apart_keys(false))
+    }
+
     /// Returns the fields outside the entries, which are written once for all pieces.
     pub(crate) fn shared(&self) -> &[u8] {
         &self.partition[self.shared_at as usize..]

@@ -96,7 +96,7 @@ impl Plan {
             return Scan::Merge(piece);
         }
         // Only the upstream knows how it answers a call that has the same entry twice.
-        if self.shape.deduplicates() && self.entries(&[&piece]).len() < piece.entries as usize {
+        if self.shape.deduplicates() && self.repeats_entry(&piece) {
             return Scan::Alone(Reason::DuplicateKey, piece.form);
         }
         if let Some(mut keys) = self.match_keys(&piece) {
