@@ -32,9 +32,8 @@ const MAX_BLOCK: usize = 1 << 20;
 /// after every `RENEW_AFTER` bytes.
 const CONNECTION_WINDOW: u32 = (1 << 31) - 1;
 const RENEW_AFTER: u32 = 1 << 29;
-/// A stream's receive window. It is never replenished, so a longer reply stalls. The reply to
-/// CreateSession is an empty message.
-const STREAM_WINDOW: u32 = 1 << 20;
+/// A stream's receive window. It is replenished whenever half of it has been used.
+const STREAM_WINDOW: u32 = 16 << 20;
 /// The largest stream id. Also serves as the mask that clears the reserved bit of a 31-bit field.
 const LAST_STREAM: u32 = (1 << 31) - 1;
 
@@ -79,6 +78,8 @@ struct Stream {
     caller: usize,
     /// The bytes of the response's body received so far.
     received: usize,
+    /// The DATA bytes received since the stream's receive window was last replenished.
+    unrenewed: u32,
 }
 
 #[derive(Debug)]
@@ -151,6 +152,7 @@ impl Http2 {
             Stream {
                 caller,
                 received: 0,
+                unrenewed: 0,
             },
         );
         let block = self.head.block();
@@ -291,8 +293,13 @@ impl Http2 {
             put_word(&mut self.outbound, WINDOW_UPDATE, 0, renewed);
         }
         let message = unpadded(flags, payload)?;
-        if let Some(stream) = self.streams.get_mut(&stream) {
-            stream.received += message.len();
+        if let Some(open) = self.streams.get_mut(&stream) {
+            open.received += message.len();
+            open.unrenewed += payload.len() as u32;
+            if open.unrenewed >= STREAM_WINDOW / 2 {
+                let renewed = mem::take(&mut open.unrenewed);
+                put_word(&mut self.outbound, WINDOW_UPDATE, stream, renewed);
+            }
         }
         if flags & END_STREAM != 0 {
             self.end(

@@ -188,3 +188,22 @@ fn what_breaks_the_rules_breaks_the_connection_with_a_reason() {
         assert!(reason.contains(told), "{reason}");
     }
 }
+
+#[test]
+fn a_reply_may_exceed_the_streams_window() {
+    let mut http2 = connected();
+    let stream = open(&mut http2, 10);
+    http2.outbound.clear();
+    let part = frame(DATA, 0, stream, &[0; MAX_FRAME]);
+    let mut window = STREAM_WINDOW as usize;
+    for _ in 0..3 * STREAM_WINDOW as usize / MAX_FRAME {
+        window = window.checked_sub(MAX_FRAME).expect("the window is open");
+        assert_eq!(received(&mut http2, &part), []);
+        if !http2.outbound.is_empty() {
+            let (kind, _, id, mut more) = next_sent(&mut http2);
+            assert_eq!((kind, id), (WINDOW_UPDATE, stream));
+            window += more.get_u32() as usize;
+        }
+    }
+    assert!(window <= STREAM_WINDOW as usize);
+}
