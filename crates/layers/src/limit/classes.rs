@@ -125,7 +125,7 @@ pub(super) const fn has_cheap_entries(class: usize) -> bool {
 
 /// The tier of each partition that has moved; all others are in tier 0. A clone is a cheap
 /// snapshot, which later moves do not change.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Sorting(Arc<BTreeMap<PartitionId, usize>>);
 
 impl Sorting {

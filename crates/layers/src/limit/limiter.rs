@@ -273,6 +273,7 @@ impl Limiter {
 
     /// Copies the state that the scheduler needs into `state`.
     pub(crate) fn write_state(&self, state: &mut LimitState) {
+        state.is_resorted |= state.sorting.as_ref() != self.sorting();
         state.sorting = self.sorting().cloned();
         state.sizes_batches = self.class(self.latest).sizes_batches();
         state.classes.clear();

@@ -159,6 +159,8 @@ pub(crate) struct ClassState {
 pub(crate) struct LimitState {
     /// The tier of each partition. `None` if all calls share one limit.
     pub(super) sorting: Option<Sorting>,
+    /// Whether `sorting` has changed since [`take_resorted`](Self::take_resorted) was last called.
+    pub(super) is_resorted: bool,
     pub(super) classes: Vec<(usize, ClassState)>,
     /// Whether the rule bounds the size of batches.
     pub(crate) sizes_batches: bool,
@@ -167,6 +169,11 @@ pub(crate) struct LimitState {
 impl LimitState {
     pub(crate) const fn has_classes(&self) -> bool {
         self.sorting.is_some()
+    }
+
+    /// Returns whether any partition may have changed its class since the last call.
+    pub(crate) fn take_resorted(&mut self) -> bool {
+        std::mem::take(&mut self.is_resorted)
     }
 
     pub(crate) fn class_of(&self, id: PartitionId) -> usize {

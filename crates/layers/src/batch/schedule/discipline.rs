@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use super::{lingering::Lingering, paced::Paced};
 use crate::{
-    batch::{ClosedBy, Due, UpstreamState, Window},
+    batch::{Close, ClosedBy, Due, UpstreamState, Window, settings::after},
     limit::ClassState,
 };
 
@@ -60,6 +60,18 @@ impl Discipline {
             Self::Paced(paced) => paced.due(window, moment, timer),
             Self::Lingering(lingering) => lingering.due(window, moment),
         }
+    }
+
+    /// Returns whether the due `window` stays due, and needs the same sort of permit, whatever
+    /// happens to other windows and to the pace. Only such a window may be parked.
+    pub(super) fn stays_due<T>(&self, window: &Window<T>, now: Instant) -> bool {
+        let has_lingered = |oldest| after(oldest, window.settings.linger) <= now;
+        let is_keyed_apart = window.cut_short().is_some() || window.has_hot_key();
+        window.cadence.is_idle()
+            && !is_keyed_apart
+            && (self.is_paced() && window.closes() == Close::Adaptive
+                || window.is_full()
+                || window.oldest().is_some_and(has_lingered))
     }
 
     /// Returns the number of entries at which the limit's algorithm considers a batch full.

@@ -112,6 +112,11 @@ struct ClassSchedule {
 }
 
 impl ClassSchedule {
+    /// Returns the [horizon](Lateness::horizon) of the method `kind`, if it is overloaded.
+    fn horizon(&self, kind: usize, now: Instant) -> Option<Instant> {
+        self.lateness.get(&kind)?.horizon(now)
+    }
+
     /// Returns whether the calls of `window` compete to be sent, so that some may have to be shed.
     /// They do if a permit was denied, or if the window holds more than a full paced batch.
     ///
@@ -525,7 +530,7 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
 
     /// Removes every entry from the windows, and passes it to `each`.
     pub(crate) fn clear(&mut self, rules: &impl Windowing<K, T>, mut each: impl FnMut(T)) {
-        self.windows.unpark_ends(usize::MAX);
+        self.windows.unpark_all();
         self.windows.visit(|_, partition, window| {
             self.queue.dequeued(rules.kind(partition), window.waits());
             window.clear().for_each(&mut each);

@@ -85,6 +85,11 @@ impl Cadence {
             .map_or(arrived, |until| until.max(arrived))
     }
 
+    /// Returns whether no batch is unanswered and no scout is owed, so that the pace has no effect.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.unanswered.is_empty() && !self.owes_scout
+    }
+
     /// Returns whether fewer batches are unanswered than the floor. The next batch may then be sent
     /// whatever the pace.
     pub(crate) fn is_below_floor(&self, pacing: &Pacing) -> bool {

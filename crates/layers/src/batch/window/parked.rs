@@ -1,24 +1,29 @@
-//! Keeps *parked* windows in order of age. A parked window is due and only waits for a permit, so
-//! the scheduler's poll can skip it. PURE.
+//! Keeps *parked* windows in order. A parked window is due and only waits for a permit, so the
+//! scheduler's poll can skip it. PURE.
 //!
-//! If all calls are in different partitions, each has a window of its own. A poll precedes every
-//! batch, so visiting all windows would make the cost of a call grow with the backlog. Instead,
-//! parked windows are grouped into *lanes*, by kind, class and flow. A poll visits only the oldest
-//! and the newest window of each lane. It goes on to the next oldest only while it finds calls to
-//! remove.
+//! If calls have many partitions, such as one for each user, many windows wait. A poll precedes
+//! every batch, so visiting all windows would make the cost of a call grow with the backlog.
+//! Instead, parked windows are grouped into *lanes*, and a poll visits only a few of each lane:
+//!
+//! - the window whose turn is next;
+//! - those that have waited longest and that expire first, since their calls are shed first. The
+//!   poll goes on to further ones only while it finds calls to remove;
+//! - the fullest, since the limit may be higher while a full window waits.
 
 use std::{
+    cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
     time::Instant,
 };
 
-/// Identifies a lane. The windows of a lane compete for the same permits, and only their age
-/// decides among them.
+/// Identifies a lane. The windows of a lane compete for the same permits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct LaneId {
     pub(crate) kind: usize,
     pub(crate) class: usize,
-    pub(crate) flow: u8,
+    /// Whether the windows have sent a batch before. Under overload, the time of that batch ranks
+    /// such a window, so it cannot stay parked.
+    pub(crate) was_served: bool,
 }
 
 /// The counts of one window, or their sums over several.
@@ -55,17 +60,77 @@ pub(crate) struct Ticket {
     /// The window's index in `Partitions`.
     pub(crate) place: usize,
     pub(crate) lane: LaneId,
-    /// When the window's oldest and newest calls arrived.
-    pub(crate) oldest: Instant,
+    pub(crate) flow: u8,
+    /// The time that ranks the window within its flow, unless there is overload.
+    pub(crate) since: Instant,
+    /// When the window's newest call arrived, which ranks it under overload.
     pub(crate) newest: Instant,
+    /// The time from which the window's `max_wait` counts.
+    pub(crate) blocked_since: Instant,
+    /// The deadline of the window's leader.
+    pub(crate) deadline: Option<Instant>,
+    /// Whether the window has no room left within its own bounds.
+    pub(crate) is_full: bool,
     pub(crate) contents: Contents,
 }
 
+impl Ticket {
+    /// Returns a key that sorts the fullest window first.
+    const fn fill(&self) -> Fill {
+        Reverse((self.is_full, self.contents.entries))
+    }
+}
+
+type Fill = Reverse<(bool, u64)>;
+
+/// The indices of windows, in the order of a key.
+type Sorted<K> = BTreeSet<(K, usize)>;
+
+/// The windows of one flow in a lane.
 #[derive(Debug, Default)]
-struct Lane {
-    by_oldest: BTreeSet<(Instant, usize)>,
-    by_newest: BTreeSet<(Instant, usize)>,
-    contents: Contents,
+struct Flow {
+    by_since: Sorted<Instant>,
+    by_newest: Sorted<Instant>,
+}
+
+/// The parked windows that compete for the same permits.
+#[derive(Debug, Default)]
+pub(crate) struct Lane {
+    /// The flows that have at least one window here.
+    flows: BTreeMap<u8, Flow>,
+    by_wait: Sorted<Instant>,
+    by_deadline: Sorted<Instant>,
+    by_fill: Sorted<Fill>,
+    pub(crate) contents: Contents,
+}
+
+impl Lane {
+    /// Returns each flow with its first window: the window's `Ticket::since`, and its index.
+    pub(crate) fn first_of_flows(&self) -> impl Iterator<Item = (u8, (Instant, usize))> {
+        let flows = self.flows.iter();
+        flows.filter_map(|(number, flow)| Some((*number, *flow.by_since.first()?)))
+    }
+
+    /// Returns each flow with its newest window: the window's `Ticket::newest`, and its index.
+    pub(crate) fn newest_of_flows(&self) -> impl Iterator<Item = (u8, (Instant, usize))> {
+        let flows = self.flows.iter();
+        flows.filter_map(|(number, flow)| Some((*number, *flow.by_newest.last()?)))
+    }
+
+    /// Returns the indices of the `count` windows that have waited longest, of the `count` that
+    /// expire first, and of the fullest. An index may occur several times.
+    pub(crate) fn urgent(&self, count: usize) -> impl Iterator<Item = usize> {
+        let longest = self.by_wait.iter().take(count);
+        let soonest = self.by_deadline.iter().take(count);
+        let fullest = self.by_fill.first().map(|(_, place)| *place);
+        let places = longest.chain(soonest).map(|(_, place)| *place);
+        places.chain(fullest)
+    }
+
+    /// Returns the indices of all windows.
+    pub(crate) fn all(&self) -> impl Iterator<Item = usize> {
+        self.by_wait.iter().map(|(_, place)| *place)
+    }
 }
 
 /// The lanes that have at least one parked window.
@@ -73,34 +138,42 @@ struct Lane {
 pub(crate) struct Parked(BTreeMap<LaneId, Lane>);
 
 impl Parked {
-    pub(super) fn insert(&mut self, ticket: Ticket) {
+    pub(super) fn insert(&mut self, ticket: &Ticket) {
+        let place = ticket.place;
         let lane = self.0.entry(ticket.lane).or_default();
-        lane.by_oldest.insert((ticket.oldest, ticket.place));
-        lane.by_newest.insert((ticket.newest, ticket.place));
+        let flow = lane.flows.entry(ticket.flow).or_default();
+        flow.by_since.insert((ticket.since, place));
+        flow.by_newest.insert((ticket.newest, place));
+        lane.by_wait.insert((ticket.blocked_since, place));
+        if let Some(deadline) = ticket.deadline {
+            lane.by_deadline.insert((deadline, place));
+        }
+        lane.by_fill.insert((ticket.fill(), place));
         lane.contents.add(ticket.contents);
     }
 
-    pub(super) fn remove(&mut self, ticket: Ticket) {
+    pub(super) fn remove(&mut self, ticket: &Ticket) {
+        let place = ticket.place;
         let lane = self.0.get_mut(&ticket.lane).expect("it was inserted");
-        lane.by_oldest.remove(&(ticket.oldest, ticket.place));
-        lane.by_newest.remove(&(ticket.newest, ticket.place));
+        let flow = lane.flows.get_mut(&ticket.flow).expect("it was inserted");
+        flow.by_since.remove(&(ticket.since, place));
+        flow.by_newest.remove(&(ticket.newest, place));
+        if flow.by_since.is_empty() {
+            lane.flows.remove(&ticket.flow);
+        }
+        lane.by_wait.remove(&(ticket.blocked_since, place));
+        if let Some(deadline) = ticket.deadline {
+            lane.by_deadline.remove(&(deadline, place));
+        }
+        lane.by_fill.remove(&(ticket.fill(), place));
         lane.contents.subtract(ticket.contents);
-        if lane.by_oldest.is_empty() {
+        if lane.flows.is_empty() {
             self.0.remove(&ticket.lane);
         }
     }
 
-    /// Returns the indices of each lane's oldest windows, `oldest` in number, and of its newest
-    /// one. An index may occur twice.
-    pub(super) fn ends(&self, oldest: usize) -> impl Iterator<Item = usize> {
-        self.0.values().flat_map(move |lane| {
-            let front = lane.by_oldest.iter().take(oldest);
-            front.chain(lane.by_newest.last()).map(|(_, place)| *place)
-        })
-    }
-
-    pub(crate) fn lanes(&self) -> impl Iterator<Item = (LaneId, Contents)> {
-        self.0.iter().map(|(id, lane)| (*id, lane.contents))
+    pub(crate) fn lanes(&self) -> impl Iterator<Item = (LaneId, &Lane)> {
+        self.0.iter().map(|(id, lane)| (*id, lane))
     }
 
     pub(crate) fn is_empty(&self) -> bool {

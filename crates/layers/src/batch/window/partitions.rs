@@ -9,7 +9,7 @@ use std::{collections::HashMap, hash::Hash};
 
 use slab::Slab;
 
-use super::parked::{Parked, Ticket};
+use super::parked::{Lane, LaneId, Parked, Ticket};
 use crate::batch::Window;
 
 /// Empty windows are kept while there are fewer windows than this, since their partitions may
@@ -85,11 +85,26 @@ impl<K: Clone + Eq + Hash, T> Partitions<K, T> {
 
     /// Calls `each` with the index, the partition and the window, for every window that is not
     /// parked.
-    pub(crate) fn visit(&mut self, mut each: impl FnMut(usize, &K, &mut Window<T>)) {
-        for &place in &self.active {
+    pub(crate) fn visit(&mut self, each: impl FnMut(usize, &K, &mut Window<T>)) {
+        self.visit_after(0, each);
+    }
+
+    /// Visits the windows like [`visit`](Self::visit), but skips the first `skipped`. A window that
+    /// is unparked goes last.
+    pub(crate) fn visit_after(
+        &mut self,
+        skipped: usize,
+        mut each: impl FnMut(usize, &K, &mut Window<T>),
+    ) {
+        for &place in &self.active[skipped..] {
             let owned = &mut self.windows[place];
             each(place, &owned.owner, &mut owned.window);
         }
+    }
+
+    /// Returns the number of windows that are not parked.
+    pub(crate) const fn active(&self) -> usize {
+        self.active.len()
     }
 
     pub(crate) const fn parked(&self) -> &Parked {
@@ -100,24 +115,32 @@ impl<K: Clone + Eq + Hash, T> Partitions<K, T> {
         if tickets.is_empty() {
             return;
         }
-        for &ticket in tickets {
-            self.windows[ticket.place].ticket = Some(ticket);
+        for ticket in tickets {
+            self.windows[ticket.place].ticket = Some(*ticket);
             self.parked.insert(ticket);
         }
         self.active
             .retain(|place| self.windows[*place].ticket.is_none());
     }
 
-    /// Unparks each lane's oldest windows, `oldest` in number, and its newest one.
-    pub(crate) fn unpark_ends(&mut self, oldest: usize) {
-        for place in Vec::from_iter(self.parked.ends(oldest)) {
+    /// Unparks the windows whose indices `choose` adds to its list. It is called for each lane.
+    pub(crate) fn unpark_chosen(&mut self, choose: impl Fn(LaneId, &Lane, &mut Vec<usize>)) {
+        let mut chosen = Vec::new();
+        for (id, lane) in self.parked.lanes() {
+            choose(id, lane, &mut chosen);
+        }
+        for place in chosen {
             self.unpark(place);
         }
     }
 
+    pub(crate) fn unpark_all(&mut self) {
+        self.unpark_chosen(|_, lane, chosen| chosen.extend(lane.all()));
+    }
+
     fn unpark(&mut self, place: usize) {
         if let Some(ticket) = self.windows[place].ticket.take() {
-            self.parked.remove(ticket);
+            self.parked.remove(&ticket);
             self.active.push(place);
         }
     }

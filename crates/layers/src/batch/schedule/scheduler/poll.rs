@@ -7,7 +7,6 @@ use super::{Candidate, Scheduler, Windowing};
 use crate::{
     batch::{
         Close, Held, Wait,
-        admit::flows::FLOWS,
         schedule::discipline::{Discipline, DueInputs},
         schedule::turns::{Turn, Turns},
         settings::earlier,
@@ -17,9 +16,9 @@ use crate::{
     limit::Want,
 };
 
-/// A flow's due windows that have never sent a batch are parked once there are more than this many.
-/// Polls skip parked windows (`window/parked.rs`).
-const PARK_ABOVE: u8 = 8;
+/// Windows that only wait for a permit are parked once there are more than this many. Visiting
+/// fewer costs less than keeping them in order (`window/parked.rs`).
+const PARK_ABOVE: u64 = 16;
 
 /// The result of a poll.
 #[derive(Debug)]
@@ -110,11 +109,13 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
         next: &mut Next<K, T>,
     ) -> Vec<Contest<K>> {
         let mut contests: Vec<Contest<K>> = Vec::new();
-        let (mut crowds, mut tickets) = ([0_u8; FLOWS], Vec::new());
-        for (lane, contents) in self.windows.parked().lanes() {
-            self.methods[lane.kind].contents.add(contents);
-            self.classes.entry(lane.class).or_default().waiting += contents.entries;
-            crowds[usize::from(lane.flow)] = PARK_ABOVE;
+        let mut tickets = Vec::new();
+        // The number of windows that are parked or could be.
+        let mut crowd = 0;
+        for (id, lane) in self.windows.parked().lanes() {
+            self.methods[id.kind].contents.add(lane.contents);
+            self.classes.entry(id.class).or_default().waiting += lane.contents.entries;
+            crowd += lane.contents.windows;
         }
         self.windows.visit(|place, partition, window| {
             let Some(oldest) = window.oldest() else {
@@ -158,8 +159,7 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
 
             // Rank the window by the entry that leads its next batch. Its oldest entry may be
             // blocked by its key for any number of batches.
-            let lateness = class.lateness.get(&rules.kind(partition));
-            let horizon = lateness.and_then(|lateness| lateness.horizon(now));
+            let horizon = class.horizon(kind, now);
             let mut since = horizon.or(window.leader()).unwrap_or(oldest);
             if self.limit.has_classes() || horizon.is_some() {
                 // Count the wait from the window's last batch at the earliest, so that a backlogged
@@ -194,22 +194,28 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
                     (turn, candidate())
                 });
 
-            if window.served.is_none() {
-                let crowd = &mut crowds[usize::from(share.flow)];
-                *crowd = crowd.saturating_add(1);
-                if *crowd > PARK_ABOVE {
-                    tickets.push(Ticket {
-                        place,
-                        lane: LaneId {
-                            kind: rules.kind(partition),
-                            class: number,
-                            flow: share.flow,
-                        },
-                        oldest,
-                        newest: window.newest().unwrap_or(oldest),
-                        contents: window.contents(),
-                    });
-                }
+            let was_served = window.served.is_some();
+            if was_served && horizon.is_some() || !class.discipline.stays_due(window, now) {
+                return;
+            }
+            crowd += 1;
+            if crowd > PARK_ABOVE {
+                tickets.push(Ticket {
+                    place,
+                    lane: LaneId {
+                        kind,
+                        class: number,
+                        was_served,
+                    },
+                    flow: share.flow,
+                    // Under overload, `since` is the horizon, which does not last.
+                    since: if was_served { since } else { oldest },
+                    newest: window.newest().unwrap_or(oldest),
+                    blocked_since: window.cadence.blocked_since(now, oldest),
+                    deadline: window.front().and_then(|held| held.deadline),
+                    is_full: window.room() == 0,
+                    contents: window.contents(),
+                });
             }
         });
         self.windows.park(&tickets);

@@ -6,6 +6,7 @@ use std::{hash::Hash, time::Instant};
 use super::{Next, Scheduler, Windowing};
 use crate::batch::{
     Caller, Held, Unsent,
+    schedule::turns::Turn,
     settings::{after, earlier},
 };
 
@@ -16,22 +17,63 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
         rules: &impl Windowing<K, T>,
         next: &mut Next<K, T>,
     ) {
-        // Prune the oldest parked windows too. If any calls were removed, the next oldest windows
-        // may also have some, so repeat with twice as many.
-        let mut oldest = 1;
+        if self.limit.take_resorted() {
+            self.windows.unpark_all();
+        }
+        // Prune the most urgent parked windows too. If any calls were removed, further windows may
+        // also have some, so repeat with twice as many.
+        let mut count = 1;
         loop {
             let before = next.overdue.len();
-            self.windows.unpark_ends(oldest);
-            self.prune_active(now, rules, next);
-            if next.overdue.len() == before || self.windows.parked().is_empty() {
+            self.windows
+                .unpark_chosen(|_, lane, chosen| chosen.extend(lane.urgent(count)));
+            self.prune_active(0, now, rules, next);
+            if self.windows.parked().is_empty() {
                 return;
             }
-            oldest *= 2;
+            // Only now is it known whether there is overload, which decides whose turn is next.
+            let pruned = self.windows.active();
+            self.unpark_next_in_turn(now);
+            self.prune_active(pruned, now, rules, next);
+            if next.overdue.len() == before {
+                return;
+            }
+            count *= 2;
         }
     }
 
-    fn prune_active(&mut self, now: Instant, rules: &impl Windowing<K, T>, next: &mut Next<K, T>) {
-        self.windows.visit(|_, partition, window| {
+    /// Unparks the window of each lane that `look` would rank first.
+    fn unpark_next_in_turn(&mut self, now: Instant) {
+        let served = |flow: u8| self.served[usize::from(flow)];
+        self.windows.unpark_chosen(|id, lane, chosen| {
+            let class = self.classes.get(&id.class);
+            let first = match class.and_then(|class| class.horizon(id.kind, now)) {
+                None => lane
+                    .first_of_flows()
+                    .map(|(flow, (since, place))| (Turn::new(since, served(flow)), place))
+                    .min(),
+                Some(_) if id.was_served => return chosen.extend(lane.all()),
+                Some(horizon) => lane
+                    .newest_of_flows()
+                    .map(|(flow, (newest, place))| {
+                        let turn = Turn::new(horizon, served(flow));
+                        (turn.with_newest(Some(newest)), place)
+                    })
+                    .min(),
+            };
+            chosen.extend(first.map(|(_, place)| place));
+        });
+    }
+
+    /// Prunes the windows that are not parked, except for the first `skipped`.
+    fn prune_active(
+        &mut self,
+        skipped: usize,
+        now: Instant,
+        rules: &impl Windowing<K, T>,
+        next: &mut Next<K, T>,
+    ) {
+        self.windows.visit_after(skipped, |_, partition, window| {
             let Some(oldest) = window.oldest() else {
                 return;
             };

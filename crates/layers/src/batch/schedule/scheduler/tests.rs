@@ -1,6 +1,9 @@
 //! Tests the scheduler with a backlog of calls that do not merge.
 
-use std::{cell::Cell, collections::VecDeque};
+use std::{
+    cell::Cell,
+    collections::{HashMap, VecDeque},
+};
 
 use super::*;
 use crate::{
@@ -23,6 +26,8 @@ const MAX_WAIT: Duration = Duration::from_secs(1);
 #[derive(Default)]
 struct Rules {
     visits: Cell<u32>,
+    /// The number of flows over which the partitions are spread.
+    flows: u32,
 }
 
 impl Windowing<u32, u32> for Rules {
@@ -33,6 +38,10 @@ impl Windowing<u32, u32> for Rules {
     fn max_wait(&self, _: &u32) -> Duration {
         self.visits.set(self.visits.get() + 1);
         MAX_WAIT
+    }
+
+    fn flow(&self, partition: &u32) -> u8 {
+        (partition % self.flows) as u8
     }
 }
 
@@ -47,6 +56,10 @@ struct Backlog {
 
 impl Backlog {
     fn new() -> Self {
+        Self::in_flows(1)
+    }
+
+    fn in_flows(flows: u32) -> Self {
         let limiter = Limiter::new(LimitSettings {
             algorithm: Algorithm::Fixed,
             min: 1,
@@ -54,7 +67,10 @@ impl Backlog {
         });
         let mut backlog = Self {
             model: Standalone::new(limiter, vec![KindSettings::default()]),
-            rules: Rules::default(),
+            rules: Rules {
+                flows,
+                ..Rules::default()
+            },
             now: Instant::now(),
             flight: None,
         };
@@ -97,6 +113,37 @@ fn they_leave_in_order_at_a_cost_that_does_not_grow_with_the_backlog() {
     }
     let visits = backlog.rules.visits.get();
     assert!(visits < 5 * CALLS, "{visits}");
+}
+
+#[test]
+fn many_identities_take_turns_at_a_cost_that_does_not_grow_with_their_number() {
+    for flows in [3, 200, FLOWS as u32] {
+        let mut backlog = Backlog::in_flows(flows);
+        // When each waiting partition's first call arrived, and when each flow last sent a batch.
+        let start = backlog.now - MAX_WAIT / 4 - CALLS * Duration::from_micros(1);
+        let arrival = |call: u32| start + (call + 1) * Duration::from_micros(1);
+        let mut waiting = HashMap::<_, _>::from_iter((1..CALLS).map(|call| (call, arrival(call))));
+        let mut served = HashMap::from([(0, backlog.now)]);
+        let batches = 5 * CALLS;
+        for turn in 0..batches {
+            // The identities return in another order, and some while they still wait.
+            for partition in [turn * 7 % CALLS, turn * 331 % CALLS] {
+                backlog.push(partition, partition);
+                waiting.entry(partition).or_insert(backlog.now);
+            }
+            backlog.now += Duration::from_micros(100);
+            let rank = |(partition, since): (&u32, &Instant)| {
+                let served = served.get(&(partition % flows));
+                (*served.unwrap_or(since).max(since), *since, *partition)
+            };
+            let (.., next) = waiting.iter().map(rank).min().expect("calls wait");
+            assert_eq!(backlog.next_batch()[0], next, "{flows} flows, batch {turn}");
+            waiting.remove(&next);
+            served.insert(next % flows, backlog.now);
+        }
+        let visits = backlog.rules.visits.get();
+        assert!(visits < 40 * batches, "{visits} with {flows} flows");
+    }
 }
 
 #[test]
