@@ -8,7 +8,7 @@ use ferry_base::telemetry::names;
 use ferry_policy::ReloadCause;
 use ferry_wire::frame::framed;
 use rustls::{
-    ClientConfig,
+    ClientConfig, NamedGroup,
     pki_types::ServerName,
     server::Acceptor,
     version::{TLS12, TLS13},
@@ -101,6 +101,35 @@ async fn clients_of_tls_1_2_and_1_3_are_told_that_http2_follows() {
         assert_eq!(tls.alpn_protocol(), Some(&b"h2"[..]));
         Line::over(socket).await.create("x", b"s").await;
     }
+}
+
+#[tokio::test]
+async fn a_listener_prefers_x25519() {
+    let authority = Authority::new();
+    authority.sign("server");
+    let upstream = Upstream::answering().await;
+    let served = served(&over_tls(&authority), &one_batch_at_a_time(&upstream)).await;
+    let socket = authority.connect(served.address(), None).await;
+    let socket = socket.expect("they trust each other");
+    let group = socket.get_ref().1.negotiated_key_exchange_group();
+    assert_eq!(group.map(|group| group.name()), Some(NamedGroup::X25519));
+}
+
+#[tokio::test]
+async fn an_upstream_is_offered_x25519_first() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let address = listener.local_addr().expect("it is bound");
+    let upstream = format!("  endpoints: [https://{address}]");
+    let _served = served("  - address: 127.0.0.1:0", &upstream).await;
+    let (socket, _) = soon("it connects", listener.accept()).await.expect("open");
+    let hello = LazyConfigAcceptor::new(Acceptor::default(), socket).await;
+    let hello = hello.expect("it speaks TLS");
+    let offered = [
+        NamedGroup::X25519,
+        NamedGroup::secp256r1,
+        NamedGroup::secp384r1,
+    ];
+    assert_eq!(hello.client_hello().named_groups(), Some(&offered[..]));
 }
 
 /// Messages that are larger than what a socket and TLS take at once, in both directions.

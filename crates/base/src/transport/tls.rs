@@ -21,7 +21,10 @@ use rustls::{
     ClientConfig, ConfigBuilder, ConfigSide, RootCertStore, ServerConfig, WantsVerifier,
     WantsVersions,
     client::WebPkiServerVerifier,
-    crypto::{CryptoProvider, ring::sign::any_supported_type},
+    crypto::{
+        CryptoProvider,
+        ring::{kx_group, sign::any_supported_type},
+    },
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
     server::{NoServerSessionStorage, WebPkiClientVerifier},
     sign::{CertifiedKey, SingleCertAndKey},
@@ -352,7 +355,14 @@ fn identity(
 )]
 fn provider() -> Arc<CryptoProvider> {
     let installed = CryptoProvider::get_default().cloned();
-    installed.unwrap_or_else(|| Arc::new(rustls::crypto::ring::default_provider()))
+    installed.unwrap_or_else(|| {
+        Arc::new(CryptoProvider {
+            // The default order begins with P-384, which makes a handshake several times as costly.
+            // It also adds a round trip, since most clients send a key share only for X25519.
+            kx_groups: vec![kx_group::X25519, kx_group::SECP256R1, kx_group::SECP384R1],
+            ..rustls::crypto::ring::default_provider()
+        })
+    })
 }
 
 fn usual_versions<S: ConfigSide>(
