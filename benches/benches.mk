@@ -36,6 +36,10 @@ bench-proxies: release-sidecar setup-proxies $(VENV)/.bench
 	cp "$(MEASURED)" "$(CACHE)/ferry-sidecar"
 	FERRY_SIDECAR="$(CACHE)/ferry-sidecar" FERRY_ENVOY="$(VENV)/bin/envoy" $(SUITE) proxies $(BENCH_ARGS)
 
+bench-costs: release-sidecar setup-proxies
+	cp "$(MEASURED)" "$(CACHE)/ferry-sidecar"
+	FERRY_SIDECAR="$(CACHE)/ferry-sidecar" $(SUITE) costs $(BENCH_ARGS)
+
 bench-overload:
 	$(SUITE) overload $(BENCH_ARGS)
 

@@ -7,6 +7,7 @@
 use anyhow::Result;
 use clap::{CommandFactory, Parser, Subcommand};
 
+mod costs;
 mod harness;
 mod overload;
 mod proxies;
@@ -28,13 +29,15 @@ struct Arguments {
 enum Benchmark {
     /// ferry beside HAProxy, Envoy and nginx
     Proxies(proxies::Arguments),
+    /// The CPU time of a call with each feature, beside HAProxy or a plain call
+    Costs(costs::Arguments),
     /// Ten million sessions into the store, beside a release and RocksDB used by hand
     Store(store::Arguments),
     /// What an upstream still gets done at three times the load that it can carry
     Overload(overload::Arguments),
     /// Scanning and merging messages, without sockets
     Wire(wire::Arguments),
-    /// Run an upstream for `proxies`
+    /// Run an upstream for `proxies` or `costs`
     #[command(hide = true)]
     Serve(proxies::Serve),
 }
@@ -42,6 +45,7 @@ enum Benchmark {
 fn main() -> Result<()> {
     match Arguments::parse().benchmark {
         Some(Benchmark::Proxies(arguments)) => proxies::run(&arguments),
+        Some(Benchmark::Costs(arguments)) => costs::run(&arguments),
         Some(Benchmark::Store(arguments)) => store::run(&arguments),
         Some(Benchmark::Overload(arguments)) => overload::run(&arguments),
         Some(Benchmark::Wire(arguments)) => wire::run(&arguments),

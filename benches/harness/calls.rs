@@ -3,7 +3,7 @@
 
 use std::{net::SocketAddr, num::NonZeroU32, time::Duration};
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use ferry::internal::bench::{AfterTimeout, Deadline, Form, Load, LoadPlan, Progress, Report};
 
 /// The timeout of a call. No reply should take this long, so a timeout indicates a failure.
@@ -22,26 +22,6 @@ pub(crate) struct Calls {
 }
 
 impl Calls {
-    /// Runs [`Calls::attempt`], and fails unless every call returned OK.
-    pub(crate) fn run(
-        &self,
-        server: SocketAddr,
-        prefix: &str,
-        count: u64,
-        progress: &Progress,
-    ) -> Result<Report> {
-        let report = self.attempt(server, prefix, count, progress)?;
-        ensure!(
-            report.failed + report.timeout == 0 && report.success > 0,
-            "of {} calls {} failed and {} timed out: {:?}; no figure is taken from this run",
-            report.total,
-            report.failed,
-            report.timeout,
-            report.errors
-        );
-        Ok(report)
-    }
-
     /// Writes `count` sessions, and reports failed calls instead of returning an error for them.
     /// Blocks, so it must not be called on a runtime's thread.
     pub(crate) fn attempt(

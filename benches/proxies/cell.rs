@@ -43,8 +43,6 @@ pub(crate) enum Part {
     Streams,
     /// The small calls to a server like most, to see the CPU of proxy and server together
     Usual,
-    /// Small calls with a key each, which ferry batches and finds again in the reply
-    Keyed,
     /// The small calls to a real `ferry node`, with all processes on all cores
     Node,
 }
@@ -67,7 +65,6 @@ impl Cell {
                 .map(|bytes| cell(CROWDS[1], bytes, STREAM_MESSAGES, Kind::Lean))
                 .into(),
             Part::Usual => vec![cell(CROWDS[1], SMALL, 1, Kind::Usual)],
-            Part::Keyed => vec![cell(CROWDS[1], SMALL, 1, Kind::Echo)],
             Part::Node => [(16, 10), (8, 250)]
                 .map(|crowd| cell(crowd, SMALL, 1, Kind::Node))
                 .into(),
@@ -139,9 +136,8 @@ impl fmt::Display for Cell {
             bytes => write!(f, ", {bytes} B")?,
         }
         match self.upstream {
-            Kind::Lean => Ok(()),
+            Kind::Lean | Kind::Echo => Ok(()),
             Kind::Usual => f.write_str(", to tonic"),
-            Kind::Echo => f.write_str(", by key"),
             Kind::Node => f.write_str(", to ferry node"),
         }
     }

@@ -4,12 +4,10 @@
 use std::{
     net::SocketAddr,
     path::{Path, PathBuf},
-    process, thread,
     time::Duration,
 };
 
 use anyhow::{Context, Result, ensure};
-use ferry::internal::bench::{Form, Progress};
 use ferry_base::proto::mqtt::{
     CreateSessionRaw, CreateSessionRequest, mqtt_service_client::MqttServiceClient,
 };
@@ -21,11 +19,8 @@ use super::{
     upstream::{Counted, Kind, Upstream},
 };
 use crate::harness::{
-    calls::Calls,
-    child::cpu_of,
     flags::median,
     h2load::{H2load, Loaded},
-    machine::pin,
 };
 
 /// The first load makes this many calls for each one in flight. Its rate tells how many calls
@@ -35,8 +30,6 @@ const FIRST_ROUNDS: u64 = 4;
 const LARGE_CALL: u64 = 1 << 16;
 /// The length of the second load, after which memory and connections have reached their size.
 const WARM_UP: Duration = Duration::from_millis(300);
-/// The approximate size of a message's key and field tags.
-const KEY_BYTES: usize = 20;
 /// The longest that the real client's call may take.
 const PROBE: Duration = Duration::from_secs(10);
 
@@ -75,7 +68,7 @@ impl Bench {
         let pinned = |core| (cell.upstream != Kind::Node).then_some(core);
         let (proxy_core, load_core) = (pinned(self.proxy_core), pinned(self.load_core));
         let mut upstream = Upstream::start(cell.upstream, cell.bytes, self.load_core, home.path())?;
-        let proxy = Proxy::start(cell, side, upstream.address(), proxy_core, home.path())?;
+        let proxy = Proxy::start(side, upstream.address(), proxy_core, home.path())?;
         let address = proxy
             .as_ref()
             .map_or(upstream.address(), |proxy| proxy.address);
@@ -88,18 +81,13 @@ impl Bench {
         };
         let run = |upstream: &mut Upstream, calls, log: Option<&Path>| {
             let before = upstream.counted()?;
-            let loaded = if cell.upstream == Kind::Echo {
-                with_keys(address, cell, calls, self.load_core)?
-            } else {
-                let loaded = h2load.run(address, cell.h2load(), calls, log)?;
-                ensure!(
-                    loaded.reply_bytes == calls * cell.reply_bytes(),
-                    "{calls} calls were answered with {} bytes instead of {} each: some were errors",
-                    loaded.reply_bytes,
-                    cell.reply_bytes()
-                );
-                loaded
-            };
+            let loaded = h2load.run(address, cell.h2load(), calls, log)?;
+            ensure!(
+                loaded.reply_bytes == calls * cell.reply_bytes(),
+                "{calls} calls were answered with {} bytes instead of {} each: some were errors",
+                loaded.reply_bytes,
+                cell.reply_bytes()
+            );
             let after = upstream.counted_when(|now| all_came(cell, side, calls, before, *now))?;
             anyhow::Ok((loaded, before, after))
         };
@@ -136,32 +124,6 @@ impl Bench {
         upstream.end()?;
         Ok(figures)
     }
-}
-
-/// A load in which each call has a key of its own, which `h2load` cannot send. It comes from the
-/// generator of `ferry bench`, which checks every status.
-fn with_keys(address: SocketAddr, cell: Cell, count: u64, core: usize) -> Result<Loaded> {
-    let (connections, streams) = cell.crowd;
-    let calls = Calls {
-        form: Form::Batch,
-        batch_size: 1,
-        connections,
-        callers: connections * streams,
-        value_bytes: cell.bytes - KEY_BYTES,
-    };
-    let before = cpu_of(process::id())?;
-    let load = || {
-        pin(&[core])?;
-        calls.run(address, "bench-", count, &Progress::default())
-    };
-    let report =
-        thread::scope(|scope| scope.spawn(load).join()).expect("the load does not panic")?;
-    let used = cpu_of(process::id())?.saturating_sub(before);
-    Ok(Loaded {
-        requests_per_second: report.avg_ops_per_sec,
-        generator_busy: used.as_secs_f64() / report.seconds,
-        reply_bytes: 0,
-    })
 }
 
 /// Whether the upstream has received each call exactly once, as far as it counts them.

@@ -2,8 +2,7 @@
 //! called a *side*.
 //!
 //! The proxy has one core, and the upstream and the load share the other. The load comes from
-//! `h2load`, which shares no code with any of the proxies. Only the part `keyed` uses the generator
-//! of `ferry bench`, because each of its calls needs its own key.
+//! `h2load`, which shares no code with any of the proxies.
 //!
 //! There are three upstreams. The lean one uses almost no CPU, so that the proxy is the bottleneck.
 //! A plain tonic server shows how much of the upstream's work batching saves. The third is
@@ -25,9 +24,9 @@ use crate::harness::{flags::Flags, machine, turns::by_turns};
 mod cell;
 mod lean;
 mod measure;
-mod proxy;
+pub(crate) mod proxy;
 mod report;
-mod upstream;
+pub(crate) mod upstream;
 mod usual;
 
 use cell::{Cell, Part};

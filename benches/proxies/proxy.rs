@@ -18,7 +18,6 @@ use std::{
 use anyhow::{Context, Result, ensure};
 use serde::Serialize;
 
-use super::{cell::Cell, upstream::Kind};
 use crate::harness::{
     child::{cpu_of, memory_mib},
     h2load::on_core,
@@ -81,27 +80,33 @@ impl Proxy {
     /// Starts a proxy in front of `upstream`, with its files in `folder`, and returns once it
     /// listens. Without a `core`, the system places it. Returns `None` for [`Side::None`].
     pub(crate) fn start(
-        cell: Cell,
         side: Side,
         upstream: SocketAddr,
         core: Option<usize>,
         folder: &Path,
     ) -> Result<Option<Self>> {
         let address = free_port()?;
-        let file = folder.join("proxy.yaml");
         let configuration = match side {
             Side::None => return Ok(None),
-            Side::Haproxy => haproxy(address, upstream),
+            Side::Haproxy => haproxy(address, "proto h2", upstream),
             Side::Nginx => nginx(address, upstream),
             Side::Envoy => envoy(address, upstream),
             Side::Forwarding => ferry(address, upstream, &format!("{LIFTED}    mode: off\n")),
             Side::Limited => ferry(address, upstream, LIMITED),
-            Side::Batching if cell.upstream == Kind::Echo => {
-                fs::write(folder.join("echo.proto"), ECHO_PROTO)?;
-                ferry(address, upstream, KEYED)
-            }
             Side::Batching => ferry(address, upstream, LIFTED),
         };
+        Self::launch(side, address, &configuration, core, folder).map(Some)
+    }
+
+    /// Starts the program of `side` with `configuration`, and returns once it listens on `address`.
+    pub(crate) fn launch(
+        side: Side,
+        address: SocketAddr,
+        configuration: &str,
+        core: Option<usize>,
+        folder: &Path,
+    ) -> Result<Self> {
+        let file = folder.join("proxy.yaml");
         fs::write(&file, configuration)?;
         let program = match side {
             Side::Haproxy => found("haproxy"),
@@ -127,7 +132,7 @@ impl Proxy {
             _ => command.args(["proxy", "--policy"]).arg(&file),
         };
         let process = command
-            .env("FERRY_LOG", "error")
+            .env("FERRY_LOG", "error,ferry::access=info")
             .env("TOKIO_WORKER_THREADS", "1")
             .stdin(Stdio::null())
             .stdout(Stdio::null())
@@ -151,7 +156,7 @@ impl Proxy {
             );
             thread::sleep(PAUSE);
         }
-        Ok(Some(proxy))
+        Ok(proxy)
     }
 
     pub(crate) fn cpu(&self) -> Result<Duration> {
@@ -173,7 +178,8 @@ fn found(program: &str) -> String {
     }
 }
 
-fn haproxy(listen: SocketAddr, upstream: SocketAddr) -> String {
+/// Returns HAProxy's configuration. `options` are those of its `bind` line.
+pub(crate) fn haproxy(listen: SocketAddr, options: &str, upstream: SocketAddr) -> String {
     format!(
         "global
   nbthread 1
@@ -186,7 +192,7 @@ defaults
   timeout server 1h
   http-reuse always
 frontend calls
-  bind {listen} proto h2
+  bind {listen} {options}
   default_backend upstream
 backend upstream
   server only {upstream} proto h2
@@ -307,22 +313,3 @@ const LIFTED: &str = "methods:
 ";
 
 const LIMITED: &str = "limited: [{selector: meta.service.mqtt.MqttService/CreateSession}]\n";
-
-/// A call whose key is not found in the reply fails, and the run with it.
-const KEYED: &str = "descriptors: [echo.proto]
-methods:
-  - selector: meta.service.mqtt.MqttService/CreateSession
-    batched_field: sessions
-    on_duplicate_key: keep
-    reply:
-      subresponse_field: sessions
-      match: {key: {client_id: client_id}}
-      missing: INTERNAL
-";
-
-const ECHO_PROTO: &str = r#"syntax = "proto3";
-package meta.service.mqtt;
-service MqttService { rpc CreateSession(Sessions) returns (Sessions); }
-message Sessions { repeated Session sessions = 1; }
-message Session { string client_id = 1; bytes session = 2; }
-"#;
