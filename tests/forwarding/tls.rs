@@ -9,6 +9,7 @@ use ferry_policy::ReloadCause;
 use ferry_wire::frame::framed;
 use rustls::{
     ClientConfig, NamedGroup,
+    crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519},
     pki_types::ServerName,
     server::Acceptor,
     version::{TLS12, TLS13},
@@ -25,6 +26,7 @@ use crate::support::{
     authority::Authority,
     client::{CREATE, Line, acknowledged, batch_form, grpc, old_form},
     policies,
+    process::Sidecar,
     served::{METHODS, Served},
     soon, until,
     upstream::{REMOVE, Upstream},
@@ -34,12 +36,16 @@ use crate::support::{
 /// that the tests give ferry.
 const DRAINED_WITHIN: Duration = Duration::from_secs(20);
 
-/// Starts a sidecar whose policy has these `listen` and `upstream` sections, given as YAML.
-async fn served(listen: &str, upstream: &str) -> Served {
-    let yaml = policies::newest(&format!(
+/// Returns a policy with these `listen` and `upstream` sections, given as YAML.
+fn policy(listen: &str, upstream: &str) -> String {
+    policies::newest(&format!(
         "listen:\n{listen}\nadmin: off\nupstream:\n{upstream}\n{METHODS}"
-    ));
-    Served::by(&yaml).await
+    ))
+}
+
+/// Starts a sidecar with a [`policy`] of these sections.
+async fn served(listen: &str, upstream: &str) -> Served {
+    Served::by(&policy(listen, upstream)).await
 }
 
 /// Returns the YAML of a listener that presents the certificate `server`.
@@ -104,15 +110,34 @@ async fn clients_of_tls_1_2_and_1_3_are_told_that_http2_follows() {
 }
 
 #[tokio::test]
-async fn a_listener_prefers_x25519() {
+async fn a_listener_prefers_x25519_and_serves_clients_without_it() {
     let authority = Authority::new();
     authority.sign("server");
     let upstream = Upstream::answering().await;
-    let served = served(&over_tls(&authority), &one_batch_at_a_time(&upstream)).await;
-    let socket = authority.connect(served.address(), None).await;
-    let socket = socket.expect("they trust each other");
-    let group = socket.get_ref().1.negotiated_key_exchange_group();
-    assert_eq!(group.map(|group| group.name()), Some(NamedGroup::X25519));
+    let policy = policy(&over_tls(&authority), &one_batch_at_a_time(&upstream));
+    // A process of its own, since other tests install a default provider in this one.
+    let ferry = Sidecar::with_policy(&policy).await;
+    for (offered, agreed) in [
+        (vec![X25519, SECP256R1, SECP384R1], X25519),
+        (vec![SECP384R1, X25519, SECP256R1], X25519),
+        (vec![SECP256R1], SECP256R1),
+        (vec![SECP384R1], SECP384R1),
+    ] {
+        #[allow(deprecated, reason = "ring is the only provider here")]
+        let mut provider = rustls::crypto::ring::default_provider();
+        provider.kx_groups = offered;
+        let client = ClientConfig::builder_with_provider(Arc::new(provider))
+            .with_safe_default_protocol_versions()
+            .expect("ring has them")
+            .with_root_certificates(authority.roots())
+            .with_no_client_auth();
+        let socket = TcpStream::connect(ferry.address).await.expect("open");
+        let name = ServerName::try_from("localhost").expect("a DNS name");
+        let socket = TlsConnector::from(Arc::new(client)).connect(name, socket);
+        let socket = socket.await.expect("they have a group in common");
+        let group = socket.get_ref().1.negotiated_key_exchange_group();
+        assert_eq!(group.map(|group| group.name()), Some(agreed.name()));
+    }
 }
 
 #[tokio::test]
@@ -120,9 +145,20 @@ async fn an_upstream_is_offered_x25519_first() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("it is bound");
     let upstream = format!("  endpoints: [https://{address}]");
-    let _served = served("  - address: 127.0.0.1:0", &upstream).await;
-    let (socket, _) = soon("it connects", listener.accept()).await.expect("open");
-    let hello = LazyConfigAcceptor::new(Acceptor::default(), socket).await;
+    let policy = policy("  - address: 127.0.0.1:0", &upstream);
+    let greeting = async {
+        let (socket, _) = listener.accept().await.expect("open");
+        LazyConfigAcceptor::new(Acceptor::default(), socket).await
+    };
+    // The sidecar need not become ready, since its handshake is never answered.
+    let running = async {
+        let _ferry = Sidecar::with_policy(&policy).await;
+        std::future::pending().await
+    };
+    let hello = tokio::select! {
+        hello = soon("it connects", greeting) => hello,
+        never = running => never,
+    };
     let hello = hello.expect("it speaks TLS");
     let offered = [
         NamedGroup::X25519,

@@ -4,7 +4,7 @@
 use std::{fs, os::unix::fs::MetadataExt as _, process::Stdio, sync::Arc};
 
 use ferry_base::transport::{PeerTls, ServerFiles, ServerTls};
-use rustls::{HandshakeKind, ServerConfig, pki_types::ServerName};
+use rustls::{HandshakeKind, NamedGroup, ServerConfig, pki_types::ServerName};
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader, duplex},
     process::Command,
@@ -46,7 +46,8 @@ async fn no_session_is_resumed_where_certificates_admit() {
             key: path("server.key"),
             client_ca: verify_clients.then(|| path("ca.pem")),
         });
-        let is_resumed = resumes(&authority, listener.unwrap().config()).await;
+        let config = listener.unwrap().config().for_groups(&[NamedGroup::X25519]);
+        let is_resumed = resumes(&authority, config).await;
         assert_eq!(is_resumed, !verify_clients);
         let peer = PeerTls {
             cert: path("server.pem"),

@@ -21,5 +21,5 @@ pub use read_ahead::ReadAhead;
 pub use socket::{ACCEPT_PAUSE, BACKLOG, Stream, bind_tcp, set_keepalive};
 pub use socket::{BindError, InheritedSockets, ListenAddress, Listener};
 pub use tls::{ClientCertificate, ClientFiles, MAX_PEM_BYTES, ServerFiles, ServerTls, TlsError};
-pub use tls::{ReloadingTls, TlsFiles};
+pub use tls::{ReloadingTls, ServerConfigs, TlsFiles};
 pub use write_buffer::{FlushAfterPoll, WriteBuffered};

@@ -5,7 +5,9 @@ use std::path::{Path, PathBuf};
 
 use rustls::{ClientConfig, ServerConfig};
 
-use super::tls::{ClientFiles, ReloadingTls, ServerFiles, TlsError, TlsFiles, forbid_resumption};
+use super::tls::{
+    ClientFiles, FAST_GROUPS, ReloadingTls, ServerFiles, TlsError, TlsFiles, forbid_resumption,
+};
 use crate::telemetry::CertificateExpiry;
 
 /// The paths of a node's certificate, its key, and the CA that it trusts. All are PEM files.
@@ -48,7 +50,9 @@ impl TlsFiles<ServerConfig> for PeerTls {
             key: self.key.clone(),
             client_ca: self.verify_clients.then(|| self.ca.clone()),
         };
-        let (mut config, expiry) = files.load()?;
+        let (config, expiry) = files.read()?;
+        // Only ferry calls this port, and every version has X25519.
+        let mut config = config(FAST_GROUPS);
         // Even without `verify_clients`, the calling node checks this node's certificate.
         forbid_resumption(&mut config);
         Ok((config, expiry))

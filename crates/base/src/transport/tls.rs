@@ -18,15 +18,15 @@ use std::{
 use arc_swap::ArcSwap;
 use ferry_layers::internal::lock;
 use rustls::{
-    ClientConfig, ConfigBuilder, ConfigSide, RootCertStore, ServerConfig, WantsVerifier,
-    WantsVersions,
+    ClientConfig, ConfigBuilder, ConfigSide, NamedGroup, RootCertStore, ServerConfig,
+    WantsVerifier, WantsVersions,
     client::WebPkiServerVerifier,
     crypto::{
-        CryptoProvider,
+        CryptoProvider, SupportedKxGroup,
         ring::{kx_group, sign::any_supported_type},
     },
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
-    server::{NoServerSessionStorage, WebPkiClientVerifier},
+    server::{NoServerSessionStorage, WebPkiClientVerifier, danger::ClientCertVerifier},
     sign::{CertifiedKey, SingleCertAndKey},
 };
 use tokio::time::Instant;
@@ -44,6 +44,12 @@ const CHECK_EVERY: Duration = Duration::from_secs(1);
 const READ_EVERY: Duration = Duration::from_secs(60);
 /// The only protocol that ferry offers in ALPN: HTTP/2.
 const ALPN: &[u8] = b"h2";
+
+type KeyExchanges = &'static [&'static dyn SupportedKxGroup];
+/// The key exchanges that ferry has, cheapest first. A client sends a key share for the first.
+static ALL_GROUPS: KeyExchanges = &[kx_group::X25519, kx_group::SECP256R1, kx_group::SECP384R1];
+/// The key exchanges with which a server agrees on X25519: see [`ServerConfigs`].
+pub(super) static FAST_GROUPS: KeyExchanges = &[kx_group::X25519, kx_group::SECP256R1];
 
 /// Appears in the PEM header of a password-protected key.
 const ENCRYPTED: &[u8] = b"ENCRYPTED";
@@ -198,7 +204,7 @@ impl<C> LoadedTls<C> {
 /// A listener's TLS configuration, which a policy reload can switch to other files. Clones share
 /// the configuration.
 #[derive(Clone, Debug)]
-pub struct ServerTls(Arc<ArcSwap<ReloadingTls<ServerFiles, ServerConfig>>>);
+pub struct ServerTls(Arc<ArcSwap<ReloadingTls<ServerFiles, ServerConfigs>>>);
 
 impl ServerTls {
     /// Loads the initial configuration from `files`.
@@ -211,8 +217,8 @@ impl ServerTls {
         )?))))
     }
 
-    /// Returns the configuration for the next connection.
-    pub fn config(&self) -> Arc<ServerConfig> {
+    /// Returns the configurations for the next connection.
+    pub fn config(&self) -> Arc<ServerConfigs> {
         self.0.load().config()
     }
 
@@ -348,18 +354,17 @@ fn identity(
     Ok((Arc::new(CertifiedKey::new(chain, key).into()), expiry))
 }
 
-/// Returns the crypto provider that the program has installed as its default, or else ring's.
+/// Returns the crypto provider that the program has installed as its default, or else ring's with
+/// these key exchanges.
 #[allow(
     deprecated,
     reason = "ring has no post-quantum exchange, but aws-lc needs a larger toolchain"
 )]
-fn provider() -> Arc<CryptoProvider> {
+fn provider(groups: KeyExchanges) -> Arc<CryptoProvider> {
     let installed = CryptoProvider::get_default().cloned();
     installed.unwrap_or_else(|| {
         Arc::new(CryptoProvider {
-            // The default order begins with P-384, which makes a handshake several times as costly.
-            // It also adds a round trip, since most clients send a key share only for X25519.
-            kx_groups: vec![kx_group::X25519, kx_group::SECP256R1, kx_group::SECP384R1],
+            kx_groups: groups.to_vec(),
             ..rustls::crypto::ring::default_provider()
         })
     })
@@ -372,32 +377,86 @@ fn usual_versions<S: ConfigSide>(
     versions.expect("a provider has a suite for TLS 1.2 or 1.3")
 }
 
-impl TlsFiles<ServerConfig> for ServerFiles {
+/// A listener's configurations, of which each client gets one.
+///
+/// A rustls server chooses P-384 whenever both sides have it, whatever the provider's order. That
+/// doubles the cost of a handshake. It also adds a round trip, since most clients send a key share
+/// only for X25519. So only clients without X25519 get a configuration that has P-384.
+#[derive(Clone, Debug)]
+pub struct ServerConfigs {
+    usual: Arc<ServerConfig>,
+    with_p384: Arc<ServerConfig>,
+}
+
+impl ServerConfigs {
+    /// Offers `protocol` in ALPN too, after the present ones.
+    pub fn add_protocol(&mut self, protocol: &[u8]) {
+        for config in [&mut self.usual, &mut self.with_p384] {
+            Arc::make_mut(config).alpn_protocols.push(protocol.to_vec());
+        }
+    }
+
+    /// Returns the configuration for a client that supports the key exchanges in `offered`.
+    pub fn for_groups(&self, offered: &[NamedGroup]) -> Arc<ServerConfig> {
+        if offered.contains(&NamedGroup::X25519) {
+            Arc::clone(&self.usual)
+        } else {
+            Arc::clone(&self.with_p384)
+        }
+    }
+}
+
+impl ServerFiles {
+    /// Loads the certificates and the key. Returns a function that builds a configuration from them
+    /// for some key exchanges, and the expiry of the chain.
+    pub(super) fn read(
+        &self,
+    ) -> Result<
+        (
+            impl Fn(KeyExchanges) -> ServerConfig,
+            Option<CertificateExpiry>,
+        ),
+        TlsError,
+    > {
+        let verifier: Arc<dyn ClientCertVerifier> = match &self.client_ca {
+            None => WebPkiClientVerifier::no_client_auth(),
+            Some(path) => {
+                let (roots, trusted) = authorities(path)?;
+                let provider = provider(ALL_GROUPS);
+                let below =
+                    WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider).build();
+                let below = below.map_err(|error| file_error(path, "certificates", error))?;
+                Arc::new(Verifier { below, trusted })
+            }
+        };
+        let (identity, expiry) = identity(&self.cert, &self.key)?;
+        let config = move |groups: KeyExchanges| {
+            let mut config = usual_versions(ServerConfig::builder_with_provider(provider(groups)))
+                .with_client_cert_verifier(Arc::clone(&verifier))
+                .with_cert_resolver(identity.clone());
+            config.alpn_protocols = vec![ALPN.to_vec()];
+            if self.client_ca.is_some() {
+                forbid_resumption(&mut config);
+            }
+            config
+        };
+        Ok((config, expiry))
+    }
+}
+
+impl TlsFiles<ServerConfigs> for ServerFiles {
     fn paths(&self) -> Vec<&Path> {
         let own = [&*self.cert, &*self.key];
         own.into_iter().chain(self.client_ca.as_deref()).collect()
     }
 
-    fn load(&self) -> Result<(ServerConfig, Option<CertificateExpiry>), TlsError> {
-        let builder = usual_versions(ServerConfig::builder_with_provider(provider()));
-        let builder = match &self.client_ca {
-            None => builder.with_no_client_auth(),
-            Some(path) => {
-                let (roots, trusted) = authorities(path)?;
-                let below =
-                    WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider())
-                        .build();
-                let below = below.map_err(|error| file_error(path, "certificates", error))?;
-                builder.with_client_cert_verifier(Arc::new(Verifier { below, trusted }))
-            }
+    fn load(&self) -> Result<(ServerConfigs, Option<CertificateExpiry>), TlsError> {
+        let (config, expiry) = self.read()?;
+        let configs = ServerConfigs {
+            usual: Arc::new(config(FAST_GROUPS)),
+            with_p384: Arc::new(config(ALL_GROUPS)),
         };
-        let (identity, expiry) = identity(&self.cert, &self.key)?;
-        let mut config = builder.with_cert_resolver(identity);
-        config.alpn_protocols = vec![ALPN.to_vec()];
-        if self.client_ca.is_some() {
-            forbid_resumption(&mut config);
-        }
-        Ok((config, expiry))
+        Ok((configs, expiry))
     }
 }
 
@@ -422,16 +481,16 @@ impl TlsFiles<ClientConfig> for ClientFiles {
             Some(path) => authorities(path)?,
             None => machine_authorities(),
         };
-        let builder = usual_versions(ClientConfig::builder_with_provider(provider()));
-        let builder = match WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider())
-            .build()
-        {
-            Ok(below) => builder
-                .dangerous()
-                .with_custom_certificate_verifier(Arc::new(Verifier { below, trusted })),
-            // The root store is empty, so every server certificate will be rejected.
-            Err(_) => builder.with_root_certificates(RootCertStore::empty()),
-        };
+        let provider = provider(ALL_GROUPS);
+        let builder = usual_versions(ClientConfig::builder_with_provider(Arc::clone(&provider)));
+        let builder =
+            match WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build() {
+                Ok(below) => builder
+                    .dangerous()
+                    .with_custom_certificate_verifier(Arc::new(Verifier { below, trusted })),
+                // The root store is empty, so every server certificate will be rejected.
+                Err(_) => builder.with_root_certificates(RootCertStore::empty()),
+            };
         let (mut config, expiry) = match &self.identity {
             None => (builder.with_no_client_auth(), None),
             Some((cert, key)) => {

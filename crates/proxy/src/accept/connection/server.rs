@@ -14,20 +14,20 @@ use ferry_base::{
     telemetry::{Refusal, Refusals},
     transport::{
         ACCEPT_PAUSE, BACKLOG, ClientCertificate, GracefulClose, ListenAddress, Listener,
-        ReadAhead, ServerTls, Stream,
+        ReadAhead, ServerConfigs, ServerTls, Stream,
     },
 };
 use ferry_policy::Guards;
 use futures_util::{FutureExt, future::FusedFuture};
 use http::{Request, Response};
-use rustls::ServerConfig;
+use rustls::server::Acceptor;
 use tokio::{
     io::AsyncReadExt,
     sync::watch,
     task::{JoinSet, coop::unconstrained},
     time::{Instant, MissedTickBehavior, interval, timeout},
 };
-use tokio_rustls::{TlsAcceptor, server::TlsStream};
+use tokio_rustls::{LazyConfigAcceptor, server::TlsStream};
 
 use super::{super::connection, http1::SpeaksHttp1};
 use crate::{
@@ -228,9 +228,7 @@ where
         let client = clients.admit(peer, guards);
         let mut tls = tls.as_ref().map(ServerTls::config);
         if let Some(config) = tls.as_mut().filter(|_| speaks_http1()) {
-            Arc::make_mut(config)
-                .alpn_protocols
-                .push(b"http/1.1".to_vec());
+            Arc::make_mut(config).add_protocol(b"http/1.1");
         }
         let (mut drain, answer, http1) = (drain.clone(), answer.clone(), Arc::clone(&speaks_http1));
         connections.spawn(async move {
@@ -290,7 +288,7 @@ where
 /// Returns `None` if the handshake fails, times out, or outlasts a drain's grace period.
 async fn secured(
     socket: Box<dyn Stream>,
-    tls: Option<Arc<ServerConfig>>,
+    tls: Option<Arc<ServerConfigs>>,
     client: &ClientConnection,
     drain: &mut watch::Receiver<bool>,
 ) -> Option<(Box<dyn Stream>, Option<ClientCertificate>)> {
@@ -327,14 +325,20 @@ async fn secured(
 /// so that a TCP health probe does not count as a failed handshake.
 async fn handshake(
     mut socket: Box<dyn Stream>,
-    tls: Arc<ServerConfig>,
+    tls: Arc<ServerConfigs>,
 ) -> io::Result<Option<TlsStream<ReadAhead<Box<dyn Stream>>>>> {
     let mut hello = BytesMut::with_capacity(HELLO);
     if !matches!(socket.read_buf(&mut hello).await, Ok(1..)) {
         return Ok(None);
     }
     let socket = ReadAhead::with_prefix(hello[..].into(), socket);
-    let accepted = TlsAcceptor::from(tls).accept(socket).await;
+    let accepting = async {
+        let begun = LazyConfigAcceptor::new(Acceptor::default(), socket).await?;
+        let config = tls.for_groups(begun.client_hello().named_groups().unwrap_or_default());
+        begun.into_stream(config).await
+    };
+    // Boxed, because the task of every connection has room for this future.
+    let accepted = Box::pin(accepting).await;
     if accepted.is_err() && hello[0].is_ascii_uppercase() {
         return Err(io::Error::other(
             "a plaintext client called a TLS port; turn TLS on in the client",
