@@ -351,7 +351,8 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
         let window = self.windows.window_mut(&partition);
         let window = window.expect("a window that is due is kept until it is sealed");
         self.after_busy = window.cut_short().is_some();
-        self.served[usize::from(window.share().flow)] = Some(now);
+        let flow = window.share().flow;
+        self.served[usize::from(flow)] = Some(now);
 
         let estimate = class.estimate(now, window);
         let (waited, id) = (window.waits(), window.id);
@@ -453,6 +454,7 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
             self.queue.batch_left();
         }
         self.windows.taken();
+        self.windows.on_served(flow, now);
         Departure {
             partition,
             class: number,

@@ -16,6 +16,8 @@ use std::{
     time::Instant,
 };
 
+use crate::batch::schedule::turns::Turn;
+
 /// Identifies a lane. The windows of a lane compete for the same permits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct LaneId {
@@ -61,6 +63,8 @@ pub(crate) struct Ticket {
     pub(crate) place: usize,
     pub(crate) lane: LaneId,
     pub(crate) flow: u8,
+    /// When the flow last sent a batch, as of the parking.
+    pub(crate) flow_served: Option<Instant>,
     /// The time that ranks the window within its flow, unless there is overload.
     pub(crate) since: Instant,
     /// When the window's newest call arrived, which ranks it under overload.
@@ -91,6 +95,25 @@ type Sorted<K> = BTreeSet<(K, usize)>;
 struct Flow {
     by_since: Sorted<Instant>,
     by_newest: Sorted<Instant>,
+    /// When the flow last sent a batch.
+    served: Option<Instant>,
+    /// The flow's item in `Lane::by_turn`.
+    head: Option<(Turn, usize)>,
+}
+
+impl Flow {
+    /// Updates the flow's item in `by_turn`, after its windows or `served` have changed.
+    fn rank(&mut self, by_turn: &mut Sorted<Turn>) {
+        let first = self.by_since.first();
+        let head = first.map(|(since, place)| (Turn::new(*since, self.served), *place));
+        if head == self.head {
+            return;
+        }
+        if let Some(old) = std::mem::replace(&mut self.head, head) {
+            by_turn.remove(&old);
+        }
+        by_turn.extend(head);
+    }
 }
 
 /// The parked windows that compete for the same permits.
@@ -98,6 +121,8 @@ struct Flow {
 pub(crate) struct Lane {
     /// The flows that have at least one window here.
     flows: BTreeMap<u8, Flow>,
+    /// The first window of each flow.
+    by_turn: Sorted<Turn>,
     by_wait: Sorted<Instant>,
     by_deadline: Sorted<Instant>,
     by_fill: Sorted<Fill>,
@@ -105,10 +130,9 @@ pub(crate) struct Lane {
 }
 
 impl Lane {
-    /// Returns each flow with its first window: the window's `Ticket::since`, and its index.
-    pub(crate) fn first_of_flows(&self) -> impl Iterator<Item = (u8, (Instant, usize))> {
-        let flows = self.flows.iter();
-        flows.filter_map(|(number, flow)| Some((*number, *flow.by_since.first()?)))
+    /// Returns the index of the window whose turn is next, unless there is overload.
+    pub(crate) fn next_in_turn(&self) -> Option<usize> {
+        self.by_turn.first().map(|(_, place)| *place)
     }
 
     /// Returns each flow with its newest window: the window's `Ticket::newest`, and its index.
@@ -144,6 +168,8 @@ impl Parked {
         let flow = lane.flows.entry(ticket.flow).or_default();
         flow.by_since.insert((ticket.since, place));
         flow.by_newest.insert((ticket.newest, place));
+        flow.served = ticket.flow_served;
+        flow.rank(&mut lane.by_turn);
         lane.by_wait.insert((ticket.blocked_since, place));
         if let Some(deadline) = ticket.deadline {
             lane.by_deadline.insert((deadline, place));
@@ -158,6 +184,7 @@ impl Parked {
         let flow = lane.flows.get_mut(&ticket.flow).expect("it was inserted");
         flow.by_since.remove(&(ticket.since, place));
         flow.by_newest.remove(&(ticket.newest, place));
+        flow.rank(&mut lane.by_turn);
         if flow.by_since.is_empty() {
             lane.flows.remove(&ticket.flow);
         }
@@ -169,6 +196,16 @@ impl Parked {
         lane.contents.subtract(ticket.contents);
         if lane.flows.is_empty() {
             self.0.remove(&ticket.lane);
+        }
+    }
+
+    /// Records that `flow` has sent a batch, which moves its windows behind those of other flows.
+    pub(super) fn on_served(&mut self, flow: u8, now: Instant) {
+        for lane in self.0.values_mut() {
+            if let Some(flow) = lane.flows.get_mut(&flow) {
+                flow.served = Some(now);
+                flow.rank(&mut lane.by_turn);
+            }
         }
     }
 

@@ -5,7 +5,7 @@
 //! join a shared *overflow* window, which sends each request in turn as a batch of one. No
 //! partition with waiting entries loses its window.
 
-use std::{collections::HashMap, hash::Hash};
+use std::{collections::HashMap, hash::Hash, time::Instant};
 
 use slab::Slab;
 
@@ -15,6 +15,9 @@ use crate::batch::Window;
 /// Empty windows are kept while there are fewer windows than this, since their partitions may
 /// return. From this number on, opening a window removes the empty ones.
 const IDLE_WINDOWS: usize = 256;
+
+/// Empty windows are set aside, so that polls skip them, once a poll visits more windows than this.
+const VISITED_WINDOWS: usize = 32;
 
 /// The bound on the number of partitions that have waiting entries at the same time.
 #[derive(Clone, Debug)]
@@ -35,15 +38,26 @@ struct Owned<K, T> {
     window: Window<T>,
     /// The kind under which the partition is counted.
     counted: Option<usize>,
-    ticket: Option<Ticket>,
+    state: State,
+}
+
+/// Whether polls visit a window.
+#[derive(Debug)]
+enum State {
+    Active,
+    Parked(Ticket),
+    /// The window is empty, and has this index in `Partitions::idle`.
+    Idle(usize),
 }
 
 /// Windows by partition.
 #[derive(Debug)]
 pub(crate) struct Partitions<K, T> {
     windows: Slab<Owned<K, T>>,
-    /// The indices of the windows that a poll visits. The other windows are parked.
+    /// The indices of the windows that a poll visits. The other windows are parked or idle.
     active: Vec<usize>,
+    /// The indices of the empty windows that have been set aside.
+    idle: Vec<usize>,
     parked: Parked,
     /// The index of each window.
     places: HashMap<K, usize>,
@@ -61,6 +75,7 @@ impl<K, T> Default for Partitions<K, T> {
         Self {
             windows: Slab::new(),
             active: Vec::new(),
+            idle: Vec::new(),
             parked: Parked::default(),
             places: HashMap::new(),
             recent: 0,
@@ -71,7 +86,7 @@ impl<K, T> Default for Partitions<K, T> {
 }
 
 impl<K: Clone + Eq + Hash, T> Partitions<K, T> {
-    /// Returns the window of `partition`, if it has one, and unparks that window.
+    /// Returns the window of `partition`, if it has one, and makes that window active.
     pub(crate) fn window_mut(&mut self, partition: &K) -> Option<&mut Window<T>> {
         // Consecutive entries usually have the same partition, and a comparison is cheaper than the
         // map's DoS-resistant hash.
@@ -79,12 +94,11 @@ impl<K: Clone + Eq + Hash, T> Partitions<K, T> {
         if recent.is_none_or(|recent| recent.owner != *partition) {
             self.recent = *self.places.get(partition)?;
         }
-        self.unpark(self.recent);
+        self.activate(self.recent);
         Some(&mut self.windows[self.recent].window)
     }
 
-    /// Calls `each` with the index, the partition and the window, for every window that is not
-    /// parked.
+    /// Calls `each` with the index, the partition and the window, for every active window.
     pub(crate) fn visit(&mut self, each: impl FnMut(usize, &K, &mut Window<T>)) {
         self.visit_after(0, each);
     }
@@ -102,7 +116,7 @@ impl<K: Clone + Eq + Hash, T> Partitions<K, T> {
         }
     }
 
-    /// Returns the number of windows that are not parked.
+    /// Returns the number of active windows.
     pub(crate) const fn active(&self) -> usize {
         self.active.len()
     }
@@ -111,16 +125,28 @@ impl<K: Clone + Eq + Hash, T> Partitions<K, T> {
         &self.parked
     }
 
+    /// Parks the windows of `tickets`. If many windows are active, also sets the empty ones aside.
     pub(crate) fn park(&mut self, tickets: &[Ticket]) {
-        if tickets.is_empty() {
+        if tickets.is_empty() && self.active.len() <= VISITED_WINDOWS {
             return;
         }
         for ticket in tickets {
-            self.windows[ticket.place].ticket = Some(*ticket);
+            self.windows[ticket.place].state = State::Parked(*ticket);
             self.parked.insert(ticket);
         }
-        self.active
-            .retain(|place| self.windows[*place].ticket.is_none());
+        self.active.retain(|&place| {
+            let owned = &mut self.windows[place];
+            if owned.window.is_empty() {
+                owned.state = State::Idle(self.idle.len());
+                self.idle.push(place);
+            }
+            matches!(owned.state, State::Active)
+        });
+    }
+
+    /// Records that `flow` has sent a batch.
+    pub(crate) fn on_served(&mut self, flow: u8, now: Instant) {
+        self.parked.on_served(flow, now);
     }
 
     /// Unparks the windows whose indices `choose` adds to its list. It is called for each lane.
@@ -130,7 +156,7 @@ impl<K: Clone + Eq + Hash, T> Partitions<K, T> {
             choose(id, lane, &mut chosen);
         }
         for place in chosen {
-            self.unpark(place);
+            self.activate(place);
         }
     }
 
@@ -138,11 +164,19 @@ impl<K: Clone + Eq + Hash, T> Partitions<K, T> {
         self.unpark_chosen(|_, lane, chosen| chosen.extend(lane.all()));
     }
 
-    fn unpark(&mut self, place: usize) {
-        if let Some(ticket) = self.windows[place].ticket.take() {
-            self.parked.remove(&ticket);
-            self.active.push(place);
+    fn activate(&mut self, place: usize) {
+        match self.windows[place].state {
+            State::Active => return,
+            State::Parked(ref ticket) => self.parked.remove(ticket),
+            State::Idle(index) => {
+                self.idle.swap_remove(index);
+                if let Some(&moved) = self.idle.get(index) {
+                    self.windows[moved].state = State::Idle(index);
+                }
+            }
         }
+        self.windows[place].state = State::Active;
+        self.active.push(place);
     }
 
     /// Records that entries were removed from a window, which may therefore be empty.
@@ -182,7 +216,7 @@ impl<K: Clone + Eq + Hash, T> Partitions<K, T> {
                 window: window(&owner),
                 owner: owner.clone(),
                 counted,
-                ticket: None,
+                state: State::Active,
             });
             self.places.insert(owner.clone(), place);
             self.active.push(place);
@@ -193,6 +227,8 @@ impl<K: Clone + Eq + Hash, T> Partitions<K, T> {
     /// Removes the empty windows, in one pass over those that are not parked.
     fn remove_empty(&mut self) {
         self.emptied = false;
+        // The loop removes all of these, so their states need no update.
+        self.active.append(&mut self.idle);
         let mut index = 0;
         while let Some(&place) = self.active.get(index) {
             if !self.windows[place].window.is_empty() {
@@ -211,7 +247,7 @@ impl<K: Clone + Eq + Hash, T> Partitions<K, T> {
 
 #[cfg(test)]
 mod tests {
-    use std::{cell::Cell, time::Instant};
+    use std::cell::Cell;
 
     use super::*;
     use crate::batch::WindowSettings;
@@ -285,6 +321,25 @@ mod tests {
             partitions.remove_empty();
         }
         assert_eq!(partitions.kinds[&0], 0);
+    }
+
+    #[test]
+    fn empty_windows_are_not_visited_until_their_partitions_return() {
+        let mut partitions = Partitions::<u32, u32>::default();
+        let window = |_: &u32| Window::new(WindowSettings::default());
+        for partition in 0..100 {
+            partitions.open(partition, |_| None, window);
+        }
+        partitions.park(&[]);
+        for partition in [7, 99, 0] {
+            let window = partitions.window_mut(&partition).expect("it was kept");
+            window.push(held(partition, Instant::now()));
+        }
+        let mut visited = Vec::new();
+        partitions.visit(|_, partition, _| visited.push(*partition));
+        assert_eq!(visited, [7, 99, 0]);
+        partitions.remove_empty();
+        assert_eq!((partitions.windows.len(), partitions.active()), (3, 3));
     }
 
     #[test]

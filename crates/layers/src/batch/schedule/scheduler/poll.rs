@@ -167,7 +167,8 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
                 since = since.max(window.served.unwrap_or(since));
             }
             let share = window.share();
-            let turn = Turn::new(since, self.served[usize::from(share.flow)]);
+            let flow_served = self.served[usize::from(share.flow)];
+            let turn = Turn::new(since, flow_served);
             let turn = turn.with_newest(horizon.and(window.newest()));
             let permit = PermitKind {
                 class: number,
@@ -208,6 +209,7 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
                         was_served,
                     },
                     flow: share.flow,
+                    flow_served,
                     // Under overload, `since` is the horizon, which does not last.
                     since: if was_served { since } else { oldest },
                     newest: window.newest().unwrap_or(oldest),

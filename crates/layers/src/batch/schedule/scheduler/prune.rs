@@ -48,10 +48,7 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
         self.windows.unpark_chosen(|id, lane, chosen| {
             let class = self.classes.get(&id.class);
             let first = match class.and_then(|class| class.horizon(id.kind, now)) {
-                None => lane
-                    .first_of_flows()
-                    .map(|(flow, (since, place))| (Turn::new(since, served(flow)), place))
-                    .min(),
+                None => lane.next_in_turn(),
                 Some(_) if id.was_served => return chosen.extend(lane.all()),
                 Some(horizon) => lane
                     .newest_of_flows()
@@ -59,9 +56,10 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
                         let turn = Turn::new(horizon, served(flow));
                         (turn.with_newest(Some(newest)), place)
                     })
-                    .min(),
+                    .min()
+                    .map(|(_, place)| place),
             };
-            chosen.extend(first.map(|(_, place)| place));
+            chosen.extend(first);
         });
     }
 
