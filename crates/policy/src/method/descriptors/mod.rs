@@ -180,11 +180,11 @@ impl Descriptors {
         if service.is_empty() || method.is_empty() || method.contains('/') {
             return Err(form.into());
         }
-        let all = self.services();
-        let Some(owner) = all
-            .iter()
-            .find(|candidate| candidate.full_name() == service)
-        else {
+        let mut pools = self.pools.iter();
+        let owner = pools.find_map(|pool| pool.get_service_by_name(service));
+        // A pool also finds a name with a leading dot, which no call's path has.
+        let Some(owner) = owner.filter(|owner| owner.full_name() == service) else {
+            let all = self.services();
             let meant = meant_service(service, &all).map_or_else(
                 || "list its .proto file under descriptors".into(),
                 |known| format!("did you mean {}?", known.full_name()),
