@@ -112,6 +112,11 @@ struct ClassSchedule {
 }
 
 impl ClassSchedule {
+    /// Returns the [horizon](Lateness::horizon) of the method `kind`, if it is overloaded.
+    fn horizon(&self, kind: usize, now: Instant) -> Option<Instant> {
+        self.lateness.get(&kind)?.horizon(now)
+    }
+
     /// Returns whether the calls of `window` compete to be sent, so that some may have to be shed.
     /// They do if a permit was denied, or if the window holds more than a full paced batch.
     ///
@@ -346,7 +351,8 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
         let window = self.windows.window_mut(&partition);
         let window = window.expect("a window that is due is kept until it is sealed");
         self.after_busy = window.cut_short().is_some();
-        self.served[usize::from(window.share().flow)] = Some(now);
+        let flow = window.share().flow;
+        self.served[usize::from(flow)] = Some(now);
 
         let estimate = class.estimate(now, window);
         let (waited, id) = (window.waits(), window.id);
@@ -448,6 +454,7 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
             self.queue.batch_left();
         }
         self.windows.taken();
+        self.windows.on_served(flow, now);
         Departure {
             partition,
             class: number,
@@ -525,7 +532,7 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
 
     /// Removes every entry from the windows, and passes it to `each`.
     pub(crate) fn clear(&mut self, rules: &impl Windowing<K, T>, mut each: impl FnMut(T)) {
-        self.windows.unpark_ends(usize::MAX);
+        self.windows.unpark_all();
         self.windows.visit(|_, partition, window| {
             self.queue.dequeued(rules.kind(partition), window.waits());
             window.clear().for_each(&mut each);
