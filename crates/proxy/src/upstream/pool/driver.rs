@@ -55,6 +55,8 @@ pub(super) struct Driver<IO> {
     is_open: bool,
     /// The last GOAWAY that was handled.
     go_away: Option<GoAway>,
+    /// Whether the last poll only yielded.
+    has_yielded: bool,
 }
 
 impl<IO: AsyncRead + AsyncWrite + Unpin> Driver<IO> {
@@ -81,6 +83,7 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> Driver<IO> {
             keepalives: Connected::keepalives(),
             is_open: false,
             go_away: None,
+            has_yielded: false,
         }
     }
 
@@ -163,6 +166,12 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> Future for Driver<IO> {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         static LOG: Mutex<LogLimit> = Mutex::new(LogLimit::NEW);
         let this = &mut *self;
+        // Let the other ready clients run first, so that their calls share one write to the socket.
+        this.has_yielded = !this.has_yielded && this.state.clients.count() > 1;
+        if this.has_yielded {
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
+        }
         let ended = Pin::new(&mut this.machine).poll(cx);
         let mut received = lock(&this.state.received);
         let (data_bytes, acks) = (received.data_bytes, received.settings_acks);
