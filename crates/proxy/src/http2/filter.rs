@@ -39,8 +39,9 @@ const TOLERATED: usize = 4;
 /// After this number of DATA frames without a pause, the filter yields, so that the streams'
 /// readers can compact the frames (`inbox.rs`).
 const FRAMES_A_TURN: u32 = 4_096;
-/// The most bytes that are cached for a header block, including its repaired form.
-const REPEATED_BYTES: usize = 1 << 10;
+/// The most bytes that are cached for a header block, including its repaired form. A token
+/// that is too large for HPACK's table makes every block long, and costly to decode.
+const REPEATED_BYTES: usize = 16 << 10;
 /// The most bytes of a GOAWAY's debug data that are kept.
 const DEBUG_BYTES: usize = 200;
 /// A PING counts as a keepalive if ferry has written nothing but PING frames for this long. gRPC's
