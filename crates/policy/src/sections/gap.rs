@@ -85,8 +85,10 @@ pub enum Meaning {
     OnlyFailures,
     /// The field is the text of a status beside it.
     Text,
-    /// The field counts entries.
+    /// The field counts entries, as its name suggests.
     Count,
+    /// The field counts entries, although its name does not suggest that.
+    UnlikelyCount,
     /// The field reports no failure.
     Harmless,
     /// Every caller may get the field unchanged.

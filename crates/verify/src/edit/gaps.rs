@@ -72,7 +72,9 @@ impl Draft<'_> {
             let edit = |line: &ferry_policy::Line| Edit::parse(Key::at(line.setting)?, &line.value);
             answer.lines.iter().map(edit).collect()
         };
+        // No trial refutes that a number which stays 0 counts failures.
         gaps.flat_map(|gap| &gap.answers)
+            .filter(|answer| answer.meaning != ferry_policy::Meaning::UnlikelyCount)
             .filter_map(edits)
             .collect()
     }

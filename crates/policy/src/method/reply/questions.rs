@@ -283,7 +283,7 @@ impl Asker<'_> {
         };
         let mut answers = Vec::from_iter(self.structural(place));
         let is_count = suspects::counted(self.file, place);
-        answers.extend(is_count.and_then(|of| self.count(place, of)));
+        answers.extend(is_count.and_then(|of| self.count(place, of, Meaning::Count)));
         if field.suspects.is_empty() {
             answers.extend(others.into_iter().chain(failures));
         } else {
@@ -291,7 +291,7 @@ impl Asker<'_> {
         }
         let counts = [Tallied::Stored, Tallied::Failed, Tallied::Processed].into_iter();
         let counts = counts.filter(|of| Some(*of) != is_count);
-        answers.extend(counts.filter_map(|of| self.count(place, of)));
+        answers.extend(counts.filter_map(|of| self.count(place, of, Meaning::UnlikelyCount)));
         Gap {
             kind: field.kind,
             setting: "reply",
@@ -377,7 +377,7 @@ impl Asker<'_> {
             .then_some(name)
     }
 
-    fn count(&self, place: &Place, of: Tallied) -> Option<Answer> {
+    fn count(&self, place: &Place, of: Tallied, meaning: Meaning) -> Option<Answer> {
         let (word, entries) = match of {
             Tallied::Stored => ("stored", "the entries that succeeded"),
             Tallied::Failed => ("failed", "the entries that failed"),
@@ -386,7 +386,7 @@ impl Asker<'_> {
         let line = Line::add("reply.counts", format!("{{{}: {word}}}", place.path().name));
         tallies::why_no_count(self.table, place)
             .is_none()
-            .then(|| Answer::new(Meaning::Count, format!("it counts {entries}"), [line]))
+            .then(|| Answer::new(meaning, format!("it counts {entries}"), [line]))
     }
 
     /// Returns the answer that the parts are only failures, if callers get none of their fields.
