@@ -24,7 +24,7 @@ use tonic::Status;
 use tower::{Layer, Service};
 
 use crate::{
-    call::{Call, CallRecord, CallRecords, own_metadata::request_id_shape},
+    call::{Call, CallRecord, CallRecords, has_upstream_text, own_metadata::request_id_shape},
     telemetry::{BatchSpan, Sent, Traces},
 };
 
@@ -191,8 +191,12 @@ impl Pending {
             .for_each(|record| record.on_answered(took));
         if let Some(span) = self.span {
             let handed_over = self.handed_over.at();
+            // The upstream's text may quote a request or a token.
+            let withheld = failed
+                .filter(|status| has_upstream_text(status))
+                .map(|status| Status::new(status.code(), status.code().description()));
             span.end(
-                failed,
+                withheld.as_ref().or(failed),
                 handed_over.map(|at| at.saturating_duration_since(self.at)),
             );
         }

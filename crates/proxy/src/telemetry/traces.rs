@@ -37,7 +37,6 @@ use super::{
     exporter::LossLoggingExporter,
     sent::Sent,
 };
-use crate::call::has_upstream_text;
 
 /// The most links of a span, as in OpenTelemetry's default limit. If a batch has more traced
 /// callers, the oldest are linked, and an attribute gives the total.
@@ -212,13 +211,8 @@ impl BatchSpan {
         let code = KeyValue::new("rpc.grpc.status_code", code);
         self.0.set_attribute(code);
         if let Some(status) = failed {
-            // The upstream's text may quote a request or a token.
-            let why = if has_upstream_text(status) {
-                status.code().description()
-            } else {
-                status.message()
-            };
-            self.0.set_status(SpanStatus::error(why.to_owned()));
+            let why = status.message().to_owned();
+            self.0.set_status(SpanStatus::error(why));
         }
         self.0.end();
     }
