@@ -106,7 +106,7 @@ async fn the_metrics_page_is_current() {
 fn the_admin_page_is_current() {
     let mut routes = BTreeSet::new();
     for method in ["get", "post", "put", "delete"] {
-        let pattern = format!(r#"\.route\(\s*"([^"]+)",\s*{method}\("#);
+        let pattern = format!(r#"\.route\(\s*"([^"]+)",\s*(?:off_thread\()?{method}\("#);
         let paths = ["src/admin.rs", "src/admin", "src/stack/embedded"]
             .map(|path| in_source(path, &pattern));
         let named = |path| format!("{} {path}", method.to_uppercase());
