@@ -37,7 +37,7 @@ message Receipt { string id = 2; Place to = 1; uint32 number = 3; uint32 of = 4;
 message Receipts { repeated Result results = 3; uint32 of = 2; Place to = 1; }
 message Result { uint32 number = 1; string id = 2; }
 "#;
-const REPLY: &str = "reply: {subresponse_field: results, fill: {to: to, of: of}}";
+const REPLY: &str = "reply: {subresponse_field: results, match: position, fill: {to: to, of: of}}";
 
 /// The descriptors of `PROTO`, and the plan of each method.
 static SHOP: LazyLock<(DescriptorPool, Vec<Plan>)> = LazyLock::new(|| {
@@ -61,7 +61,7 @@ static SHOP: LazyLock<(DescriptorPool, Vec<Plan>)> = LazyLock::new(|| {
         "Load, batched_field: shelf.box.orders".to_owned(),
         "Cancel, batched_field: ids".to_owned(),
     ];
-    let methods = methods.map(|keys| format!("- {{selector: shop.Orders/{keys}}}\n"));
+    let methods = methods.map(|keys| format!("- {{selector: shop.Orders/{keys}, apart_by: []}}\n"));
     let yaml = format!(
         "version: 2\nupstream: {{endpoints: [http://127.0.0.1:1]}}\n\
          descriptors: [shop.proto]\nmethods:\n{}",
