@@ -132,7 +132,10 @@ impl Stage {
         let mut missing = Vec::new();
         for node in NODES {
             // A node whose log lacks what it acknowledged may be unable to go on.
-            let has_diverged = self.nodes.said(node).contains("which this node has committed");
+            let has_diverged = self
+                .nodes
+                .said(node)
+                .contains("which this node has committed");
             if has_diverged || TcpStream::connect(self.nodes.address(node)).await.is_err() {
                 missing.push(format!(
                     "node {node}, which said: {}",
