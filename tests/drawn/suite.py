@@ -17,7 +17,7 @@ RUNS = {
     # These seeds mostly wait for a stop to end, so they all run at once.
     "rollout": (
         "--check --limit window --policy named --rollout --jobs 10 --no-shrink"
-        " --seeds 1,9,17,19,20,69,71,126,151,185"
+        " --seeds 9,17,19,20,69,71,126,151,185,196"
     ),
     # These seeds cover every obstacle.
     "advised": f"{MERGING} --policy advised --seeds 0..5,6,7,8,10,14,15,16,37,61,129015",
