@@ -209,6 +209,10 @@ pub(crate) struct Scheduler<K, T> {
     candidates: Vec<Candidate<K>>,
     /// Since when some window has been due without interruption.
     due_since: Option<Instant>,
+    /// While windows are parked, polls before this time prune only those that they unpark.
+    prune_at: Option<Instant>,
+    /// When all parked windows are next pruned. `None` if none is parked.
+    sweep_at: Option<Instant>,
     /// How often the limiter has denied all requested permits.
     denials: u64,
     is_draining: bool,
@@ -235,6 +239,8 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
             classes: BTreeMap::new(),
             candidates: Vec::new(),
             due_since: None,
+            prune_at: None,
+            sweep_at: None,
             denials: 0,
             is_draining: false,
             refusals: Refusals::default(),

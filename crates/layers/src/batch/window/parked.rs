@@ -9,6 +9,8 @@
 //! - those that have waited longest and that expire first, since their calls are shed first. The
 //!   poll goes on to further ones only while it finds calls to remove;
 //! - the fullest, since the limit may be higher while a full window waits.
+//!
+//! A rare sweep visits them all, to remove the calls whose callers have left.
 
 use std::{
     cmp::Reverse,

@@ -87,6 +87,7 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
         };
         self.prune(now, rules, &mut next);
         let contests = self.look(now, rules, &mut next);
+        next.timer = earlier(next.timer, self.next_sweep(now));
         self.judge_merging(now, &mut next);
         next.priority = self.choose(rules, contests);
         if next.priority.is_some() {

@@ -1,7 +1,10 @@
 //! The first pass of `Scheduler::poll`. It removes the calls that will not be sent, because they
 //! were cancelled or have waited too long, and detects overload. PURE (no clock, IO or async).
 
-use std::{hash::Hash, time::Instant};
+use std::{
+    hash::Hash,
+    time::{Duration, Instant},
+};
 
 use super::{Next, Scheduler, Windowing};
 use crate::batch::{
@@ -10,6 +13,15 @@ use crate::batch::{
     settings::{after, earlier},
 };
 
+/// While windows are parked, the others are pruned only this often, and not before every batch. A
+/// timer is no more exact.
+const PRUNE_EVERY: Duration = Duration::from_millis(1);
+/// All parked windows are pruned this often, since nothing shows which of their callers have left.
+/// Such calls would fill the queue behind a stalled batch.
+const SWEEP_EVERY: Duration = Duration::from_millis(100);
+/// The least pause between those sweeps for each parked window, which bounds their share of the CPU.
+const SWEEP_PER_WINDOW: Duration = Duration::from_micros(100);
+
 impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
     pub(super) fn prune(
         &mut self,
@@ -17,17 +29,27 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
         rules: &impl Windowing<K, T>,
         next: &mut Next<K, T>,
     ) {
-        if self.limit.take_resorted() {
+        if self.limit.take_resorted() || self.sweep_at.is_some_and(|at| at <= now) {
             self.windows.unpark_all();
+        }
+        if self.windows.parked().is_empty() {
+            self.sweep_at = None;
+            return self.prune_active(0, now, rules, next);
+        }
+        let (mut count, mut skipped) = (1, 0);
+        if Some(now) < self.prune_at {
+            (count, skipped) = (0, self.windows.active());
+            next.timer = self.prune_at;
+        } else {
+            self.prune_at = Some(after(now, PRUNE_EVERY));
         }
         // Prune the most urgent parked windows too. If any calls were removed, further windows may
         // also have some, so repeat with twice as many.
-        let mut count = 1;
         loop {
             let before = next.overdue.len();
             self.windows
                 .unpark_chosen(|_, lane, chosen| chosen.extend(lane.urgent(count)));
-            self.prune_active(0, now, rules, next);
+            self.prune_active(skipped, now, rules, next);
             if self.windows.parked().is_empty() {
                 return;
             }
@@ -38,8 +60,20 @@ impl<K: Clone + Eq + Hash, T> Scheduler<K, T> {
             if next.overdue.len() == before {
                 return;
             }
-            count *= 2;
+            (count, skipped) = ((2 * count).max(1), 0);
         }
+    }
+
+    /// Returns when all parked windows must be pruned, or `None` if no window is parked.
+    pub(super) fn next_sweep(&mut self, now: Instant) -> Option<Instant> {
+        let lanes = self.windows.parked().lanes();
+        let windows: u64 = lanes.map(|(_, lane)| lane.contents.windows).sum();
+        let pause = SWEEP_PER_WINDOW.saturating_mul(u32::try_from(windows).unwrap_or(u32::MAX));
+        (windows > 0).then(|| {
+            *self
+                .sweep_at
+                .get_or_insert(after(now, pause.max(SWEEP_EVERY)))
+        })
     }
 
     /// Unparks the window of each lane that `look` would rank first.

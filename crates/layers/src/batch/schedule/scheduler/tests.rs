@@ -28,6 +28,8 @@ struct Rules {
     visits: Cell<u32>,
     /// The number of flows over which the partitions are spread.
     flows: u32,
+    /// The calls whose callers have left.
+    left: std::ops::Range<u32>,
 }
 
 impl Windowing<u32, u32> for Rules {
@@ -42,6 +44,14 @@ impl Windowing<u32, u32> for Rules {
 
     fn flow(&self, partition: &u32) -> u8 {
         (partition % self.flows) as u8
+    }
+
+    fn caller(&self, call: &u32, _: Instant) -> Caller {
+        if self.left.contains(call) {
+            Caller::Left
+        } else {
+            Caller::Waiting
+        }
     }
 }
 
@@ -60,8 +70,12 @@ impl Backlog {
     }
 
     fn in_flows(flows: u32) -> Self {
+        Self::under(Algorithm::Fixed, flows)
+    }
+
+    fn under(algorithm: Algorithm, flows: u32) -> Self {
         let limiter = Limiter::new(LimitSettings {
-            algorithm: Algorithm::Fixed,
+            algorithm,
             min: 1,
             max: 1,
         });
@@ -166,6 +180,22 @@ fn one_poll_sheds_all_that_are_overdue() {
         panic!("nothing is shed");
     };
     assert_eq!(shed.len(), CALLS as usize - 1);
+}
+
+#[test]
+fn calls_whose_callers_left_are_removed_from_behind_those_that_wait() {
+    let mut backlog = Backlog::under(Algorithm::Little, 200);
+    let mut timer = Some(backlog.now);
+    let mut removed = 0;
+    while let Some(now) = timer.filter(|at| *at < backlog.now + MAX_WAIT / 4) {
+        match backlog.model.step(now, &backlog.rules) {
+            Step::Sleep(at) => timer = at,
+            Step::Shed(shed) => removed += shed.len(),
+            Step::Seal(_) => panic!("the only permit is taken"),
+        }
+        backlog.rules.left = 100..900;
+    }
+    assert_eq!(removed, 800);
 }
 
 /// Allows one call in a batch, as the proxy does until a reply has shown that a model's rows split.
