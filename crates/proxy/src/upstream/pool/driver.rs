@@ -166,8 +166,11 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> Future for Driver<IO> {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         static LOG: Mutex<LogLimit> = Mutex::new(LogLimit::NEW);
         let this = &mut *self;
-        // Let the other ready clients run first, so that their calls share one write to the socket.
-        this.has_yielded = !this.has_yielded && this.state.clients.count() > 1;
+        // Let the other ready clients and batches run first, so that they share one write to the
+        // socket. A sole client's calls already do.
+        let has_sole_client = this.state.clients.count() == 1;
+        this.has_yielded =
+            !this.has_yielded && !has_sole_client && this.state.carried.load(Relaxed) > 1;
         if this.has_yielded {
             cx.waker().wake_by_ref();
             return Poll::Pending;
@@ -203,7 +206,6 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> Future for Driver<IO> {
         if this.state.is_busy.load(Relaxed) {
             this.windows.double_connection(&mut this.machine);
         }
-        let has_sole_client = this.state.clients.count() == 1;
         this.windows
             .share_among(this.state.carried.load(Relaxed), has_sole_client);
         this.windows.follow(cx, &mut this.machine, data_bytes);
