@@ -164,7 +164,12 @@ impl Identity {
     pub fn new(headers: HeaderMap, certificate: &[u8]) -> Self {
         let mut names: Vec<_> = headers.keys().collect();
         names.sort_unstable_by(|a, b| a.as_str().cmp(b.as_str()));
-        let mut key = Vec::new();
+        let fields = headers.iter();
+        let bytes: usize = fields
+            .map(|(name, value)| name.as_str().len() + value.len())
+            .sum();
+        let lengths = 2 * (headers.len() + 1) * size_of::<u64>();
+        let mut key = Vec::with_capacity(lengths + certificate.len() + bytes);
         let mut part = |bytes: &[u8]| {
             key.extend_from_slice(&(bytes.len() as u64).to_be_bytes());
             key.extend_from_slice(bytes);
