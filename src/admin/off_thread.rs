@@ -12,8 +12,8 @@ use axum::{
 };
 use tokio::{runtime::Handle, sync::Mutex, task::spawn_blocking};
 
-/// Makes `page` answer on a blocking thread. A request that has begun runs to its end, even if its
-/// client disconnects.
+/// Makes `page` answer on a blocking thread. A command, or a request that has begun, runs to its end
+/// even if its client disconnects.
 ///
 /// The page answers one request at a time. Otherwise its clients could take all blocking threads,
 /// which decompression needs too.
@@ -24,12 +24,21 @@ pub(super) fn off_thread<S: Clone + Send + Sync + 'static>(
 }
 
 async fn answer(State(turn): State<Arc<Mutex<()>>>, request: Request, page: Next) -> Response {
-    let turn = turn.lock_owned().await;
-    let answered = spawn_blocking(move || {
-        let _turn = turn;
-        Handle::current().block_on(page.run(request))
-    });
-    answered.await.unwrap_or_else(|error| {
+    let is_command = !request.method().is_safe();
+    let answering = async move {
+        let turn = turn.lock_owned().await;
+        let answered = spawn_blocking(move || {
+            let _turn = turn;
+            Handle::current().block_on(page.run(request))
+        });
+        answered.await
+    };
+    let answered = if is_command {
+        tokio::spawn(answering).await.flatten()
+    } else {
+        answering.await
+    };
+    answered.unwrap_or_else(|error| {
         let why = format!("the request failed: {error}\n");
         (StatusCode::INTERNAL_SERVER_ERROR, why).into_response()
     })
@@ -39,8 +48,12 @@ async fn answer(State(turn): State<Arc<Mutex<()>>>, request: Request, page: Next
 mod tests {
     use std::{sync::mpsc, time::Duration};
 
-    use axum::{body::Body, routing::get};
-    use tokio::sync::Notify;
+    use axum::{
+        body::Body,
+        routing::{get, post},
+    };
+    use futures_util::FutureExt as _;
+    use tokio::sync::{Notify, Semaphore};
     use tower::ServiceExt;
 
     use super::*;
@@ -64,5 +77,18 @@ mod tests {
         release.send(()).expect("the page waits");
         let Ok(response) = response.await.expect("it does not panic");
         assert_eq!(response.status(), StatusCode::OK);
+    }
+
+    #[tokio::test]
+    async fn commands_run_although_their_clients_leave_before_their_turn() {
+        let done = Arc::new(Semaphore::new(0));
+        let counted = Arc::clone(&done);
+        let page = off_thread(post(move || async move { counted.add_permits(1) }));
+        for _ in 0..3 {
+            let request = Request::post("/").body(Body::empty()).expect("it is valid");
+            drop(page.clone().oneshot(request).now_or_never());
+        }
+        let all = tokio::time::timeout(Duration::from_secs(20), done.acquire_many(3));
+        assert!(all.await.is_ok());
     }
 }
