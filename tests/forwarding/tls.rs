@@ -119,7 +119,8 @@ async fn a_listener_prefers_x25519_and_serves_clients_without_it() {
     let ferry = Sidecar::with_policy(&policy).await;
     for (offered, agreed) in [
         (vec![X25519, SECP256R1, SECP384R1], X25519),
-        (vec![SECP384R1, X25519, SECP256R1], X25519),
+        (vec![SECP384R1, X25519, SECP256R1], SECP384R1),
+        (vec![SECP256R1, SECP384R1], SECP256R1),
         (vec![SECP256R1], SECP256R1),
         (vec![SECP384R1], SECP384R1),
     ] {

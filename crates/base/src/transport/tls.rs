@@ -381,7 +381,7 @@ fn usual_versions<S: ConfigSide>(
 ///
 /// A rustls server chooses P-384 whenever both sides have it, whatever the provider's order. That
 /// doubles the cost of a handshake. It also adds a round trip, since most clients send a key share
-/// only for X25519. So only clients without X25519 get a configuration that has P-384.
+/// only for X25519. So only clients that prefer P-384 get a configuration that has it.
 #[derive(Clone, Debug)]
 pub struct ServerConfigs {
     usual: Arc<ServerConfig>,
@@ -396,9 +396,12 @@ impl ServerConfigs {
         }
     }
 
-    /// Returns the configuration for a client that supports the key exchanges in `offered`.
+    /// Returns the configuration for a client that supports the key exchanges in `offered`, in its
+    /// order of preference.
     pub fn for_groups(&self, offered: &[NamedGroup]) -> Arc<ServerConfig> {
-        if offered.contains(&NamedGroup::X25519) {
+        let is_among = |groups: KeyExchanges, name| groups.iter().any(|group| group.name() == name);
+        let preferred = offered.iter().find(|name| is_among(ALL_GROUPS, **name));
+        if preferred.is_some_and(|name| is_among(FAST_GROUPS, *name)) {
             Arc::clone(&self.usual)
         } else {
             Arc::clone(&self.with_p384)
