@@ -1,6 +1,7 @@
 //! Tests `ferry init --samples` and `ferry verify --write` against mock servers that each have one
 //! quirk.
 
+mod absent;
 mod claims;
 mod equal_fields;
 mod existing;

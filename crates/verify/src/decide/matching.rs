@@ -366,8 +366,20 @@ impl<'d> Inquiry<'_, 'd> {
             settings.push(Edit::set(Key::Missing, "NOT_FOUND"));
             return Some(settings);
         }
-        // `decide_missing` asks the owner about this value.
-        (found.draft.lacks(selector, GapKind::Missing) && passes_with("empty")).then_some(settings)
+        // `decide_missing` chooses between these values.
+        let passes = [self.careful_missing(), "empty"]
+            .into_iter()
+            .any(passes_with);
+        (found.draft.lacks(selector, GapKind::Missing) && passes).then_some(settings)
+    }
+
+    /// Returns the value of `reply.missing` that promises nothing.
+    fn careful_missing(&self) -> &'static str {
+        if self.case.baseline.is_read() {
+            "alone"
+        } else {
+            "INTERNAL"
+        }
     }
 
     /// Returns a `reply.match` that checks the positions by a key, if one passes the trials. That
@@ -398,12 +410,8 @@ impl<'d> Inquiry<'_, 'd> {
         if !self.draft.lacks(selector, GapKind::Missing) {
             return;
         }
-        let careful = if case.baseline.is_read() {
-            "alone"
-        } else {
-            "INTERNAL"
-        };
-        let [careful, empty] = [careful, "empty"].map(|value| vec![Edit::set(Key::Missing, value)]);
+        let [careful, empty] =
+            [self.careful_missing(), "empty"].map(|value| vec![Edit::set(Key::Missing, value)]);
         let flaws = |edits: &[Edit]| {
             let draft = self.draft.with(selector, edits);
             draft.map_or(usize::MAX, |draft| case.judge(&draft).flaws.len())
