@@ -38,6 +38,13 @@ def lookup(rows, features=FEATURES):
     return {"features": {"val": features}, "entities": entities}
 
 
+def answer_question(file):
+    """The list of features is about the whole call, so the owner uncomments the drafted line."""
+    line = "discriminator_fields: [features.val]"
+    assert f"# {line}" in file.read_text()
+    file.write_text(file.read_text().replace(f"# {line}", line))
+
+
 @pytest.fixture(scope="module")
 def policy(server, tmp_path_factory):
     home = tmp_path_factory.mktemp("ferry")
@@ -45,6 +52,7 @@ def policy(server, tmp_path_factory):
     compiled = home / "feast.binpb"
     compiled.write_bytes(harness.descriptor_set([GrpcServer_pb2.DESCRIPTOR]).SerializeToString())
     policy = generated.Policy(home, server, "--descriptors", compiled)
+    answer_question(policy.file)
     policy.enforce(METHOD, [lookup([(n, "Oslo")]) for n in (3, 1, 2, 1, DRIVERS)])
     return policy
 
@@ -91,6 +99,7 @@ def test_a_recording_and_one_pasted_command_enforce_the_lookup(server, rng, tmp_
     desk = recorded.Desk(tmp_path, server)
     desk.init(check=False)
     desk.paste("python3")
+    answer_question(desk.file)
     with desk.recording() as recorder:
         answers(recorder, requests[:32])
     desk.paste("Next:")
