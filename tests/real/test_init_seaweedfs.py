@@ -64,7 +64,14 @@ def merge_volumes(pair, rng):
     assert {"error" in part for part in parts} == {False, True}
 
 
-def test_verify_reports_rewritten_keys(policy):
+def test_verify_reports_rewritten_keys(server, tmp_path):
+    """The owner accepts the draft's guess, a match by key."""
+    policy = generated.Policy(tmp_path, server)
+    text = policy.file.read_text()
+    for line in "match: {key: {.: volume_or_file_id}}", "missing: alone":
+        assert f"# {line}" in text
+        text = text.replace(f"# {line}", line)
+    policy.file.write_text(text)
     passes, findings = policy.verify(METHOD, lookups([2, "2,01637037d6", "2,02637037d6", 3]))
     assert not passes and "doubt" in findings["unbatched"]
 
