@@ -127,7 +127,7 @@ pub(crate) fn caller(
     let authority = rules.authority(&head.uri);
     let mut own = OwnMetadata::new();
     let (mut wants_explain, mut trace, mut is_unrecorded) = (false, None, false);
-    let mut accepts = None;
+    let (mut accepts, mut has_identity) = (None, false);
     for (name, value) in &head.headers {
         let role = rules.role(name.as_str());
         match role {
@@ -135,7 +135,10 @@ pub(crate) fn caller(
             Role::Id if rules.keeps_unbatched(name.as_str(), is_write) => {
                 return Err(AloneKey(name.clone()));
             }
-            Role::Identity => continue,
+            Role::Identity => {
+                has_identity = true;
+                continue;
+            }
             Role::Dropped => {}
             Role::Ignored | Role::Own | Role::Id | Role::Trace | Role::Tags | Role::Baggage => {
                 // Allocate room for exactly one field at first: most calls have only one, and
@@ -164,7 +167,7 @@ pub(crate) fn caller(
         }
     }
     Ok(Caller {
-        identity: identity_with(rules, head, &baggage),
+        identity: identity_with(rules, head, &baggage, has_identity),
         authority: authority.cloned(),
         wants_explain,
         trace,
@@ -188,15 +191,18 @@ pub(crate) fn ids<'a>(
 /// Returns the identity of a call outside a batch, from its identity headers and client
 /// certificate. Unlike [`caller`], this ignores baggage.
 pub(crate) fn identity(rules: &MetadataRules, head: &Parts) -> Option<Arc<Identity>> {
-    identity_with(rules, head, &HeaderMap::new())
+    let mut names = head.headers.keys();
+    let has_headers = names.any(|name| rules.role(name.as_str()) == Role::Identity);
+    identity_with(rules, head, &HeaderMap::new(), has_headers)
 }
 
 /// Returns the identity made of a call's identity headers, its client certificate and `baggage`, or
-/// `None` if it has none of those.
+/// `None` if it has none of those. `has_headers` says whether it has an identity header.
 fn identity_with(
     rules: &MetadataRules,
     head: &Parts,
     baggage: &HeaderMap,
+    has_headers: bool,
 ) -> Option<Arc<Identity>> {
     let headers = || {
         let all = head.headers.iter();
@@ -205,7 +211,7 @@ fn identity_with(
     };
     let peer = head.extensions.get::<ClientCertificate>();
     let peer = peer.filter(|_| rules.by_certificate());
-    if peer.is_none() && headers().next().is_none() {
+    if peer.is_none() && !has_headers && baggage.is_empty() {
         return None;
     }
     let digest = peer.map_or(&[][..], ClientCertificate::digest);

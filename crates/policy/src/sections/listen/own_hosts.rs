@@ -77,7 +77,9 @@ impl OwnHosts {
 /// Returns whether `host` is an IP address, or a list of addresses as gRPC's C core sends it. In a
 /// list, the proxy has escaped `:` as `~3A`, and `[` as `~5B`.
 fn is_address(host: &str) -> bool {
-    let first = host.split_once("~3A").map_or(host, |(first, _)| first);
+    // This runs for every call, and a search for several characters is costly to set up.
+    let list = host.contains('~').then(|| host.split_once("~3A")).flatten();
+    let first = list.map_or(host, |(first, _)| first);
     first.starts_with('[') || first.starts_with("~5B") || first.parse::<Ipv4Addr>().is_ok()
 }
 
