@@ -200,8 +200,15 @@ impl<'d> Inquiry<'_, 'd> {
                 .iter()
                 .filter_map(Edit::value)
                 .any(|value| value["in_order"] == true);
+            // A key keeps calls apart, so it may beat the order only because samples conflict.
+            let is_keyed_write = !case.baseline.is_read()
+                && settings
+                    .iter()
+                    .filter_map(Edit::value)
+                    .any(|value| value.get("key").is_some());
             // The owner's answer decides which key may keep calls apart.
-            if is_checked_order && matches!(self.sharing(), Sharing::Unanswered) {
+            if (is_checked_order || is_keyed_write) && matches!(self.sharing(), Sharing::Unanswered)
+            {
                 return self.suppose_settings(&settings);
             }
             // The provisional match may have come with a status, which must be written too.
