@@ -301,6 +301,7 @@ upstream: {{endpoints: [http://{upstream}]}}
     )
 }
 
+/// Field 15 is the padding in the upstream's replies.
 const LIFTED: &str = "methods:
   - selector: meta.service.mqtt.MqttService/CreateSession
     batched_field: sessions
@@ -310,6 +311,7 @@ const LIFTED: &str = "methods:
     entry_key: [client_id]
     on_duplicate_key: keep
     require: [client_id, session]
+    reply: {shared: [15]}
 ";
 
 const LIMITED: &str = "limited: [{selector: meta.service.mqtt.MqttService/CreateSession}]\n";
