@@ -40,5 +40,6 @@ RUNS = {
     # These seeds cover every planted bug, change and start, with and without a create method.
     "existing": "--existing --seeds 0,2,3,5,8,12,13,14,17,19,21,35,55,73,75,86,88",
     # These seeds cover every tie, style of batch method, reply and kind of samples.
+    # In the last, conflicting samples make the order of the parts look wrong.
     "several": "--several --seeds 1,2,5,6,7,9,26,37,42,54,60,64,795302",
 }
