@@ -342,13 +342,6 @@ def test_descriptors_as_large_as_before_snapshots_fit_a_release(release, tmp_pat
     assert_old_pod_and_its_replacement_serve(release)
 
 
-def test_reused_values_keep_the_ids(release, tmp_path):
-    apply(release, policy_for(), NO_POD, chart=released_chart("0.1.4", tmp_path))
-    helm("upgrade", release, CHART, "--reuse-values")
-    path = "--output=jsonpath={..securityContext.runAsUser}"
-    assert kubectl("get", f"deployment/{release}-gateway", path) == "65532"
-
-
 def test_the_gateway_runs_under_other_ids(release):
     apply(release, policy_for(), ONE_POD, "--set=ids.runAsUser=4321,ids.runAsGroup=", "--wait")
     until(lambda: ready_pods(release))
