@@ -328,11 +328,12 @@ def test_kubectl_applies_the_rendered_chart(release, flags):
     kubectl("delete", "deployment", f"{release}-gateway")
 
 
-def test_descriptors_as_large_as_before_snapshots_fit_a_release(release, tmp_path):
+@pytest.mark.parametrize("origin", RELEASES)
+def test_large_descriptors_fit_a_release(release, origin, tmp_path):
     # These bytes fit into a release twice, but not three times. The policy does not name them.
     (tmp_path / "set").write_bytes(base64.b64encode(random.Random(1).randbytes(330_000)))
     flags = [ONE_POD, f"--set-file=descriptors.sets.large={tmp_path}/set"]
-    apply(release, policy_for(), *flags, "--wait", chart=released_chart("0.1.3", tmp_path))
+    apply(release, policy_for(), *flags, "--wait", chart=released_chart(origin, tmp_path))
     apply(release, stuck_policy(), *flags)
     refresh_files(release)
     assert_serves(release)
@@ -340,6 +341,14 @@ def test_descriptors_as_large_as_before_snapshots_fit_a_release(release, tmp_pat
     kubectl("rollout", "status", f"deployment/{release}-gateway", "--timeout=1m")
     apply(release, stuck_policy(), *flags)
     assert_old_pod_and_its_replacement_serve(release)
+
+
+@pytest.mark.parametrize("origin", RELEASES)
+def test_an_upgrade_can_reuse_a_released_charts_values(release, origin, tmp_path):
+    # Helm also reuses the old chart's defaults, which lack every newer key.
+    apply(release, policy_for(), ONE_POD, "--wait", chart=released_chart(origin, tmp_path))
+    helm("upgrade", release, CHART, "--reuse-values", "--wait")
+    assert_serves(release)
 
 
 def test_the_gateway_runs_under_other_ids(release):
