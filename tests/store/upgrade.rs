@@ -1,5 +1,5 @@
 //! Tests that data stored by earlier releases opens intact, and that a cluster of the latest
-//! release can be upgraded under load.
+//! release can be upgraded and rolled back under load.
 //!
 //! tests/stored/README.md describes the archives of that data.
 
@@ -175,11 +175,40 @@ async fn applies_once(line: &Line, session: u64) -> bool {
     line.list_soon(&[], &client).await == [&b"second"[..]]
 }
 
+/// Asserts that `binary` accepts the store's shipped policies, so that they survive a rollback.
+async fn assert_accepts_shipped_policies(binary: &Path) {
+    for policy in [
+        "policies/cluster.yaml",
+        "policies/embedded.yaml",
+        "deploy/compose/policy.yaml",
+    ] {
+        let mut check = Command::new(binary);
+        check.args(["check", policy]).current_dir(root());
+        Nodes::done(&check.output().await.unwrap());
+    }
+}
+
+/// Waits until each load has had more writes acknowledged.
+async fn until_all_progress(loads: &[Loading]) {
+    for load in loads {
+        load.until_acknowledged(load.acknowledged() + 5_000).await;
+    }
+}
+
+/// Stops a node gracefully, and starts `nodes.binary` on its data directory.
+async fn restart(nodes: &mut Nodes, node: u64) {
+    nodes.signal(node, "TERM").await;
+    assert!(nodes.ended(node).await.success());
+    nodes.start(node);
+    nodes.until_ready(node).await;
+}
+
 #[tokio::test]
 #[ignore = "needs the released binary: make test-upgrade"]
-async fn a_released_cluster_is_upgraded_node_by_node_under_load() {
+async fn a_released_cluster_is_upgraded_node_by_node_under_load_and_rolled_back() {
     const NODES: [u64; 3] = [1, 2, 3];
     let released = PathBuf::from(env::var_os("FERRY_RELEASED").expect("make sets it"));
+    assert_accepts_shipped_policies(&released).await;
     let mut nodes = Nodes::new();
     nodes.hasty = true;
     nodes.settings = "groups: 2\nsnapshot_log_bytes: 1MiB\n".into();
@@ -194,7 +223,7 @@ async fn a_released_cluster_is_upgraded_node_by_node_under_load() {
     let old = Sidecar::of_binary(&released, &shipped).await;
     let new = Sidecar::with_policy(&policy).await;
     let loads = [(old.address, "old-"), (new.address, "new-")];
-    let loads = loads.map(|(address, prefix)| Loading::start(address, prefix));
+    let mut loads = Vec::from(loads.map(|(address, prefix)| Loading::start(address, prefix)));
     loads[0].until_acknowledged(5_000).await;
     assert!(applies_once(&nodes.line(1).await, 0).await);
     nodes.binary = FERRY.into();
@@ -206,29 +235,40 @@ async fn a_released_cluster_is_upgraded_node_by_node_under_load() {
     nodes.change(1, "add", nodes.gate(3)).await;
     nodes.change(1, "promote", 3).await;
     for node in [3, 1, 2] {
-        for load in &loads {
-            load.until_acknowledged(load.acknowledged() + 5_000).await;
-        }
+        until_all_progress(&loads).await;
         assert!(applies_once(&nodes.line(1).await, node).await);
-        nodes.signal(node, "TERM").await;
-        assert!(nodes.ended(node).await.success());
-        nodes.start(node);
-        nodes.until_ready(node).await;
+        restart(&mut nodes, node).await;
     }
     assert!(applies_once(&nodes.line(1).await, 4).await);
 
-    nodes.binary = released;
+    nodes.binary.clone_from(&released);
     nodes.place(4).await;
     nodes.configure(4, &[], "ferry");
     nodes.start(4);
     nodes.change(1, "add", nodes.gate(4)).await;
     nodes.until_ready(4).await;
 
-    for load in &loads {
-        load.until_acknowledged(load.acknowledged() + 5_000).await;
-    }
+    until_all_progress(&loads).await;
     Nodes::done(&nodes.cluster(1, &["check"]).await);
-    for loaded in loads.map(Loading::stop) {
+
+    // A sidecar that is rolled back keeps this version's policy.
+    let rolled_back = Sidecar::of_binary(&released, &policy).await;
+    loads.push(Loading::start(rolled_back.address, "back-"));
+    // After a crash, the release has to replay a log that this version wrote.
+    nodes.kill(3).await;
+    nodes.start(3);
+    nodes.until_ready(3).await;
+    for node in [1, 2] {
+        until_all_progress(&loads).await;
+        assert!(applies_once(&nodes.line(1).await, 4 + node).await);
+        restart(&mut nodes, node).await;
+    }
+    until_all_progress(&loads).await;
+    assert!(applies_once(&nodes.line(1).await, 7).await);
+    Nodes::done(&nodes.cluster(1, &["check"]).await);
+
+    let stopped: Vec<_> = loads.into_iter().map(Loading::stop).collect();
+    for loaded in stopped {
         for node in NODES {
             let missing = loaded.missing(&nodes.line(node).await).await;
             assert_eq!(missing, Vec::<String>::new(), "node {node}");
