@@ -20,14 +20,12 @@ use bytes::Bytes;
 use ferry_base::transport::{ReadAhead, Stream, WriteBuffered};
 use ferry_layers::internal::lock;
 use h2::client::{Builder, SendRequest};
-use tokio::{
-    sync::{Notify, Semaphore},
-    time::Instant,
-};
+use tokio::{sync::Notify, time::Instant};
 
 use super::{
     backpressure::Backpressure,
     driver::Driver,
+    health_checks::ClientChecks,
     keep_alive::KeepAlive,
     recent_calls::{Began, RecentCalls},
     resets::Resets,
@@ -79,7 +77,7 @@ pub(crate) struct Connection {
     own_calls: AtomicUsize,
     /// Bounds the open health checks that are made for clients. ferry's polls need no permit, since
     /// they are few, and one that waited behind clients' checks could lose its verdict.
-    pub(super) client_checks: Semaphore,
+    pub(super) client_checks: ClientChecks,
     /// When the connection was opened.
     made: Instant,
     /// A random factor from 0.9 to 1.1 on the maximum age, so that the sidecars of a fleet do not
@@ -304,7 +302,7 @@ impl Connection {
             reflected: Mutex::default(),
             used: AtomicBool::new(true),
             own_calls: AtomicUsize::new(0),
-            client_checks: Semaphore::new(client_checks.clamp(1, Semaphore::MAX_PERMITS)),
+            client_checks: ClientChecks::new(client_checks),
             made: Instant::now(),
             age_jitter: 0.9 + fastrand::f64() / 5.0,
         })

@@ -12,6 +12,7 @@
 //! calls, and no call waits for the first one.
 
 mod ask;
+mod client_checks;
 mod driver;
 mod health;
 mod messages;
@@ -31,6 +32,7 @@ use tonic_health::pb::health_check_response::ServingStatus;
 
 use self::ask::{Method, ask};
 pub(super) use self::{
+    client_checks::ClientChecks,
     driver::poll_health,
     health::Health,
     services::PolledServices,
@@ -84,14 +86,17 @@ async fn check(
     has_queued: &mut bool,
 ) -> Option<ServingStatus> {
     let connection = pool.connection_for_checks().await;
-    *has_queued = connection.client_checks.available_permits() == 0;
-    let _permit = connection.client_checks.acquire().await.ok()?;
-    match ask(pool, &connection, Method::Check, service).await? {
-        Ok(said) => Some(said),
-        Err(Code::NotFound) => Some(ServingStatus::ServiceUnknown),
-        Err(Code::Unavailable) => Some(ServingStatus::NotServing),
-        Err(_) => None,
-    }
+    let checks = &connection.client_checks;
+    *has_queued = checks.is_full();
+    let own = async {
+        match ask(pool, &connection, Method::Check, service).await? {
+            Ok(said) => Some(said),
+            Err(Code::NotFound) => Some(ServingStatus::ServiceUnknown),
+            Err(Code::Unavailable) => Some(ServingStatus::NotServing),
+            Err(_) => None,
+        }
+    };
+    checks.share(service, own).await
 }
 
 #[cfg(test)]

@@ -537,6 +537,19 @@ async fn clients_checks_take_turns_and_displace_no_poll() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn concurrent_checks_of_one_service_share_a_call() {
+    let replica = Replica::start(Does::Answer(200 * MS), ABSENT).await;
+    replica.limit_to(8).await;
+    replica.stop_serving();
+    replica.traffic(2 * SECOND).await;
+    let began = tokio::time::Instant::now();
+    let checks = (0..10).map(|_| check_health(vec![Arc::clone(&replica.pool)], ""));
+    let said = futures_util::future::join_all(checks).await;
+    assert_eq!(said, [Some(ServingStatus::NotServing); 10]);
+    assert!(began.elapsed() < 400 * MS);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_full_connection_is_not_used_for_checks() {
     let replica = Replica::start(QUICK, ABSENT).await;
     replica.limit_to(1).await;
