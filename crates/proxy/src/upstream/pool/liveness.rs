@@ -10,8 +10,8 @@
 //!
 //! Tomcat counts both kinds of frame, and closes a connection after about ten that no calls make up
 //! for. So each answered probe uses up one of an *allowance* of three. A new call restores one, and
-//! so does a client's keepalive PING, which the server would have got without ferry. While the
-//! allowance is used up, the silence is not counted.
+//! so do a stream's later messages, and a client's keepalive PING, which the server would have got
+//! without ferry. While the allowance is used up, the silence is not counted.
 //!
 //! If the policy sets `keep_alive`, a connection with open calls is instead pinged at that
 //! interval, even if it is not silent. The interval is also the timeout for the answer.
@@ -27,6 +27,9 @@ const PATIENCE: Duration = Duration::from_secs(20);
 /// The initial and the largest allowance of probes. A call restores only one, since that is all
 /// that Tomcat forgives for a stream that gets one message and is then cancelled.
 const ALLOWANCE: u32 = 3;
+/// After a new call, this many ticks with messages restore nothing. They may bring only the headers
+/// and the one message that the call itself has accounted for.
+const ACCOUNTED_TICKS: u32 = 2;
 /// How many PINGs servers tolerate without having sent HEADERS or DATA in between.
 const FREE_PINGS: u32 = 2;
 /// The interval between further PINGs. Servers tolerate one every five minutes while calls are
@@ -72,6 +75,8 @@ pub(super) struct Liveness {
     silence: Duration,
     /// How much of [`ALLOWANCE`] is used up.
     spent: u32,
+    /// The number of ticks with HEADERS or DATA frames since the last new call.
+    message_ticks: u32,
     /// How long the outstanding PING has been unanswered.
     waited: Option<Duration>,
     /// The number of PINGs since the last HEADERS or DATA frame.
@@ -105,8 +110,13 @@ impl Liveness {
     pub(super) fn look(&mut self, now: Look) -> Option<Probe> {
         let last = std::mem::replace(&mut self.last, now);
         self.since_ping += self.period;
-        if now.messages != last.messages {
+        if now.has_new_call {
+            self.message_ticks = 0;
+        }
+        let has_message = now.messages != last.messages;
+        if has_message {
             self.pings = 0;
+            self.message_ticks = self.message_ticks.saturating_add(1);
         }
         let is_heard = match now.written {
             Some(_) => self.waited.is_some() && !now.is_pinging,
@@ -116,7 +126,8 @@ impl Liveness {
         if is_heard && now.written.is_none() && self.silence >= SETTINGS_AFTER {
             self.spent += 1;
         }
-        if now.has_new_call || now.has_keepalive {
+        let has_later_message = has_message && self.message_ticks > ACCOUNTED_TICKS;
+        if now.has_new_call || now.has_keepalive || has_later_message {
             self.spent = self.spent.saturating_sub(1);
         }
         if is_heard {
@@ -201,6 +212,20 @@ mod tests {
             look.bytes += u64::from(second % 5 == 0 && second <= 500);
         });
         assert_eq!(all.last(), Some(&(530, Probe::Dead)));
+    }
+
+    #[test]
+    fn a_stream_with_rare_messages_still_notices_a_dead_path() {
+        for pause in [10, 20, 60] {
+            let all = probes(1_000, |second, probe, look| {
+                let has_message = second % pause == 0 && second <= 600;
+                look.carries = true;
+                look.has_new_call = second == 1;
+                look.messages += u64::from(has_message);
+                look.bytes += u64::from(has_message || probe.is_some() && second < 600);
+            });
+            assert_eq!(all.last(), Some(&(630, Probe::Dead)), "{pause}");
+        }
     }
 
     #[test]
