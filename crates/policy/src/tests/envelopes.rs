@@ -232,6 +232,7 @@ fn an_unnamed_nested_status_fails_only_clear_failures() {
     for meta in [
         "status: FAILED",
         "status: ROLLED_BACK",
+        "status: PARTIAL",
         "error_code: 1",
         "rpc_status {code: 2}",
     ] {

@@ -823,3 +823,30 @@ fn only_an_enforced_write_warns_that_its_callers_share_errors() {
         assert_eq!(said.contains("rejects a batch"), is_warned, "{said}");
     }
 }
+
+#[test]
+fn a_legacy_write_must_say_whether_a_whole_part_is_its_status() {
+    let rule = |parts: &str| {
+        format!(
+            "{LISTS}, lift: {{from: Old, fields: {{id: id}}}}, apart_by: [], \
+             reply: {{subresponse_field: {parts}, match: position, independent: true}}"
+        )
+    };
+    for (parts, field) in [
+        ("results", "repeated Outcome results = 1;"),
+        ("done", "repeated bool done = 1;"),
+        ("errors", "repeated string errors = 1;"),
+    ] {
+        replying("", field).asks(&rule(parts), &[(FailureInPart, parts)]);
+    }
+    replying("", "repeated string ids = 1;").asks(&rule("ids"), &[]);
+    replying("bool applied = 2;", PARTS)
+        .asks(&rule("results"), &[(FailureInPart, "results.applied")]);
+}
+
+#[test]
+fn a_write_whose_parts_are_bare_statuses_must_promise_independence() {
+    let rule = format!("{LISTS}, apart_by: [], reply: {{{OWN}}}");
+    replying("", "repeated Outcome results = 1;").asks(&rule, &[(Independent, "results")]);
+    replying("", "repeated int64 results = 1;").asks(&rule, &[]);
+}

@@ -71,8 +71,7 @@ impl Splitting<'_> {
                 "is for old clients of the same method; with call, name the caller's field with reply.wrap",
             ),
             None => Some("needs lift, which makes an entry of an old client's request"),
-            // With `lift.from`, even unbatched calls are converted, and ferry relays their replies
-            // without reading them.
+            // With `lift.from`, the descriptors do not have the reply that legacy clients expect.
             Some(lift) if lift.from.is_some() => Some(
                 "cannot be combined with lift.from: ferry maps an old reply only if the request still has \
                  both forms",

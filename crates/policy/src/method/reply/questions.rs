@@ -136,7 +136,13 @@ fn shown_statuses(table: &Table, unnamed: &[Unnamed]) -> Vec<FieldPath> {
     });
     let list = table.layout.split.iter().map(|split| &split.parts.list);
     let failures = list.filter(|list| {
-        loader::is_failure_name(list.name()) && !table.rows.reports_no_failure(list)
+        let may_show_failure = match list.kind {
+            Kind::Enum(_) => suspects::can_show_failure(list),
+            Kind::Bool => loader::is_success_flag(list.name()) || suspects::may_show_outcome(list),
+            _ => false,
+        };
+        (may_show_failure || loader::is_failure_name(list.name()))
+            && !table.rows.reports_no_failure(list)
     });
     // Ask at once about the fields that the owner may yet name as a status.
     let open = unnamed.iter().filter(|field| {
@@ -397,7 +403,10 @@ impl Asker<'_> {
         };
         let is_empty = !self.table.rows.iter().any(is_given)
             || loader::is_failure_name(split.parts.list.name());
+        let is_status_of_each = self.table.is_whole_part(&field.place)
+            && !suspects::part_as_status(&split.parts, self.file).only_if_failed;
         if !is_empty
+            || is_status_of_each
             || self.status_field != Some(&field.place)
             || !self.table.is_in_part(&field.place)
         {
@@ -461,6 +470,17 @@ impl Asker<'_> {
             }
             answer("one entry", &reading.by, lines)
         };
+        if let Some(split) = &table.layout.split
+            && table.is_whole_part(status)
+        {
+            let part = suspects::part_as_status(&split.parts, self.file);
+            // `only_failures` has the answer for parts that are present only after a failure.
+            if part.only_if_failed {
+                return Vec::new();
+            }
+            let readings = readings(&part).into_iter();
+            return Vec::from_iter(readings.map(|reading| as_status(".", None, reading)));
+        }
         let own = if is_in_part {
             table.in_element(status)
         } else {
@@ -539,6 +559,11 @@ impl Asker<'_> {
         } else {
             status.path().name
         };
+        let cost = if item.is_some() {
+            "Add ok to the rule's present item for that field, and keep the item's other settings. With a wrong answer, a call that failed gets OK."
+        } else {
+            HIDDEN_FAILURE
+        };
         Gap {
             kind: GapKind::OkValues,
             setting: if item.is_some() {
@@ -552,7 +577,7 @@ impl Asker<'_> {
                 .into_iter()
                 .filter_map(answer)
                 .collect(),
-            cost: HIDDEN_FAILURE,
+            cost,
         }
     }
 

@@ -471,7 +471,9 @@ fn possible_successes(codes: &EnumDescriptor) -> Vec<i64> {
     for value in codes.values() {
         let name = short_name(codes, value.name());
         let number = i64::from(value.number());
-        let is_failure = loader::is_clear_failure(&name) || standard.contains(&number);
+        let is_failure = loader::is_clear_failure(&name)
+            || loader::is_partial(&name)
+            || standard.contains(&number);
         if !is_failure {
             possible.push(number);
         }

@@ -376,10 +376,16 @@ pub(super) fn add_standard_in_part(split: &Split, file: &ReplyFile, rows: &mut R
     let mut wrapper = fields_of(&parts.locate(&parts.part));
     wrapper.retain(|field| rows.has_at(field, |role| matches!(role, Role::Dropped)));
     let standard = lone_standard(wrapper.clone(), rows);
-    let omits_parts = file
-        .missing
-        .iter()
-        .any(|missing| missing.value == Missing::Empty);
+    // Under a match by position, no part is ever absent. A status under `reply.missing` can then
+    // only be meant for the other arm, if there is just one.
+    let is_arm = |field: &&Place| rows.has_at(field, |role| matches!(role, Role::Alternative));
+    let is_by_position = matches!(split.pairing.matching, Matching::Position);
+    let names_arm = is_by_position && wrapper.iter().filter(is_arm).count() == 1;
+    let omits_parts = file.missing.iter().any(|missing| match missing.value {
+        Missing::Empty => true,
+        Missing::Status(_) => !names_arm,
+        Missing::Alone => false,
+    });
     for field in wrapper {
         let own = field.without_first(parts.list.steps.len());
         let is_arm = rows.has_at(&field, |role| matches!(role, Role::Alternative))

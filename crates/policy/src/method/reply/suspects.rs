@@ -9,14 +9,16 @@ use prost_reflect::Kind;
 
 use super::{
     envelope::{fields_of, is_list, with_descendants},
+    parts::Parts,
+    status_type::Candidate,
     statuses::{self, in_field},
     table::{Role, Table},
     tallies,
-    unnamed::Unnamed,
+    unnamed::{Unnamed, sums_up_failures},
 };
 use crate::{
     method::descriptors::{Place, single},
-    sections::{GapKind, MethodFile, RoleSource},
+    sections::{GapKind, MatchFile, MethodFile, RoleSource},
     vocabulary::loader::{self, Counted},
 };
 
@@ -74,6 +76,30 @@ pub(super) fn may_show_outcome(place: &Place) -> bool {
     }
 }
 
+/// Returns the place of a whole part, if that may be its entry's status and no setting says what it
+/// is. Such a part is a flag, an enum, or an element of a list that is named like failures.
+pub(super) fn whole_part(table: &Table, file: &MethodFile) -> Option<Place> {
+    let parts = &table.layout.split.as_ref()?.parts;
+    let place = parts.locate(&parts.part);
+    let is_suspect = matches!(place.kind, Kind::Bool | Kind::Enum(_))
+        || loader::is_failure_name(parts.list.name());
+    let is_named = file.form.reply.status.is_some()
+        || table.rows.has_entry_statuses()
+        || table.rows.reports_no_failure(&place);
+    (is_suspect && !is_named).then_some(place)
+}
+
+/// Returns the [`whole_part`] of these `parts` as a possible status.
+pub(super) fn part_as_status<'a>(parts: &'a Parts, file: &MethodFile) -> Candidate<'a> {
+    let mut matching = file.form.reply.matching.iter();
+    let is_by_position = matching.any(|by| matches!(by.value, MatchFile::Position));
+    Candidate {
+        place: &parts.part,
+        name: parts.list.name(),
+        only_if_failed: parts.part.message().is_some() && !is_by_position,
+    }
+}
+
 /// Returns whether the suspect at `place` has a value that looks like a failure. An enum of states,
 /// such as ACTIVE and CLOSED, has none.
 pub(super) fn can_show_failure(place: &Place) -> bool {
@@ -122,7 +148,16 @@ pub(super) fn add_shown(table: &mut Table, file: &MethodFile) {
         {
             shown.push((located.clone(), Role::PassedError(rule.clone())));
         }
-        shown.push((located, Role::ShownError(rule)));
+        // `no_failure` also lists a refusal that a direct call returns with OK. Any other field in
+        // that list must not count as a failure, or it could hide one from `reply.counts`.
+        let may_mark_refusal = if file.form.read.is_some() {
+            is_error
+        } else {
+            file.form.reply.is_independent && !table.rows.has_entry_statuses()
+        };
+        if may_mark_refusal || !table.rows.reports_no_failure(&located) {
+            shown.push((located, Role::ShownError(rule)));
+        }
     }
     if shown.is_empty() && !has_statuses && loader::is_failure_name(parts.list.name()) {
         let rule = StatusRule {
@@ -147,10 +182,13 @@ fn copied_errors(table: &Table) -> Vec<(Place, Role)> {
     let copied = |place: Place| {
         let mut rows = table.rows.iter().filter(|row| place.is_within(&row.place));
         let is_explained = rows.any(|row| {
-            matches!(
-                row.role,
-                Role::Shared | Role::NoFailure | Role::Tally(_) | Role::Required(_)
-            ) || row.role.is_outer_status()
+            // A shared header may still hold an error about one entry.
+            matches!(row.role, Role::Shared) && row.place == place
+                || matches!(
+                    row.role,
+                    Role::NoFailure | Role::Tally(_) | Role::Required(_)
+                )
+                || row.role.is_outer_status()
         });
         if is_explained || !table.layout.gives(&place) {
             return None;
@@ -182,19 +220,26 @@ pub(super) fn add_provisional(table: &mut Table, file: &MethodFile, unnamed: &[U
     for field in in_parts {
         let converts = file.converts_legacy_calls() && file.form.reply.status.is_none();
         if field.kind == GapKind::DroppedField || converts {
-            let rule = guess_in_part(&table.in_element(&field.place));
+            let rule = match &table.layout.split {
+                Some(split) if table.is_whole_part(&field.place) => {
+                    part_as_status(&split.parts, file).guess()
+                }
+                _ => guess_in_part(&table.in_element(&field.place)),
+            };
             table.rows.add_guess(&field.place, rule.map(Role::Status));
         }
     }
     let has_parts = table.layout.split.is_some();
+    // A client of `lift.from` expects another reply, so it would not see a field that it gets.
+    let is_hidden =
+        |table: &Table, place: &Place| file.converts_legacy_calls() || !table.layout.gives(place);
     let suspects = outside.iter().flat_map(|field| &field.suspects);
     let (lists, others): (Vec<_>, Vec<_>) = suspects.partition(|place| is_list(place));
     for place in lists {
         let role = if has_parts {
             statuses::guess_list(place, table.layout.holder()).map(Role::StatusList)
         } else {
-            let is_hidden = !table.layout.gives(place);
-            is_hidden.then(|| Role::BatchError(statuses::error_if_listed(place)))
+            is_hidden(table, place).then(|| Role::BatchError(statuses::error_if_listed(place)))
         };
         table.rows.add_guess(place, role);
     }
@@ -205,12 +250,22 @@ pub(super) fn add_provisional(table: &mut Table, file: &MethodFile, unnamed: &[U
         return;
     }
     for place in others {
-        let error = match place.steps.len() {
-            _ if table.layout.gives(place) => None,
-            1 => statuses::guess_error(place),
-            _ => statuses::guess_clear_error(place),
+        if !is_hidden(table, place) {
+            continue;
+        }
+        // A nested code may be the state of a cache, for example, so only its clear failures count.
+        let error = if place.steps.len() == 1 || place.kind == Kind::String {
+            statuses::guess_error(place)
+        } else {
+            statuses::guess_clear_error(place)
         };
         table.rows.add_guess(place, error.map(Role::BatchError));
+        // A status may leave its code at 0, and only count its failures.
+        let inner = with_descendants(place).into_iter().skip(1);
+        for sum in inner.filter(sums_up_failures) {
+            let error = statuses::guess_clear_error(&sum);
+            table.rows.add_guess(&sum, error.map(Role::BatchError));
+        }
     }
     for field in outside
         .into_iter()

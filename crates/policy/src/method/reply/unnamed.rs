@@ -7,6 +7,7 @@
 //! | the same, if no caller gets it | also `no_failure` |
 //! | the same, if every caller gets it | also `shared`, `fill` or `replicate` |
 //! | in the caller's part, if it is a suspect and the call is converted | `status_field`, `errors` or `no_failure` |
+//! | a whole part that may be the status of a legacy write | `status_field: .` or `no_failure` |
 //!
 //! Naming a message covers its fields, except for the suspects that [`Search::hidden`] finds.
 
@@ -165,7 +166,13 @@ impl<'a> Search<'a> {
         if file.form.call.is_none() && !is_legacy && !file.converts_legacy_calls() {
             return;
         }
-        for place in own_suspects(table, is_legacy && file.form.read.is_none()) {
+        let is_write = file.form.read.is_none();
+        let is_lifted_write = is_write && file.converts_legacy_calls();
+        let mut all = own_suspects(table, is_legacy && is_write || is_lifted_write);
+        if is_lifted_write && all.is_empty() {
+            all.extend(suspects::whole_part(table, file));
+        }
+        for place in all {
             self.unnamed.push(Unnamed {
                 suspects: vec![place.clone()],
                 kind: GapKind::FailureInPart,
@@ -188,7 +195,8 @@ impl<'a> Search<'a> {
     }
 }
 
-fn sums_up_failures(place: &Place) -> bool {
+/// Returns whether `place` is a flag or a count that is named like failures.
+pub(super) fn sums_up_failures(place: &Place) -> bool {
     let is_count = place.is_integer() && loader::is_count(place.name());
     (is_count || place.kind == prost_reflect::Kind::Bool) && loader::is_failure_name(place.name())
 }

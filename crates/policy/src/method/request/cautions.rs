@@ -78,10 +78,11 @@ fn beside_entries(file: &MethodFile, request: &MessageDescriptor, form: &Form) -
     let mut next = 0;
     while next < all.len() && all.len() < MAX_FIELDS {
         let place = all[next].clone();
-        // A standard type, such as a field mask, has no values for single entries.
+        // A standard type, such as a field mask, has no values for single entries, unless it is a
+        // mere list.
         let own = place
             .message()
-            .filter(|own| own.package_name() != "google.protobuf");
+            .filter(|own| own.package_name() != "google.protobuf" || own.name() == "ListValue");
         if place.steps.iter().all(single) && place.steps.len() < MAX_DEPTH.max(list.len()) {
             let inner = own.into_iter().flat_map(MessageDescriptor::fields);
             all.extend(inner.map(|field| place.child(&field)));

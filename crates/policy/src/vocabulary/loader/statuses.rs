@@ -122,8 +122,13 @@ pub fn is_clear_failure(name: &str) -> bool {
 
 pub fn is_true_on_success(name: &str) -> bool {
     let is_negated = has_word(name, &["no", "without", "free"]);
-    let is_failure = is_failure_name(name) || has_word(name, &["partial", "partially"]);
+    let is_failure = is_failure_name(name) || is_partial(name);
     is_failure == is_negated
+}
+
+/// Returns whether `name` says that only some entries succeeded.
+pub(crate) fn is_partial(name: &str) -> bool {
+    has_word(name, &["partial", "partially"])
 }
 
 /// Returns whether the value `name` means failure, in an enum that has no value for success.
