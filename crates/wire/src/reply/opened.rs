@@ -163,10 +163,11 @@ impl<'a> Opened<'a> {
             if let (Matching::Position, Some(owned)) = (&statuses.list.matching, &opened.owned)
                 && statuses.elements.len() == opened.parts.len()
                 && !opened.parts.is_empty()
+                && !statuses.may_list_only_failures(sent)
             {
                 // A positional list of statuses as long as the list of parts runs parallel to the
                 // parts, even if those have moved.
-                statuses.owned.clone_from(owned);
+                statuses.follow_parts(owned);
             }
             statuses.keeps_order = keeps_order(&statuses.owned);
         }
@@ -564,6 +565,27 @@ impl<'r> Statuses<'r> {
             Matching::Position => vec![Owned::Unclear; sent],
         };
         Ok(())
+    }
+
+    /// Gives each entry the elements at the positions of its `parts`. A list with an element for
+    /// each entry could also be in the order of the entries. So an entry is unclear if it fails under
+    /// only one of the two readings.
+    fn follow_parts(&mut self, parts: &[Owned]) {
+        self.owned = parts.to_vec();
+        if self.elements.len() != parts.len() {
+            return;
+        }
+        for entry in 0..parts.len() {
+            if self.failure(entry).is_some() != self.failures[entry].is_some() {
+                self.owned[entry] = Owned::Unclear;
+            }
+        }
+    }
+
+    /// Returns whether the list may have elements only for the failed ones among `sent` entries. It
+    /// is then as long as the list of parts only by chance.
+    fn may_list_only_failures(&self, sent: usize) -> bool {
+        self.elements.len() < sent && self.failures.iter().all(Option::is_some)
     }
 
     /// Returns the first failure among the elements of the sent entry `sent`.
