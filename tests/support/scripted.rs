@@ -108,6 +108,17 @@ impl Server {
         }
     }
 
+    /// Starts a server of the definitions `text`, which the returned folder holds.
+    pub(crate) async fn of_proto(
+        text: &str,
+        answer: impl FnMut(&str, &Value) -> Answer + Send + 'static,
+    ) -> (Self, tempfile::TempDir) {
+        let folder = tempfile::tempdir().unwrap();
+        let proto = folder.path().join("service.proto");
+        std::fs::write(&proto, text).unwrap();
+        (Self::start(&proto, answer).await, folder)
+    }
+
     pub(crate) async fn of_records(
         answer: impl FnMut(&str, &Value) -> Answer + Send + 'static,
     ) -> Self {

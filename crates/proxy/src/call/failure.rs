@@ -51,6 +51,9 @@ pub(crate) enum Cause {
     /// not be resent.
     #[error("the reply fails the batch")]
     FailedInReply(i32),
+    /// An OK reply does not have a value that `reply.require` asks for.
+    #[error("the reply lacks a required value")]
+    NotHeld,
     /// The method has no known descriptor, and its reply is a stream, or is so slow that it may be
     /// one.
     #[error("the reply is a stream")]
@@ -163,6 +166,15 @@ impl<'a> Failure<'a> {
             && !is_too_large(self.status)
     }
 
+    /// Returns whether ferry made this status from a reply with status OK, so that the upstream may
+    /// have applied some of the call's entries.
+    pub(crate) const fn follows_ok_reply(self) -> bool {
+        matches!(
+            self.cause,
+            Some(Cause::Entry(_) | Cause::NotHeld | Cause::NoPart | Cause::Unmatched { .. })
+        )
+    }
+
     /// Returns whether the failure means that the reply had no trustworthy part for the caller.
     pub(crate) const fn lacks_part(self) -> bool {
         matches!(
@@ -178,7 +190,7 @@ pub(crate) fn cause(status: &Status) -> Option<&Cause> {
 }
 
 /// The trailer by which ferry signals to a ferry in front of it that a call may have taken effect,
-/// although its status is UNAVAILABLE.
+/// although its status is UNAVAILABLE, or one after which that ferry would bisect its batch.
 pub(crate) const OUTCOME_UNKNOWN: &str = "ferry-outcome-unknown";
 
 /// Converts the status of a lost call to the UNAVAILABLE that a direct caller would get, marked

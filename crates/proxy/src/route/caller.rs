@@ -124,6 +124,22 @@ pub(crate) fn caller(
     head: &Parts,
     is_write: bool,
 ) -> Result<Caller, AloneKey> {
+    sort_metadata(rules, head, |name, role| {
+        role == Role::Alone || role == Role::Id && rules.keeps_unbatched(name, is_write)
+    })
+}
+
+/// Sorts the metadata of a call that shares no batch. The keys that no batch can carry count as
+/// its own metadata.
+pub(crate) fn unbatched_caller(rules: &MetadataRules, head: &Parts) -> Option<Caller> {
+    sort_metadata(rules, head, |_, _| false).ok()
+}
+
+fn sort_metadata(
+    rules: &MetadataRules,
+    head: &Parts,
+    is_refused: impl Fn(&str, Role) -> bool,
+) -> Result<Caller, AloneKey> {
     let authority = rules.authority(&head.uri);
     let mut own = OwnMetadata::new();
     let (mut wants_explain, mut trace, mut is_unrecorded) = (false, None, false);
@@ -131,16 +147,19 @@ pub(crate) fn caller(
     for (name, value) in &head.headers {
         let role = rules.role(name.as_str());
         match role {
-            Role::Alone => return Err(AloneKey(name.clone())),
-            Role::Id if rules.keeps_unbatched(name.as_str(), is_write) => {
-                return Err(AloneKey(name.clone()));
-            }
+            _ if is_refused(name.as_str(), role) => return Err(AloneKey(name.clone())),
             Role::Identity => {
                 has_identity = true;
                 continue;
             }
             Role::Dropped => {}
-            Role::Ignored | Role::Own | Role::Id | Role::Trace | Role::Tags | Role::Baggage => {
+            Role::Alone
+            | Role::Ignored
+            | Role::Own
+            | Role::Id
+            | Role::Trace
+            | Role::Tags
+            | Role::Baggage => {
                 // Allocate room for exactly one field at first: most calls have only one, and
                 // thousands of calls may be queued.
                 own.reserve_exact(usize::from(own.is_empty()));

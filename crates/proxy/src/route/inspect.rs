@@ -35,7 +35,8 @@ const SHORT: usize = 8 << 10;
 /// The data that inspection yields in addition to the [`Finding`].
 #[derive(Default)]
 pub(crate) struct Inspected {
-    /// The scanned message and the caller, if the call is mergeable.
+    /// The scanned message and the caller, if the call is mergeable, or must pass through the
+    /// pipeline although it is not.
     pub(crate) call: Option<(Piece, Caller)>,
     pub(crate) knowledge: Option<Arc<Knowledge>>,
     /// The message, if it has the single form and the call is not mergeable.
@@ -60,6 +61,13 @@ impl Inspected {
                 ..Self::default()
             },
         )
+    }
+
+    /// Returns whether the call is converted from a legacy form, and ferry must read the reply,
+    /// since its client would not see a failure there. Only the pipeline reads replies.
+    pub(crate) fn needs_reply_check(&self, plan: &Plan) -> bool {
+        let is_converted = |(piece, _): &(Piece, Caller)| piece.form() == Form::Single;
+        self.call.as_ref().is_some_and(is_converted) && plan.may_fail_in_reply()
     }
 
     /// Returns the framed batch form of a call that was scanned as `Form::Single`, or `None` for
@@ -121,6 +129,7 @@ pub(crate) fn inspect(
     let parts = |check: &Check| {
         check.on_failure == OnFailure::KeepApart && check.examine(&message).is_err()
     };
+    let mut scanned = None;
     let (reason, form, entries, key) = match plan.scan_with(&message, replies) {
         Err(error) => return Inspected::only(Finding::Unreadable, Some(status::of_scan(&error))),
         Ok(Scan::Alone(reason, form)) => {
@@ -139,7 +148,9 @@ pub(crate) fn inspect(
                 {
                     knowledge.advise(&call_id_advice(rules, &key));
                 }
-                (Reason::Metadata, piece.form(), piece.entries(), Some(key))
+                let found = (Reason::Metadata, piece.form(), piece.entries(), Some(key));
+                scanned = Some(piece);
+                found
             }
             Ok(mut caller) => {
                 if route.keeps_encoding && frame::is_compressed(body) {
@@ -159,16 +170,29 @@ pub(crate) fn inspect(
             }
         },
     };
-    let single_form = (form == Form::Single).then_some(message);
-    (
-        Finding::Apart(reason),
-        Inspected {
-            single_form,
-            entries,
-            key,
-            ..Inspected::default()
-        },
-    )
+    let mut inspected = Inspected {
+        entries,
+        key,
+        ..Inspected::default()
+    };
+    if let Some(knowledge) = knowledge {
+        let piece = if form == Form::Single && plan.may_fail_in_reply() {
+            scanned.or_else(|| plan.lifted_piece(&message, replies))
+        } else {
+            // A call id does not stop the conversion for a server that lacks the callers' method.
+            let is_call_id = |key: &HeaderName| rules.role(key.as_str()) == Role::Id;
+            let has_call_id = inspected.key.as_ref().is_some_and(is_call_id);
+            let may_need_conversion =
+                |piece: &Piece| has_call_id && knowledge.of(piece).methods.may_need_conversion();
+            scanned.filter(may_need_conversion)
+        };
+        if let Some(piece) = piece {
+            inspected.knowledge = Some(knowledge.of(&piece));
+            inspected.call = caller::unbatched_caller(rules, head).map(|caller| (piece, caller));
+        }
+    }
+    inspected.single_form = (form == Form::Single).then_some(message);
+    (Finding::Apart(reason), inspected)
 }
 
 /// Returns the advice for writes that stay unbatched because they have the built-in call id `name`.

@@ -167,10 +167,12 @@ impl Plan {
             {
                 return Ok(Divided::Each(vec![Err(Failure::Alone); pieces.len()]));
             }
-            if pieces.len() > 1 && !(rule.is_copied && rule.is_shared) {
+            // A legacy client would not look for an error inside the reply.
+            let is_copied = rule.is_copied && pieces.iter().all(|it| it.form() != Form::Single);
+            if pieces.len() > 1 && !(is_copied && rule.is_shared) {
                 return Ok(Divided::Failed(status.clone()));
             }
-            if !rule.is_copied {
+            if !is_copied {
                 let failure = match self.shape.read {
                     true => Failure::Alone,
                     false => Failure::Status(status.clone()),
@@ -498,6 +500,16 @@ impl Plan {
     #[must_use]
     pub fn is_direct(&self, pieces: &[&Piece]) -> bool {
         matches!(pieces, [piece] if matches!(piece.form(), Form::Batch | Form::Nested))
+    }
+
+    /// Returns whether a reply with status OK can still show that a call has failed.
+    #[must_use]
+    pub const fn may_fail_in_reply(&self) -> bool {
+        let shape = &self.shape;
+        shape.reply.split.is_some()
+            || !shape.reply.require.is_empty()
+            || !shape.errors.is_empty()
+            || !shape.tallies.is_empty()
     }
 
     /// Returns the error for a reply that is not valid protobuf.

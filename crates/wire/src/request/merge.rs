@@ -10,16 +10,19 @@
 //! written once, since a second copy would double any list among them. The messages that enclose a
 //! nested list of entries are also written once.
 
-use std::borrow::Cow;
+use std::{borrow::Cow, sync::Arc};
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use super::piece::{Form, Piece};
+use super::{
+    ID_BYTES,
+    piece::{Form, Piece},
+};
 use crate::{
     encoding::{
-        Kind, Record, WireType, put_len, put_record, put_tag, read, records, tag, varint_len,
+        Keys, Kind, Record, WireType, put_len, put_record, put_tag, read, records, tag, varint_len,
     },
-    plan::{Plan, Role, Takes},
+    plan::{Learned, Plan, Role, Takes},
 };
 
 /// The wire type of a group's end tag.
@@ -131,6 +134,7 @@ impl Plan {
                 Form::Whole => self.merge_whole(&piece.message, &mut rest),
                 Form::Batch if self.has_only_entries(piece) => rest.put_slice(&piece.message),
                 Form::Batch => self.merge_scattered(&piece.message, &mut rest),
+                Form::Single if piece.is_lifted => self.merge_scattered(&piece.message, &mut rest),
                 Form::Single | Form::Fields if self.shape.lifts_element => {
                     self.merge_element(&piece.message, &mut rest);
                 }
@@ -184,6 +188,32 @@ impl Plan {
         put_record(&mut lifted, self.batched, wire, &entry);
         lifted.extend_from_slice(&rest);
         lifted.freeze()
+    }
+
+    /// Converts an unbatched `message` as [`Plan::lifted`] does, and returns it as a piece, so that
+    /// its reply can be checked. The piece must leave in a batch of its own. Returns `None` if the
+    /// message also has entries in the batch form.
+    #[must_use]
+    pub fn lifted_piece(&self, message: &[u8], learned: &Arc<Learned>) -> Option<Piece> {
+        let message = self.lifted(message);
+        let mut all = records(&message).flatten();
+        let entry = all.next()?;
+        if all.any(|record| record.number == self.batched) {
+            return None;
+        }
+        Some(Piece {
+            partition: message.slice(entry.end..),
+            shared_at: 0,
+            merged_len: entry.end + self.shape.generated_id.map_or(0, |_| ID_BYTES),
+            lifted_len: 0,
+            entries: 1,
+            form: Form::Single,
+            is_lifted: true,
+            keys: Keys::default(),
+            apart: None,
+            learned: Arc::clone(learned),
+            message,
+        })
     }
 
     /// Returns the bytes that precede a batch's entries: the fields that its calls share, and the

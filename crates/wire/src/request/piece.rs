@@ -97,6 +97,8 @@ pub struct Piece {
     pub(crate) lifted_len: u32,
     pub(crate) entries: u32,
     pub(crate) form: Form,
+    /// Whether `message` has already been lifted from the single form to the batch form.
+    pub(crate) is_lifted: bool,
     pub(crate) keys: Keys,
     /// The hashes that must not occur twice in a batch, if `keys` alone does not cover them.
     pub(crate) apart: Option<Box<Keys>>,
@@ -107,7 +109,8 @@ pub struct Piece {
 const _: () = assert!(size_of::<Piece>() <= 128);
 
 impl Piece {
-    /// Returns the message as the caller sent it.
+    /// Returns the message as the caller sent it, unless the piece is from
+    /// [`Plan::lifted_piece`](crate::Plan::lifted_piece).
     #[must_use]
     pub fn message(&self) -> &Bytes {
         &self.message

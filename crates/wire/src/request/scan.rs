@@ -179,6 +179,7 @@ impl Plan {
             entries,
             form,
             keys: tally.keys,
+            is_lifted: false,
             apart: None,
             learned: Arc::clone(learned),
         };

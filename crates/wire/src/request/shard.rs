@@ -78,6 +78,7 @@ impl Plan {
                     entries,
                     form: Form::Batch,
                     keys,
+                    is_lifted: false,
                     apart: None,
                     learned: Arc::clone(&piece.learned),
                 };

@@ -36,6 +36,7 @@ impl Plan {
             entries: 1,
             form: Form::Batch,
             keys: tally.keys,
+            is_lifted: false,
             apart: None,
             learned: Arc::clone(learned),
         }))

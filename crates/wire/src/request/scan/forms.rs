@@ -68,6 +68,7 @@ impl Plan {
             entries,
             form: Form::Batch,
             keys: Keys::None,
+            is_lifted: false,
             apart: None,
             learned: Arc::clone(learned),
         }))

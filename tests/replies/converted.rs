@@ -1,0 +1,109 @@
+//! Tests that a converted call gets its failure, also if it shares no batch.
+
+use ferry_wire::frame::framed;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+use tonic::Code;
+
+use crate::support::{
+    admin,
+    client::{Line, with},
+    process::Sidecar,
+    scripted::Server,
+};
+
+const PROTO: &str = "syntax = 'proto3'; package t;
+    service S { rpc Put(Row) returns (Part); rpc PutAll(Rows) returns (Reply); }
+    message Row { string id = 1; } message Old { string id = 1; }
+    message Rows { repeated Row rows = 2; }
+    message Part { string id = 1; bool held = 2; }
+    message Reply { repeated Part parts = 1; int32 saved = 2; string error = 3; }";
+const LEGACY: &str = "selector: t.S/PutAll, batched_field: rows, apart_by: [], \
+                      lift: {from: Old, fields: {id: id}}";
+const BY_POSITION: &str = "subresponse_field: parts, match: position, drop: [saved]";
+/// A field that no message has.
+const UNKNOWN_FIELD: &[u8] = b"\x78\x01";
+
+/// Starts a server whose `PutAll` gives the `refusal` for the id `bad`.
+async fn refusing(refusal: Value) -> (Server, TempDir) {
+    Server::of_proto(PROTO, move |_, asked| {
+        let id = &asked["rows"][0]["id"];
+        if id == "bad" {
+            Ok(refusal.clone())
+        } else {
+            Ok(json!({"parts": [{"id": id}], "saved": 1}))
+        }
+    })
+    .await
+}
+
+/// Calls `method` with `id` in field 1, followed by `more` bytes.
+async fn put(
+    ferry: &Sidecar,
+    method: &str,
+    id: &str,
+    more: &[u8],
+    headers: &[(&str, &str)],
+) -> Code {
+    let message = [&[0x0a, id.len() as u8], id.as_bytes(), more].concat();
+    let line = Line::open(ferry.address).await;
+    let answer = line.ask(with(&format!("/t.S/{method}"), headers), framed(&message));
+    answer.await.status().code()
+}
+
+#[tokio::test]
+async fn an_unbatched_legacy_write_gets_its_refusal() {
+    let held = json!({"parts": [{"id": "bad", "held": true}]});
+    let status = "status_field: held, status: {ok: [0]}, independent: true, drop: [saved, error]";
+    for (reply, refusal, expected) in [
+        (format!("subresponse_field: parts, match: position, {status}"), held, Code::Unknown),
+        (
+            "subresponse_field: parts, match: {key: {id: id}}, missing: NOT_FOUND, drop: [saved, error]".to_owned(),
+            json!({}),
+            Code::NotFound,
+        ),
+        (
+            format!("{BY_POSITION}, errors: [{{field: error}}]"),
+            json!({"error": "full"}),
+            Code::Unknown,
+        ),
+        (
+            "counts: {saved: stored}, drop: [parts, error]".to_owned(),
+            json!({}),
+            Code::Internal,
+        ),
+    ] {
+        let (server, _folder) = refusing(refusal).await;
+        let ferry = server.behind(&[LEGACY, &format!("reply: {{{reply}}}")]).await;
+        let assert_outcomes = async |more: &[u8], headers: &[(&str, &str)]| {
+            for (id, code) in [("good", Code::Ok), ("bad", expected)] {
+                let got = put(&ferry, "PutAll", id, more, headers).await;
+                assert_eq!(got, code, "{reply}: {id} {more:?} {headers:?}");
+                assert_eq!(server.take_seen(), [json!({"rows": [{"id": id}]})]);
+            }
+        };
+        assert_outcomes(b"", &[("x-request-id", "r")]).await;
+        assert_outcomes(b"", &[("idempotency-key", "k")]).await;
+        assert_outcomes(UNKNOWN_FIELD, &[]).await;
+        assert_eq!(admin::post(ferry.admin, "/bypass", "on").await.0, 200);
+        assert_outcomes(b"", &[]).await;
+    }
+}
+
+#[tokio::test]
+async fn a_write_with_a_call_id_is_converted_if_the_server_lacks_its_method() {
+    let without_put = PROTO.replace("rpc Put(Row) returns (Part);", "");
+    let echo = |_: &str, asked: &Value| Ok(json!({"parts": asked["rows"]}));
+    let (server, _folder) = Server::of_proto(&without_put, echo).await;
+    std::fs::write(&server.descriptors, PROTO).unwrap();
+    let rule = format!(
+        "selector: t.S/Put, call: t.S/PutAll, batched_field: rows, apart_by: [], \
+         lone_call: batched, reply: {{{BY_POSITION}, no_failure: [error]}}"
+    );
+    let ferry = server.behind(&[&rule]).await;
+    for id in ["a", "b"] {
+        let code = put(&ferry, "Put", id, b"", &[("x-request-id", id)]).await;
+        assert_eq!(code, Code::Ok);
+        assert_eq!(server.take_seen(), [json!({"rows": [{"id": id}]})]);
+    }
+}
