@@ -17,7 +17,7 @@ pub(super) fn inherit(rule: &mut Node, batch: &Method, item: &Node, single: &Met
         super::batch_method::add_apart_by(rule, single, item);
     }
     if let Some(on_error) = item.get("on_error") {
-        // Only the sidecar retries.
+        // `Tiers` divides the retries between the tiers.
         for (key, _) in on_error
             .pairs()
             .iter()

@@ -4,16 +4,17 @@
 //! Only one tier retries a method, because the attempts would otherwise multiply. Normally the
 //! sidecar retries, which also covers failures between it and the gateway. Methods with write ids
 //! are the exception: the gateway could not merge batches that carry an id, so it retries those
-//! methods instead.
+//! methods instead. It also retries a write after a status that an entry can cause, since it
+//! withholds such a status from the sidecars that shared the batch.
 
 mod batch_method;
 mod inherit;
 
 use ferry_layers::limit::Algorithm;
-use ferry_wire::{Matching, Missing};
+use ferry_wire::{Matching, Missing, frame::STATUS_NAMES};
 
 use crate::{
-    Descriptors, Faults, Method, Mode, Policy, Source,
+    Descriptors, ENTRY_STATUSES, Faults, Method, Mode, Policy, Source,
     sections::upstream::replace_endpoints,
     yaml::{Node, Value, tree},
 };
@@ -77,7 +78,7 @@ impl Tiers {
 
     /// If the policy has a rule of its own for the batch method that `method` calls, makes that
     /// rule in `rules` inherit from `method`. `item` is the YAML of `method`. Returns an error, and
-    /// changes nothing, if the completed rule is invalid.
+    /// changes nothing, if the completed rule is invalid or would promise too much.
     fn complete_listed(
         &self,
         root: &Node,
@@ -92,6 +93,25 @@ impl Tiers {
             .zip(rules)
             .find(|(batch, _)| batch.path == method.target && batch.path != method.path);
         if let Some((batch, rule)) = listed.filter(|_| method.mode != Mode::Off) {
+            // The batch method's own callers may set an option that breaks the single rule's
+            // promise. The loader has already passed that promise on where it is safe.
+            let is_atomic = |rule: &Method| rule.plan.shape().is_atomic;
+            if is_atomic(method) && !is_atomic(batch) && !batch.plan.shape().read {
+                return Err(format!(
+                    "the rule for {} lacks on_error.atomic",
+                    &batch.path[1..]
+                ));
+            }
+            let retried = withheld_retries(batch);
+            if let Some(status) = withheld_retries(method)
+                .iter()
+                .find(|it| !retried.contains(it))
+            {
+                return Err(format!(
+                    "the rule for {} does not retry {status}",
+                    &batch.path[1..]
+                ));
+            }
             let mut completed = rule.clone();
             inherit::inherit(&mut completed, batch, item, method);
             self.checked(root, Some(completed.clone()))?;
@@ -143,7 +163,7 @@ impl Tiers {
     }
 
     /// Adds the rule for `method` to both tiers, and the rule for its `batches` to the gateway.
-    /// Removes `on_error.retry` from one of the tiers. If `batches` is an error, turns the method
+    /// Leaves each retried status to one of the tiers. If `batches` is an error, turns the method
     /// off at the sidecars instead.
     fn add(
         &mut self,
@@ -156,7 +176,7 @@ impl Tiers {
         // The profile was measured against the service, but a sidecar's upstream is the gateway.
         at_sidecar.remove(&["profile"]);
         let mut at_gateway = vec![at_gateway];
-        pass_on_missing_parts(&mut at_gateway[0], method);
+        resend_incomplete_reads(&mut at_gateway[0], method);
         if method.path == method.target && method.window.max_bytes > method.max_message_bytes {
             // A sidecar's whole batch reaches the gateway as one message, which must be allowed to
             // merge.
@@ -179,7 +199,11 @@ impl Tiers {
             }
             Ok(rule) => {
                 at_gateway.extend(rule);
-                at_gateway.iter_mut().for_each(remove_retry);
+                let at_gateway_only = withheld_retries(method);
+                for rule in &mut at_gateway {
+                    keep_gateway_retries(rule, &at_gateway_only);
+                }
+                remove_retried(&mut at_sidecar, &at_gateway_only);
             }
         }
         self.sidecar.push("methods", at_sidecar);
@@ -238,16 +262,57 @@ impl Tiers {
     }
 }
 
-/// Makes the gateway's `rule` for `method` leave a missing part out, rather than fail the whole
-/// batch of a sidecar. The sidecar then fails only that entry's call. A rule with `call` or `lift`
-/// also answers single calls, so it keeps its status.
-fn pass_on_missing_parts(rule: &mut Node, method: &Method) {
+/// Makes the gateway's `rule` for a read resend a sidecar's batch that lacks a part, rather than
+/// fail it. The sidecar then fails only that entry's call. A rule with `call` or `lift` also answers
+/// single calls, so it keeps its status.
+///
+/// Leaving the part out would give a false OK, since a sidecar does not read the reply to a lone
+/// call. So a write keeps its status too.
+fn resend_incomplete_reads(rule: &mut Node, method: &Method) {
     let shape = method.plan.shape();
     let fails = !matches!(shape.matching, Matching::Position)
         && !matches!(shape.missing, Some(Missing::Empty | Missing::Alone));
-    if fails && method.path == method.target && method.plan.lift().is_none() {
-        *rule.entry("reply").entry("missing") = Node::of_text("empty");
+    if fails && shape.read && method.path == method.target && method.plan.lift().is_none() {
+        *rule.entry("reply").entry("missing") = Node::of_text("alone");
     }
+}
+
+/// Returns the names of the statuses that `method` retries, and that a gateway would replace with
+/// UNKNOWN after a shared batch.
+fn withheld_retries(method: &Method) -> Vec<&'static str> {
+    if method.plan.shape().read {
+        return Vec::new();
+    }
+    let retried = method.on_error.retry.iter().flat_map(|retry| &retry.on);
+    let withheld = retried.filter(|code| ENTRY_STATUSES.contains(code));
+    withheld.map(|code| STATUS_NAMES[*code as usize]).collect()
+}
+
+/// Makes the gateway's `rule` retry only these `statuses`.
+fn keep_gateway_retries(rule: &mut Node, statuses: &[&str]) {
+    if statuses.is_empty() {
+        return remove_retry(rule);
+    }
+    let retry = rule.entry("on_error").entry("retry");
+    retry.remove(&["on", "attempt_timeout"]);
+    for status in statuses {
+        retry.push("on", Node::of_text(*status));
+    }
+}
+
+/// Takes `statuses` off the list that the sidecar's `rule` retries.
+fn remove_retried(rule: &mut Node, statuses: &[&str]) {
+    if statuses.is_empty() {
+        return;
+    }
+    let retry = rule.entry("on_error").entry("retry");
+    let is_moved = |name: &str| statuses.iter().any(|it| it.eq_ignore_ascii_case(name));
+    let mut kept = retry.items("on").to_vec();
+    kept.retain(|item| !item.as_text().is_some_and(is_moved));
+    if kept.is_empty() {
+        return remove_retry(rule);
+    }
+    retry.entry("on").value = Value::List(kept);
 }
 
 fn remove_retry(item: &mut Node) {

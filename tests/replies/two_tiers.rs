@@ -1,0 +1,97 @@
+//! Tests that a gateway's handling of a reply makes no sidecar repeat or lose a write.
+
+use serde_json::{Value, json};
+use tonic::Code;
+
+use crate::support::{
+    policies,
+    process::{Sidecar, tier_policy},
+    scripted::Server,
+};
+
+const PROTO: &str = "syntax = 'proto3'; package t;
+    service S { rpc Put(Row) returns (Row); rpc PutAll(Rows) returns (Reply); }
+    message Row { string id = 1; } message Rows { repeated Row rows = 1; }
+    message Reply { repeated Row rows = 1; bool replicated = 2; }";
+const PUT: &str = "selector: t.S/Put, call: t.S/PutAll, batched_field: rows, apart_by: []";
+const PUT_ALL: &str = "selector: t.S/PutAll, batched_field: rows, apart_by: []";
+
+/// Starts a gateway and two sidecars with the policies that `ferry init` derives from `rule`.
+async fn tiers(server: &Server, rule: &str) -> (Sidecar, [Sidecar; 2]) {
+    let policy = |linger: &str| {
+        policies::newest(&format!(
+            "upstream: {{endpoints: [http://{}], limit: {{algorithm: fixed, max: 4}}}}\ndescriptors: [{}]\n\
+             methods: [{{{rule}, window: {{close: fixed, linger: {linger}}}, queue: {{max_wait: 1m}}}}]",
+            server.address, server.descriptors
+        ))
+    };
+    let gateway = tier_policy("--gateway", &policy("500ms"), None).await;
+    let gateway = Sidecar::with_policy(&gateway).await;
+    let sidecar = tier_policy("--sidecar", &policy("200ms"), Some(gateway.address)).await;
+    let first = Sidecar::with_policy(&sidecar).await;
+    (gateway, [first, Sidecar::with_policy(&sidecar).await])
+}
+
+fn rows(ids: &[&str]) -> Vec<Value> {
+    ids.iter().map(|id| json!({"id": id})).collect()
+}
+
+#[tokio::test]
+async fn a_sidecar_does_not_bisect_a_status_that_the_gateway_made_from_an_ok_reply() {
+    let (server, _folder) =
+        Server::of_proto(PROTO, |_, asked| Ok(json!({"rows": asked["rows"]}))).await;
+    let rule = format!(
+        "{PUT}, on_error: {{atomic: true}}, reply: {{subresponse_field: rows, match: position, \
+         require: [{{field: replicated, is: true, else: ABORTED}}]}}"
+    );
+    let (_gateway, [sidecar, _]) = tiers(&server, &rule).await;
+    let answers = server.ask(sidecar.address, "Put", &rows(&["a", "b"])).await;
+    assert_eq!(answers, [Err(Code::Unknown), Err(Code::Unknown)]);
+    assert_eq!(server.take_seen().len(), 1);
+}
+
+#[tokio::test]
+async fn a_write_without_a_part_fails_behind_a_gateway() {
+    // The server stores only the first row of a request.
+    let (server, _folder) =
+        Server::of_proto(PROTO, |_, asked| Ok(json!({"rows": [asked["rows"][0]]}))).await;
+    let rule = format!(
+        "{PUT_ALL}, reply: {{subresponse_field: rows, match: {{key: {{id: id}}}}, missing: INTERNAL, \
+         shared: [replicated]}}"
+    );
+    let (_gateway, [one, other]) = tiers(&server, &rule).await;
+    let [a, b] = ["a", "b"].map(|id| [json!({"rows": rows(&[id])})]);
+    let (a, b) = tokio::join!(
+        server.ask(one.address, "PutAll", &a),
+        server.ask(other.address, "PutAll", &b)
+    );
+    assert_eq!(server.take_seen().len(), 1, "the gateway merges both calls");
+    let errors = Vec::from_iter([a, b].concat().into_iter().filter_map(Result::err));
+    assert_eq!(errors, [Code::Internal]);
+}
+
+#[tokio::test]
+async fn a_write_is_retried_after_a_status_that_the_gateway_withholds() {
+    let mut has_failed = false;
+    let (server, _folder) = Server::of_proto(PROTO, move |_, asked| {
+        if std::mem::replace(&mut has_failed, true) {
+            Ok(json!({"rows": asked["rows"]}))
+        } else {
+            Err(Code::Aborted)
+        }
+    })
+    .await;
+    let rule = format!(
+        "{PUT}, on_error: {{retry: {{on: [UNAVAILABLE, ABORTED], idempotent: true}}}}, \
+         reply: {{subresponse_field: rows, match: position, no_failure: [replicated]}}"
+    );
+    let (_gateway, [one, other]) = tiers(&server, &rule).await;
+    let (first, second) = (rows(&["a", "b"]), rows(&["c", "d"]));
+    let (a, b) = tokio::join!(
+        server.ask(one.address, "Put", &first),
+        server.ask(other.address, "Put", &second)
+    );
+    let expected = Vec::from_iter(rows(&["a", "b", "c", "d"]).into_iter().map(Ok));
+    assert_eq!([a, b].concat(), expected);
+    assert_eq!(server.take_seen()[0]["rows"].as_array().unwrap().len(), 4);
+}
