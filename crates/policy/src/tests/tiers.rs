@@ -52,7 +52,7 @@ fn method<'a>(policy: &'a Policy, path: &str) -> &'a Method {
 }
 
 #[test]
-fn both_tiers_merge_and_only_one_retries() {
+fn both_tiers_merge_and_only_one_retries_each_status() {
     for name in [
         "bazel-cache",
         "cluster",
@@ -68,8 +68,13 @@ fn both_tiers_merge_and_only_one_retries() {
         for (before, first) in one.methods.iter().zip(&two.sidecar.methods) {
             let second = method(&two.gateway, &first.target);
             assert_eq!([first.mode, second.mode], [before.mode; 2], "{name}");
-            let retries = |method: &Method| usize::from(method.on_error.retry.is_some());
-            assert_eq!(retries(first) + retries(second), retries(before), "{name}");
+            let retried = |methods: &[&Method]| {
+                let retries = methods.iter().flat_map(|method| &method.on_error.retry);
+                let mut codes = Vec::from_iter(retries.flat_map(|retry| &retry.on).copied());
+                codes.sort_by_key(|code| *code as i32);
+                codes
+            };
+            assert_eq!(retried(&[first, second]), retried(&[before]), "{name}");
             assert!(!first.has_write_ids(), "{name}");
             assert_eq!(
                 two.gateway.resolve().state_of(second).kind,
@@ -233,4 +238,30 @@ fn a_gateway_has_only_the_call_ids_that_the_owner_listed() {
             assert_eq!(metadata.keeps_unbatched("x-request-id", true), is_unbatched);
         }
     }
+}
+
+#[test]
+fn a_listed_batch_method_gets_no_promise_that_its_own_callers_could_break() {
+    let folder = tempfile::tempdir().unwrap();
+    let proto = folder.path().join("t.proto");
+    fs::write(
+        &proto,
+        "syntax = 'proto3'; package t;
+         service S { rpc Put(Row) returns (Done); rpc PutAll(Rows) returns (Done); }
+         message Row { string id = 1; } message Done {}
+         message Rows { repeated Row rows = 1; bool stop_at_error = 2; }",
+    )
+    .unwrap();
+    let two = split(&format!(
+        "version: 2\nupstream: db:1\ndescriptors: {}\nmethods:
+  - {{selector: t.S/PutAll, batched_field: rows, apart_by: []}}
+  - {{selector: t.S/Put, call: t.S/PutAll, batched_field: rows, apart_by: [], on_error: {{atomic: true}}}}",
+        proto.display()
+    ));
+    assert_eq!(method(&two.gateway, "/PutAll").on_error.bisect, []);
+    assert_eq!(method(&two.gateway, "/Put").on_error.bisect.len(), 7);
+    let [change] = &two.changes[..] else {
+        panic!("{:?}", two.changes);
+    };
+    assert!(change.contains("sidecars need mode: off") && change.contains("on_error.atomic"));
 }
