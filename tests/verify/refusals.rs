@@ -125,6 +125,43 @@ async fn one_run_answers_all_questions() {
 
 #[tokio::test]
 #[ignore = "slow"]
+async fn the_code_in_another_arm_of_a_oneof_reaches_the_caller() {
+    let proto = "service S { rpc Put(Entry) returns (Entry); rpc PutAll(Entries) returns (Reply); }
+         message Entry { string id = 1; string account = 2; } message Entries { repeated Entry entries = 1; }
+         message Error { int32 code = 1; string message = 2; }
+         message Part { oneof result { Entry entry = 1; Error error = 2; } }
+         message Reply { repeated Part results = 1; }";
+    let rule = "selector: t.S/Put\ncall: t.S/PutAll\nbatched_field: entries\n\
+                reply: {subresponse_field: results, unwrap: entry}";
+    let desk = staged(proto, rule, |method, asked| {
+        let is_valid = |entry: &Value| entry.get("account").is_some();
+        if method == "Put" {
+            return is_valid(&asked)
+                .then_some(asked)
+                .ok_or(Code::InvalidArgument);
+        }
+        let part = |entry: &Value| {
+            if is_valid(entry) {
+                json!({"entry": entry})
+            } else {
+                json!({"error": {"code": Code::InvalidArgument as i32}})
+            }
+        };
+        let entries = asked["entries"].as_array().into_iter().flatten();
+        Ok(json!({"results": Vec::from_iter(entries.map(part))}))
+    })
+    .await;
+    let sample = |id: &str| json!({"method": "Put", "request": {"id": format!("{{{{run}}}}-{id}"), "account": id}});
+    desk.write(
+        "samples.jsonl",
+        &format!("{}\n{}\n", sample("a"), sample("b")),
+    );
+    let rule = enforced(&desk, &["results.error:empty"]).await;
+    assert_eq!(rule["reply"]["status_field"], "error");
+}
+
+#[tokio::test]
+#[ignore = "slow"]
 async fn none_clears_all_fields_whatever_their_names() {
     let part = json!({"rounding_error": "0.3 cents", "success": false});
     let desk = ledger(
@@ -288,7 +325,7 @@ async fn an_answer_that_no_setting_expresses_leaves_the_method_observed() {
         ),
         (
             &["results.g:0,-2"],
-            "no setting lists the values of results.g",
+            "verify cannot write the values of results.g",
         ),
         (&["results.f:false", "n:0"], "n has two possible meanings"),
     ] {

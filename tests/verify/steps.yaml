@@ -210,7 +210,7 @@ scenarios:
 
   # ---- Only the owner knows.
   - given: {policy: [["    apart_by: [id]\n", ""]]}
-    reason: you have not said which of its calls can affect each other
+    reason: you have not confirmed which of its calls can affect each other
     step: --apart-by PutAll=FIELDS
     then: {flags: [["--write", "--write --apart-by PutAll=id"]]}
   - given: {policy: [["mode: observe", "mode: enforce"]], flags: [[" --write", ""]]}

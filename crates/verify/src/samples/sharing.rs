@@ -347,12 +347,17 @@ impl Sharing<'_> {
     }
 
     /// Returns whether the method is a write whose parts are matched by the request's field at
-    /// `path`.
+    /// `path`, or may yet be, since a draft does not say how they are matched.
     fn finds_write_by(&self, path: &str) -> bool {
         let rules = self.rule.plan.shape();
         let is_key = |name: &str| last_step(name) == last_step(path);
         !rules.read
-            && matches!(&rules.matching, Matching::Key(pairs) if pairs.iter().any(|pair| is_key(&pair.entry.name)))
+            && match &rules.matching {
+                Matching::Key(pairs) => pairs.iter().any(|pair| is_key(&pair.entry.name)),
+                // A rule without `reply.match` compiles to a match by position.
+                Matching::Position => self.rule.plan.reply().split.is_some(),
+                Matching::Index(_) => false,
+            }
     }
 
     /// Returns whether the field at `path` is a list outside the entries of a batch method.

@@ -196,7 +196,7 @@ impl Unknown {
                 change("add it to reply.lacks if they do not read it")
             }
             Self::ReplyField(field) => change(format!(
-                "add samples that give it a fixed value, pass --ignore {field} if callers do not read it, or answer the question below"
+                "add samples that give it a fixed value, pass --ignore {field} if callers do not read it, or answer any question below about it"
             )),
             Self::RequestField(field) => change(format!(
                 "add {{field: {field}, is: present}} to unbatchable_if"

@@ -107,7 +107,7 @@ impl fmt::Display for Reason {
                 fields.join(", ")
             ),
             Self::Incomplete(settings) => write!(to, "its rule is incomplete: it lacks settings under {}", settings.join(", ")),
-            Self::NeedsConflicts => to.write_str("you have not said which of its calls can affect each other"),
+            Self::NeedsConflicts => to.write_str("you have not confirmed which of its calls can affect each other"),
             Self::ConflictsRefuted { why, .. } => {
                 write!(to, "its rule lets calls share a batch that affect each other: {why}")
             }
