@@ -28,7 +28,8 @@ pub(crate) fn describe(method: &Method) -> Option<String> {
     } else if method.plan.keys() == KeyUse::Distinct {
         "If the batch method accepts a key twice, remove on_duplicate_key".to_owned()
     } else {
-        "If the batch method answers every entry, and in order, set reply.match: position"
+        "If equal entries always get equal answers, set deduplicate: true. If calls differ beside \
+         that key, and the batch method answers every entry in order, set reply.match: position"
             .to_owned()
     };
     Some(format!(

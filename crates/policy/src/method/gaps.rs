@@ -56,9 +56,9 @@ pub(crate) fn refusal(selector: &str, converts: bool, gaps: &[Gap]) -> String {
         "set mode: observe"
     };
     let mut text = format!(
-        "{selector}: the rule is incomplete, so it cannot be enforced. Add the line that answers \
-         each question below, or run `ferry verify`, which tests the answers and writes the lines. \
-         Until then, {way_out}."
+        "{selector}: the rule is incomplete, so it cannot be enforced. Merge the line that answers \
+         each question below into the rule's present settings, or run `ferry verify`, which tests \
+         the answers and writes the lines. Until then, {way_out}."
     );
     for gap in gaps {
         let question = gap.to_string().replace('\n', "\n  ");

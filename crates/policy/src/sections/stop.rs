@@ -83,7 +83,11 @@ impl fmt::Display for Stop {
             f,
             "If no client needs it, write under reply: lacks: [{}]",
             self.lacks.join(", ")
-        )
+        )?;
+        if self.fillable.iter().any(|(_, to)| self.lacks.contains(to)) {
+            f.write_str(", without the fields that you add to reply.fill")?;
+        }
+        Ok(())
     }
 }
 

@@ -141,7 +141,11 @@ pub(crate) fn find_twice(node: &Node, found: &mut Found) {
                 // Ignore leading zeros and plus signs: `1` and `01` name the same member of a
                 // cluster.
                 if !seen.insert(key.value.trim_start_matches(['+', '0'])) {
-                    let what = format!("{}: appears twice; keep one of them", key.value);
+                    let remedy = match node.value {
+                        Value::Map(_) | Value::List(_) => "merge the two",
+                        _ => "keep one of them",
+                    };
+                    let what = format!("{}: appears twice; {remedy}", key.value);
                     found.add::<()>(key.at, what);
                 }
                 find_twice(node, found);
