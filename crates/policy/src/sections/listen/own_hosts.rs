@@ -48,6 +48,9 @@ impl OwnHosts {
     }
 
     pub(crate) fn contains(&self, authority: &Authority) -> bool {
+        if is_usual_loopback(authority.as_str()) {
+            return true;
+        }
         let host = authority.host().trim_end_matches('.');
         let matches = |name: &str| match name.strip_suffix('*') {
             Some(prefix) => host
@@ -71,6 +74,18 @@ impl OwnHosts {
             })
         };
         host.starts_with("~2F") || host.ends_with(".sock") || self.sockets.iter().any(is_named)
+    }
+}
+
+/// Returns whether `authority` is `localhost` or `127.0.0.1`, with any port. Nearly every call to a
+/// sidecar names one of these, and parsing the authority takes 1 to 2 % of a call's CPU time.
+fn is_usual_loopback(authority: &str) -> bool {
+    match authority.as_bytes().split_at_checked("localhost".len()) {
+        Some((b"localhost" | b"127.0.0.1", [])) => true,
+        Some((b"localhost" | b"127.0.0.1", [b':', port @ ..])) => {
+            port.iter().all(u8::is_ascii_digit)
+        }
+        _ => false,
     }
 }
 
@@ -116,6 +131,7 @@ mod tests {
             "orders-grpc",
             "red.localhost:1229",
             "localhost.example",
+            "localhost:1@red.example",
             "127.0.0.1.example",
             "gateway.example",
         ] {
