@@ -126,36 +126,37 @@ async fn one_run_answers_all_questions() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn the_code_in_another_arm_of_a_oneof_reaches_the_caller() {
-    let proto = "service S { rpc Put(Entry) returns (Entry); rpc PutAll(Entries) returns (Reply); }
-         message Entry { string id = 1; string account = 2; } message Entries { repeated Entry entries = 1; }
-         message Error { int32 code = 1; string message = 2; }
+    let proto = "service S { rpc Put(Entry) returns (Entry); rpc PutAll(Entries) returns (Reply); rpc Get(Id) returns (Entry); }
+         message Id { string id = 1; } message Entry { string id = 1; string account = 2; }
+         message Entries { repeated Entry entries = 1; } message Error { int32 code = 1; string message = 2; }
          message Part { oneof result { Entry entry = 1; Error error = 2; } }
          message Reply { repeated Part results = 1; }";
     let rule = "selector: t.S/Put\ncall: t.S/PutAll\nbatched_field: entries\n\
                 reply: {subresponse_field: results, unwrap: entry}";
-    let desk = staged(proto, rule, |method, asked| {
-        let is_valid = |entry: &Value| entry.get("account").is_some();
-        if method == "Put" {
-            return is_valid(&asked)
-                .then_some(asked)
-                .ok_or(Code::InvalidArgument);
+    let records = Mutex::new(BTreeMap::new());
+    let desk = staged(proto, rule, move |method, asked| {
+        let mut records = records.lock().unwrap();
+        if method == "Get" {
+            let record = records.get(&asked["id"].to_string());
+            return record.cloned().ok_or(Code::NotFound);
         }
-        let part = |entry: &Value| {
-            if is_valid(entry) {
-                json!({"entry": entry})
-            } else {
-                json!({"error": {"code": Code::InvalidArgument as i32}})
-            }
+        let mut put = |entry: &Value| {
+            entry.get("account").ok_or(Code::InvalidArgument)?;
+            records.insert(entry["id"].to_string(), entry.clone());
+            Ok(entry.clone())
         };
+        if method == "Put" {
+            return put(&asked);
+        }
         let entries = asked["entries"].as_array().into_iter().flatten();
-        Ok(json!({"results": Vec::from_iter(entries.map(part))}))
+        let parts = entries.map(|entry| match put(entry) {
+            Ok(entry) => json!({"entry": entry}),
+            Err(code) => json!({"error": {"code": code as i32}}),
+        });
+        Ok(json!({"results": Vec::from_iter(parts)}))
     })
     .await;
-    let sample = |id: &str| json!({"method": "Put", "request": {"id": format!("{{{{run}}}}-{id}"), "account": id}});
-    desk.write(
-        "samples.jsonl",
-        &format!("{}\n{}\n", sample("a"), sample("b")),
-    );
+    write_samples(&desk, &["a", "b"]);
     let rule = enforced(&desk, &["results.error:empty"]).await;
     assert_eq!(rule["reply"]["status_field"], "error");
 }

@@ -256,8 +256,8 @@ scenarios:
   - given:
       proto: [["repeated Done rows = 1;", "repeated Done rows = 1; string shard = 2;"]]
       flags: [["--write", "--write --refusals PutAll=shard:blue"]]
-    reason: "Put: observed: no setting"
-    step: no setting
+    reason: "Put: observed: verify cannot write"
+    step: reply.status.ok
   - given:
       proto: [["message Done { string id = 1; }", "message Done { int64 position = 1; }"]]
     reason: whether parts follow the order of the entries
