@@ -21,8 +21,8 @@ const PROTO: &str = "syntax = 'proto3'; package t;
 const LEGACY: &str = "selector: t.S/PutAll, batched_field: rows, apart_by: [], \
                       lift: {from: Old, fields: {id: id}}";
 const BY_POSITION: &str = "subresponse_field: parts, match: position, drop: [saved]";
-/// A field that no message has.
-const UNKNOWN_FIELD: &[u8] = b"\x78\x01";
+/// Field 15 with the value 1. No message of `PROTO` has that field.
+const FIELD_15: &[u8] = b"\x78\x01";
 
 /// Starts a server whose `PutAll` gives the `refusal` for the id `bad`.
 async fn refusing(refusal: Value) -> (Server, TempDir) {
@@ -73,6 +73,8 @@ async fn an_unbatched_legacy_write_gets_its_refusal() {
             Code::Internal,
         ),
     ] {
+        // The rule may not fit a call with an unknown field, so an empty reply does not fail it.
+        let is_stated = refusal != json!({});
         let (server, _folder) = refusing(refusal).await;
         let ferry = server.behind(&[LEGACY, &format!("reply: {{{reply}}}")]).await;
         let assert_outcomes = async |more: &[u8], headers: &[(&str, &str)]| {
@@ -84,7 +86,9 @@ async fn an_unbatched_legacy_write_gets_its_refusal() {
         };
         assert_outcomes(b"", &[("x-request-id", "r")]).await;
         assert_outcomes(b"", &[("idempotency-key", "k")]).await;
-        assert_outcomes(UNKNOWN_FIELD, &[]).await;
+        if is_stated {
+            assert_outcomes(FIELD_15, &[]).await;
+        }
         assert_eq!(admin::post(ferry.admin, "/bypass", "on").await.0, 200);
         assert_outcomes(b"", &[]).await;
     }
@@ -105,5 +109,25 @@ async fn a_write_with_a_call_id_is_converted_if_the_server_lacks_its_method() {
         let code = put(&ferry, "Put", id, b"", &[("x-request-id", id)]).await;
         assert_eq!(code, Code::Ok);
         assert_eq!(server.take_seen(), [json!({"rows": [{"id": id}]})]);
+    }
+}
+
+#[tokio::test]
+async fn a_legacy_call_that_the_rule_excludes_is_neither_repeated_nor_judged_by_its_parts() {
+    let proto = PROTO.replace("rows = 2;", "rows = 2; bool dry_run = 15;");
+    let (server, _folder) = Server::of_proto(&proto, |_, asked| match &asked["rows"][0]["id"] {
+        id if id == "lost" => Err(Code::Unavailable),
+        _ => Ok(json!({})),
+    })
+    .await;
+    let rule = format!(
+        "unbatchable_if: [{{field: dry_run, is: present}}], reply: {{{BY_POSITION}, lacks: [error]}}, \
+         on_error: {{retry: {{on: [UNAVAILABLE], idempotent: true}}}}"
+    );
+    let ferry = server.behind(&[LEGACY, &rule]).await;
+    for (id, code) in [("good", Code::Ok), ("lost", Code::Unavailable)] {
+        assert_eq!(put(&ferry, "PutAll", id, FIELD_15, &[]).await, code);
+        let sent = json!({"rows": [{"id": id}], "dry_run": true});
+        assert_eq!(server.take_seen(), [sent]);
     }
 }

@@ -95,3 +95,29 @@ async fn a_write_is_retried_after_a_status_that_the_gateway_withholds() {
     assert_eq!([a, b].concat(), expected);
     assert_eq!(server.take_seen()[0]["rows"].as_array().unwrap().len(), 4);
 }
+
+#[tokio::test]
+async fn the_status_of_a_failed_requirement_is_still_retried() {
+    for status in ["ABORTED", "INTERNAL", "UNAVAILABLE"] {
+        let mut replicated = false;
+        let (server, _folder) = Server::of_proto(PROTO, move |_, asked| {
+            let replicated = std::mem::replace(&mut replicated, true);
+            Ok(json!({"rows": asked["rows"], "replicated": replicated}))
+        })
+        .await;
+        let rule = format!(
+            "{PUT}, on_error: {{retry: {{on: [{status}], idempotent: true}}}}, \
+             reply: {{subresponse_field: rows, match: position, \
+             require: [{{field: replicated, is: true, else: {status}}}]}}"
+        );
+        let (_gateway, [sidecar, _]) = tiers(&server, &rule).await;
+        let calls = rows(&["a", "b"]);
+        let answers = server.ask(sidecar.address, "Put", &calls).await;
+        assert_eq!(
+            answers,
+            Vec::from_iter(calls.into_iter().map(Ok)),
+            "{status}"
+        );
+        assert_eq!(server.take_seen().len(), 2, "{status}");
+    }
+}

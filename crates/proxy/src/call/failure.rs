@@ -166,13 +166,28 @@ impl<'a> Failure<'a> {
             && !is_too_large(self.status)
     }
 
-    /// Returns whether ferry made this status from a reply with status OK, so that the upstream may
-    /// have applied some of the call's entries.
-    pub(crate) const fn follows_ok_reply(self) -> bool {
-        matches!(
+    /// Returns whether ferry made this status from a reply with status OK, so that it needs the
+    /// trailer [`OUTCOME_UNKNOWN`]. UNAVAILABLE does not: no ferry bisects it, and the trailer would
+    /// stop the retry that the rule's owner has chosen it for.
+    pub(crate) fn follows_ok_reply(self) -> bool {
+        let is_made = matches!(
             self.cause,
             Some(Cause::Entry(_) | Cause::NotHeld | Cause::NoPart | Cause::Unmatched { .. })
-        )
+        );
+        is_made && self.status.code() != Code::Unavailable
+    }
+
+    /// Returns whether a ferry in the next tier made this status from a reply with status OK. A
+    /// rule's `atomic` does not cover such a status.
+    pub(crate) fn is_made_upstream(self) -> bool {
+        let Some(Cause::Upstream {
+            sent: Some(sent), ..
+        }) = self.cause
+        else {
+            return false;
+        };
+        let mut blocks = sent.headers.iter().chain([&sent.trailers]);
+        blocks.any(|block| block.contains_key(OUTCOME_UNKNOWN))
     }
 
     /// Returns whether the failure means that the reply had no trustworthy part for the caller.

@@ -24,7 +24,8 @@ pub(crate) enum Fate {
 impl Fate {
     /// Returns the fate of a batch under a rule of this `shape`, whose only attempt got `status`.
     pub(crate) fn of(shape: &Shape, status: &Status) -> Self {
-        let is_own_status = matches!(cause(status), Some(Cause::Upstream { .. }));
+        let is_own_status = matches!(cause(status), Some(Cause::Upstream { .. }))
+            && !Failure::of(status).is_made_upstream();
         if shape.read {
             Self::Read
         } else if shape.is_atomic && is_own_status && Topic::of(status.code()).blames_entry() {
@@ -37,7 +38,8 @@ impl Fate {
 
 /// Returns the status for each caller of a shared batch that failed with `status`.
 ///
-/// ferry's own statuses stay as they are. So do those that describe the server or the credentials,
+/// ferry's own statuses stay as they are, unless `reply.require` has chosen one that an entry can
+/// cause. So do those that describe the server or the credentials,
 /// which all callers of a batch share; etcd's client renews its token by such a text. A writer gets
 /// UNKNOWN in place of a status that an entry can cause, which it would take for the answer about
 /// its own record.
@@ -49,6 +51,9 @@ pub(crate) fn for_sharers(status: Status, fate: Fate) -> Status {
         })) => (status.code() as i32, Some(sent)),
         Some(Cause::FailedInReply(code)) => (*code, None),
         Some(Cause::RejectedInReply) => (status.code() as i32, None),
+        Some(Cause::NotHeld) if fate != Fate::Read && Topic::of(status.code()).blames_entry() => {
+            (status.code() as i32, None)
+        }
         _ => return status,
     };
     let topic = Failure::of(&status).topic();

@@ -258,7 +258,9 @@ impl MethodErrors {
         let is_rejected = match failure.cause {
             Some(Cause::RejectedInReply) => true,
             Some(Cause::ReplyTooLarge) => self.is_read(),
-            Some(Cause::Upstream { code: number, .. }) => self.is_rejection(failure, *number),
+            Some(Cause::Upstream { code: number, .. }) => {
+                self.is_rejection(failure, *number) && !failure.is_made_upstream()
+            }
             // After HTTP 502 or 504, the batch may have been applied.
             Some(Cause::Gateway(gateway)) if gateway.error == GatewayError::TooLarge => {
                 self.is_rejection(failure, code as i32)

@@ -37,8 +37,8 @@ pub struct Sharded<S> {
     lanes: Vec<S>,
     groups: NonZeroU32,
     keys: Vec<GroupKey>,
-    /// The shard for calls that still need the pipeline during an operator's bypass. It has no
-    /// concurrency limit.
+    /// The shard for calls that still need the pipeline during an operator's bypass, and for lifted
+    /// pieces, whose calls would otherwise be forwarded. It has no concurrency limit.
     bypass: Option<S>,
 }
 
@@ -75,7 +75,7 @@ impl<S: Submit> Submit for Sharded<S> {
 
     fn submit(&self, mut call: Call) -> Self::Answer {
         if let Some(lane) = &self.bypass
-            && call.unbatched() == Some(Unbatched::Bypass)
+            && (call.unbatched() == Some(Unbatched::Bypass) || call.piece.is_lifted())
         {
             return Either::Left(lane.submit(call));
         }

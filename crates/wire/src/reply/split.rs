@@ -119,6 +119,14 @@ impl Plan {
         is_whole: bool,
         findings: &mut Findings,
     ) -> Result<Divided, SplitError> {
+        if let [piece] = pieces
+            && piece.is_lifted
+        {
+            return Ok(match self.stated_failure(reply, piece) {
+                Some(status) => Divided::Each(vec![Err(Failure::Status(status))]),
+                None => Divided::Same(reply.clone()),
+            });
+        }
         let divided = self.parts(reply, pieces, is_whole, findings)?;
         if !self.returns_call_id() {
             return Ok(divided);
@@ -139,6 +147,28 @@ impl Plan {
                 .map(|(part, piece)| Ok(self.with_call_id(part?, piece)))
                 .collect(),
         ))
+    }
+
+    /// Returns the failure that `reply` states for a [lifted](Piece::is_lifted) `piece`, in an error
+    /// or a status. Parts and counts prove nothing, since the call may be a dry run or a query.
+    fn stated_failure(&self, reply: &[u8], piece: &Piece) -> Option<EntryStatus> {
+        if let Some(failed) = self.error_in(reply).ok()? {
+            return (!self.shape.read).then_some(failed.status);
+        }
+        let within = match &self.shape.parts_holder {
+            Some(holder) => holder.find(reply).ok()??,
+            None => Cow::Borrowed(reply),
+        };
+        let replies = Replies {
+            whole: reply,
+            within: &within,
+        };
+        let shape = self.shape.reply.split.as_ref()?;
+        let opened = Opened::of(self, shape, replies, &[piece], true, &mut None).ok()?;
+        match opened.failure(self, 0).ok()?? {
+            Failure::Status(status) => Some(status),
+            Failure::Unmatched(_) | Failure::Alone => None,
+        }
     }
 
     /// Does the work of `examine`, apart from restoring call ids.
@@ -167,8 +197,10 @@ impl Plan {
             {
                 return Ok(Divided::Each(vec![Err(Failure::Alone); pieces.len()]));
             }
-            // A legacy client would not look for an error inside the reply.
-            let is_copied = rule.is_copied && pieces.iter().all(|it| it.form() != Form::Single);
+            // A legacy client would take its write for stored, since it does not read the error.
+            let has_legacy_write =
+                !self.shape.read && pieces.iter().any(|piece| piece.form() == Form::Single);
+            let is_copied = rule.is_copied && !has_legacy_write;
             if pieces.len() > 1 && !(is_copied && rule.is_shared) {
                 return Ok(Divided::Failed(status.clone()));
             }

@@ -85,7 +85,8 @@ pub enum Form {
     Nested,
 }
 
-/// A scanned message that may be merged; only [`Plan::scan`](crate::Plan::scan) makes one.
+/// A scanned message that may be merged, from [`Plan::scan`](crate::Plan::scan). The exception is
+/// one that [is lifted](Self::is_lifted).
 #[derive(Clone, Debug)]
 pub struct Piece {
     pub(crate) message: Bytes,
@@ -109,6 +110,13 @@ pub struct Piece {
 const _: () = assert!(size_of::<Piece>() <= 128);
 
 impl Piece {
+    /// Returns whether the piece is from [`Plan::lifted_piece`](crate::Plan::lifted_piece). The rule
+    /// may not fit such a call, so its promises do not hold for it.
+    #[must_use]
+    pub const fn is_lifted(&self) -> bool {
+        self.is_lifted
+    }
+
     /// Returns the message as the caller sent it, unless the piece is from
     /// [`Plan::lifted_piece`](crate::Plan::lifted_piece).
     #[must_use]
