@@ -226,6 +226,7 @@ fn an_unnamed_nested_status_fails_only_clear_failures() {
         "status: NOT_MODIFIED",
         "code: 1",
         "rpc_status {code: 200}",
+        "error_message: 'OK'",
     ] {
         assert_eq!(answer(meta), twin.reply("id: 'a'"), "{meta}");
     }
@@ -233,6 +234,7 @@ fn an_unnamed_nested_status_fails_only_clear_failures() {
         "status: FAILED",
         "status: ROLLED_BACK",
         "status: PARTIAL",
+        "error_message: 'full'",
         "error_code: 1",
         "rpc_status {code: 2}",
     ] {
