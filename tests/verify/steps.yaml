@@ -257,7 +257,10 @@ scenarios:
       proto: [["repeated Done rows = 1;", "repeated Done rows = 1; string shard = 2;"]]
       flags: [["--write", "--write --refusals PutAll=shard:blue"]]
     reason: "Put: observed: verify cannot write"
-    step: reply.status.ok
+    step: name it under reply.errors
+    then:
+      flags: [["--refusals PutAll=shard:blue", "--refusals PutAll=none"]]
+      policy: [["reply: {subresponse_field: rows}", "reply: {subresponse_field: rows, errors: [{field: shard, ok: ['', blue]}]}"]]
   - given:
       proto: [["message Done { string id = 1; }", "message Done { int64 position = 1; }"]]
     reason: whether parts follow the order of the entries
