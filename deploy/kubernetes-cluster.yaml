@@ -128,7 +128,7 @@ spec:
             matchLabels: {app: ferry}
       containers:
         - name: ferry
-          image: registry.example/ferry:0.1.10
+          image: registry.example/ferry:0.2.0
           args: [node, --config, /etc/ferry/$(POD_NAME).yaml]
           env:
             - name: POD_NAME

@@ -29,7 +29,7 @@ spec:
     seccompProfile: {type: RuntimeDefault}
   containers:
     - name: restore
-      image: registry.example/ferry:0.1.10
+      image: registry.example/ferry:0.2.0
       args: [snapshot, restore, --from, /dev/stdin, --config, /etc/ferry/ferry-0.yaml]
       # It waits for `kubectl attach`, which sends the backup.
       stdin: true

@@ -121,7 +121,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       initContainers:
         - name: ferry
-          image: registry.example/ferry:0.1.10
+          image: registry.example/ferry:0.2.0
           # This makes the init container a sidecar.
           restartPolicy: Always
           args: [proxy, --policy, /etc/ferry/policy.yaml]
