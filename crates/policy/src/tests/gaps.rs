@@ -543,6 +543,22 @@ fn apart_by_compares_the_values_of_all_its_fields() {
 }
 
 #[test]
+fn apart_by_finds_one_key_in_two_message_types() {
+    let service = Service {
+        row: "message Source { string bank = 1; int64 number = 2; } Source from = 2;
+              message Target { int64 account = 1; Line bank = 2; string branch = 3; } Target to = 3;",
+        reply: "repeated Row results = 1;",
+        ..Service::default()
+    };
+    let rule = service.rule(&format!("{CALL}, apart_by: [from, to], reply: {{{OWN}}}"));
+    let keys = |call| rule.piece(call).unwrap().apart_keys(false).to_vec();
+    let source = keys("from {bank: 'a' number: 7}");
+    assert_eq!(source, keys("to {account: 7 bank {sku: 'a'}}"));
+    assert_ne!(source, keys("to {account: 8 bank {sku: 'a'}}"));
+    assert_ne!(source, keys("to {account: 7 bank {sku: 'a'} branch: 'x'}"));
+}
+
+#[test]
 fn a_write_with_a_status_for_each_entry_must_be_independent() {
     let service = replying("google.rpc.Status status = 2;", PARTS);
     for keys in [

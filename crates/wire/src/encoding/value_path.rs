@@ -5,9 +5,7 @@
 
 use std::borrow::Cow;
 
-use super::{
-    Kind, Path, Step, ValueType, WireType, composite, elements_of, key, key_hash, records,
-};
+use super::{Kind, Path, Step, ValueType, WireType, elements_of, key, key_hash, records};
 
 /// The path from an entry to the values of one field under `apart_by`. Unlike a [`Path`], it may
 /// pass through lists.
@@ -80,9 +78,7 @@ impl Scalar {
         };
         let text = match self {
             Self::Bytes => return (!encoded.is_empty()).then(|| key_hash([encoded])),
-            Self::Message(fields) => {
-                return Some(key_hash([&composite(fields.iter(), encoded).ok()?[..]]));
-            }
+            Self::Message(fields) => return hash_of_fields(fields, encoded),
             Self::Uint32 | Self::Uint64 | Self::Fixed32 | Self::Fixed64 | Self::Bool => {
                 bits.to_string()
             }
@@ -95,6 +91,23 @@ impl Scalar {
         };
         Some(key_hash([text.as_bytes()]))
     }
+}
+
+/// Returns the hash of the `fields` of `message`, whatever their numbers and order. Two message
+/// types may hold the same key, as a transfer's `Source` and `Target` do.
+fn hash_of_fields(fields: &[Path], message: &[u8]) -> Option<u64> {
+    fields.iter().try_fold(0_u64, |sum, field| {
+        let hash = match &field.value {
+            ValueType::Message(inner) => {
+                hash_of_fields(inner, &field.find(message).ok()?.unwrap_or_default())?
+            }
+            _ => match &field.key(message).ok()?[..] {
+                [] => 0,
+                value => key_hash([value]),
+            },
+        };
+        Some(sum.wrapping_add(hash))
+    })
 }
 
 impl ValuePath {
