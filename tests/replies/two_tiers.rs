@@ -1,9 +1,11 @@
 //! Tests that a gateway's handling of a reply makes no sidecar repeat or lose a write.
 
+use ferry_wire::frame::framed;
 use serde_json::{Value, json};
 use tonic::Code;
 
 use crate::support::{
+    client::{Line, grpc},
     policies,
     process::{Sidecar, tier_policy},
     scripted::Server,
@@ -119,5 +121,25 @@ async fn the_status_of_a_failed_requirement_is_still_retried() {
             "{status}"
         );
         assert_eq!(server.take_seen().len(), 2, "{status}");
+    }
+}
+
+#[tokio::test]
+async fn a_gateway_marks_the_unavailable_of_one_missing_part() {
+    // The server stores only the first row of a request.
+    let (server, _folder) =
+        Server::of_proto(PROTO, |_, asked| Ok(json!({"rows": [asked["rows"][0]]}))).await;
+    let reply = "reply: {subresponse_field: rows, match: {key: {id: id}}, missing: UNAVAILABLE, \
+                 shared: [replicated]}";
+    let gateway = server.behind(&[PUT_ALL, reply]).await;
+    let line = Line::open(gateway.address).await;
+    let put_all = |rows: &'static [u8]| line.ask(grpc("/t.S/PutAll"), framed(rows));
+    let (ab, cd) = tokio::join!(
+        put_all(b"\x0a\x03\x0a\x01a\x0a\x03\x0a\x01b"),
+        put_all(b"\x0a\x03\x0a\x01c\x0a\x03\x0a\x01d")
+    );
+    for status in [ab.status(), cd.status()] {
+        assert_eq!(status.code(), Code::Unavailable);
+        assert!(status.metadata().contains_key("ferry-outcome-unknown"));
     }
 }

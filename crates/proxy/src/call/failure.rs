@@ -167,14 +167,14 @@ impl<'a> Failure<'a> {
     }
 
     /// Returns whether ferry made this status from a reply with status OK, so that it needs the
-    /// trailer [`OUTCOME_UNKNOWN`]. UNAVAILABLE does not: no ferry bisects it, and the trailer would
-    /// stop the retry that the rule's owner has chosen it for.
+    /// trailer [`OUTCOME_UNKNOWN`]. The UNAVAILABLE of `reply.require` does not: it is about the whole
+    /// batch, and the trailer would stop the retry that the rule's owner has chosen it for.
     pub(crate) fn follows_ok_reply(self) -> bool {
-        let is_made = matches!(
-            self.cause,
-            Some(Cause::Entry(_) | Cause::NotHeld | Cause::NoPart | Cause::Unmatched { .. })
-        );
-        is_made && self.status.code() != Code::Unavailable
+        match self.cause {
+            Some(Cause::NotHeld) => self.status.code() != Code::Unavailable,
+            Some(Cause::Entry(_) | Cause::NoPart | Cause::Unmatched { .. }) => true,
+            _ => false,
+        }
     }
 
     /// Returns whether a ferry in the next tier made this status from a reply with status OK. A
