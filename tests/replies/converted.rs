@@ -131,3 +131,21 @@ async fn a_legacy_call_that_the_rule_excludes_is_neither_repeated_nor_judged_by_
         assert_eq!(server.take_seen(), [sent]);
     }
 }
+
+#[tokio::test]
+async fn an_unbatched_legacy_call_of_an_idempotent_method_is_repeated() {
+    let mut is_up = true;
+    let (server, _folder) = Server::of_proto(PROTO, move |_, asked| {
+        is_up = !is_up;
+        let reply = json!({"parts": asked["rows"]});
+        is_up.then_some(reply).ok_or(Code::Unavailable)
+    })
+    .await;
+    let upstream = "idempotent: [t.S/PutAll], retry_idempotent: true";
+    let reply = format!("reply: {{{BY_POSITION}, lacks: [error]}}");
+    let ferry = server.behind_upstream(upstream, &[LEGACY, &reply]).await;
+    for (more, headers) in [(FIELD_15, &[][..]), (b"", &[("idempotency-key", "k")])] {
+        assert_eq!(put(&ferry, "PutAll", "a", more, headers).await, Code::Ok);
+        assert_eq!(server.take_seen().len(), 2);
+    }
+}
