@@ -638,6 +638,12 @@ fn a_rule_that_only_converts_still_fails_what_looks_like_a_failure() {
         ),
         (
             "",
+            "string error_message = 2;",
+            ["", "error_message: 'OK'"],
+            ["", "error_message: 'full'"],
+        ),
+        (
+            "",
             "Header header = 2;",
             ["", "header {revision: 1}"],
             ["", "header {error: 'full'}"],
