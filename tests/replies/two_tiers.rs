@@ -143,3 +143,33 @@ async fn a_gateway_marks_the_unavailable_of_one_missing_part() {
         assert!(status.metadata().contains_key("ferry-outcome-unknown"));
     }
 }
+
+#[tokio::test]
+async fn a_missing_part_is_retried_behind_a_gateway_only_if_the_rule_says_so() {
+    let retry = "on_error: {retry: {on: [UNAVAILABLE], idempotent: true}},";
+    for (on_error, errors, requests) in [(retry, vec![], 2), ("", vec![Code::Unavailable], 1)] {
+        // The server's first reply lacks the last row.
+        let mut is_whole = false;
+        let (server, _folder) = Server::of_proto(PROTO, move |_, asked| {
+            let mut rows = asked["rows"].as_array().unwrap().clone();
+            if !std::mem::replace(&mut is_whole, true) {
+                rows.pop();
+            }
+            Ok(json!({"rows": rows}))
+        })
+        .await;
+        let rule = format!(
+            "{PUT_ALL}, {on_error} reply: {{subresponse_field: rows, match: {{key: {{id: id}}}}, \
+             missing: UNAVAILABLE, shared: [replicated]}}"
+        );
+        let (_gateway, [one, other]) = tiers(&server, &rule).await;
+        let [ab, cd] = [["a", "b"], ["c", "d"]].map(|ids| [json!({"rows": rows(&ids)})]);
+        let (ab, cd) = tokio::join!(
+            server.ask(one.address, "PutAll", &ab),
+            server.ask(other.address, "PutAll", &cd)
+        );
+        let failed = Vec::from_iter([ab, cd].concat().into_iter().filter_map(Result::err));
+        assert_eq!(failed, errors);
+        assert_eq!(server.take_seen().len(), requests);
+    }
+}

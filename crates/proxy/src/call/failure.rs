@@ -6,6 +6,7 @@
 use std::{error::Error as _, sync::Arc};
 
 use ferry_layers::batch::BatchError;
+use http::HeaderValue;
 use tonic::{Code, Status, metadata::MetadataValue};
 
 use super::{
@@ -168,7 +169,7 @@ impl<'a> Failure<'a> {
 
     /// Returns whether ferry made this status from a reply with status OK, so that it needs the
     /// trailer [`OUTCOME_UNKNOWN`]. The UNAVAILABLE of `reply.require` does not: it is about the whole
-    /// batch, and the trailer would stop the retry that the rule's owner has chosen it for.
+    /// batch, and the rule's owner has chosen it so that every client retries.
     pub(crate) fn follows_ok_reply(self) -> bool {
         match self.cause {
             Some(Cause::NotHeld) => self.status.code() != Code::Unavailable,
@@ -180,14 +181,28 @@ impl<'a> Failure<'a> {
     /// Returns whether a ferry in the next tier made this status from a reply with status OK. A
     /// rule's `atomic` does not cover such a status.
     pub(crate) fn is_made_upstream(self) -> bool {
-        let Some(Cause::Upstream {
-            sent: Some(sent), ..
-        }) = self.cause
+        let Some(
+            Cause::Upstream {
+                sent: Some(sent), ..
+            }
+            | Cause::LostBeyond(Some(sent)),
+        ) = self.cause
         else {
             return false;
         };
-        let mut blocks = sent.headers.iter().chain([&sent.trailers]);
-        blocks.any(|block| block.contains_key(OUTCOME_UNKNOWN))
+        let blocks = sent.headers.iter().chain([&sent.trailers]);
+        blocks
+            .filter_map(|block| block.get(OUTCOME_UNKNOWN))
+            .any(|why| why == AFTER_OK_REPLY)
+    }
+
+    /// Returns the code to look up in `on_error.retry.on`. If the next tier made UNAVAILABLE from
+    /// an OK reply, the status has become UNKNOWN, but the rule's owner chose it for a retry.
+    pub(crate) fn code_for_retry(self) -> Code {
+        match self.cause {
+            Some(Cause::LostBeyond(_)) if self.is_made_upstream() => Code::Unavailable,
+            _ => self.status.code(),
+        }
     }
 
     /// Returns whether the failure means that the reply had no trustworthy part for the caller.
@@ -207,6 +222,9 @@ pub(crate) fn cause(status: &Status) -> Option<&Cause> {
 /// The trailer by which ferry signals to a ferry in front of it that a call may have taken effect,
 /// although its status is UNAVAILABLE, or one after which that ferry would bisect its batch.
 pub(crate) const OUTCOME_UNKNOWN: &str = "ferry-outcome-unknown";
+/// The value of [`OUTCOME_UNKNOWN`] if ferry made the status from a reply with status OK. After a
+/// lost connection, the value is 1.
+pub(crate) const AFTER_OK_REPLY: HeaderValue = HeaderValue::from_static("reply");
 
 /// Converts the status of a lost call to the UNAVAILABLE that a direct caller would get, marked
 /// with [`OUTCOME_UNKNOWN`]. Returns any other status unchanged.

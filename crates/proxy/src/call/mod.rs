@@ -45,7 +45,8 @@ pub use access_log::{AccessLine, AccessLog};
 pub use barrier::{BarrierGuard, BarrierRule, Barriers, EarlierCalls};
 pub(crate) use decoders::DECODERS;
 pub(crate) use failure::{
-    Asked, Cause, Failure, OUTCOME_UNKNOWN, as_direct, cause, has_upstream_text, is_from_upstream,
+    AFTER_OK_REPLY, Asked, Cause, Failure, OUTCOME_UNKNOWN, as_direct, cause, has_upstream_text,
+    is_from_upstream,
 };
 pub use failure::{from_upstream, is_transient};
 pub(crate) use gateway::{GatewayError, GatewayFailure};

@@ -356,7 +356,7 @@ impl MethodErrors {
     fn pause_before_retry(&self, failure: Failure<'_>, attempts: &Attempts) -> Option<Duration> {
         let retry = self.on_error.retry.as_ref()?;
         let may_pass = matches!(failure.cause, Some(Cause::AttemptTimedOut))
-            || retry.on.contains(&failure.status.code());
+            || retry.on.contains(&failure.code_for_retry());
         if !may_pass || attempts.made >= retry.attempts {
             return None;
         }
