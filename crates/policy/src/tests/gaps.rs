@@ -617,6 +617,12 @@ fn a_rule_that_only_converts_still_fails_what_looks_like_a_failure() {
     );
     for (part, outer, good, bad) in [
         ("string error = 2;", "", ["", ""], ["error: 'full'", ""]),
+        (
+            "string error = 2;",
+            "",
+            ["error: 'OK'", ""],
+            ["error: 'not OK'", ""],
+        ),
         ("bool success = 2;", "", ["success: true", ""], ["", ""]),
         (
             "Outcome status = 2;",
@@ -641,6 +647,18 @@ fn a_rule_that_only_converts_still_fails_what_looks_like_a_failure() {
             "string error_message = 2;",
             ["", "error_message: 'OK'"],
             ["", "error_message: 'full'"],
+        ),
+        (
+            "",
+            "string error_message = 2;",
+            ["", "error_message: 'None'"],
+            ["", "error_message: 'updated'"],
+        ),
+        (
+            "",
+            "repeated string errors = 2;",
+            ["", "errors: 'no error'"],
+            ["", "errors: 'full'"],
         ),
         (
             "",

@@ -48,17 +48,18 @@ impl Candidate<'_> {
             _ => self.is_error() || loader::is_status_number(self.name),
         };
         let unwritten = StatusFile::default();
-        looks_like_one.then(|| self.rule(&unwritten, &mut Found::default()))?
+        let mut rule = looks_like_one.then(|| self.rule(&unwritten, &mut Found::default()))??;
+        // Some servers fill an error's text with a word such as "OK".
+        if rule.fails == Fails::IfFilled && self.place.kind == Kind::String {
+            rule.ok_texts = loader::no_error_texts();
+        }
+        Some(rule)
     }
 
     /// Guesses a rule under which only the values that clearly mean failure fail a call. Returns
     /// `None` if the status has no code with such values.
     pub(super) fn cautious_guess(&self) -> Option<StatusRule> {
         let mut rule = self.guess()?;
-        // Some servers fill an error's text with a word such as "OK".
-        if rule.fails == Fails::IfFilled && self.place.kind == Kind::String {
-            rule.ok_texts = loader::success_texts();
-        }
         if rule.fails != Fails::ByCode || self.is_error() {
             return Some(rule);
         }

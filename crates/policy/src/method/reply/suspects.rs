@@ -254,9 +254,7 @@ pub(super) fn add_provisional(table: &mut Table, file: &MethodFile, unnamed: &[U
             continue;
         }
         // A nested code may be the state of a cache, for example, so only its clear failures count.
-        let error = if place.kind == Kind::String {
-            statuses::guess_clear_error(place).or_else(|| statuses::guess_error(place))
-        } else if place.steps.len() == 1 {
+        let error = if place.steps.len() == 1 || place.kind == Kind::String {
             statuses::guess_error(place)
         } else {
             statuses::guess_clear_error(place)

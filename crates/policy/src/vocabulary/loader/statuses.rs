@@ -31,6 +31,15 @@ const SUCCESS_WORDS: [&str; 6] = [
     "accepted",
     "noerror",
 ];
+const NO_ERROR_TEXTS: [&str; 7] = [
+    "ok",
+    "success",
+    "succeeded",
+    "successful",
+    "done",
+    "none",
+    "no error",
+];
 const FAILURE_WORDS: [&str; 11] = [
     "err",
     "error",
@@ -224,10 +233,20 @@ pub fn is_outcome(name: &str) -> bool {
 
 /// Returns the texts that usually mean success, including the empty one.
 pub fn success_texts() -> Vec<String> {
-    let words = SUCCESS_WORDS.iter().chain(&DONE_NAMES);
-    let spellings = words.flat_map(|word| {
-        let capitalized = word[..1].to_uppercase() + &word[1..];
-        [(*word).to_owned(), word.to_uppercase(), capitalized]
+    spellings(SUCCESS_WORDS.into_iter().chain(DONE_NAMES))
+}
+
+/// Returns the texts that usually mean success in a field for an error's text, including the empty
+/// one. There, a word such as "updated" may name a conflict.
+pub fn no_error_texts() -> Vec<String> {
+    spellings(NO_ERROR_TEXTS)
+}
+
+/// Returns each of `texts` in its usual spellings, and the empty text.
+fn spellings(texts: impl IntoIterator<Item = &'static str>) -> Vec<String> {
+    let spelled = texts.into_iter().flat_map(|text| {
+        let capitalized = text[..1].to_uppercase() + &text[1..];
+        [text.to_owned(), text.to_uppercase(), capitalized]
     });
-    spellings.chain([String::new()]).collect()
+    spelled.chain([String::new()]).collect()
 }
