@@ -31,7 +31,7 @@ const SUCCESS_WORDS: [&str; 6] = [
     "accepted",
     "noerror",
 ];
-const NO_ERROR_TEXTS: [&str; 7] = [
+const NO_ERROR_TEXTS: [&str; 9] = [
     "ok",
     "success",
     "succeeded",
@@ -39,6 +39,8 @@ const NO_ERROR_TEXTS: [&str; 7] = [
     "done",
     "none",
     "no error",
+    "no_error",
+    "noerror",
 ];
 const FAILURE_WORDS: [&str; 11] = [
     "err",
