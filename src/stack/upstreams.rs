@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use ferry_layers::limit::LimitLayer;
-use ferry_policy::{Destination, MethodState, Mode, Resolved};
+use ferry_policy::{Destination, Method, MethodState, Mode, Resolved};
 use ferry_proxy::{
     call::{BatchMethod, ByStatus},
     forward::Forward,
@@ -141,13 +141,12 @@ pub(super) fn sampler(
     Some(Arc::new(Sampler::new(Batches::new(limit.layer(upstream)))))
 }
 
-pub(super) fn batch_method(method: &MethodState) -> BatchMethod {
+pub(super) fn batch_method(method: &Method) -> BatchMethod {
     let retry = method.on_error.retry.as_ref();
     BatchMethod {
         path: method.target.clone(),
         plan: Arc::clone(&method.plan),
         max_reply_bytes: method.max_reply_bytes,
         attempt_timeout: retry.and_then(|retry| retry.attempt_timeout),
-        is_repeated: method.route.is_repeated,
     }
 }

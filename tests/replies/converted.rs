@@ -1,6 +1,9 @@
 //! Tests that a converted call gets its failure, also if it shares no batch.
 
+use std::collections::HashSet;
+
 use ferry_wire::frame::framed;
+use futures_util::future::join_all;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tonic::Code;
@@ -148,4 +151,22 @@ async fn an_unbatched_legacy_call_of_an_idempotent_method_is_repeated() {
         assert_eq!(put(&ferry, "PutAll", "a", more, headers).await, Code::Ok);
         assert_eq!(server.take_seen().len(), 2);
     }
+}
+
+#[tokio::test]
+async fn a_repeated_legacy_call_holds_no_permit() {
+    // The writes fail until all five, one more than the limit, have been tried.
+    let mut tried = HashSet::new();
+    let (server, _folder) = Server::of_proto(PROTO, move |_, asked| {
+        tried.insert(asked["rows"][0]["id"].to_string());
+        let reply = json!({"parts": asked["rows"]});
+        (tried.len() == 5).then_some(reply).ok_or(Code::Unavailable)
+    })
+    .await;
+    let upstream = "idempotent: [t.S/PutAll], retry_idempotent: true";
+    let reply = format!("reply: {{{BY_POSITION}, lacks: [error]}}");
+    let ferry = server.behind_upstream(upstream, &[LEGACY, &reply]).await;
+    let call = async |id| put(&ferry, "PutAll", id, b"", &[("idempotency-key", id)]).await;
+    let codes = join_all(["a", "b", "c", "d", "e"].map(call)).await;
+    assert_eq!(codes, [Code::Ok; 5]);
 }

@@ -209,8 +209,6 @@ pub struct BatchMethod {
     /// How long to wait for an answer before the batch is sent again, if the policy
     /// allows that.
     pub attempt_timeout: Option<Duration>,
-    /// Whether `upstream.retry_idempotent` covers the calls that cannot share a batch.
-    pub is_repeated: bool,
 }
 
 /// Translates a gRPC status into the outcome that the limiter learns from.

@@ -38,7 +38,7 @@ pub struct Sharded<S> {
     groups: NonZeroU32,
     keys: Vec<GroupKey>,
     /// The shard for calls that still need the pipeline during an operator's bypass, and for lifted
-    /// pieces, whose calls would otherwise be forwarded. It has no concurrency limit.
+    /// or repeated calls, which would otherwise be forwarded. It has no concurrency limit.
     bypass: Option<S>,
 }
 
@@ -75,7 +75,10 @@ impl<S: Submit> Submit for Sharded<S> {
 
     fn submit(&self, mut call: Call) -> Self::Answer {
         if let Some(lane) = &self.bypass
-            && (call.unbatched() == Some(Unbatched::Bypass) || call.piece.is_lifted())
+            && (matches!(
+                call.unbatched(),
+                Some(Unbatched::Bypass | Unbatched::Repeated(_))
+            ) || call.piece.is_lifted())
         {
             return Either::Left(lane.submit(call));
         }

@@ -39,7 +39,6 @@ where
             plan: Arc::clone(&Policy::embedded().methods[0].plan),
             max_reply_bytes: bound,
             attempt_timeout: None,
-            is_repeated: false,
         },
         batch: &batch(&["client".into()]),
         dropped: &DroppedKeys::default(),
@@ -81,7 +80,6 @@ fn before(stub: &Stub) -> (Batches, BatchMethod) {
         plan: Arc::clone(&Policy::embedded().methods[0].plan),
         max_reply_bytes: 4 << 20,
         attempt_timeout: None,
-        is_repeated: false,
     };
     let client = client.expect("no TLS, no fault");
     let minute = Duration::from_secs(60);

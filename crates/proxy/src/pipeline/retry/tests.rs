@@ -375,7 +375,6 @@ async fn batches_until_final(fails: Fails) -> usize {
         path: "/s.S/Set".into(),
         plan: Arc::clone(&Policy::embedded().methods[0].plan),
         attempt_timeout: None,
-        is_repeated: false,
         max_reply_bytes: 4 << 20,
     };
     let minute = Duration::from_secs(60);

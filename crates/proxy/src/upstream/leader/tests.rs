@@ -303,7 +303,6 @@ fn remote(
         plan: Arc::clone(&Policy::embedded().methods[0].plan),
         max_reply_bytes: 4 << 20,
         attempt_timeout,
-        is_repeated: false,
     };
     remote_upstream(client, Some(tracker.clone()), target, batch_timeout)
 }
