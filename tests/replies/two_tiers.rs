@@ -20,9 +20,14 @@ const PUT_ALL: &str = "selector: t.S/PutAll, batched_field: rows, apart_by: []";
 
 /// Starts a gateway and two sidecars with the policies that `ferry init` derives from `rule`.
 async fn tiers(server: &Server, rule: &str) -> (Sidecar, [Sidecar; 2]) {
+    tiers_with_upstream(server, "", rule).await
+}
+
+/// Does as `tiers` does, with `more` settings under `upstream`.
+async fn tiers_with_upstream(server: &Server, more: &str, rule: &str) -> (Sidecar, [Sidecar; 2]) {
     let policy = |linger: &str| {
         policies::newest(&format!(
-            "upstream: {{endpoints: [http://{}], limit: {{algorithm: fixed, max: 4}}}}\ndescriptors: [{}]\n\
+            "upstream: {{endpoints: [http://{}], limit: {{algorithm: fixed, max: 4}}, {more}}}\ndescriptors: [{}]\n\
              methods: [{{{rule}, window: {{close: fixed, linger: {linger}}}, queue: {{max_wait: 1m}}}}]",
             server.address, server.descriptors
         ))
@@ -147,7 +152,12 @@ async fn a_gateway_marks_the_unavailable_of_one_missing_part() {
 #[tokio::test]
 async fn a_missing_part_is_retried_behind_a_gateway_only_if_the_rule_says_so() {
     let retry = "on_error: {retry: {on: [UNAVAILABLE], idempotent: true}},";
-    for (on_error, errors, requests) in [(retry, vec![], 2), ("", vec![Code::Unavailable], 1)] {
+    for (upstream, on_error, errors, requests) in [
+        ("", retry, vec![], 2),
+        ("", "", vec![Code::Unavailable], 1),
+        ("idempotent: [t.S/PutAll]", "", vec![Code::Unavailable], 1),
+        ("idempotent: [t.S/Put]", "", vec![Code::Unknown], 1),
+    ] {
         // The server's first reply lacks the last row.
         let mut is_whole = false;
         let (server, _folder) = Server::of_proto(PROTO, move |_, asked| {
@@ -162,14 +172,14 @@ async fn a_missing_part_is_retried_behind_a_gateway_only_if_the_rule_says_so() {
             "{PUT_ALL}, {on_error} reply: {{subresponse_field: rows, match: {{key: {{id: id}}}}, \
              missing: UNAVAILABLE, shared: [replicated]}}"
         );
-        let (_gateway, [one, other]) = tiers(&server, &rule).await;
+        let (_gateway, [one, other]) = tiers_with_upstream(&server, upstream, &rule).await;
         let [ab, cd] = [["a", "b"], ["c", "d"]].map(|ids| [json!({"rows": rows(&ids)})]);
         let (ab, cd) = tokio::join!(
             server.ask(one.address, "PutAll", &ab),
             server.ask(other.address, "PutAll", &cd)
         );
         let failed = Vec::from_iter([ab, cd].concat().into_iter().filter_map(Result::err));
-        assert_eq!(failed, errors);
+        assert_eq!(failed, errors, "{upstream} {on_error}");
         assert_eq!(server.take_seen().len(), requests);
     }
 }

@@ -196,13 +196,10 @@ impl<'a> Failure<'a> {
             .any(|why| why == AFTER_OK_REPLY)
     }
 
-    /// Returns the code to look up in `on_error.retry.on`. If the next tier made UNAVAILABLE from
-    /// an OK reply, the status has become UNKNOWN, but the rule's owner chose it for a retry.
-    pub(crate) fn code_for_retry(self) -> Code {
-        match self.cause {
-            Some(Cause::LostBeyond(_)) if self.is_made_upstream() => Code::Unavailable,
-            _ => self.status.code(),
-        }
+    /// Returns whether the next tier made UNAVAILABLE from a reply with status OK. That status has
+    /// become UNKNOWN here, but still allows a retry wherever the policy says that one is safe.
+    pub(crate) fn was_unavailable(self) -> bool {
+        matches!(self.cause, Some(Cause::LostBeyond(_))) && self.is_made_upstream()
     }
 
     /// Returns whether the failure means that the reply had no trustworthy part for the caller.
@@ -275,6 +272,7 @@ pub(crate) fn has_upstream_text(status: &Status) -> bool {
     match cause(status) {
         Some(Cause::Upstream { sent, .. }) => sent.is_some(),
         Some(Cause::Gateway(gateway)) => gateway.sent.is_some(),
+        Some(Cause::LostBeyond(_)) => Failure::of(status).is_made_upstream(),
         Some(
             Cause::Entry(_)
             | Cause::Unconfirmed(_)
@@ -296,4 +294,26 @@ pub fn is_transient(status: &Status) -> bool {
             failure.cause,
             Some(Cause::Lost(_) | Cause::LostBeyond(_) | Cause::Refused)
         )
+}
+
+#[cfg(test)]
+mod tests {
+    use http::HeaderMap;
+
+    use super::*;
+
+    #[test]
+    fn a_gateways_status_for_one_entry_may_quote_the_upstream() {
+        for (why, is_quoted) in [(AFTER_OK_REPLY, true), (1.into(), false)] {
+            let mut trailers = HeaderMap::new();
+            trailers.insert(OUTCOME_UNKNOWN, why);
+            let sent = ReplyMetadata {
+                headers: None,
+                trailers,
+            };
+            let status =
+                Cause::LostBeyond(Some(sent)).of(Status::unknown("no shard for card 4111"));
+            assert_eq!(has_upstream_text(&status), is_quoted);
+        }
+    }
 }

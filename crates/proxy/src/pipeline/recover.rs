@@ -356,7 +356,8 @@ impl MethodErrors {
     fn pause_before_retry(&self, failure: Failure<'_>, attempts: &Attempts) -> Option<Duration> {
         let retry = self.on_error.retry.as_ref()?;
         let may_pass = matches!(failure.cause, Some(Cause::AttemptTimedOut))
-            || retry.on.contains(&failure.code_for_retry());
+            || retry.on.contains(&failure.status.code())
+            || failure.was_unavailable() && retry.on.contains(&Code::Unavailable);
         if !may_pass || attempts.made >= retry.attempts {
             return None;
         }
