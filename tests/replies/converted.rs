@@ -1,6 +1,6 @@
 //! Tests that a converted call gets its failure, also if it shares no batch.
 
-use std::collections::HashSet;
+use std::{collections::HashSet, time::Duration};
 
 use ferry_wire::frame::framed;
 use futures_util::future::join_all;
@@ -11,6 +11,7 @@ use tonic::Code;
 use crate::support::{
     admin,
     client::{Line, with},
+    policies,
     process::Sidecar,
     scripted::Server,
 };
@@ -169,4 +170,34 @@ async fn a_repeated_legacy_call_holds_no_permit() {
     let call = async |id| put(&ferry, "PutAll", id, b"", &[("idempotency-key", id)]).await;
     let codes = join_all(["a", "b", "c", "d", "e"].map(call)).await;
     assert_eq!(codes, [Code::Ok; 5]);
+}
+
+#[tokio::test]
+async fn an_unbatched_legacy_call_waits_for_a_permit_if_its_method_is_limited() {
+    for (more, headers) in [(FIELD_15, &[][..]), (b"", &[("idempotency-key", "k")])] {
+        // Each call holds its permit while it is repeated, since the server fails them all.
+        let (server, _folder) = Server::of_proto(PROTO, |_, _| Err(Code::Unavailable)).await;
+        let ferry = Sidecar::with_policy(&policies::newest(&format!(
+            "upstream: {{endpoints: [http://{}], limit: {{algorithm: fixed, max: 1}}, \
+             idempotent: [t.S/PutAll], retry_idempotent: true}}\ndescriptors: [{}]\n\
+             limited: [{{selector: t.S/PutAll}}]\n\
+             methods: [{{{LEGACY}, reply: {{{BY_POSITION}, lacks: [error]}}}}]",
+            server.address, server.descriptors
+        )))
+        .await;
+        let calls = join_all(["a", "b"].map(|id| put(&ferry, "PutAll", id, more, headers)));
+        let first_attempts = async {
+            let mut seen = Vec::new();
+            while seen.len() < 6 {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+                seen.extend(server.take_seen());
+            }
+            seen
+        };
+        let seen = tokio::select! {
+            codes = calls => panic!("the calls ended with {codes:?}"),
+            seen = first_attempts => seen,
+        };
+        assert!(seen.iter().all(|request| *request == seen[0]), "{seen:?}");
+    }
 }

@@ -37,8 +37,8 @@ pub struct Sharded<S> {
     lanes: Vec<S>,
     groups: NonZeroU32,
     keys: Vec<GroupKey>,
-    /// The shard for calls that still need the pipeline during an operator's bypass, and for lifted
-    /// or repeated calls, which would otherwise be forwarded. It has no concurrency limit.
+    /// The shard for calls that still need the pipeline during an operator's bypass, and for
+    /// unbatched calls that are not limited. It has no concurrency limit.
     bypass: Option<S>,
 }
 
@@ -75,10 +75,12 @@ impl<S: Submit> Submit for Sharded<S> {
 
     fn submit(&self, mut call: Call) -> Self::Answer {
         if let Some(lane) = &self.bypass
-            && (matches!(
-                call.unbatched(),
-                Some(Unbatched::Bypass | Unbatched::Repeated(_))
-            ) || call.piece.is_lifted())
+            && let Some(
+                Unbatched::Bypass
+                | Unbatched::Apart {
+                    is_limited: false, ..
+                },
+            ) = call.unbatched()
         {
             return Either::Left(lane.submit(call));
         }
