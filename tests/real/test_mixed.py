@@ -19,7 +19,9 @@ message Items { repeated string items = 1; }"""
 RULE = "batched_field: items, reply: {subresponse_field: items, match: position}"
 BISECTED = "on_duplicate_key: keep, on_error: {atomic: true, bisect: [INVALID_ARGUMENT]}"
 CALLERS = 24
+WARM_UP = 200
 Code = grpc.StatusCode
+REFUSALS = [("read: true", Code.NOT_FOUND), (BISECTED, Code.INVALID_ARGUMENT)]
 
 
 class Service:
@@ -116,18 +118,29 @@ def test_a_method_keeps_its_merging_beside_another(neighbour, saved_alone, tmp_p
     assert saved >= 0.8 * saved_alone
 
 
-@pytest.mark.parametrize(
-    ("keys", "refusal"), [("read: true", Code.NOT_FOUND), (BISECTED, Code.INVALID_ARGUMENT)]
-)
-@pytest.mark.parametrize(("share", "most"), [(0.05, 0.8), (0.3, 1.15), (0.5, 1.15), (0.9, 1.15)])
-def test_failing_calls_do_not_multiply_requests(keys, refusal, share, most, tmp_path):
-    kinds = random.Random(harness.SEED).choices(["bad", "good"], [share, 1 - share], k=600)
+def requests_beside_failures(home, keys, refusal, share, calls):
+    """The requests per call, over `calls` calls after a warm-up, if `share` of all calls fail."""
+    draw = random.Random(harness.SEED).choices
+    kinds = draw(["bad", "good"], [share, 1 - share], k=WARM_UP + calls)
 
     async def measure():
-        async with Service(refusal).behind_ferry(tmp_path, keys) as service:
-            await service.requests_per_call(kinds[:200])
-            return await service.requests_per_call(kinds[200:])
+        async with Service(refusal).behind_ferry(home, keys) as service:
+            await service.requests_per_call(kinds[:WARM_UP])
+            return await service.requests_per_call(kinds[WARM_UP:])
 
     requests = asyncio.run(measure())
     print(f"{share:.0%} get {refusal.name}: {requests:.2f} requests a call")
-    assert requests <= most
+    return requests
+
+
+@pytest.mark.parametrize(("keys", "refusal"), REFUSALS)
+def test_merging_saves_requests_beside_a_few_failing_calls(keys, refusal, tmp_path):
+    # A cluster of failures can suspend merging for 2 s, and a relapse for 4 s more. That is 600
+    # unbatched calls at this server, so the sample must be several times as large.
+    assert requests_beside_failures(tmp_path, keys, refusal, share=0.05, calls=3000) <= 0.8
+
+
+@pytest.mark.parametrize(("keys", "refusal"), REFUSALS)
+@pytest.mark.parametrize("share", [0.3, 0.5, 0.9])
+def test_failing_calls_do_not_multiply_requests(keys, refusal, share, tmp_path):
+    assert requests_beside_failures(tmp_path, keys, refusal, share, calls=400) <= 1.15
