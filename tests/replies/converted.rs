@@ -12,8 +12,11 @@ use crate::support::{
     admin,
     client::{Line, with},
     policies,
+    ports::Kept,
     process::Sidecar,
     scripted::Server,
+    served::Served,
+    soon, until,
 };
 
 const PROTO: &str = "syntax = 'proto3'; package t;
@@ -27,6 +30,10 @@ const LEGACY: &str = "selector: t.S/PutAll, batched_field: rows, apart_by: [], \
 const BY_POSITION: &str = "subresponse_field: parts, match: position, drop: [saved]";
 /// Field 15 with the value 1. No message of `PROTO` has that field.
 const FIELD_15: &[u8] = b"\x78\x01";
+/// Further bytes for a legacy call's message, and its headers.
+type Additions = (&'static [u8], &'static [(&'static str, &'static str)]);
+/// One call that its message keeps unbatched, and one that its metadata does.
+const APART: [Additions; 2] = [(FIELD_15, &[]), (b"", &[("idempotency-key", "k")])];
 
 /// Starts a server whose `PutAll` gives the `refusal` for the id `bad`.
 async fn refusing(refusal: Value) -> (Server, TempDir) {
@@ -134,6 +141,8 @@ async fn a_legacy_call_that_the_rule_excludes_is_neither_repeated_nor_judged_by_
         let sent = json!({"rows": [{"id": id}], "dry_run": true});
         assert_eq!(server.take_seen(), [sent]);
     }
+    let code = put(&ferry, "PutAll", "lost", b"", &[("idempotency-key", "k")]).await;
+    assert_eq!((code, server.take_seen().len()), (Code::Unavailable, 1));
 }
 
 #[tokio::test]
@@ -148,7 +157,7 @@ async fn an_unbatched_legacy_call_of_an_idempotent_method_is_repeated() {
     let upstream = "idempotent: [t.S/PutAll], retry_idempotent: true";
     let reply = format!("reply: {{{BY_POSITION}, lacks: [error]}}");
     let ferry = server.behind_upstream(upstream, &[LEGACY, &reply]).await;
-    for (more, headers) in [(FIELD_15, &[][..]), (b"", &[("idempotency-key", "k")])] {
+    for (more, headers) in APART {
         assert_eq!(put(&ferry, "PutAll", "a", more, headers).await, Code::Ok);
         assert_eq!(server.take_seen().len(), 2);
     }
@@ -174,7 +183,7 @@ async fn a_repeated_legacy_call_holds_no_permit() {
 
 #[tokio::test]
 async fn an_unbatched_legacy_call_waits_for_a_permit_if_its_method_is_limited() {
-    for (more, headers) in [(FIELD_15, &[][..]), (b"", &[("idempotency-key", "k")])] {
+    for (more, headers) in APART {
         // Each call holds its permit while it is repeated, since the server fails them all.
         let (server, _folder) = Server::of_proto(PROTO, |_, _| Err(Code::Unavailable)).await;
         let ferry = Sidecar::with_policy(&policies::newest(&format!(
@@ -199,5 +208,85 @@ async fn an_unbatched_legacy_call_waits_for_a_permit_if_its_method_is_limited() 
             seen = first_attempts => seen,
         };
         assert!(seen.iter().all(|request| *request == seen[0]), "{seen:?}");
+    }
+}
+
+#[tokio::test]
+async fn an_unbatched_legacy_call_queues_under_the_settings_of_its_limited_entry() {
+    for (more, headers) in APART {
+        // The first call keeps the only permit, since the server fails each of its attempts.
+        let (server, _folder) = Server::of_proto(PROTO, |_, _| Err(Code::Unavailable)).await;
+        let ferry = Sidecar::with_policy(&policies::newest(&format!(
+            "upstream: {{endpoints: [http://{}], limit: {{algorithm: fixed, max: 1}}, \
+             idempotent: [t.S/PutAll], retry_idempotent: true}}\ndescriptors: [{}]\n\
+             limited: [{{selector: t.S/PutAll, queue: {{max_wait: 10ms}}}}]\n\
+             methods: [{{{LEGACY}, queue: {{max_wait: 1m}}, reply: {{{BY_POSITION}, lacks: [error]}}}}]",
+            server.address, server.descriptors
+        )))
+        .await;
+        let second = async {
+            until("an attempt", async || !server.take_seen().is_empty()).await;
+            put(&ferry, "PutAll", "b", more, headers).await
+        };
+        tokio::select! {
+            code = put(&ferry, "PutAll", "a", more, headers) => panic!("the first got {code:?}"),
+            code = second => assert_eq!(code, Code::ResourceExhausted),
+        }
+        for outcome in ["sent", "shed"] {
+            let calls = admin::metric(ferry.admin, "ferry_limited_calls_total", outcome);
+            assert_eq!(calls.await, 1.0, "{outcome}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn an_unbatched_legacy_call_waits_for_the_upstream_to_be_ready() {
+    let (down, folder) = (Kept::port(), tempfile::tempdir().unwrap());
+    let policy = policies::newest(&format!(
+        "upstream: {{endpoints: [http://{}], wait_for_ready: true}}\ndescriptors: [t.proto]\n\
+         listen: [{{address: 127.0.0.1:0}}]\nadmin: off\n\
+         methods: [{{{LEGACY}, queue: {{max_wait: 10ms}}, reply: {{{BY_POSITION}, lacks: [error]}}}}]",
+        down.address
+    ));
+    std::fs::write(folder.path().join("t.proto"), PROTO).unwrap();
+    std::fs::write(folder.path().join("policy.yaml"), policy).unwrap();
+    let ferry = Served::of_file(&folder.path().join("policy.yaml")).await;
+    let line = ferry.line().await;
+    for (more, headers) in APART {
+        let head = with(
+            "/t.S/PutAll",
+            &[headers, &[("grpc-timeout", "300m")]].concat(),
+        );
+        let answer = line.ask(head, framed(&[b"\x0a\x01a", more].concat())).await;
+        assert_eq!(
+            answer.status().code(),
+            Code::DeadlineExceeded,
+            "{headers:?}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn an_unbatched_legacy_call_bypasses_a_barrier() {
+    let echo = |_: &str, asked: &Value| Ok(json!({"parts": asked["rows"]}));
+    let (server, _folder) = Server::of_proto(PROTO, echo).await;
+    let rule =
+        format!("entry_key: [id], reply: {{{BY_POSITION}, errors: [{{field: error, ok: []}}]}}");
+    let ferry = Sidecar::with_policy(&policies::newest(&format!(
+        "upstream: http://{}\ndescriptors: [{}]\n\
+         methods: [{{{LEGACY}, {rule}, barrier: [t.S/Put]}}, \
+         {{selector: t.S/Put, call: t.S/PutAll, batched_field: rows, apart_by: [], {rule}, \
+         window: {{close: fixed, linger: 10s}}, queue: {{max_wait: 10m}}}}]",
+        server.address, server.descriptors
+    )))
+    .await;
+    let later = async {
+        let is_queued = async || admin::metric(ferry.admin, "ferry_queued_entries", "").await > 0.0;
+        until("the earlier call is queued", is_queued).await;
+        put(&ferry, "PutAll", "a", b"", &[("idempotency-key", "k")]).await
+    };
+    tokio::select! {
+        code = put(&ferry, "Put", "a", b"", &[]) => panic!("the earlier call got {code:?}"),
+        code = soon("the later call", later) => assert_eq!(code, Code::Ok),
     }
 }

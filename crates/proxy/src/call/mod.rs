@@ -120,6 +120,11 @@ impl Call {
         self.record.as_ref()?.unbatched()
     }
 
+    /// Returns whether the call is unbatched because of its own message or metadata.
+    pub(crate) fn is_apart(&self) -> bool {
+        matches!(self.unbatched(), Some(Unbatched::Apart { .. }))
+    }
+
     pub(crate) fn scope(&self) -> Scope {
         scope_of(
             self.identity.as_deref(),

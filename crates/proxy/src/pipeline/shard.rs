@@ -38,7 +38,7 @@ pub struct Sharded<S> {
     groups: NonZeroU32,
     keys: Vec<GroupKey>,
     /// The shard for calls that still need the pipeline during an operator's bypass, and for
-    /// unbatched calls that are not limited. It has no concurrency limit.
+    /// calls that cannot share a batch. It has no concurrency limit.
     bypass: Option<S>,
 }
 
@@ -75,12 +75,7 @@ impl<S: Submit> Submit for Sharded<S> {
 
     fn submit(&self, mut call: Call) -> Self::Answer {
         if let Some(lane) = &self.bypass
-            && let Some(
-                Unbatched::Bypass
-                | Unbatched::Apart {
-                    is_limited: false, ..
-                },
-            ) = call.unbatched()
+            && let Some(Unbatched::Bypass | Unbatched::Apart { .. }) = call.unbatched()
         {
             return Either::Left(lane.submit(call));
         }

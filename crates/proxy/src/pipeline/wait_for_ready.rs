@@ -15,7 +15,7 @@ use ferry_layers::{
     internal::{Reservation, Wait},
 };
 use ferry_policy::{MethodState, Mode, Resolved};
-use ferry_wire::{Learned, Scan};
+use ferry_wire::{Learned, Piece, Scan};
 use futures_util::future::{BoxFuture, Either, FutureExt as _, TryFutureExt as _};
 use http::uri::Authority;
 use tokio::time::{Instant, timeout_at};
@@ -54,6 +54,8 @@ type Outcome = Result<Bytes, BatchError<Status>>;
 struct Unscanned {
     common: Arc<Common>,
     message: Bytes,
+    /// The piece of a call that cannot share a batch. A scan may not yield it again.
+    apart: Option<Box<Piece>>,
     deadline: Option<std::time::Instant>,
     record: Option<Arc<CallRecord>>,
     arrived: Instant,
@@ -95,6 +97,7 @@ impl Unscanned {
         Self {
             common: shared(&LAST, common, Common::is_equal),
             message: call.piece.message().clone(),
+            apart: call.is_apart().then(|| Box::new(call.piece.clone())),
             deadline: call.deadline,
             record: call.record.clone(),
             arrived: Instant::now(),
@@ -103,10 +106,12 @@ impl Unscanned {
 
     fn scan(&self) -> Result<Call, BatchError<Status>> {
         let common = &self.common;
-        let Ok(Scan::Merge(piece)) = common.waiting.methods[common.method]
-            .plan
-            .scan_with(&self.message, &common.learned)
-        else {
+        let plan = &common.waiting.methods[common.method].plan;
+        let piece = if let Some(piece) = &self.apart {
+            Piece::clone(piece)
+        } else if let Ok(Scan::Merge(piece)) = plan.scan_with(&self.message, &common.learned) {
+            piece
+        } else {
             let why = "the call can no longer join a batch, and was not sent; retry it";
             return Err(BatchError::Own(Status::unavailable(why)));
         };
@@ -194,8 +199,8 @@ impl Waiting {
         let given_up = self.timeout.map(|timeout| call.arrived + timeout);
         let deadline = call.deadline.map(Instant::from_std).or(given_up);
         let method = &self.methods[call.common.method];
-        let shed_at =
-            (method.kind.wait == Wait::Written).then(|| call.arrived + method.queue.max_wait);
+        let has_max_wait = method.kind.wait == Wait::Written && call.apart.is_none();
+        let shed_at = has_max_wait.then(|| call.arrived + method.queue.max_wait);
         let place = self.reserve(call)?;
         let connected = self.upstream.until_connected(has_failed);
         let Some(until) = shed_at.into_iter().chain(deadline).min() else {

@@ -22,11 +22,17 @@ use http_body::Body;
 use tonic::Status;
 
 pub(crate) use super::admission::Skipping;
-use super::{admission::Ticket, caller::Caller, table::MethodRoute, turn::Turn};
+use super::{
+    admission::{Admission, Ticket},
+    caller::Caller,
+    table::MethodRoute,
+    turn::Turn,
+};
 use crate::{
     clients::ClientConnection,
     forward::{ForwardedBody, OnLost, Sending},
     http2::field,
+    telemetry::ForwardedCall,
     upstream::RemoteClient,
 };
 
@@ -42,6 +48,17 @@ pub(crate) enum Admit {
     Limited(Turn),
     /// The call has skipped its window, and holds the permit in place of a batch of one.
     Unmerged(Turn),
+}
+
+/// A single call that has been sent.
+pub(crate) enum InFlight {
+    Permitted(Turn),
+    Free {
+        /// Counts the call as load on the limit, if such calls are counted.
+        forwarded: Option<Forwarded>,
+        /// Times the call for incident reports.
+        measured: Option<ForwardedCall>,
+    },
 }
 
 /// The future of a call that queues for a permit.
@@ -127,10 +144,9 @@ impl MethodRoute {
         B: Body<Data = Bytes> + Send + Unpin + 'static,
         B::Error: Into<Box<dyn Error + Send + Sync>>,
     {
-        let (turn, timeout) = match admit {
-            Admit::Free => (None, None),
-            Admit::Limited(turn) => (Some(turn), None),
-            Admit::Unmerged(turn) => (Some(turn), self.spec.timeout),
+        let timeout = match admit {
+            Admit::Free | Admit::Limited(_) => None,
+            Admit::Unmerged(_) => self.spec.timeout,
         };
         let sending = Sending {
             deadline,
@@ -143,26 +159,53 @@ impl MethodRoute {
         // Keep only the forwarder, and drop `self` below. A long-lived stream must not keep an old
         // policy's queue alive.
         let to = Arc::clone(&self.to);
-        let turn = turn.map(|turn| turn.sent(&self.usual_time, &self.requests));
-        let forwarded = match (&turn, &self.admission) {
-            (None, Some(admission)) => admission.on_forwarded(),
-            _ => None,
-        };
-        let unlimited = self.unlimited.as_ref().filter(|_| turn.is_none());
-        let measured = unlimited.and_then(|requests| requests.on_forwarded(request.uri().path()));
+        let in_flight = self.on_sent(admit, request.uri().path());
         drop(self);
         let response = std::pin::pin!(to.forward(request, sending, from));
-        let response = match (turn, forwarded) {
-            (Some(turn), _) => turn.during(response).await,
-            (None, Some(forwarded)) => counted(forwarded, deadline, response).await,
-            (None, None) => response.await,
-        };
-        if let Some(call) = measured
-            && begins_without_error(&response)
-        {
-            call.succeeded();
+        in_flight.during(deadline, response).await
+    }
+
+    /// Records that an admitted call of the method at `path` is sent now.
+    #[inline]
+    pub(crate) fn on_sent(&self, admit: Admit, path: &str) -> InFlight {
+        match admit {
+            Admit::Limited(turn) | Admit::Unmerged(turn) => {
+                InFlight::Permitted(turn.sent(&self.usual_time, &self.requests))
+            }
+            Admit::Free => InFlight::Free {
+                forwarded: self.admission.as_ref().and_then(Admission::on_forwarded),
+                measured: self.unlimited.as_ref().and_then(|it| it.on_forwarded(path)),
+            },
         }
-        response
+    }
+}
+
+impl InFlight {
+    /// Awaits the call's `response`, and reports its result.
+    #[inline]
+    pub(crate) async fn during<B>(
+        self,
+        deadline: Option<Instant>,
+        response: Pin<&mut impl Future<Output = Response<B>>>,
+    ) -> Response<B> {
+        match self {
+            Self::Permitted(turn) => turn.during(response).await,
+            Self::Free {
+                forwarded,
+                measured,
+            } => {
+                let response = match forwarded {
+                    Some(forwarded) => counted(forwarded, deadline, response).await,
+                    None => response.await,
+                };
+                if let Some(call) = measured
+                    && begins_without_error(&response)
+                {
+                    call.succeeded();
+                }
+                response
+            }
+        }
     }
 }
 

@@ -35,6 +35,7 @@ pub use breakers::BreakerMetrics;
 pub(crate) use calls::{CallCount, CallCounters, NO_STATUS};
 pub use cause_log::CauseLine;
 pub use endpoints::EndpointMetrics;
+pub(crate) use forwarded_load::ForwardedCall;
 pub use limits::LimitMetrics;
 pub use method_labels::MethodLabels;
 pub use metrics::{ForwardedMetrics, MethodMetrics, Metrics, outcome_name};

@@ -1,6 +1,7 @@
 //! Handles the calls that arrive on a connection. The [`Dispatcher`] reads each call's body, takes
 //! the call along its route, and builds its response.
 
+mod apart;
 mod call_future;
 mod call_log;
 mod dispatch;
