@@ -51,14 +51,12 @@ pub(crate) enum Admit {
 }
 
 /// A single call that has been sent.
-pub(crate) enum InFlight {
-    Permitted(Turn),
-    Free {
-        /// Counts the call as load on the limit, if such calls are counted.
-        forwarded: Option<Forwarded>,
-        /// Times the call for incident reports.
-        measured: Option<ForwardedCall>,
-    },
+pub(crate) struct InFlight {
+    turn: Option<Turn>,
+    /// Counts a call without a permit as load on the limit, if such calls are counted.
+    forwarded: Option<Forwarded>,
+    /// Times a call without a permit, for incident reports.
+    measured: Option<ForwardedCall>,
 }
 
 /// The future of a call that queues for a permit.
@@ -159,7 +157,7 @@ impl MethodRoute {
         // Keep only the forwarder, and drop `self` below. A long-lived stream must not keep an old
         // policy's queue alive.
         let to = Arc::clone(&self.to);
-        let in_flight = self.on_sent(admit, request.uri().path());
+        let mut in_flight = self.on_sent(admit, request.uri().path());
         drop(self);
         let response = std::pin::pin!(to.forward(request, sending, from));
         in_flight.during(deadline, response).await
@@ -169,10 +167,13 @@ impl MethodRoute {
     #[inline]
     pub(crate) fn on_sent(&self, admit: Admit, path: &str) -> InFlight {
         match admit {
-            Admit::Limited(turn) | Admit::Unmerged(turn) => {
-                InFlight::Permitted(turn.sent(&self.usual_time, &self.requests))
-            }
-            Admit::Free => InFlight::Free {
+            Admit::Limited(turn) | Admit::Unmerged(turn) => InFlight {
+                turn: Some(turn.sent(&self.usual_time, &self.requests)),
+                forwarded: None,
+                measured: None,
+            },
+            Admit::Free => InFlight {
+                turn: None,
                 forwarded: self.admission.as_ref().and_then(Admission::on_forwarded),
                 measured: self.unlimited.as_ref().and_then(|it| it.on_forwarded(path)),
             },
@@ -181,31 +182,27 @@ impl MethodRoute {
 }
 
 impl InFlight {
-    /// Awaits the call's `response`, and reports its result.
+    /// Awaits the call's `response`, and reports its result. Borrows `self`, so that the future of
+    /// every forwarded call holds no second copy of it.
     #[inline]
     pub(crate) async fn during<B>(
-        self,
+        &mut self,
         deadline: Option<Instant>,
         response: Pin<&mut impl Future<Output = Response<B>>>,
     ) -> Response<B> {
-        match self {
-            Self::Permitted(turn) => turn.during(response).await,
-            Self::Free {
-                forwarded,
-                measured,
-            } => {
-                let response = match forwarded {
-                    Some(forwarded) => counted(forwarded, deadline, response).await,
-                    None => response.await,
-                };
-                if let Some(call) = measured
-                    && begins_without_error(&response)
-                {
-                    call.succeeded();
-                }
-                response
-            }
+        let response = if let Some(turn) = self.turn.take() {
+            turn.during(response).await
+        } else if let Some(forwarded) = self.forwarded.take() {
+            counted(forwarded, deadline, response).await
+        } else {
+            response.await
+        };
+        if let Some(call) = self.measured.take()
+            && begins_without_error(&response)
+        {
+            call.succeeded();
         }
+        response
     }
 }
 

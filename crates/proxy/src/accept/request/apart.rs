@@ -51,7 +51,7 @@ impl<S: Submit> Dispatcher<S> {
                 Ok(admit) => Ok(admit),
                 Err(ticket) => Arc::clone(&route).queue(ticket, None).await,
             };
-            let in_flight = match admit {
+            let mut in_flight = match admit {
                 Ok(admit) => route.on_sent(admit, uri.path()),
                 Err(error) => {
                     let metrics = &dispatcher.methods[method].metrics;
