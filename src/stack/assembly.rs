@@ -182,45 +182,36 @@ impl Assembly {
         let traces = exporter.map(|(_, traces)| traces);
         let traced = traces.is_some();
         let paths: Arc<[String]> = methods.iter().map(|method| method.path.clone()).collect();
-        let layers =
-            |limit: &LimitLayer<ByStatus>, beside: Option<&Arc<Queue>>, upstream: Batches| {
-                let plans: Vec<_> = methods
-                    .iter()
-                    .map(|method| Arc::clone(&method.plan))
-                    .collect();
-                let mut batch = BatchLayer::new(Arc::clone(&rules))
-                    .with_kinds(methods.iter().map(|method| method.kind))
-                    .sorting_by(move |call: &Call| plans[call.method].sort_key(&call.piece));
-                if let Some(queue) = beside {
-                    batch = batch.beside(queue);
-                }
-                let record_calls = RecordCallsLayer::new(
-                    self.records.clone(),
-                    limit.view(),
-                    traces.clone(),
-                    Arc::clone(&paths),
-                );
-                // The layers, outermost first; each group has its own.
-                ServiceBuilder::new()
-                    // Always ready. Gathers calls into windows, and sheds calls that cannot be
-                    // served in time.
-                    .layer(batch)
-                    // Notes in each call's record, if it has one, when its batch was sent and
-                    // answered. Also creates the spans of traced batches.
-                    .layer(record_calls)
-                    // Records the status of a failed batch.
-                    .layer_fn(|below| RecordFailures::new(below, counters.clone()))
-                    // Resends failed calls where the rules allow it, each time with a new permit.
-                    .layer(retry.clone())
-                    // Ready when a permit is free, which is when a window is sealed.
-                    .layer(limit.clone())
-                    // Merges and sends. The permit is returned with the answer.
-                    .service(upstream)
-            };
+        let layers = |batch: BatchLayer<Call, CallRules>,
+                      limit: &LimitLayer<ByStatus>,
+                      upstream: Batches| {
+            let record_calls = RecordCallsLayer::new(
+                self.records.clone(),
+                limit.view(),
+                traces.clone(),
+                Arc::clone(&paths),
+            );
+            // The layers, outermost first; each group has its own.
+            ServiceBuilder::new()
+                // Always ready. Gathers calls into windows, and sheds calls that cannot be
+                // served in time.
+                .layer(batch)
+                // Notes in each call's record, if it has one, when its batch was sent and
+                // answered. Also creates the spans of traced batches.
+                .layer(record_calls)
+                // Records the status of a failed batch.
+                .layer_fn(|below| RecordFailures::new(below, counters.clone()))
+                // Resends failed calls where the rules allow it, each time with a new permit.
+                .layer(retry.clone())
+                // Ready when a permit is free, which is when a window is sealed.
+                .layer(limit.clone())
+                // Merges and sends. The permit is returned with the answer.
+                .service(upstream)
+        };
         let unlimited = is_remote.then(|| {
             layers(
+                unbounded_windows(&rules, &methods),
                 &LimitLayer::classified(NO_LIMIT, ByStatus),
-                None,
                 services[0].clone(),
             )
         });
@@ -233,7 +224,8 @@ impl Assembly {
                 lane.limit.renew();
                 queue.iter().for_each(|queue| queue.forget_largest());
             }
-            let batched = layers(&lane.limit, queue.as_ref(), upstream);
+            let windows = windows(&rules, &methods, queue.as_ref());
+            let batched = layers(windows, &lane.limit, upstream);
             lane.limit.retune(policy.upstream.limit);
             lane.limit.expect_group_commit(
                 resolved.policy.upstream.group_commit || lanes.has_group_commit,
@@ -666,6 +658,37 @@ pub(super) fn call_rules(
             metrics: Arc::clone(metrics),
         });
     CallRules(rules.collect())
+}
+
+/// Returns the windows of `methods`. Their calls count towards the queue `beside`, if there is one.
+fn windows(
+    rules: &Arc<CallRules>,
+    methods: &[&MethodState],
+    beside: Option<&Arc<Queue>>,
+) -> BatchLayer<Call, CallRules> {
+    let plans = Vec::from_iter(methods.iter().map(|method| Arc::clone(&method.plan)));
+    let batch = BatchLayer::new(Arc::clone(rules))
+        .with_kinds(methods.iter().map(|method| method.kind))
+        .sorting_by(move |call: &Call| plans[call.method].sort_key(&call.piece));
+    match beside {
+        Some(queue) => batch.beside(queue),
+        None => batch,
+    }
+}
+
+/// Returns the windows for calls that are handled as if they were forwarded. They have no timeout,
+/// and only the guards bound their bytes.
+fn unbounded_windows(rules: &CallRules, methods: &[&MethodState]) -> BatchLayer<Call, CallRules> {
+    let mut rules = rules.clone();
+    for method in &mut rules.0 {
+        method.queue.max_bytes = usize::MAX;
+    }
+    let kinds = methods.iter().map(|method| {
+        let mut kind = method.kind;
+        kind.timeout = Some(Timeout::Never);
+        kind
+    });
+    BatchLayer::new(Arc::new(rules)).with_kinds(kinds)
 }
 
 pub(super) fn dispatch_methods<M>(

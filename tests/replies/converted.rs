@@ -243,7 +243,8 @@ async fn an_unbatched_legacy_call_queues_under_the_settings_of_its_limited_entry
 async fn an_unbatched_legacy_call_waits_for_the_upstream_to_be_ready() {
     let (down, folder) = (Kept::port(), tempfile::tempdir().unwrap());
     let policy = policies::newest(&format!(
-        "upstream: {{endpoints: [http://{}], wait_for_ready: true}}\ndescriptors: [t.proto]\n\
+        "upstream: {{endpoints: [http://{}], wait_for_ready: true, batch_timeout: 100ms}}\n\
+         descriptors: [t.proto]\n\
          listen: [{{address: 127.0.0.1:0}}]\nadmin: off\n\
          methods: [{{{LEGACY}, queue: {{max_wait: 10ms}}, reply: {{{BY_POSITION}, lacks: [error]}}}}]",
         down.address
@@ -267,7 +268,7 @@ async fn an_unbatched_legacy_call_waits_for_the_upstream_to_be_ready() {
 }
 
 #[tokio::test]
-async fn an_unbatched_legacy_call_bypasses_a_barrier() {
+async fn only_a_call_id_keeps_an_unbatched_write_behind_its_barrier() {
     let echo = |_: &str, asked: &Value| Ok(json!({"parts": asked["rows"]}));
     let (server, _folder) = Server::of_proto(PROTO, echo).await;
     let rule =
@@ -281,12 +282,51 @@ async fn an_unbatched_legacy_call_bypasses_a_barrier() {
     )))
     .await;
     let later = async {
-        let is_queued = async || admin::metric(ferry.admin, "ferry_queued_entries", "").await > 0.0;
-        until("the earlier call is queued", is_queued).await;
-        put(&ferry, "PutAll", "a", b"", &[("idempotency-key", "k")]).await
+        let queued = || admin::metric(ferry.admin, "ferry_queued_entries", "");
+        until("the earlier call is queued", async || queued().await == 1.0).await;
+        let with_id = put(&ferry, "PutAll", "a", b"", &[("x-request-id", "r")]);
+        let with_key = async {
+            until("the call with an id waits", async || queued().await == 2.0).await;
+            put(
+                &ferry,
+                "PutAll",
+                "a",
+                b"",
+                &[("x-request-id", "s"), ("idempotency-key", "k")],
+            )
+            .await
+        };
+        tokio::select! {
+            code = with_id => panic!("the call with an id got {code:?}"),
+            code = with_key => code,
+        }
     };
     tokio::select! {
         code = put(&ferry, "Put", "a", b"", &[]) => panic!("the earlier call got {code:?}"),
         code = soon("the later call", later) => assert_eq!(code, Code::Ok),
+    }
+}
+
+#[tokio::test]
+async fn a_write_with_a_call_id_keeps_its_retries() {
+    let mut attempts = 0;
+    let (server, _folder) = Server::of_proto(PROTO, move |_, asked| {
+        attempts += 1;
+        (attempts % 2 == 0)
+            .then(|| asked.clone())
+            .ok_or(Code::Unavailable)
+    })
+    .await;
+    let rule = format!(
+        "selector: t.S/Put, call: t.S/PutAll, batched_field: rows, apart_by: [], \
+         reply: {{{BY_POSITION}, no_failure: [error]}}, \
+         on_error: {{retry: {{on: [UNAVAILABLE], idempotent: true}}}}"
+    );
+    let ferry = server.behind(&[&rule]).await;
+    // By the second call, ferry knows that the server has the callers' own method.
+    for id in ["a", "b"] {
+        let code = put(&ferry, "Put", id, b"", &[("x-request-id", id)]).await;
+        assert_eq!(code, Code::Ok);
+        assert_eq!(server.take_seen(), [json!({"id": id}), json!({"id": id})]);
     }
 }

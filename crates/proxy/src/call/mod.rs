@@ -120,7 +120,13 @@ impl Call {
         self.record.as_ref()?.unbatched()
     }
 
-    /// Returns whether the call is unbatched because of its own message or metadata.
+    /// Returns whether the pipeline handles the call as if it were forwarded: neither its limit, nor
+    /// the queue's bounds, nor `batch_timeout` apply.
+    pub(crate) fn is_unbounded(&self) -> bool {
+        self.is_apart() || self.unbatched() == Some(Unbatched::Bypass)
+    }
+
+    /// Returns whether the call is [`Unbatched::Apart`].
     pub(crate) fn is_apart(&self) -> bool {
         matches!(self.unbatched(), Some(Unbatched::Apart { .. }))
     }

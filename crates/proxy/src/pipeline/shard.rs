@@ -20,7 +20,7 @@ use futures_util::future::{BoxFuture, Either, FutureExt as _, join_all};
 use tonic::Status;
 
 use super::partition::CallRules;
-use crate::call::{Call, Submit, Unbatched, status::is_refusal};
+use crate::call::{Call, Submit, status::is_refusal};
 
 /// The key that assigns a method's entries to Raft groups.
 #[derive(Clone, Debug)]
@@ -37,8 +37,8 @@ pub struct Sharded<S> {
     lanes: Vec<S>,
     groups: NonZeroU32,
     keys: Vec<GroupKey>,
-    /// The shard for calls that still need the pipeline during an operator's bypass, and for
-    /// calls that cannot share a batch. It has no concurrency limit.
+    /// The shard for [unbounded](Call::is_unbounded) calls, such as those that still need the
+    /// pipeline during an operator's bypass.
     bypass: Option<S>,
 }
 
@@ -59,7 +59,7 @@ impl<S> Sharded<S> {
         }
     }
 
-    /// Sets the shard for calls that are unbatched because of an operator's bypass.
+    /// Sets the shard for calls that are handled as if they were forwarded.
     #[must_use]
     pub fn with_bypass(self, lane: Option<S>) -> Self {
         Self {
@@ -74,9 +74,7 @@ impl<S: Submit> Submit for Sharded<S> {
     type Answer = Either<S::Answer, BoxFuture<'static, Result<Bytes, BatchError<Status>>>>;
 
     fn submit(&self, mut call: Call) -> Self::Answer {
-        if let Some(lane) = &self.bypass
-            && let Some(Unbatched::Bypass | Unbatched::Apart { .. }) = call.unbatched()
-        {
+        if let Some(lane) = self.bypass.as_ref().filter(|_| call.is_unbounded()) {
             return Either::Left(lane.submit(call));
         }
         if let [lane] = &self.lanes[..] {
@@ -109,6 +107,9 @@ impl Sharded<Batcher<Call, CallRules, Bytes, Status>> {
         &self,
         call: &Call,
     ) -> Result<Reservation<Call, CallRules>, BatchError<Status>> {
+        if let Some(lane) = self.bypass.as_ref().filter(|_| call.is_unbounded()) {
+            return lane.reserve(call);
+        }
         if let [lane] = &self.lanes[..] {
             return lane.reserve(call);
         }

@@ -54,7 +54,7 @@ type Outcome = Result<Bytes, BatchError<Status>>;
 struct Unscanned {
     common: Arc<Common>,
     message: Bytes,
-    /// The piece of a call that cannot share a batch. A scan may not yield it again.
+    /// The piece of a call that [is apart](Call::is_apart). A scan may not yield it again.
     apart: Option<Box<Piece>>,
     deadline: Option<std::time::Instant>,
     record: Option<Arc<CallRecord>>,
@@ -196,10 +196,13 @@ impl Waiting {
         call: &Unscanned,
         has_failed: bool,
     ) -> Result<(), BatchError<Status>> {
-        let given_up = self.timeout.map(|timeout| call.arrived + timeout);
+        // A call that is apart waits as long as a forwarded one would.
+        let is_bounded = call.apart.is_none();
+        let timeout = self.timeout.filter(|_| is_bounded);
+        let given_up = timeout.map(|timeout| call.arrived + timeout);
         let deadline = call.deadline.map(Instant::from_std).or(given_up);
         let method = &self.methods[call.common.method];
-        let has_max_wait = method.kind.wait == Wait::Written && call.apart.is_none();
+        let has_max_wait = is_bounded && method.kind.wait == Wait::Written;
         let shed_at = has_max_wait.then(|| call.arrived + method.queue.max_wait);
         let place = self.reserve(call)?;
         let connected = self.upstream.until_connected(has_failed);

@@ -45,6 +45,8 @@ pub(crate) struct Inspected {
     pub(crate) entries: u32,
     /// The metadata key that keeps the call out of batches.
     pub(crate) key: Option<HeaderName>,
+    /// Whether nothing but an unlisted call id keeps the call out of batches.
+    pub(crate) has_only_call_id: bool,
     /// The status for the caller, if the call is refused.
     pub(crate) refusal: Option<Box<Status>>,
 }
@@ -129,6 +131,12 @@ pub(crate) fn inspect(
     let parts = |check: &Check| {
         check.on_failure == OnFailure::KeepApart && check.examine(&message).is_err()
     };
+    let with_codec = |mut caller: Caller| {
+        if route.keeps_encoding && frame::is_compressed(body) {
+            caller.codec = Encoding::of(&head.headers).codec();
+        }
+        caller
+    };
     let mut scanned = None;
     let (reason, form, entries, key) = match plan.scan_with(&message, replies) {
         Err(error) => return Inspected::only(Finding::Unreadable, Some(status::of_scan(&error))),
@@ -152,12 +160,9 @@ pub(crate) fn inspect(
                 scanned = Some(piece);
                 found
             }
-            Ok(mut caller) => {
-                if route.keeps_encoding && frame::is_compressed(body) {
-                    caller.codec = Encoding::of(&head.headers).codec();
-                }
+            Ok(caller) => {
                 let knowledge = knowledge.map(|it| it.of(&piece));
-                let (entries, call) = (piece.entries(), Some((piece, caller)));
+                let (entries, call) = (piece.entries(), Some((piece, with_codec(caller))));
                 return (
                     Finding::Mergeable,
                     Inspected {
@@ -170,25 +175,28 @@ pub(crate) fn inspect(
             }
         },
     };
+    let has_only_call_id = scanned.is_some() && caller::caller(rules, head, false).is_ok();
     let mut inspected = Inspected {
         entries,
         key,
+        has_only_call_id,
         ..Inspected::default()
     };
     if let Some(knowledge) = knowledge {
         let piece = if form == Form::Single && plan.may_fail_in_reply() {
             scanned.or_else(|| plan.lifted_piece(&message, replies))
         } else {
-            // A call id does not stop the conversion for a server that lacks the callers' method.
-            let is_call_id = |key: &HeaderName| rules.role(key.as_str()) == Role::Id;
-            let has_call_id = inspected.key.as_ref().is_some_and(is_call_id);
-            let may_need_conversion =
-                |piece: &Piece| has_call_id && knowledge.of(piece).methods.may_need_conversion();
-            scanned.filter(may_need_conversion)
+            // A call id only stops merging. The call keeps its barrier, its retries, and its
+            // conversion for a server that lacks the callers' method.
+            let needs_pipeline = |piece: &Piece| {
+                !route.may_skip_window || knowledge.of(piece).methods.may_need_conversion()
+            };
+            scanned.filter(|piece| has_only_call_id && needs_pipeline(piece))
         };
         if let Some(piece) = piece {
             inspected.knowledge = Some(knowledge.of(&piece));
-            inspected.call = caller::unbatched_caller(rules, head).map(|caller| (piece, caller));
+            let caller = caller::unbatched_caller(rules, head);
+            inspected.call = caller.map(|caller| (piece, with_codec(caller)));
         }
     }
     inspected.single_form = (form == Form::Single).then_some(message);

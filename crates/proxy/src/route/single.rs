@@ -1,4 +1,4 @@
-//! Sends the gRPC calls that join no batch. The dispatcher uses this for all of them.
+//! Admits the gRPC calls that join no batch, and sends those that do not need the pipeline.
 //!
 //! A call waits for a connection and a permit if its route requires them, and is then forwarded.
 //! Its result is reported to the limit, and counted.

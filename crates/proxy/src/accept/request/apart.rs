@@ -1,5 +1,5 @@
-//! Sends the unbatched calls that need the pipeline: those whose reply ferry must read, and those
-//! that it may have to convert.
+//! Sends the unbatched calls that need the pipeline: legacy calls whose reply ferry must read, and,
+//! during a bypass, writes with a call id that it may have to convert.
 //!
 //! Such a call is admitted like any other single call, so its method's entry under `limited`
 //! applies, and it does not queue among the method's batches.
