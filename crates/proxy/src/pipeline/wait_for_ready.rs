@@ -54,8 +54,8 @@ type Outcome = Result<Bytes, BatchError<Status>>;
 struct Unscanned {
     common: Arc<Common>,
     message: Bytes,
-    /// The piece of a call that [is apart](Call::is_apart). A scan may not yield it again.
-    apart: Option<Box<Piece>>,
+    /// The piece of an [unbounded](Call::is_unbounded) call. A scan may not yield it again.
+    unbounded: Option<Box<Piece>>,
     deadline: Option<std::time::Instant>,
     record: Option<Arc<CallRecord>>,
     arrived: Instant,
@@ -97,7 +97,7 @@ impl Unscanned {
         Self {
             common: shared(&LAST, common, Common::is_equal),
             message: call.piece.message().clone(),
-            apart: call.is_apart().then(|| Box::new(call.piece.clone())),
+            unbounded: call.is_unbounded().then(|| Box::new(call.piece.clone())),
             deadline: call.deadline,
             record: call.record.clone(),
             arrived: Instant::now(),
@@ -107,7 +107,7 @@ impl Unscanned {
     fn scan(&self) -> Result<Call, BatchError<Status>> {
         let common = &self.common;
         let plan = &common.waiting.methods[common.method].plan;
-        let piece = if let Some(piece) = &self.apart {
+        let piece = if let Some(piece) = &self.unbounded {
             Piece::clone(piece)
         } else if let Ok(Scan::Merge(piece)) = plan.scan_with(&self.message, &common.learned) {
             piece
@@ -196,8 +196,8 @@ impl Waiting {
         call: &Unscanned,
         has_failed: bool,
     ) -> Result<(), BatchError<Status>> {
-        // A call that is apart waits as long as a forwarded one would.
-        let is_bounded = call.apart.is_none();
+        // An unbounded call waits as long as a forwarded one would.
+        let is_bounded = call.unbounded.is_none();
         let timeout = self.timeout.filter(|_| is_bounded);
         let given_up = timeout.map(|timeout| call.arrived + timeout);
         let deadline = call.deadline.map(Instant::from_std).or(given_up);

@@ -186,7 +186,7 @@ pub(crate) fn inspect(
         let piece = if form == Form::Single && plan.may_fail_in_reply() {
             scanned.or_else(|| plan.lifted_piece(&message, replies))
         } else {
-            // A call id only stops merging. The call keeps its barrier, its retries, and its
+            // A call id only stops merging. The call keeps its barrier, `on_error.retry`, and its
             // conversion for a server that lacks the callers' method.
             let needs_pipeline = |piece: &Piece| {
                 !route.may_skip_window || knowledge.of(piece).methods.may_need_conversion()
